@@ -16,18 +16,18 @@ ROUND_ROBIN = [*range(50)] * 4
 
 def batcher_after_reads(clients: list[int], *, at_once: int):
     """Return a batcher that has seen reads from `clients` in order, with at most `at_once` ready at a time."""
-    from hashslot.node.engine.native.core import Crowd
+    from hashslot.node.engine.native.core import ReadBatcher
 
-    crowd, last = Crowd(), Counter()
-    crowd.is_worth_waiting(at_once, NOW)
+    batcher, last = ReadBatcher(), Counter()
+    batcher.should_wait(at_once, NOW)
     for client in clients:
-        last[client] = crowd.read(last[client])
-    return crowd
+        last[client] = batcher.record_read(last[client])
+    return batcher
 
 
 def test_waits_if_few_of_many_clients_are_ready() -> None:
-    crowd = batcher_after_reads(ROUND_ROBIN, at_once=50)
-    assert [crowd.is_worth_waiting(ready, NOW) for ready in (0, 7, 8, 50)] == [True, True, False, False]
+    batcher = batcher_after_reads(ROUND_ROBIN, at_once=50)
+    assert [batcher.should_wait(ready, NOW) for ready in (0, 7, 8, 50)] == [True, True, False, False]
 
 
 @pytest.mark.parametrize(
@@ -40,13 +40,13 @@ def test_waits_if_few_of_many_clients_are_ready() -> None:
     ],
 )
 def test_does_not_wait_if_clients_are_not_taking_turns(clients: list[int], at_once: int) -> None:
-    assert not batcher_after_reads(clients, at_once=at_once).is_worth_waiting(1, NOW)
+    assert not batcher_after_reads(clients, at_once=at_once).should_wait(1, NOW)
 
 
 def test_stops_waiting_when_the_clients_have_left() -> None:
-    crowd = batcher_after_reads(ROUND_ROBIN, at_once=50)
-    assert not crowd.is_worth_waiting(1, NOW + 1000)
-    crowd.waited(3)
-    assert crowd.is_worth_waiting(1, NOW)
-    crowd.waited(0)
-    assert not crowd.is_worth_waiting(1, NOW)
+    batcher = batcher_after_reads(ROUND_ROBIN, at_once=50)
+    assert not batcher.should_wait(1, NOW + 1000)
+    batcher.record_wait(3)
+    assert batcher.should_wait(1, NOW)
+    batcher.record_wait(0)
+    assert not batcher.should_wait(1, NOW)

@@ -1,6 +1,4 @@
-"""Types of the parts of the native engine that Python code uses. The files that core.pyx includes define
-and document them.
-"""
+"""Type stubs for the native engine. The files that core.pyx includes define these names and document them in full."""
 
 import asyncio
 import socket
@@ -16,81 +14,148 @@ KIND_ZSET: int
 KIND_STREAM: int
 
 def register_packed_type(
-    kind: int, of: type, pack: Callable[[Any, Any], bytes | None], unpack: Callable[[bytes], Any]
-) -> None: ...
-def add_all(buffer: bytearray, elements: list[bytes], sparse_max: int) -> int: ...
-def murmur64(text: bytes, seed: int) -> int: ...
-def murmur32(text: bytes, seed: int) -> int: ...
-def encode_vector(kind: int, given: bytes, size: int) -> tuple[bytes, float]: ...
-def project_vector(matrix: bytes, given: bytes) -> bytes: ...
-def crc64(data: bytes, crc: int = ..., /) -> int: ...
-def lzf_compress(text: bytes, limit: int) -> bytes | None: ...
-def lzf_decompress(data: bytes, size: int) -> bytes | None: ...
-def load_rdb_keys(keyspace: Any, data: bytes, at: int, end: int, now_ms: int | None) -> tuple[int, int]: ...
-def run_handler(keyspace: Any, args: list[bytes], *more: Any, **options: Any) -> Any: ...
-def heap_usage() -> tuple[int, int]: ...
-def reset_external_usage() -> None: ...
-def defrag_step(words: int) -> bool: ...
+    kind: int, cls: type, pack: Callable[[Any, Any], bytes | None], unpack: Callable[[bytes], Any]
+) -> None:
+    """Let small values of class `cls` be stored packed in their entries, with entry kind `kind`."""
+
+def add_all(buffer: bytearray, elements: list[bytes], sparse_max: int) -> int:
+    """Add `elements` to the HyperLogLog in `buffer`, like `add_all` in node/types/hyperloglog.py."""
+
+def murmur64(text: bytes, seed: int) -> int:
+    """Return the 64-bit MurmurHash2 of `text`, as in node/types/murmur.py."""
+
+def murmur32(text: bytes, seed: int) -> int:
+    """Return the 32-bit MurmurHash2 of `text`, as in node/types/murmur.py."""
+
+def encode_vector(kind: int, vector: bytes, size: int) -> tuple[bytes, float]:
+    """Return the floats in `vector` normalized and encoded as `kind` in `size` bytes, and their original length."""
+
+def project_vector(matrix: bytes, vector: bytes) -> bytes:
+    """Return the product of a row-major `matrix` and `vector`. Same as `project_vector` in node/types/vector_graph.py."""
+
+def crc64(data: bytes, crc: int = ..., /) -> int:
+    """Return the checksum `crc` extended by `data`. Same as in node/persistence/crc64.py."""
+
+def lzf_compress(text: bytes, limit: int) -> bytes | None:
+    """Return `text` compressed with LZF, or None if that takes more than `limit` bytes."""
+
+def lzf_decompress(data: bytes, size: int) -> bytes | None:
+    """Return the `size` bytes that were compressed to `data`, or None if `data` is corrupt."""
+
+def load_rdb_keys(keyspace: Any, data: bytes, start: int, end: int, now_ms: int | None) -> tuple[int, int]:
+    """Load the RDB records in `data[start:end]` into `keyspace`. Return the offset reached and the number of keys loaded."""
+
+def run_handler(keyspace: Any, args: list[bytes], *more: Any, **options: Any) -> Any:
+    """Run the fast-path handler for one request. Return None if it declines or there is none."""
+
+def heap_usage() -> tuple[int, int]:
+    """Return the bytes allocated for all tables and entries, and the bytes of resident memory that this takes."""
+
+def reset_external_usage() -> None:
+    """Stop counting values allocated outside the native heap in its usage. Call this before measuring the process."""
+
+def defrag_step(max_buckets: int) -> bool:
+    """Run one defragmentation step over about `max_buckets` buckets. Return whether there is more to do."""
 
 class Keyspace:
+    """All keys of one database."""
+
     by_slot: Sequence[dict[bytes, Any]]
     expiry_times: dict[bytes, int]
     snapshot_count: int
 
     def __init__(self, count: int = ..., limits: object = ..., before: Keyspace | None = ...) -> None: ...
     def __len__(self) -> int: ...
-    def store(self, key: bytes, slot: int, value: Any, deadline_ms: int | None) -> None: ...
-    def keys(self, hidden: Collection[int] = ...) -> Iterator[bytes]: ...
-    def get_key_at(self, place: int, hidden: Collection[int] = ...) -> bytes: ...
+    def store(self, key: bytes, slot: int, value: Any, deadline_ms: int | None) -> None:
+        """Set `key` in `slot` to `value`, with an expiry time in Unix ms or None."""
+    def keys(self, hidden: Collection[int] = ...) -> Iterator[bytes]:
+        """Iterate over all keys except those in the slots in `hidden`."""
+    def get_key_at(self, index: int, hidden: Collection[int] = ...) -> bytes:
+        """Return the key at position `index`, counting from 0 and skipping the slots in `hidden`."""
     def scan(
         self, cursor: int, count: int, only_slot: int | None = ..., hidden: Collection[int] = ...
-    ) -> tuple[int, list[bytes]]: ...
-    def find_expired(self, now_ms: int, visits_max: int) -> list[bytes]: ...
-    def get_access_clock(self, key: bytes) -> int: ...
-    def set_access_clock(self, key: bytes, clock: int) -> None: ...
-    def configure_access_clock(self, clock: int, growth: int, decay: int, by_change: bool) -> None: ...
-    def measure_key(self, key: bytes) -> tuple[int, Any]: ...
-    def choose_eviction_candidate(self, policy: int, samples: int, served: bytes | None) -> tuple[int, bytes] | None: ...
-    def pack_all(self) -> None: ...
-    def free(self, count: int) -> list[Any] | None: ...
+    ) -> tuple[int, list[bytes]]:
+        """Return the next cursor (0 at the end) and about `count` keys, starting at `cursor`."""
+    def find_expired(self, now_ms: int, visits_max: int) -> list[bytes]:
+        """Return the expired keys among the next `visits_max` keys with an expiry time, resuming after the previous call."""
+    def get_access_clock(self, key: bytes) -> int:
+        """Return the access clock of `key` (see store/table.h), or 0 if the key does not exist or has none."""
+    def set_access_clock(self, key: bytes, clock: int) -> None:
+        """Set the access clock of `key`, if the key exists."""
+    def configure_access_clock(self, clock: int, lfu_factor: int, lfu_decay: int, touch_on_write: bool) -> None:
+        """Set the clock that new and natively accessed keys get, and the LFU and LRM parameters (see SlotTables)."""
+    def measure_key(self, key: bytes) -> tuple[int, Any]:
+        """Return the bytes that `key` takes in the native heap, and its value if that is a Python object (else None)."""
+    def choose_eviction_candidate(self, policy: int, samples: int, served: bytes | None) -> tuple[int, bytes] | None:
+        """Return the score and key of the best eviction candidate, or None if there is none. See store/eviction.h."""
+    def pack_all(self) -> None:
+        """Pack every value that can be packed. For tests and memory measurements."""
+    def free(self, count: int) -> list[Any] | None:
+        """Free up to `count` keys of a dropped keyspace. Return the objects among their values, or None when done."""
 
 class NativeVectorGraph(VectorGraph):
-    def free(self, count: int) -> list[Any] | None: ...
+    """The native version of `HnswGraph` in node/types/vector_graph.py, which documents the public methods."""
+
+    def free(self, count: int) -> list[Any] | None:
+        """Free up to `count` points of a dropped graph. Return None when done."""
 
 class FieldTable(MutableMapping[bytes, Any]):
+    """A mapping in hash order: the fields of a large hash to their values, or the members of a large set to b""."""
+
     def __init__(self, entries: Mapping[bytes, Any] | Iterable[tuple[bytes, Any]] = ...) -> None: ...
     def __len__(self) -> int: ...
     def __iter__(self) -> Iterator[bytes]: ...
     def __getitem__(self, name: bytes) -> bytes: ...
     def __setitem__(self, name: bytes, value: bytes | None) -> None: ...
     def __delitem__(self, name: bytes) -> None: ...
-    def copy(self) -> FieldTable: ...
-    def key_at(self, place: int) -> bytes: ...
-    def get_key_at(self, place: int) -> bytes: ...
-    def scan(self, cursor: int, count: int) -> tuple[int, list[bytes]]: ...
-    def free(self, count: int) -> list[Any] | None: ...
+    def copy(self) -> FieldTable:
+        """Return an independent copy."""
+    def get_key_at(self, index: int) -> bytes:
+        """Return the key at position `index`, counting from 0 and skipping the slots in `hidden`."""
+    def scan(self, cursor: int, count: int) -> tuple[int, list[bytes]]:
+        """Return the next cursor (0 at the end) and about `count` keys, starting at `cursor`."""
+    def free(self, count: int) -> list[Any] | None:
+        """Free up to `count` fields of a dropped table. Return None when done."""
 
 class KeyspaceSnapshot:
+    """One incremental snapshot of a keyspace. Up to three can run at a time."""
+
     @staticmethod
-    def begin(keyspace: Any) -> KeyspaceSnapshot | None: ...
-    def claim(self, slot: int, key: bytes) -> bool: ...
-    def mark_pending(self, key: bytes) -> int: ...
-    def next_key(self) -> tuple[bytes, Any, int | None] | tuple[()] | None: ...
-    def pending_keys_in_slot(self, slot: int, count: int) -> list[bytes]: ...
-    def enable_early_writes(self, form: tuple[bool, int, int, int], noted: bool) -> None: ...
-    def take_early_writes(self) -> tuple[bytes, int] | None: ...
+    def begin(keyspace: Any) -> KeyspaceSnapshot | None:
+        """Start a snapshot of `keyspace`. Return None if no bucket bit is free."""
+    def claim(self, slot: int, key: bytes) -> bool:
+        """Mark a key that is about to change as visited."""
+    def mark_pending(self, key: bytes) -> int:
+        """Mark the key that was returned last as pending again, and return its slot."""
+    def next_key(self) -> tuple[bytes, Any, int | None] | tuple[()] | None:
+        """Mark the next key as visited and return it with its value and expiry time; () to retry, None at the end."""
+    def pending_keys_in_slot(self, slot: int, count: int) -> list[bytes]:
+        """Return up to `count` unvisited keys of `slot`, continuing after the previous call. Return [] if there are none."""
+    def enable_early_writes(self, save_options: tuple[bool, int, int, int], with_access_info: bool) -> None:
+        """Make native handlers encode pending keys themselves before changing them."""
+    def take_early_writes(self) -> tuple[bytes, int] | None:
+        """Return the RDB bytes that native handlers have encoded since the last call and their number of keys, or None."""
     def encode_keys(
-        self, form: tuple[bool, int, int, int], count: int, bytes_max: int, noted: bool = ...
-    ) -> tuple[bytes, int, tuple[bytes, Any, int | None] | tuple[()] | Literal[True] | None]: ...
-    def end(self) -> bool: ...
-    def free(self, count: int) -> list[Any] | None: ...
+        self, save_options: tuple[bool, int, int, int], count: int, bytes_max: int, with_access_info: bool = ...
+    ) -> tuple[bytes, int, tuple[bytes, Any, int | None] | tuple[()] | Literal[True] | None]:
+        """Encode up to `count` keys, or about `bytes_max` bytes, as RDB records and mark them as visited."""
+    def end(self) -> bool:
+        """End the snapshot. Return whether it was complete; if not, call `free` until its bit can be reused."""
+    def free(self, count: int) -> list[Any] | None:
+        """Mark about `count` more keys as visited after an aborted snapshot, so that its bit can be reused."""
 
 class FieldTableSnapshot:
+    """A point-in-time view of a large hash or set that is read incrementally while the collection changes."""
+
     @staticmethod
-    def begin(fields: FieldTable, pairs: bool) -> FieldTableSnapshot | None: ...
-    def take(self, count: int) -> list[Any]: ...
+    def begin(fields: FieldTable, pairs: bool) -> FieldTableSnapshot | None:
+        """Start a snapshot that returns names, or (name, value) tuples if `pairs`. Return None if no bucket bit is free."""
+    def take(self, count: int) -> list[Any]:
+        """Return up to `count` more items, or [] at the end."""
 
 class NativeService:
+    """Serves the requests of all clients of a node."""
+
     fixed_time_ms: int
     check_after_bytes: int
     time_slice_factor: int
@@ -104,20 +169,33 @@ class NativeService:
         readable: bytearray,
         clock: int,
     ) -> None: ...
-    def adjust_tracked_count(self, key: bytes, by: int) -> None: ...
-    def clear_tracked_keys(self) -> None: ...
-    def set_tracked_prefixes(self, prefixes: list[bytes]) -> None: ...
+    def adjust_tracked_count(self, key: bytes, delta: int) -> None:
+        """Add a key that clients have read to the tracking filter (`delta` is 1), or remove it (-1)."""
+    def clear_tracked_keys(self) -> None:
+        """Remove all keys from the tracking filter."""
+    def set_tracked_prefixes(self, prefixes: list[bytes]) -> None:
+        """Set the BCAST prefixes: every change to a key that starts with one of them is reported."""
 
 class ReplicationApplier:
+    """Applies the primary's commands that have a fast path. Replies are discarded, and slot ownership is not checked."""
+
     def __init__(self, service: NativeService) -> None: ...
-    def __call__(self, client: object, data: bytes, start: int) -> int: ...
+    def __call__(self, client: object, data: bytes, start: int) -> int:
+        """Apply the commands in `data` from offset `start`."""
 
 class SocketPoller:
+    """Polls all client sockets. `fileno()` becomes readable when any of them is ready."""
+
     def __init__(self, service: NativeService) -> None: ...
     def fileno(self) -> int: ...
-    def poll(self) -> None: ...
-    def add(self, plain: socket.socket, connection: asyncio.Protocol) -> None: ...
-    def add_tls(self, plain: socket.socket, connection: asyncio.Protocol, tls: Any, come: bytes, owed: bytes) -> None: ...
+    def poll(self) -> None:
+        """Serve the ready clients, and keep polling for up to POLL_MAX_NS unless the event loop has work to do."""
+    def add(self, sock: socket.socket, connection: asyncio.Protocol) -> None:
+        """Start serving a new client on the non-blocking socket `sock`."""
+    def add_tls(self, sock: socket.socket, connection: asyncio.Protocol, tls: Any, received: bytes, unsent: bytes) -> None:
+        """Start serving a client that has completed the TLS handshake."""
 
 class TransportAdapter(asyncio.Protocol):
+    """Sits between the event loop and a Connection: it is a protocol for the loop and the transport for the connection."""
+
     def __init__(self, service: NativeService, connection: asyncio.Protocol) -> None: ...

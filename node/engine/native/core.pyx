@@ -1,5 +1,5 @@
 # cython: language_level=3, boundscheck=False, wraparound=False, cdivision=True, initializedcheck=False, nonecheck=False
-"""The native engine as Python sees it."""
+"""The Python interface of the native engine. The included files define it, and core.pyi declares its types."""
 
 import logging
 cimport cython

@@ -1,400 +1,420 @@
-/* Who is near whom among vectors: graph.h. */
+/* The HNSW graph of a vector set. algorithms/hnsw.h documents the public functions. */
 #include <stdlib.h>
 #include <string.h>
 #include "algorithms/hnsw.h"
 #include "algorithms/vectors.h"
 
-enum { CONSIDERED = 3, LINKS_FIRST = 8, POINTS_FIRST = 16, LINE = 64, LINES_MAX = 8 };
+enum { CONSIDERED = 3, INITIAL_LINKS = 8, INITIAL_POINTS = 16, CACHE_LINE = 64, LINES_MAX = 8 };
 
-/* Rows ---------------------------------------------------------------------------------------------------------------- */
+/* Neighbor lists and binary heaps --------------------------------------------------------------------------------------- */
 
-static int is_before(Near one, Near other) {
-    return one.distance < other.distance || (one.distance == other.distance && one.point->id < other.point->id);
+/* Return whether `a` is nearer than `b`. The ID breaks ties. */
+static int is_nearer(Neighbor a, Neighbor b) {
+    return a.distance < b.distance || (a.distance == b.distance && a.point->id < b.point->id);
 }
 
-static int row_add(Row *row, Near one) {
-    if (row->count == row->room) {
-        size_t room = row->room ? 2 * row->room : 64;
-        Near *at = realloc(row->at, room * sizeof *at);
-        if (!at) return -1;
-        row->at = at;
-        row->room = room;
+/* Append to a list. Return -1 if out of memory. */
+static int neighbors_append(NeighborList *list, Neighbor candidate) {
+    if (list->count == list->capacity) {
+        size_t capacity = list->capacity ? 2 * list->capacity : 64;
+        Neighbor *items = realloc(list->items, capacity * sizeof *items);
+        if (!items) return -1;
+        list->items = items;
+        list->capacity = capacity;
     }
-    row->at[row->count++] = one;
+    list->items[list->count++] = candidate;
     return 0;
 }
 
-/* Two heaps: on top is the nearest of those that wait, and the farthest of those that were found. */
-static inline int is_above(Near one, Near other, int farthest) { return farthest ? is_before(other, one) : is_before(one, other); }
+/* Return whether `a` belongs above `b` in a heap. The frontier has the nearest on top; results have the `farthest` on
+ * top. */
+static inline int has_heap_priority(Neighbor a, Neighbor b, int farthest) { return farthest ? is_nearer(b, a) : is_nearer(a, b); }
 
-static int heap_push(Row *row, Near one, int farthest) {
-    if (row_add(row, one)) return -1;
-    size_t at = row->count - 1;
-    for (size_t above; at && is_above(one, row->at[above = (at - 1) / 2], farthest); at = above) row->at[at] = row->at[above];
-    row->at[at] = one;
+/* Push onto a heap. Return -1 if out of memory. */
+static int heap_push(NeighborList *list, Neighbor candidate, int farthest) {
+    if (neighbors_append(list, candidate)) return -1;
+    size_t i = list->count - 1;
+    for (size_t parent; i && has_heap_priority(candidate, list->items[parent = (i - 1) / 2], farthest); i = parent) list->items[i] = list->items[parent];
+    list->items[i] = candidate;
     return 0;
 }
 
-/* Put another one in the place of the top. */
-static void heap_replace(Row *row, Near one, int farthest) {
-    size_t at = 0;
-    for (size_t below; (below = 2 * at + 1) < row->count; at = below) {
-        if (below + 1 < row->count && is_above(row->at[below + 1], row->at[below], farthest)) below++;
-        if (!is_above(row->at[below], one, farthest)) break;
-        row->at[at] = row->at[below];
+/* Replace the top of a heap. */
+static void heap_replace(NeighborList *list, Neighbor candidate, int farthest) {
+    size_t i = 0;
+    for (size_t child; (child = 2 * i + 1) < list->count; i = child) {
+        if (child + 1 < list->count && has_heap_priority(list->items[child + 1], list->items[child], farthest)) child++;
+        if (!has_heap_priority(list->items[child], candidate, farthest)) break;
+        list->items[i] = list->items[child];
     }
-    row->at[at] = one;
+    list->items[i] = candidate;
 }
 
-static Near heap_pop(Row *row, int farthest) {
-    Near top = row->at[0], last = row->at[--row->count];
-    if (row->count) heap_replace(row, last, farthest);
+/* Remove and return the top of a heap. */
+static Neighbor heap_pop(NeighborList *list, int farthest) {
+    Neighbor top = list->items[0], last = list->items[--list->count];
+    if (list->count) heap_replace(list, last, farthest);
     return top;
 }
 
-/* Add to the `count` nearest so far. */
-static int keep_nearest(Row *best, Near one, size_t count) {
-    if (best->count < count) return heap_push(best, one, 1);
-    if (count && is_before(one, best->at[0])) heap_replace(best, one, 1);
+/* Offer a candidate to a heap of the `count` nearest so far. Return -1 if out of memory. */
+static int keep_nearest(NeighborList *best, Neighbor candidate, size_t count) {
+    if (best->count < count) return heap_push(best, candidate, 1);
+    if (count && is_nearer(candidate, best->items[0])) heap_replace(best, candidate, 1);
     return 0;
 }
 
-/* What a heap with the farthest on top holds, in order. */
-static void put_in_order(Row *best) {
+/* Sort a heap that has the farthest on top, nearest first. */
+static void sort_heap(NeighborList *best) {
     size_t count = best->count;
     while (best->count) {
-        Near farthest = heap_pop(best, 1);
-        best->at[best->count] = farthest;
+        Neighbor farthest = heap_pop(best, 1);
+        best->items[best->count] = farthest;
     }
     best->count = count;
 }
 
-/* Searching ----------------------------------------------------------------------------------------------------------- */
+/* Searching ------------------------------------------------------------------------------------------------------------- */
 
+/* Return the distance from an encoded vector to a point. */
 static float distance_to(const Graph *g, const char *vector, const Point *p) {
     return vector_distance(g->kind, g->dimensions, vector, point_vector(p));
 }
 
-/* Ask for the memory of a vector, as much of it as the processor does not foresee. */
-static void ask_for(const Graph *g, const Point *p) {
-    const char *at = point_vector(p), *end = at + (g->size < LINE * LINES_MAX ? g->size : LINE * LINES_MAX);
-    for (; at < end; at += LINE) __builtin_prefetch(at);
+/* Prefetch the start of a point's vector. The CPU's own prefetcher takes over from there. */
+static void prefetch_vector(const Graph *g, const Point *p) {
+    const char *ptr = point_vector(p), *end = ptr + (g->size < CACHE_LINE * LINES_MAX ? g->size : CACHE_LINE * LINES_MAX);
+    for (; ptr < end; ptr += CACHE_LINE) __builtin_prefetch(ptr);
 }
 
-int graph_nearest(Graph *g, const char *vector, size_t count, uint32_t level, Row *found) {
+int graph_nearest(Graph *g, const char *vector, size_t count, uint32_t level, NeighborList *found) {
     enum { AHEAD = 8 };
     found->count = 0;
-    for (size_t at = 0; at < g->count; at++) {
-        Point *p = g->points[at];
-        if (at + AHEAD < g->count) ask_for(g, g->points[at + AHEAD]);
-        if (p->layers > level && keep_nearest(found, (Near){distance_to(g, vector, p), p}, count)) return -1;
+    for (size_t i = 0; i < g->count; i++) {
+        Point *p = g->points[i];
+        if (i + AHEAD < g->count) prefetch_vector(g, g->points[i + AHEAD]);
+        if (p->layers > level && keep_nearest(found, (Neighbor){distance_to(g, vector, p), p}, count)) return -1;
     }
-    put_in_order(found);
+    sort_heap(found);
     return 0;
 }
 
-/* The nearest in a layer, from `found` on, which is replaced by them. */
-static int walk(Graph *g, const char *vector, Row *found, uint32_t level, size_t effort, Accepts accepts, void *asked, size_t tries) {
-    static Row waiting;
-    static Point **fresh;
-    static size_t fresh_room;
-    Row best = {0};
+/* Search one layer, starting from the points in `found`, and replace them with up to `effort` nearest. Return -1 on
+ * failure. */
+static int search_layer(Graph *g, const char *vector, NeighborList *found, uint32_t level, size_t effort, PointFilter accepts, void *context, size_t tries) {
+    static NeighborList frontier;
+    static Point **unvisited;
+    static size_t unvisited_capacity;
+    NeighborList best = {0};
     size_t seen = found->count;
     int failed = 0;
-    waiting.count = 0;
+    frontier.count = 0;
     g->searches++;
     for (size_t i = 0; i < found->count && !failed; i++) {
-        Near one = found->at[i];
-        one.point->seen = g->searches;
-        int accepted = accepts ? accepts(asked, one.point) : 1;
-        failed = accepted < 0 || heap_push(&waiting, one, 0) || (accepted && heap_push(&best, one, 1));
+        Neighbor candidate = found->items[i];
+        candidate.point->last_search = g->searches;
+        int accepted = accepts ? accepts(context, candidate.point) : 1;
+        failed = accepted < 0 || heap_push(&frontier, candidate, 0) || (accepted && heap_push(&best, candidate, 1));
     }
-    while (waiting.count && !failed) {
-        Near next = heap_pop(&waiting, 0);
-        if (best.count >= effort && next.distance > best.at[0].distance) break;
+    while (frontier.count && !failed) {
+        Neighbor next = heap_pop(&frontier, 0);
+        if (best.count >= effort && next.distance > best.items[0].distance) break;
         const Links *links = next.point->links[level];
         size_t count = 0;
         if (!links) continue;
-        if (fresh_room < links->count) {
-            Point **room = realloc(fresh, links->room * sizeof *room);
-            if (!room) { failed = 1; break; }
-            fresh = room;
-            fresh_room = links->room;
+        if (unvisited_capacity < links->count) {
+            Point **grown = realloc(unvisited, links->capacity * sizeof *grown);
+            if (!grown) { failed = 1; break; }
+            unvisited = grown;
+            unvisited_capacity = links->capacity;
         }
         for (uint32_t i = 0; i < links->count; i++) __builtin_prefetch(links->to[i]);
         for (uint32_t i = 0; i < links->count; i++) {
-            if (links->to[i]->seen == g->searches) continue;
-            links->to[i]->seen = g->searches;
-            fresh[count++] = links->to[i];
-            ask_for(g, links->to[i]);
+            if (links->to[i]->last_search == g->searches) continue;
+            links->to[i]->last_search = g->searches;
+            unvisited[count++] = links->to[i];
+            prefetch_vector(g, links->to[i]);
         }
         seen += count;
         for (size_t i = 0; i < count && !failed; i++) {
-            Near one = {distance_to(g, vector, fresh[i]), fresh[i]};
-            if (best.count >= effort && one.distance >= best.at[0].distance) continue;
-            failed = heap_push(&waiting, one, 0);
-            int accepted = accepts && !failed ? accepts(asked, one.point) : 1;
+            Neighbor candidate = {distance_to(g, vector, unvisited[i]), unvisited[i]};
+            if (best.count >= effort && candidate.distance >= best.items[0].distance) continue;
+            failed = heap_push(&frontier, candidate, 0);
+            int accepted = accepts && !failed ? accepts(context, candidate.point) : 1;
             if (accepted < 0) failed = 1;
             else if (accepted && !failed) {
-                if (best.count < effort) failed = heap_push(&best, one, 1);
-                else heap_replace(&best, one, 1);
+                if (best.count < effort) failed = heap_push(&best, candidate, 1);
+                else heap_replace(&best, candidate, 1);
             }
         }
         if (accepts && count && seen >= tries) break;
     }
-    put_in_order(&best);
-    free(found->at);
+    sort_heap(&best);
+    free(found->items);
     *found = best;
     return failed ? -1 : 0;
 }
 
-/* The nearest in the layer above this one, from where to go on in it. */
-static int descend(Graph *g, const char *vector, uint32_t level, Row *found) {
+/* Search greedily from the entry point down to the layer above `level`. `found` receives the starting point for `level`. */
+static int descend(Graph *g, const char *vector, uint32_t level, NeighborList *found) {
     found->count = 0;
-    if (row_add(found, (Near){distance_to(g, vector, g->entry), g->entry})) return -1;
-    for (uint32_t above = g->entry->layers - 1; above > level; above--)
-        if (walk(g, vector, found, above, 1, NULL, NULL, 0)) return -1;
+    if (neighbors_append(found, (Neighbor){distance_to(g, vector, g->entry), g->entry})) return -1;
+    for (uint32_t upper = g->entry->layers - 1; upper > level; upper--)
+        if (search_layer(g, vector, found, upper, 1, NULL, NULL, 0)) return -1;
     return 0;
 }
 
-int graph_search(Graph *g, const char *vector, size_t effort, Accepts accepts, void *asked, size_t tries, Row *found) {
-    return descend(g, vector, 0, found) || walk(g, vector, found, 0, effort, accepts, asked, tries) ? -1 : 0;
+int graph_search(Graph *g, const char *vector, size_t effort, PointFilter accepts, void *context, size_t tries, NeighborList *found) {
+    return descend(g, vector, 0, found) || search_layer(g, vector, found, 0, effort, accepts, context, tries) ? -1 : 0;
 }
 
-/* Links --------------------------------------------------------------------------------------------------------------- */
+/* Links ----------------------------------------------------------------------------------------------------------------- */
 
-static size_t links_bytes(size_t room) { return sizeof(Links) + room * sizeof(Point *); }
+/* Return the allocation size for `capacity` links. */
+static size_t links_bytes(size_t capacity) { return sizeof(Links) + capacity * sizeof(Point *); }
+/* Return the allocation size of a point with its vector. */
 static size_t point_bytes(const Graph *g, uint32_t layers) { return sizeof(Point) + layers * sizeof(Links *) + g->size; }
-static size_t room_in(const Graph *g, uint32_t level) { return level ? g->width : 2 * g->width; }
+/* Return the maximum number of links per point in a layer. The lowest layer allows twice as many. */
+static size_t max_links(const Graph *g, uint32_t level) { return level ? g->width : 2 * g->width; }
+/* Return the number of links of a point in a layer. */
 static uint32_t links_count(const Point *p, uint32_t level) { return p->links[level] ? p->links[level]->count : 0; }
 
-static int make_room_for_link(Graph *g, Point *p, uint32_t level) {
+/* Ensure space for one more link. Return -1 if out of memory. */
+static int reserve_link(Graph *g, Point *p, uint32_t level) {
     Links *links = p->links[level];
-    uint32_t before = links ? links->room : 0, room = before ? 2 * before : LINKS_FIRST;
-    if (links && links->count < before) return 0;
-    Links *made = realloc(links, links_bytes(room));
-    if (!made) return -1;
-    if (!links) made->count = 0;
-    made->room = room;
-    p->links[level] = made;
-    g->bytes += links_bytes(room) - (before ? links_bytes(before) : 0);
+    uint32_t old_capacity = links ? links->capacity : 0, capacity = old_capacity ? 2 * old_capacity : INITIAL_LINKS;
+    if (links && links->count < old_capacity) return 0;
+    Links *grown = realloc(links, links_bytes(capacity));
+    if (!grown) return -1;
+    if (!links) grown->count = 0;
+    grown->capacity = capacity;
+    p->links[level] = grown;
+    g->bytes += links_bytes(capacity) - (old_capacity ? links_bytes(old_capacity) : 0);
     return 0;
 }
 
-int graph_point_to(Graph *g, Point *from, Point *to, uint32_t level) {
-    if (make_room_for_link(g, from, level)) return -1;
+int graph_add_link(Graph *g, Point *from, Point *to, uint32_t level) {
+    if (reserve_link(g, from, level)) return -1;
     Links *links = from->links[level];
     links->to[links->count++] = to;
     return 0;
 }
 
-static int links_once(const Point *from, const Point *to, uint32_t level) {
+/* Return whether `from` has exactly one link to `to` in a layer. */
+static int has_single_link(const Point *from, const Point *to, uint32_t level) {
     uint32_t times = 0;
     if (from->layers <= level || !from->links[level]) return 0;
-    for (uint32_t at = 0; at < from->links[level]->count; at++) times += from->links[level]->to[at] == to;
+    for (uint32_t i = 0; i < from->links[level]->count; i++) times += from->links[level]->to[i] == to;
     return times == 1;
 }
 
-int graph_is_whole(const Graph *g) {
+int graph_is_consistent(const Graph *g) {
     for (size_t i = 0; i < g->count; i++) {
         const Point *p = g->points[i];
         for (uint32_t level = 0; level < p->layers; level++)
-            for (uint32_t at = 0; p->links[level] && at < p->links[level]->count; at++) {
-                const Point *other = p->links[level]->to[at];
-                if (other == p || !links_once(other, p, level)) return 0;
+            for (uint32_t j = 0; p->links[level] && j < p->links[level]->count; j++) {
+                const Point *other = p->links[level]->to[j];
+                if (other == p || !has_single_link(other, p, level)) return 0;
             }
     }
     return 1;
 }
 
-static int tie(Graph *g, Point *one, Point *other, uint32_t level) {
-    if (make_room_for_link(g, one, level) || make_room_for_link(g, other, level)) return -1;
-    return graph_point_to(g, one, other, level) || graph_point_to(g, other, one, level);
+/* Link two points to each other. Return nonzero if out of memory. */
+static int link_both_ways(Graph *g, Point *a, Point *b, uint32_t level) {
+    if (reserve_link(g, a, level) || reserve_link(g, b, level)) return -1;
+    return graph_add_link(g, a, b, level) || graph_add_link(g, b, a, level);
 }
 
-static void cut(Point *from, const Point *to, uint32_t level) {
+/* Remove a one-way link, which must exist. */
+static void remove_link(Point *from, const Point *to, uint32_t level) {
     Links *links = from->links[level];
-    uint32_t at = 0;
-    while (links->to[at] != to) at++;
+    uint32_t i = 0;
+    while (links->to[i] != to) i++;
     links->count--;
-    memmove(links->to + at, links->to + at + 1, (links->count - at) * sizeof *links->to);
+    memmove(links->to + i, links->to + i + 1, (links->count - i) * sizeof *links->to);
 }
 
-/* The farthest of those that a point is linked with, or with `nearest` set the nearest. */
-static Near extreme(const Graph *g, const Point *p, Point *const *others, size_t count, int nearest) {
-    Near found = {0, NULL};
-    for (size_t i = 0; i < count; i++) ask_for(g, others[i]);
+/* Return the point of `others` that is farthest from `p`, or the nearest if `nearest` is set. */
+static Neighbor find_extreme(const Graph *g, const Point *p, Point *const *others, size_t count, int nearest) {
+    Neighbor found = {0, NULL};
+    for (size_t i = 0; i < count; i++) prefetch_vector(g, others[i]);
     for (size_t i = 0; i < count; i++) {
-        Near one = {distance_to(g, point_vector(p), others[i]), others[i]};
-        if (!found.point || (nearest ? is_before(one, found) : is_before(found, one))) found = one;
+        Neighbor candidate = {distance_to(g, point_vector(p), others[i]), others[i]};
+        if (!found.point || (nearest ? is_nearer(candidate, found) : is_nearer(found, candidate))) found = candidate;
     }
     return found;
 }
 
-/* Link two, if the other has room or can do without the farthest link that it has: 1, else 0; -1 without memory. */
-static int join(Graph *g, Point *p, Near other, uint32_t level) {
+/* Link `p` to `other` if that has space or can drop its farthest link. Return 1 if linked, 0 if not, or -1 if out of
+ * memory. */
+static int try_link(Graph *g, Point *p, Neighbor other, uint32_t level) {
     const Links *links = other.point->links[level];
-    if (links && links->count >= room_in(g, level)) {
-        Near farthest = extreme(g, other.point, links->to, links->count, 0);
+    if (links && links->count >= max_links(g, level)) {
+        Neighbor farthest = find_extreme(g, other.point, links->to, links->count, 0);
         if (farthest.distance <= other.distance || links_count(farthest.point, level) <= g->width / 2) return 0;
-        cut(other.point, farthest.point, level);
-        cut(farthest.point, other.point, level);
+        remove_link(other.point, farthest.point, level);
+        remove_link(farthest.point, other.point, level);
     }
-    return tie(g, p, other.point, level) ? -1 : 1;
+    return link_both_ways(g, p, other.point, level) ? -1 : 1;
 }
 
-/* Whether one of those that were chosen is nearer to a point than the one for which it is considered. */
-static int is_crowded(const Graph *g, Near one, Point *const *chosen, size_t count) {
+/* Return whether a candidate is nearer to one of the `chosen` neighbors than to the new point. */
+static int is_nearer_to_chosen(const Graph *g, Neighbor candidate, Point *const *chosen, size_t count) {
     for (size_t i = 0; i < count; i++)
-        if (distance_to(g, point_vector(one.point), chosen[i]) < one.distance) return 1;
+        if (distance_to(g, point_vector(candidate.point), chosen[i]) < candidate.distance) return 1;
     return 0;
 }
 
-/* Link a new point with some who are near: rather with such that lie in different directions. */
-static int link_with(Graph *g, Point *p, uint32_t level, const Row *found) {
+/* Link a new point to some of the candidates in `found`, preferring those in different directions. Return -1 if out of
+ * memory. */
+static int link_new_point(Graph *g, Point *p, uint32_t level, const NeighborList *found) {
     size_t considered = found->count < CONSIDERED * g->width ? found->count : CONSIDERED * g->width, count = 0, others = 0;
     Point **chosen = malloc((g->width + 1) * sizeof *chosen);
-    Near *later = malloc((considered + 1) * sizeof *later);
-    int result = chosen && later ? 0 : -1;
+    Neighbor *deferred = malloc((considered + 1) * sizeof *deferred);
+    int result = chosen && deferred ? 0 : -1;
     for (size_t i = 0; i < considered && count < g->width && result >= 0; i++) {
-        if (is_crowded(g, found->at[i], chosen, count)) later[others++] = found->at[i];
-        else if ((result = join(g, p, found->at[i], level)) > 0) chosen[count++] = found->at[i].point;
+        if (is_nearer_to_chosen(g, found->items[i], chosen, count)) deferred[others++] = found->items[i];
+        else if ((result = try_link(g, p, found->items[i], level)) > 0) chosen[count++] = found->items[i].point;
     }
     for (size_t i = 0; i < others && count < g->width / 2 && result >= 0; i++)
-        if ((result = join(g, p, later[i], level)) > 0) count++;
-    if (!count && considered && result >= 0) result = tie(g, p, found->at[0].point, level);
+        if ((result = try_link(g, p, deferred[i], level)) > 0) count++;
+    if (!count && considered && result >= 0) result = link_both_ways(g, p, found->items[0].point, level);
     free(chosen);
-    free(later);
+    free(deferred);
     return result < 0 ? -1 : 0;
 }
 
-/* Link who has lost a neighbour with the nearest that has lost the same. */
-static int mend(Graph *g, Point *p, uint32_t level, const Links *around) {
+/* Link a point that lost a neighbor to the nearest point of `around`, which lost the same one. Return nonzero if out of
+ * memory. */
+static int relink(Graph *g, Point *p, uint32_t level, const Links *around) {
     static Point **others;
-    static size_t room;
+    static size_t capacity;
     size_t count = 0;
-    if (links_count(p, level) >= room_in(g, level)) return 0;
-    if (room < around->count) {
-        Point **made = realloc(others, around->room * sizeof *made);
-        if (!made) return -1;
-        others = made;
-        room = around->room;
+    if (links_count(p, level) >= max_links(g, level)) return 0;
+    if (capacity < around->count) {
+        Point **grown = realloc(others, around->capacity * sizeof *grown);
+        if (!grown) return -1;
+        others = grown;
+        capacity = around->capacity;
     }
     g->searches++;
-    p->seen = g->searches;
-    for (uint32_t i = 0; i < links_count(p, level); i++) p->links[level]->to[i]->seen = g->searches;
+    p->last_search = g->searches;
+    for (uint32_t i = 0; i < links_count(p, level); i++) p->links[level]->to[i]->last_search = g->searches;
     for (uint32_t i = 0; i < around->count; i++)
-        if (around->to[i]->seen != g->searches && links_count(around->to[i], level) < room_in(g, level)) others[count++] = around->to[i];
-    return count ? tie(g, p, extreme(g, p, others, count, 1).point, level) : 0;
+        if (around->to[i]->last_search != g->searches && links_count(around->to[i], level) < max_links(g, level)) others[count++] = around->to[i];
+    return count ? link_both_ways(g, p, find_extreme(g, p, others, count, 1).point, level) : 0;
 }
 
-/* Points -------------------------------------------------------------------------------------------------------------- */
+/* Points ---------------------------------------------------------------------------------------------------------------- */
 
-Point *graph_put(Graph *g, uint64_t id, const char *vector, uint32_t layers) {
-    if (g->count == g->room) {
-        size_t room = g->room ? 2 * g->room : POINTS_FIRST;
-        Point **points = realloc(g->points, room * sizeof *points);
+Point *graph_add_unlinked(Graph *g, uint64_t id, const char *vector, uint32_t layers) {
+    if (g->count == g->capacity) {
+        size_t capacity = g->capacity ? 2 * g->capacity : INITIAL_POINTS;
+        Point **points = realloc(g->points, capacity * sizeof *points);
         if (!points) return NULL;
         g->points = points;
-        g->room = room;
+        g->capacity = capacity;
     }
     Point *p = calloc(1, point_bytes(g, layers));
     if (!p) return NULL;
     p->id = id;
     p->layers = layers;
-    p->place = (uint32_t)g->count;
+    p->index = (uint32_t)g->count;
     memcpy(point_vector(p), vector, g->size);
     g->points[g->count++] = p;
     g->bytes += point_bytes(g, layers);
-    g->in_layer[layers - 1]++;
+    g->top_layer_counts[layers - 1]++;
     if (!g->entry || layers > g->entry->layers) g->entry = p;
     return p;
 }
 
-Point *graph_add(Graph *g, uint64_t id, const char *vector, uint32_t layers, size_t effort, int compares) {
-    Row found[LAYERS_MAX] = {0}, next = {0};
+Point *graph_add(Graph *g, uint64_t id, const char *vector, uint32_t layers, size_t effort, int exhaustive) {
+    NeighborList found[LAYERS_MAX] = {0}, next = {0};
     uint32_t common = !g->entry ? 0 : g->entry->layers < layers ? g->entry->layers : layers;
-    int failed = common && !compares && descend(g, vector, common - 1, &next);
+    int failed = common && !exhaustive && descend(g, vector, common - 1, &next);
     for (uint32_t level = common; level-- && !failed; ) {
-        if (compares) failed = graph_nearest(g, vector, CONSIDERED * g->width, level, &found[level]);
-        else if (!(failed = walk(g, vector, &next, level, effort, NULL, NULL, 0)))
-            for (size_t i = 0; i < next.count && i < CONSIDERED * g->width && !failed; i++) failed = row_add(&found[level], next.at[i]);
+        if (exhaustive) failed = graph_nearest(g, vector, CONSIDERED * g->width, level, &found[level]);
+        else if (!(failed = search_layer(g, vector, &next, level, effort, NULL, NULL, 0)))
+            for (size_t i = 0; i < next.count && i < CONSIDERED * g->width && !failed; i++) failed = neighbors_append(&found[level], next.items[i]);
     }
-    Point *p = failed ? NULL : graph_put(g, id, vector, layers);
+    Point *p = failed ? NULL : graph_add_unlinked(g, id, vector, layers);
     for (uint32_t level = common; level-- && p; )
-        if (link_with(g, p, level, &found[level])) {
+        if (link_new_point(g, p, level, &found[level])) {
             graph_remove(g, p);
             p = NULL;
         }
-    for (uint32_t level = 0; level < common; level++) free(found[level].at);
-    free(next.at);
+    for (uint32_t level = 0; level < common; level++) free(found[level].items);
+    free(next.items);
     return p;
 }
 
+/* Free a point and its link arrays. */
 static void free_point(Graph *g, Point *p) {
     for (uint32_t level = 0; level < p->layers; level++) {
-        if (p->links[level]) g->bytes -= links_bytes(p->links[level]->room);
+        if (p->links[level]) g->bytes -= links_bytes(p->links[level]->capacity);
         free(p->links[level]);
     }
     g->bytes -= point_bytes(g, p->layers);
     free(p);
 }
 
-/* One of the top layer, rather of those around `gone`, which was in it. */
-static Point *highest(const Graph *g, const Point *gone) {
-    uint32_t layers = gone->layers;
-    while (layers && !g->in_layer[layers - 1]) layers--;
+/* Return a point of the top layer to replace the entry point `removed`, preferably its neighbor. Return NULL if the graph
+ * is empty. */
+static Point *choose_entry_point(const Graph *g, const Point *removed) {
+    uint32_t layers = removed->layers;
+    while (layers && !g->top_layer_counts[layers - 1]) layers--;
     if (!layers) return NULL;
-    if (links_count(gone, layers - 1)) return gone->links[layers - 1]->to[0];
+    if (links_count(removed, layers - 1)) return removed->links[layers - 1]->to[0];
     Point *found = NULL;
-    for (size_t at = 0; at < g->count; at++)
-        if (g->points[at]->layers == layers && (!found || g->points[at]->id < found->id)) found = g->points[at];
+    for (size_t i = 0; i < g->count; i++)
+        if (g->points[i]->layers == layers && (!found || g->points[i]->id < found->id)) found = g->points[i];
     return found;
 }
 
 int graph_remove(Graph *g, Point *p) {
     int failed = 0;
-    g->in_layer[p->layers - 1]--;
-    g->points[p->place] = g->points[--g->count];
-    g->points[p->place]->place = p->place;
+    g->top_layer_counts[p->layers - 1]--;
+    g->points[p->index] = g->points[--g->count];
+    g->points[p->index]->index = p->index;
     for (uint32_t level = 0; level < p->layers; level++) {
         const Links *links = p->links[level];
-        for (uint32_t i = 0; links && i < links->count; i++) cut(links->to[i], p, level);
-        for (uint32_t i = 0; links && i < links->count; i++) failed |= mend(g, links->to[i], level, links);
+        for (uint32_t i = 0; links && i < links->count; i++) remove_link(links->to[i], p, level);
+        for (uint32_t i = 0; links && i < links->count; i++) failed |= relink(g, links->to[i], level, links);
     }
-    if (p == g->entry) g->entry = highest(g, p);
+    if (p == g->entry) g->entry = choose_entry_point(g, p);
     free_point(g, p);
     return failed;
 }
 
-int graph_copy(const Graph *g, Graph *made) {
-    *made = *g;
-    made->count = made->room = made->bytes = 0;
-    made->entry = NULL;
-    made->points = malloc((g->count + 1) * sizeof *made->points);
-    if (!made->points) return -1;
-    made->room = g->count + 1;
-    for (size_t at = 0; at < g->count; at++) {
-        size_t size = point_bytes(g, g->points[at]->layers);
+int graph_copy(const Graph *g, Graph *copy) {
+    *copy = *g;
+    copy->count = copy->capacity = copy->bytes = 0;
+    copy->entry = NULL;
+    copy->points = malloc((g->count + 1) * sizeof *copy->points);
+    if (!copy->points) return -1;
+    copy->capacity = g->count + 1;
+    for (size_t n = 0; n < g->count; n++) {
+        size_t size = point_bytes(g, g->points[n]->layers);
         Point *p = malloc(size);
         if (!p) return -1;
-        memcpy(p, g->points[at], size);
+        memcpy(p, g->points[n], size);
         memset(p->links, 0, p->layers * sizeof *p->links);
-        made->points[made->count++] = p;
-        made->bytes += size;
+        copy->points[copy->count++] = p;
+        copy->bytes += size;
     }
-    for (size_t at = 0; at < g->count; at++)
-        for (uint32_t level = 0; level < g->points[at]->layers; level++) {
-            const Links *from = g->points[at]->links[level];
+    for (size_t n = 0; n < g->count; n++)
+        for (uint32_t level = 0; level < g->points[n]->layers; level++) {
+            const Links *from = g->points[n]->links[level];
             if (!from || !from->count) continue;
             Links *links = malloc(links_bytes(from->count));
             if (!links) return -1;
-            links->count = links->room = from->count;
-            for (uint32_t i = 0; i < from->count; i++) links->to[i] = made->points[from->to[i]->place];
-            made->points[at]->links[level] = links;
-            made->bytes += links_bytes(from->count);
+            links->count = links->capacity = from->count;
+            for (uint32_t i = 0; i < from->count; i++) links->to[i] = copy->points[from->to[i]->index];
+            copy->points[n]->links[level] = links;
+            copy->bytes += links_bytes(from->count);
         }
-    if (g->entry) made->entry = made->points[g->entry->place];
+    if (g->entry) copy->entry = copy->points[g->entry->index];
     return 0;
 }
 

@@ -1,58 +1,66 @@
-/* Who is near whom among vectors: node/types/vector_graph.py defines it, and says what each of these does.
+/* The HNSW graph of a vector set. node/types/vector_graph.py defines the algorithm, and this code gives the same results.
  *
- * All of it is called by one thread at a time, the one that holds Python's lock. */
-#ifndef HASHSLOT_GRAPH_H
-#define HASHSLOT_GRAPH_H
+ * Not thread-safe: callers hold the GIL. */
+#ifndef HASHSLOT_ALGORITHMS_HNSW_H
+#define HASHSLOT_ALGORITHMS_HNSW_H
 #include <stddef.h>
 #include <stdint.h>
 
 #define LAYERS_MAX 256
 
 typedef struct Point Point;
-typedef struct { uint32_t count, room; Point *to[]; } Links;
+/* A point's links in one layer. */
+typedef struct { uint32_t count, capacity; Point *to[]; } Links;
 
-/* One vector, which stands behind `links`. place: its own among `points`. seen: the last search that has looked at it. */
-struct Point { uint64_t id, seen; uint32_t place, layers; Links *links[]; };
+/* A node of the graph. Its vector is stored after `links`. `index` is its position in the graph's `points`, and
+ * `last_search` is the last search that visited it. */
+struct Point { uint64_t id, last_search; uint32_t index, layers; Links *links[]; };
 
-typedef struct { float distance; Point *point; } Near;
-/* Some of them, in the order of their distances unless it is said otherwise, of equal ones in that of their ids. */
-typedef struct { Near *at; size_t count, room; } Row;
+typedef struct { float distance; Point *point; } Neighbor;
+/* A growable list of neighbors. Results are sorted by distance, then by ID. */
+typedef struct { Neighbor *items; size_t count, capacity; } NeighborList;
 
 typedef struct {
     int kind;
-    size_t dimensions, size;            /* size: of a vector in bytes */
+    size_t dimensions, size;  /* size: bytes per vector */
     size_t width;
     Point **points;
-    size_t count, room;
+    size_t count, capacity;
     Point *entry;
     uint64_t searches;
-    size_t bytes;                       /* of all points and their links */
-    size_t in_layer[LAYERS_MAX];        /* how many points have this one for their top layer */
+    size_t bytes;  /* memory of all points and their links */
+    size_t top_layer_counts[LAYERS_MAX];  /* the number of points whose top layer is this one */
 } Graph;
 
-/* Whether a search may find a point; -1 when that can not be said, which ends the search. */
-typedef int (*Accepts)(void *asked, const Point *point);
+/* Return whether a search may return a point, or -1 on an error, which ends the search. */
+typedef int (*PointFilter)(void *context, const Point *point);
 
+/* Return the encoded vector of a point. */
 static inline char *point_vector(const Point *p) { return (char *)(p->links + p->layers); }
 
-/* These return 0, or -1 without memory (or when `accepts` has said so). `found` is the caller's to free. */
-int graph_nearest(Graph *g, const char *vector, size_t count, uint32_t level, Row *found);
-int graph_search(Graph *g, const char *vector, size_t effort, Accepts accepts, void *asked, size_t tries, Row *found);
+/* Find the `count` nearest points in a layer by comparing with all of them. Return 0, or -1 if out of memory. The caller
+ * frees `found->items`. */
+int graph_nearest(Graph *g, const char *vector, size_t count, uint32_t level, NeighborList *found);
+/* Find up to `effort` near points by following links. With the filter `accepts`, give up after about `tries` points.
+ * Return 0, or -1 if out of memory or the filter failed. The caller frees `found->items`. */
+int graph_search(Graph *g, const char *vector, size_t effort, PointFilter accepts, void *context, size_t tries, NeighborList *found);
 
-/* A new point without links; NULL without memory. */
-Point *graph_put(Graph *g, uint64_t id, const char *vector, uint32_t layers);
-/* The same with links to some that are near. */
-Point *graph_add(Graph *g, uint64_t id, const char *vector, uint32_t layers, size_t effort, int compares);
-/* A link to another point, one way. */
-int graph_point_to(Graph *g, Point *from, Point *to, uint32_t level);
-/* Whether each link is there once from both sides, as it has to be for all that follows. */
-int graph_is_whole(const Graph *g);
-/* Take a point out, free it, and link those around it with each other. */
+/* Add a point without links. Return NULL if out of memory. */
+Point *graph_add_unlinked(Graph *g, uint64_t id, const char *vector, uint32_t layers);
+/* Add a point and link it to near points, which are found by comparing with all if `exhaustive`. Return NULL if out of
+ * memory. */
+Point *graph_add(Graph *g, uint64_t id, const char *vector, uint32_t layers, size_t effort, int exhaustive);
+/* Add a one-way link. Return -1 if out of memory. */
+int graph_add_link(Graph *g, Point *from, Point *to, uint32_t level);
+/* Return whether every link exists exactly once in each direction, which the other functions rely on. */
+int graph_is_consistent(const Graph *g);
+/* Remove and free a point, and link its former neighbors to each other. Return nonzero if out of memory. */
 int graph_remove(Graph *g, Point *p);
-/* Make an equal graph of an empty one; -1 without memory. */
-int graph_copy(const Graph *g, Graph *made);
-/* Free the last `count` points, which have links to others still: nothing else can be done any more. */
+/* Copy a graph into the empty graph `copy`. Return -1 if out of memory. */
+int graph_copy(const Graph *g, Graph *copy);
+/* Free the last `count` points without unlinking them. After that, the graph can only be freed further. */
 void graph_free_some(Graph *g, size_t count);
+/* Free all points. */
 void graph_free(Graph *g);
 
 #endif

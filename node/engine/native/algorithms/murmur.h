@@ -1,6 +1,6 @@
-/* The hashes under the probabilistic types: node/types/digests.py says which they are. */
-#ifndef HASHSLOT_DIGESTS_H
-#define HASHSLOT_DIGESTS_H
+/* The MurmurHash2 variants that the probabilistic types use. node/types/murmur.py specifies them. */
+#ifndef HASHSLOT_ALGORITHMS_MURMUR_H
+#define HASHSLOT_ALGORITHMS_MURMUR_H
 #include <stddef.h>
 #include <stdint.h>
 

@@ -1,4 +1,4 @@
-# What the handlers of probabilistic types in Python would take long for.
+# Native versions of the hot functions of the probabilistic types.
 
 from libc.stdint cimport uint8_t
 
@@ -14,11 +14,15 @@ cdef extern from "algorithms/hyperloglog.h":
 
 
 def add_all(bytearray buffer not None, list elements not None, size_t sparse_max):
-    """`add_all` of node/types/hyperloglog.py."""
+    """Add `elements` to the HyperLogLog in `buffer`, like `add_all` in node/types/hyperloglog.py.
+
+    Return the number of register changes.
+    Raises: CorruptedError if the HyperLogLog is corrupt.
+    """
     cdef size_t size = len(buffer)
     cdef int changed = 0, result = 0
     cdef bytes element
-    # A sparse one may grow, up to a dense one; that is cut to its size again.
+    # A sparse HyperLogLog may grow to the dense size. The buffer is trimmed again below.
     if size < HLL_DENSE_SIZE or buffer[4]:
         PyByteArray_Resize(buffer, max(size, sparse_max, <size_t>HLL_DENSE_SIZE) + HLL_GROWTH)
     cdef uint8_t *hll = <uint8_t *>PyByteArray_AS_STRING(buffer)
@@ -36,10 +40,10 @@ def add_all(bytearray buffer not None, list elements not None, size_t sparse_max
 
 
 def murmur64(bytes text not None, uint64_t seed):
-    """`murmur64` of node/types/digests.py."""
+    """Return the 64-bit MurmurHash2 of `text`, as in node/types/murmur.py."""
     return c_murmur64(PyBytes_AS_STRING(text), PyBytes_GET_SIZE(text), seed)
 
 
 def murmur32(bytes text not None, uint32_t seed):
-    """`murmur32` of node/types/digests.py."""
+    """Return the 32-bit MurmurHash2 of `text`, as in node/types/murmur.py."""
     return c_murmur32(PyBytes_AS_STRING(text), PyBytes_GET_SIZE(text), seed)

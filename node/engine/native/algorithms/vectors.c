@@ -1,3 +1,4 @@
+/* Vector encodings and distances. algorithms/vectors.h documents the public functions. */
 #include "algorithms/vectors.h"
 
 #include <math.h>
@@ -8,107 +9,111 @@ typedef float floats __attribute__((vector_size(16)));
 
 enum { FLOATS = 4, STEPS = 127 };
 
-static float number_at(const char *numbers, size_t at)
+/* Return the i-th float of an unaligned array. */
+static float load_float(const char *numbers, size_t i)
 {
     float number;
-    memcpy(&number, numbers + at * sizeof number, sizeof number);
+    memcpy(&number, numbers + i * sizeof number, sizeof number);
     return number;
 }
 
-static float product_of_floats(size_t count, const char *one, const char *other)
+/* Return the dot product of two float vectors. */
+static float dot_floats(size_t count, const char *first, const char *second)
 {
-    floats sums = {0}, mine, theirs;
-    size_t at = 0;
-    for (; at + FLOATS <= count; at += FLOATS) {
-        memcpy(&mine, one + at * sizeof(float), sizeof mine);
-        memcpy(&theirs, other + at * sizeof(float), sizeof theirs);
-        sums += mine * theirs;
+    floats sums = {0}, a, b;
+    size_t i = 0;
+    for (; i + FLOATS <= count; i += FLOATS) {
+        memcpy(&a, first + i * sizeof(float), sizeof a);
+        memcpy(&b, second + i * sizeof(float), sizeof b);
+        sums += a * b;
     }
     float total = (sums[0] + sums[1]) + (sums[2] + sums[3]);
-    for (; at < count; at++)
-        total += number_at(one, at) * number_at(other, at);
+    for (; i < count; i++)
+        total += load_float(first, i) * load_float(second, i);
     return total;
 }
 
 #if defined(__GNUC__) && !defined(__clang__)
-__attribute__((optimize("O3"))) /* Several at a time, which Clang does anyway. */
+__attribute__((optimize("O3")))  /* vectorize, as Clang does by default */
 #endif
-static int32_t product_of_bytes(size_t count, const char *one, const char *other)
+static int32_t dot_int8(size_t count, const char *first, const char *second)
 {
     int32_t total = 0;
-    for (size_t at = 0; at < count; at++)
-        total += (int16_t)(int8_t)one[at] * (int16_t)(int8_t)other[at];
+    for (size_t i = 0; i < count; i++)
+        total += (int16_t)(int8_t)first[i] * (int16_t)(int8_t)second[i];
     return total;
 }
 
-static size_t differing_bits(size_t count, const char *one, const char *other)
+/* Return the number of bits in which two binary vectors differ. */
+static size_t hamming_distance(size_t count, const char *first, const char *second)
 {
     size_t found = 0;
-    for (size_t at = 0; at < count; at += 64) {
-        uint64_t mine, theirs;
-        memcpy(&mine, one + at / 8, sizeof mine);
-        memcpy(&theirs, other + at / 8, sizeof theirs);
-        found += (size_t)__builtin_popcountll(mine ^ theirs);
+    for (size_t i = 0; i < count; i += 64) {
+        uint64_t a, b;
+        memcpy(&a, first + i / 8, sizeof a);
+        memcpy(&b, second + i / 8, sizeof b);
+        found += (size_t)__builtin_popcountll(a ^ b);
     }
     return found;
 }
 
-float vector_distance(int kind, size_t count, const char *one, const char *other)
+float vector_distance(int kind, size_t count, const char *first, const char *second)
 {
     if (kind == VECTOR_BITS)
-        return (float)differing_bits(count, one, other) * 2 / (float)count;
+        return (float)hamming_distance(count, first, second) * 2 / (float)count;
     float product;
     if (kind == VECTOR_BYTES) {
-        float scale = number_at(one + count, 0) / STEPS * (number_at(other + count, 0) / STEPS);
-        product = (float)product_of_bytes(count, one, other) * scale;
+        float scale = load_float(first + count, 0) / STEPS * (load_float(second + count, 0) / STEPS);
+        product = (float)dot_int8(count, first, second) * scale;
     } else {
-        product = product_of_floats(count, one, other);
+        product = dot_floats(count, first, second);
     }
     float distance = 1 - product;
     return distance > 0 ? distance < 2 ? distance : 2 : 0;
 }
 
-static void store_bytes(size_t count, const char *given, float length, char *stored)
+/* Encode a vector, divided by `length`, as int8 values followed by the float that 127 stands for. */
+static void quantize_int8(size_t count, const char *input, float length, char *stored)
 {
     float range = 0;
-    for (size_t at = 0; at < count; at++) {
-        float size = fabsf(number_at(given, at) / length);
+    for (size_t i = 0; i < count; i++) {
+        float size = fabsf(load_float(input, i) / length);
         if (size > range)
             range = size;
     }
     float steps = range > 0 ? STEPS / range : 0;
-    for (size_t at = 0; at < count; at++) {
-        float step = number_at(given, at) / length * steps;
-        stored[at] = fabsf(step) < STEPS + 1 ? (char)lroundf(step) : 0; /* What is no number counts as 0. */
+    for (size_t i = 0; i < count; i++) {
+        float step = load_float(input, i) / length * steps;
+        stored[i] = fabsf(step) < STEPS + 1 ? (char)lroundf(step) : 0;  /* NaN becomes 0 */
     }
     memcpy(stored + count, &range, sizeof range);
 }
 
-float vector_store(int kind, size_t count, const char *given, char *stored)
+float vector_encode(int kind, size_t count, const char *input, char *stored)
 {
     float total = 0;
-    for (size_t at = 0; at < count; at++)
-        total += number_at(given, at) * number_at(given, at);
+    for (size_t i = 0; i < count; i++)
+        total += load_float(input, i) * load_float(input, i);
     float length = total > 0 ? sqrtf(total) : 1;
     if (kind == VECTOR_BYTES) {
-        store_bytes(count, given, length, stored);
+        quantize_int8(count, input, length, stored);
     } else if (kind == VECTOR_BITS) {
         memset(stored, 0, (count + 63) / 64 * 8);
-        for (size_t at = 0; at < count; at++)
-            stored[at / 8] |= (char)((number_at(given, at) > 0) << at % 8);
+        for (size_t i = 0; i < count; i++)
+            stored[i / 8] |= (char)((load_float(input, i) > 0) << i % 8);
     } else {
-        for (size_t at = 0; at < count; at++) {
-            float share = number_at(given, at) / length;
-            memcpy(stored + at * sizeof share, &share, sizeof share);
+        for (size_t i = 0; i < count; i++) {
+            float normalized = load_float(input, i) / length;
+            memcpy(stored + i * sizeof normalized, &normalized, sizeof normalized);
         }
     }
     return length;
 }
 
-void vector_project(size_t rows, size_t count, const char *matrix, const char *given, char *projected)
+void vector_project(size_t rows, size_t count, const char *matrix, const char *input, char *projected)
 {
     for (size_t row = 0; row < rows; row++) {
-        float product = product_of_floats(count, matrix + row * count * sizeof(float), given);
+        float product = dot_floats(count, matrix + row * count * sizeof(float), input);
         memcpy(projected + row * sizeof product, &product, sizeof product);
     }
 }

@@ -1,9 +1,9 @@
-# What vector sets in Python would take long for. (Included by core.pyx.)
+# Native versions of the hot parts of vector sets.
 
 cdef extern from "algorithms/vectors.h":
-    float vector_distance(int kind, size_t count, const char *one, const char *other)
-    float vector_store(int kind, size_t count, const char *given, char *stored)
-    void vector_project(size_t rows, size_t count, const char *matrix, const char *given, char *projected)
+    float vector_distance(int kind, size_t count, const char *first, const char *second)
+    float vector_encode(int kind, size_t count, const char *vector, char *stored)
+    void vector_project(size_t rows, size_t count, const char *matrix, const char *vector, char *projected)
 
 cdef extern from "algorithms/hnsw.h":
     enum:
@@ -15,70 +15,80 @@ cdef extern from "algorithms/hnsw.h":
         uint64_t id
         uint32_t layers
         Links **links
-    ctypedef struct Near:
+    ctypedef struct Neighbor:
         float distance
         Point *point
-    ctypedef struct Row:
-        Near *at
-        size_t count, room
-    ctypedef struct Points "Graph":
+    ctypedef struct NeighborList:
+        Neighbor *items
+        size_t count, capacity
+    ctypedef struct CGraph "Graph":
         int kind
-        size_t dimensions, size, width, count, room, bytes
+        size_t dimensions, size, width, count, capacity, bytes
         Point **points
         Point *entry
-    ctypedef int (*Accepts)(void *asked, const Point *point) noexcept
+    ctypedef int (*PointFilter)(void *context, const Point *point) noexcept
     char *point_vector(const Point *p)
-    int graph_nearest(Points *g, const char *vector, size_t count, uint32_t level, Row *found)
-    int graph_search(Points *g, const char *vector, size_t effort, Accepts accepts, void *asked, size_t tries, Row *found)
-    Point *graph_put(Points *g, uint64_t id, const char *vector, uint32_t layers)
-    Point *graph_add(Points *g, uint64_t id, const char *vector, uint32_t layers, size_t effort, bint compares)
-    int graph_point_to(Points *g, Point *a, Point *b, uint32_t level)
-    bint graph_is_whole(const Points *g)
-    int graph_remove(Points *g, Point *p)
-    int graph_copy(const Points *g, Points *made)
-    void graph_free_some(Points *g, size_t count)
-    void graph_free(Points *g)
+    int graph_nearest(CGraph *g, const char *vector, size_t count, uint32_t level, NeighborList *found)
+    int graph_search(
+        CGraph *g, const char *vector, size_t effort, PointFilter accepts, void *context, size_t tries, NeighborList *found
+    )
+    Point *graph_add_unlinked(CGraph *g, uint64_t id, const char *vector, uint32_t layers)
+    Point *graph_add(CGraph *g, uint64_t id, const char *vector, uint32_t layers, size_t effort, bint compares)
+    int graph_add_link(CGraph *g, Point *a, Point *b, uint32_t level)
+    bint graph_is_consistent(const CGraph *g)
+    int graph_remove(CGraph *g, Point *p)
+    int graph_copy(const CGraph *g, CGraph *copy)
+    void graph_free_some(CGraph *g, size_t count)
+    void graph_free(CGraph *g)
 
 
-def encode_vector(int kind, bytes given not None, size_t size):
-    """`stored` of node/types/vector_graph.py. size: how many bytes it takes."""
-    cdef bytes kept = PyBytes_FromStringAndSize(NULL, size)
-    cdef float length = vector_store(kind, PyBytes_GET_SIZE(given) // 4, PyBytes_AS_STRING(given), PyBytes_AS_STRING(kept))
-    return kept, length
+def encode_vector(int kind, bytes vector not None, size_t size):
+    """Return the floats in `vector` normalized and encoded as `kind` in `size` bytes, and their original length.
+
+    Same as `quantize_vector` in node/types/vector_graph.py.
+    """
+    cdef bytes encoded = PyBytes_FromStringAndSize(NULL, size)
+    cdef float length = vector_encode(
+        kind, PyBytes_GET_SIZE(vector) // 4, PyBytes_AS_STRING(vector), PyBytes_AS_STRING(encoded)
+    )
+    return encoded, length
 
 
-def project_vector(bytes matrix not None, bytes given not None):
-    """`projected` of node/types/vector_graph.py."""
-    cdef Py_ssize_t rows = PyBytes_GET_SIZE(matrix) // PyBytes_GET_SIZE(given)
+def project_vector(bytes matrix not None, bytes vector not None):
+    """Return the product of a row-major `matrix` and `vector`. Same as `project_vector` in node/types/vector_graph.py."""
+    cdef Py_ssize_t rows = PyBytes_GET_SIZE(matrix) // PyBytes_GET_SIZE(vector)
     cdef bytes found = PyBytes_FromStringAndSize(NULL, rows * 4)
-    vector_project(rows, PyBytes_GET_SIZE(given) // 4, PyBytes_AS_STRING(matrix), PyBytes_AS_STRING(given), PyBytes_AS_STRING(found))
+    vector_project(
+        rows, PyBytes_GET_SIZE(vector) // 4, PyBytes_AS_STRING(matrix), PyBytes_AS_STRING(vector), PyBytes_AS_STRING(found)
+    )
     return found
 
 
-cdef class Asking:
-    """Whom a search asks which points may be found, and what went wrong with that."""
+cdef class SearchFilter:
+    """The Python filter of a search, and the exception that it raised, if any."""
 
     cdef object accepts, error
 
 
-cdef int is_accepted(void *asked, const Point *point) noexcept:
-    cdef Asking asking = <Asking>asked
+cdef int call_search_filter(void *context, const Point *point) noexcept:
+    """Call the `SearchFilter` at `context` for a point. Return 1 or 0, or -1 after storing an exception."""
+    cdef SearchFilter search_filter = <SearchFilter>context
     try:
-        return 1 if asking.accepts(point.id) else 0
+        return 1 if search_filter.accepts(point.id) else 0
     except BaseException as error:
-        asking.error = error
+        search_filter.error = error
         return -1
 
 
 cdef class NativeVectorGraph:
-    """`Graph` of node/types/vector_graph.py."""
+    """The native version of `HnswGraph` in node/types/vector_graph.py, which documents the public methods."""
 
-    cdef Points graph
-    cdef dict points            # by number: the address of its Point
+    cdef CGraph graph
+    cdef dict points  # point ID -> address of its Point
 
     def __cinit__(self, int kind, size_t dimensions, size_t width):
         from hashslot.node.types.vector_graph import compute_vector_size
-        cdef Points *graph = &self.graph
+        cdef CGraph *graph = &self.graph
         graph.kind, graph.dimensions, graph.width = kind, dimensions, width
         graph.size = compute_vector_size(kind, dimensions)
         self.points = {}
@@ -90,71 +100,86 @@ cdef class NativeVectorGraph:
         return self.graph.count
 
     def __sizeof__(self):
-        return object.__sizeof__(self) + self.points.__sizeof__() + self.graph.room * sizeof(Point *) + self.graph.bytes
+        return object.__sizeof__(self) + self.points.__sizeof__() + self.graph.capacity * sizeof(Point *) + self.graph.bytes
 
     @property
     def entry(self):
         return self.graph.entry.id if self.graph.entry != NULL else 0
 
-    cdef Point *point(self, number) except NULL:
+    cdef Point *get_point(self, number) except NULL:
+        """Return the point with the ID `number`."""
         return <Point *><size_t>self.points[number]
 
-    cdef const char *text(self, bytes vector) except NULL:
+    cdef const char *checked_vector(self, bytes vector) except NULL:
+        """Return the bytes of an encoded vector after checking its size."""
         if PyBytes_GET_SIZE(vector) != <Py_ssize_t>self.graph.size:
-            raise ValueError("a vector of another size")
+            raise ValueError("the vector's size does not match the graph's dimensions")
         return PyBytes_AS_STRING(vector)
 
     def copy(self):
         cdef NativeVectorGraph copied = NativeVectorGraph(self.graph.kind, self.graph.dimensions, self.graph.width)
-        cdef size_t at
+        cdef size_t i
         if graph_copy(&self.graph, &copied.graph):
             raise MemoryError
-        for at in range(copied.graph.count):
-            copied.points[copied.graph.points[at].id] = <size_t>copied.graph.points[at]
+        for i in range(copied.graph.count):
+            copied.points[copied.graph.points[i].id] = <size_t>copied.graph.points[i]
         return copied
 
     def vector(self, number):
-        return PyBytes_FromStringAndSize(point_vector(self.point(number)), self.graph.size)
+        return PyBytes_FromStringAndSize(point_vector(self.get_point(number)), self.graph.size)
 
     def links(self, number):
-        cdef Point *point = self.point(number)
-        cdef uint32_t level, at
+        cdef Point *point = self.get_point(number)
+        cdef uint32_t level, i
         cdef list found = []
         for level in range(point.layers):
             found.append([] if point.links[level] == NULL else [
-                point.links[level].to[at].id for at in range(point.links[level].count)
+                point.links[level].to[i].id for i in range(point.links[level].count)
             ])
         return found
 
     def distances(self, bytes vector not None, numbers):
-        cdef const char *text = self.text(vector)
-        return [vector_distance(self.graph.kind, self.graph.dimensions, text, point_vector(self.point(one))) for one in numbers]
+        cdef const char *text = self.checked_vector(vector)
+        return [
+            vector_distance(self.graph.kind, self.graph.dimensions, text, point_vector(self.get_point(number)))
+            for number in numbers
+        ]
 
-    cdef list told(self, Row *row, bint failed, Asking asking):
-        """What was found; its memory is given back."""
-        cdef list found = [] if failed else [(row.at[at].distance, row.at[at].point.id) for at in range(row.count)]
-        free(row.at)
-        if asking is not None and asking.error is not None:
-            raise asking.error
+    cdef list take_results(self, NeighborList *neighbors, bint failed, SearchFilter search_filter):
+        """Convert search results to (distance, ID) tuples and free them.
+
+        Raise the filter's exception or MemoryError on failure.
+        """
+        cdef list found = [] if failed else [
+            (neighbors.items[i].distance, neighbors.items[i].point.id) for i in range(neighbors.count)
+        ]
+        free(neighbors.items)
+        if search_filter is not None and search_filter.error is not None:
+            raise search_filter.error
         if failed:
             raise MemoryError
         return found
 
     def search_exact(self, bytes vector not None, size_t count, uint32_t level=0):
-        cdef Row row = [NULL, 0, 0]
-        cdef const char *text = self.text(vector)
-        return self.told(&row, graph_nearest(&self.graph, text, count, level, &row) != 0, None)
+        cdef NeighborList neighbors = [NULL, 0, 0]
+        cdef const char *text = self.checked_vector(vector)
+        return self.take_results(&neighbors, graph_nearest(&self.graph, text, count, level, &neighbors) != 0, None)
 
     def search(self, bytes vector not None, size_t effort, accepts=None, size_t tries=0):
-        cdef Row row = [NULL, 0, 0]
-        cdef const char *text = self.text(vector)
-        cdef Asking asking = Asking()
-        cdef Accepts ask = NULL
+        cdef NeighborList neighbors = [NULL, 0, 0]
+        cdef const char *text = self.checked_vector(vector)
+        cdef SearchFilter search_filter = SearchFilter()
+        cdef PointFilter callback = NULL
         if accepts is not None:
-            asking.accepts, ask = accepts, is_accepted
-        return self.told(&row, graph_search(&self.graph, text, effort, ask, <void *>asking, tries, &row) != 0, asking)
+            search_filter.accepts, callback = accepts, call_search_filter
+        return self.take_results(
+            &neighbors,
+            graph_search(&self.graph, text, effort, callback, <void *>search_filter, tries, &neighbors) != 0,
+            search_filter,
+        )
 
-    cdef int keep(self, uint64_t number, Point *point) except -1:
+    cdef int register_point(self, uint64_t number, Point *point) except -1:
+        """Record a new point under the ID `number`. Raise MemoryError if `point` is NULL."""
         if point == NULL:
             raise MemoryError
         self.points[number] = <size_t>point
@@ -162,31 +187,31 @@ cdef class NativeVectorGraph:
 
     def add_unlinked(self, uint64_t number, bytes vector not None, uint32_t layers):
         if not 0 < layers <= LAYERS_MAX:
-            raise ValueError("so many layers are not kept")
-        self.keep(number, graph_put(&self.graph, number, self.text(vector), layers))
+            raise ValueError("the number of layers is out of range")
+        self.register_point(number, graph_add_unlinked(&self.graph, number, self.checked_vector(vector), layers))
 
     def set_links(self, number, list links not None):
-        cdef Point *point = self.point(number)
+        cdef Point *point = self.get_point(number)
         cdef uint32_t level
         for level in range(min(<Py_ssize_t>point.layers, len(links))):
             for other in links[level]:
-                if graph_point_to(&self.graph, point, self.point(other), level):
+                if graph_add_link(&self.graph, point, self.get_point(other), level):
                     raise MemoryError
 
     def has_symmetric_links(self):
-        return graph_is_whole(&self.graph)
+        return graph_is_consistent(&self.graph)
 
     def add(self, uint64_t number, bytes vector not None, uint32_t layers, size_t effort, bint compares):
-        self.keep(number, graph_add(&self.graph, number, self.text(vector), layers, effort, compares))
+        self.register_point(number, graph_add(&self.graph, number, self.checked_vector(vector), layers, effort, compares))
 
     def remove(self, number):
-        cdef Point *point = self.point(number)
+        cdef Point *point = self.get_point(number)
         del self.points[number]
         if graph_remove(&self.graph, point):
             raise MemoryError
 
     def free(self, size_t count):
-        """Free so many points of a graph that nobody needs any more; None when all is done."""
+        """Free up to `count` points of a dropped graph. Return None when done."""
         graph_free_some(&self.graph, count)
         while count and self.points:
             self.points.popitem()

@@ -1,20 +1,20 @@
-"""Objects in Python that C counts in: counted.h."""
+"""Cython declarations for bridge/counters.h and bridge/pyclass.h, which document them."""
 
 from libc.stdint cimport int64_t
 
 cdef extern from "bridge/counters.h":
-    ctypedef struct Class:
+    ctypedef struct ClassLayout:
         pass
-    Class COMMAND, STATS, CLIENT, GUARD, CONTEXT
+    ClassLayout COMMAND, STATS, CLIENT, GUARD, CONTEXT
     int CALLS, NSEC
-    int INPUT_BYTES, OUTPUT_BYTES, READS, WRITES, HITS, MISSES, EVICTED, TURNS, TURNS_NS, STATS_SLOTS
-    int LAST_SEEN, LAST_REQUEST, WRITE_OFFSET, UNUSUAL, CLIENT_DATABASE, RESP, SENT
-    int UNTIL, ANSWERS, ASKS, BEHIND
+    int INPUT_BYTES, OUTPUT_BYTES, READS, WRITES, HITS, MISSES, EVICTED, ITERATIONS, ITERATIONS_NS, STATS_ATTRS
+    int LAST_SEEN, LAST_REQUEST, WRITE_OFFSET, SLOW_PATH_FLAGS, CLIENT_DATABASE, RESP, SENT
+    int LEASE_END, WRITE_REPLIES_UNTIL, REPORT_WRITES_AT, UNSENT_SINCE
     int NOW
-    int counted_find() except -1
-    int slot_set(object owner, const Class *of, int slot, int64_t number) except -1
-    int slot_add(object owner, const Class *of, int slot, int64_t more) except -1
-    void slot_put(object owner, const Class *of, int slot, object value)
-    int64_t slot_number(object owner, const Class *of, int slot)
-    int64_t slot_time(object owner, const Class *of, int slot)
-    int backlog_add(object backlog, const char *data, size_t size) except -1
+    int resolve_counter_classes() except -1
+    int attr_set_int(object owner, const ClassLayout *layout, int attr, int64_t number) except -1
+    int attr_add_int(object owner, const ClassLayout *layout, int attr, int64_t amount) except -1
+    void attr_set(object owner, const ClassLayout *layout, int attr, object value)
+    int64_t attr_get_int(object owner, const ClassLayout *layout, int attr)
+    int64_t attr_get_time_ns(object owner, const ClassLayout *layout, int attr)
+    int backlog_append(object backlog, const char *data, size_t size) except -1

@@ -1,86 +1,86 @@
-"""The native way of a request in C: requests.h says what each of these is."""
+"""Cython declarations for net/requests.h, net/tracking.h and net/acl.h, which document them."""
 
 from cpython.ref cimport PyObject
 from libc.stdint cimport int64_t, uint64_t
 
-from c_engine cimport Buffer, Call, Command, Native, Request, Slots, Table
+from c_engine cimport Buffer, Call, Command, HandlerSpec, Request, SlotTables, Table
 
 cdef extern from "net/tracking.h":
-    ctypedef struct Cached:
-        bint any
-        int64_t keys
+    ctypedef struct TrackingFilter:
+        bint active
+        int64_t key_count
         Buffer prefixes
         Buffer changed
-    int cached_count(Cached *cached, const char *key, size_t size, int by)
-    void cached_forget(Cached *cached)
-    int cached_add(Buffer *buffer, const char *text, size_t size)
+    int tracking_count_key(TrackingFilter *filter, const char *key, size_t size, int delta)
+    void tracking_clear_keys(TrackingFilter *filter)
+    int tracking_append(Buffer *buffer, const char *text, size_t size)
 
 cdef extern from "net/acl.h":
-    int COMMANDS, ASK, NO_KEYS
-    ctypedef struct Pattern:
+    int COMMANDS_MAX, CHECK_IN_PYTHON, NO_KEYS
+    ctypedef struct KeyPattern:
         const char *text
         size_t size
         int access
-        bint is_open
-    ctypedef struct Granted:
+        bint is_prefix
+    ctypedef struct AclRules:
         signed char *needs
-        bint every_key
+        bint all_keys
         int count
-        Pattern *patterns
+        KeyPattern *patterns
 
 cdef extern from "net/requests.h":
-    int AWAITED, REPLIES_ENOUGH
-    int all_commands(Command **first)
-    void forget_spellings()
-    const Native *const GROUPS[]
-    enum Reading:
-        WHOLE, UNFINISHED, ODD
+    int OBSERVERS_MAX, REPLY_BYTES_MAX
+    int get_commands(Command **first)
+    void clear_command_cache()
+    const HandlerSpec *const HANDLER_GROUPS[]
+    enum ParseStatus:
+        COMPLETE, INCOMPLETE, IRREGULAR
     ctypedef struct Batch:
         Request *requests
         int count
-        Reading next
+        ParseStatus status
         size_t missing
-    ctypedef struct Notable:
+    ctypedef struct RequestCost:
         uint64_t ticks, request, reply
     ctypedef struct SlotCosts:
         uint64_t *ns
         uint64_t *received
         uint64_t *sent
-        size_t copies
+        size_t replica_count
     ctypedef struct Engine:
         Call call
         const unsigned char *served
         const unsigned char *readable
-        const unsigned char *watched
-        bint readonly, reads, writes
-        const Granted *granted
-        PyObject **awaited
-        int awaited_count
+        const unsigned char *migrating
+        bint readonly, reads_allowed, writes_allowed
+        const AclRules *acl
+        PyObject **observed_keys
+        int observer_count
         PyObject *database
         int64_t hits, misses, changes
         int64_t evicted, heap_max
-        int evicts, samples
+        int evict_policy, samples
         uint64_t evict_ticks
         int64_t evict_reached
-        bint removes_lazily
-        Cached cached
+        bint lazy_eviction
+        TrackingFilter tracking
         double ns_per_tick
-        bint counts_spans, is_notable
-        int together, noted
-        Notable notable, last
+        bint tracks_latency, must_log
+        int timing_group, log_index
+        RequestCost log_threshold, last_cost
         SlotCosts costs
-        Command *touched
+        Command *unflushed_commands
         Buffer stream
         Batch batch
-    void read_requests(Engine *engine, const char *chunk, size_t size, size_t at)
-    ctypedef struct Sent:
+    void parse_batch(Engine *engine, const char *chunk, size_t size, size_t offset)
+    ctypedef struct ReceivedChunk:
         const char *chunk
         ssize_t size
-        const Slots *slots
-    void ask_for_first(Engine *engine, Sent *sent, int count)
-    int serve_requests(Engine *engine, int first, const char *chunk)
-    bint serve_one(Engine *engine, Request *request, const Table *table)
-    void count_spans(const Engine *engine, uint64_t *spans, uint64_t ticks, int calls)
-    bint make_room(Engine *engine)
-    bint is_for_python(const Engine *engine, const Request *request)
+        const SlotTables *slots
+    void prefetch_first_requests(Engine *engine, ReceivedChunk *chunks, int count)
+    int execute_batch(Engine *engine, int first, const char *chunk)
+    bint execute_script_call(Engine *engine, Request *request, const Table *table)
+    void record_latency(const Engine *engine, uint64_t *histogram, uint64_t ticks, int calls)
+    bint evict_keys(Engine *engine)
+    bint needs_slow_path(const Engine *engine, const Request *request)
     uint64_t ticks_now()

@@ -1,4 +1,4 @@
-"""What the sockets' code asks of the system: system.h."""
+"""Cython declarations for net/system.h."""
 
 from libc.stdint cimport int64_t, uint32_t
 
@@ -15,7 +15,7 @@ cdef extern from "net/system.h" nogil:
     ssize_t recv(int fd, void *to, size_t size, int flags)
     ssize_t send(int fd, const void *data, size_t size, int flags)
     int close(int fd)
-    bint has_left(int fd)
+    bint is_send_queue_empty(int fd)
     int MSG_NOSIGNAL, CLOCK_MONOTONIC, CLOCK_REALTIME
     void sleep_ns(long ns)
     int64_t clock_ns(int clock)

@@ -1,60 +1,67 @@
-# What native serving counts is told to the objects in Python that INFO and its kin show: before any Python code can look.
+# Flushes the counters of the fast path to the Python objects that INFO and related commands read, before any Python code
+# runs.
 
-cdef uint64_t *spans_at(spans) except NULL:
-    """Where a `Spans` of node/engine/spans.py counts, for as long as it lives."""
-    return <uint64_t *><size_t>spans.counts.buffer_info()[0]
+cdef uint64_t *histogram_buckets(histogram) except NULL:
+    """Return the bucket array of a `LatencyHistogram` (node/engine/histogram.py).
+
+    The pointer is valid for as long as that object lives.
+    """
+    return <uint64_t *><size_t>histogram.counts.buffer_info()[0]
 
 
-cdef class Counters:
-    """What was counted since Python was told last. `stats` is by the slots of node.engine.stats.Stats."""
+cdef class NativeCounters:
+    """The counts since the last flush. `pending` is indexed like the attributes of STATS in bridge/counters.h."""
 
     cdef object node, stats
-    cdef int64_t[16] counted
-    cdef int64_t began_ns
-    cdef uint64_t began_ticks
-    cdef double ns_per_tick     # how long the unit of `ticks_now` is
+    cdef int64_t[16] pending
+    cdef int64_t start_ns
+    cdef uint64_t start_ticks
+    cdef double ns_per_tick  # the unit of `ticks_now`
 
     def __cinit__(self, node):
-        counted_find()
+        resolve_counter_classes()
         self.node, self.stats = node, node.stats
-        self.began_ns, self.began_ticks = clock_ns(CLOCK_MONOTONIC), ticks_now()
-        while clock_ns(CLOCK_MONOTONIC) - self.began_ns < 100000:   # A tenth of a millisecond tells it to one in a thousand.
+        self.start_ns, self.start_ticks = clock_ns(CLOCK_MONOTONIC), ticks_now()
+        while clock_ns(CLOCK_MONOTONIC) - self.start_ns < 100000:  # 0.1 ms calibrates to one part in a thousand
             pass
-        self.measure()
+        self.calibrate()
 
-    cdef int measure(self) except -1:
-        """The longer this process runs, the better the unit is known."""
-        cdef uint64_t ticks = ticks_now() - self.began_ticks
+    cdef int calibrate(self) except -1:
+        """Compute `ns_per_tick` from the time and the ticks that have elapsed since this object was created."""
+        cdef uint64_t ticks = ticks_now() - self.start_ticks
         if ticks:
-            self.ns_per_tick = <double>(clock_ns(CLOCK_MONOTONIC) - self.began_ns) / <double>ticks
+            self.ns_per_tick = <double>(clock_ns(CLOCK_MONOTONIC) - self.start_ns) / <double>ticks
         return 0
 
-    cdef int64_t ns_of(self, uint64_t ticks) noexcept:
+    cdef int64_t ticks_to_ns(self, uint64_t ticks) noexcept:
+        """Convert a duration from ticks to nanoseconds."""
         return <int64_t>(ticks * self.ns_per_tick)
 
-    cdef int tell(self, Engine *engine) except -1:
-        cdef int slot
-        self.counted[HITS], self.counted[MISSES] = engine.hits, engine.misses
-        self.counted[EVICTED] = engine.evicted
+    cdef int flush_to_python(self, Engine *engine) except -1:
+        """Add all pending counts to their Python objects and reset them."""
+        cdef int attr
+        self.pending[HITS], self.pending[MISSES] = engine.hits, engine.misses
+        self.pending[EVICTED] = engine.evicted
         engine.hits = engine.misses = engine.evicted = 0
-        for slot in range(STATS_SLOTS):
-            slot_add(self.stats, &STATS, slot, self.counted[slot])
-            self.counted[slot] = 0
+        for attr in range(STATS_ATTRS):
+            attr_add_int(self.stats, &STATS, attr, self.pending[attr])
+            self.pending[attr] = 0
         if engine.changes:
             self.node.dirty += engine.changes
             engine.changes = 0
-        while engine.touched != NULL:
-            self.tell_command(engine, engine.touched)
-            engine.touched = engine.touched.next
+        while engine.unflushed_commands != NULL:
+            self.flush_command(engine, engine.unflushed_commands)
+            engine.unflushed_commands = engine.unflushed_commands.next
         return 0
 
-    cdef int tell_command(self, Engine *engine, Command *command) except -1:
-        slot_add(<object>command.python, &COMMAND, CALLS, command.calls)
-        slot_add(<object>command.python, &COMMAND, NSEC, self.ns_of(command.ticks))
-        if command.spans == NULL:      # The first calls are counted here, with what they took on average.
-            spans = (<object>command.python).get_or_create_histogram()
-            command.spans = spans_at(spans)
-            if engine.counts_spans:
-                spans.add(self.ns_of(command.ticks) // command.calls, command.calls)
+    cdef int flush_command(self, Engine *engine, Command *command) except -1:
+        """Add a command's pending calls and time to its Python object and reset them."""
+        attr_add_int(<object>command.python, &COMMAND, CALLS, command.calls)
+        attr_add_int(<object>command.python, &COMMAND, NSEC, self.ticks_to_ns(command.ticks))
+        if command.histogram == NULL:  # no histogram yet: record these first calls at their average duration
+            histogram = (<object>command.python).get_or_create_histogram()
+            command.histogram = histogram_buckets(histogram)
+            if engine.tracks_latency:
+                histogram.add(self.ticks_to_ns(command.ticks) // command.calls, command.calls)
         command.calls = command.ticks = 0
         return 0

@@ -1,27 +1,32 @@
-/* Python's arrays of numbers (module array), which have no interface in C: what one looks like in memory, and changing one in place.
+/* The memory layout of Python's array.array, which has no C API, and functions that modify one in place.
  *
- * The layout has been the same in all versions of Python 3; arrays_known looks at a real one before anything relies on it. */
-#ifndef HASHSLOT_ARRAYS_H
-#define HASHSLOT_ARRAYS_H
+ * The layout has been the same in all versions of Python 3. array_layout_matches checks it on a real array before
+ * anything relies on it. */
+#ifndef HASHSLOT_BRIDGE_PYARRAY_H
+#define HASHSLOT_BRIDGE_PYARRAY_H
 #include "commands/handler.h"
 
 typedef struct {
-    PyObject_VAR_HEAD       /* its size: how many numbers there are */
+    PyObject_VAR_HEAD  /* its size is the number of items */
     char *items;            /* from PyMem_Malloc */
-    Py_ssize_t room;        /* for how many numbers there is memory */
+    Py_ssize_t capacity;  /* allocated number of items */
     const void *type;
     PyObject *weak;
-    Py_ssize_t exports;     /* who looks into it: it must not move meanwhile */
-} Array;
+    Py_ssize_t exports;  /* number of buffer views; `items` must not move while there are any */
+} ArrayObject;
 
-int arrays_known(void);
+/* Return whether array.array has the layout of ArrayObject in this interpreter. */
+int array_layout_matches(void);
+/* Accessors for an array's length and items. */
 static inline Py_ssize_t array_size(PyObject *array) { return Py_SIZE(array); }
-static inline double *array_doubles(PyObject *array) { return (double *)(void *)((Array *)array)->items; }
-static inline int64_t *array_integers(PyObject *array) { return (int64_t *)(void *)((Array *)array)->items; }
-/* A new one of so many integers of 64 bits, all 0; NULL without memory. */
-PyObject *array_of_integers(Py_ssize_t size);
-/* Room for one more number of `width` bytes at `place`, the others moved away; NULL without memory, and nothing has changed. */
-void *array_open(PyObject *array, Py_ssize_t place, size_t width);
-void array_close(PyObject *array, Py_ssize_t place, size_t width);      /* take a number out */
+static inline double *array_doubles(PyObject *array) { return (double *)(void *)((ArrayObject *)array)->items; }
+static inline int64_t *array_integers(PyObject *array) { return (int64_t *)(void *)((ArrayObject *)array)->items; }
+/* Return a new array of `size` zeros of type int64, or NULL if out of memory. */
+PyObject *array_new_int64(Py_ssize_t size);
+/* Insert a gap for one item of `width` bytes at `index` and return its address. Return NULL if out of memory or if the
+ * array has buffer views (nothing is changed). */
+void *array_insert(PyObject *array, Py_ssize_t index, size_t width);
+/* Delete the item of `width` bytes at `index`. */
+void array_delete(PyObject *array, Py_ssize_t index, size_t width);
 
 #endif

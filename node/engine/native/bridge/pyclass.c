@@ -1,14 +1,14 @@
-/* Python's collections as C sees them: classes.h says what each of these does. */
+/* Access to Python objects and lists. bridge/pyclass.h documents the functions. */
 #include "bridge/pyclass.h"
 #include <structmember.h>
 
-int class_find(Class *class) {
+int class_resolve(ClassLayout *class) {
     PyObject *module = PyImport_ImportModule(class->module);
     PyObject *type = module ? PyObject_GetAttrString(module, class->name) : NULL;
     int missing = !type || !PyType_Check(type);
-    for (int slot = 0; !missing && slot < CLASS_SLOTS && class->slots[slot]; slot++) {
-        PyObject *member = PyObject_GetAttrString(type, class->slots[slot]);
-        if (member && Py_TYPE(member) == &PyMemberDescr_Type) class->at[slot] = ((PyMemberDescrObject *)member)->d_member->offset;
+    for (int attr = 0; !missing && attr < CLASS_ATTRS_MAX && class->slots[attr]; attr++) {
+        PyObject *member = PyObject_GetAttrString(type, class->slots[attr]);
+        if (member && Py_TYPE(member) == &PyMemberDescr_Type) class->offsets[attr] = ((PyMemberDescrObject *)member)->d_member->offset;
         else missing = 1;
         Py_XDECREF(member);
     }
@@ -18,40 +18,40 @@ int class_find(Class *class) {
         Py_XDECREF(type);
         return -1;
     }
-    class->type = (PyTypeObject *)type;      /* kept as long as the process lives, so that no other has its address */
+    class->type = (PyTypeObject *)type;  /* never released, so that no other type can reuse its address */
     return 0;
 }
 
-int all_made(PyObject **made, int count) {
+int check_all_created(PyObject **objects, int count) {
     int missing = 0;
-    for (int i = 0; i < count; i++) missing += !made[i];
+    for (int i = 0; i < count; i++) missing += !objects[i];
     if (!missing) return 1;
     PyErr_Clear();
-    for (int i = 0; i < count; i++) Py_XDECREF(made[i]);
+    for (int i = 0; i < count; i++) Py_XDECREF(objects[i]);
     return 0;
 }
 
 int call_method(PyObject *object, const char *name, PyObject *argument) {
-    PyObject *done = argument ? PyObject_CallMethod(object, name, "O", argument) : PyObject_CallMethod(object, name, NULL);
-    if (!done) PyErr_Clear();
-    Py_XDECREF(done);
-    return done != NULL;
+    PyObject *result = argument ? PyObject_CallMethod(object, name, "O", argument) : PyObject_CallMethod(object, name, NULL);
+    if (!result) PyErr_Clear();
+    Py_XDECREF(result);
+    return result != NULL;
 }
 
-int list_push(PyObject *list, Py_ssize_t place, PyObject *element) {
+int list_insert(PyObject *list, Py_ssize_t index, PyObject *element) {
     if (PyList_Append(list, element)) return -1;
     Py_DECREF(element);
-    PyObject **items = ((PyListObject *)list)->ob_item + place;
-    size_t behind = (size_t)(PyList_GET_SIZE(list) - 1 - place);
-    memmove(items + 1, items, behind * sizeof *items);
+    PyObject **items = ((PyListObject *)list)->ob_item + index;
+    size_t following = (size_t)(PyList_GET_SIZE(list) - 1 - index);
+    memmove(items + 1, items, following * sizeof *items);
     *items = element;
     return 0;
 }
 
-PyObject *list_take(PyObject *list, Py_ssize_t place) {
-    PyObject **items = ((PyListObject *)list)->ob_item + place, *taken = *items;
+PyObject *list_pop(PyObject *list, Py_ssize_t index) {
+    PyObject **items = ((PyListObject *)list)->ob_item + index, *element = *items;
     Py_ssize_t size = PyList_GET_SIZE(list) - 1;
-    memmove(items, items + 1, (size_t)(size - place) * sizeof *items);
+    memmove(items, items + 1, (size_t)(size - index) * sizeof *items);
     Py_SET_SIZE(list, size);
-    return taken;
+    return element;
 }

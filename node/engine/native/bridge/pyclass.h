@@ -1,64 +1,69 @@
-/* Collections that are Python objects, as C sees them: the classes of node/types/ and the places of their slots.
+/* Direct access from C to the attributes of Python objects, such as the collections of node/types/.
  *
- * An object of a class with __slots__ has its attributes at fixed offsets, which the class's member descriptors know. They are
- * looked up once, when the first such object comes by; from then on an attribute is one load. Each slot owns a reference to
- * what is in it, or is NULL where nothing was ever put.
- */
-#ifndef HASHSLOT_CLASSES_H
-#define HASHSLOT_CLASSES_H
+ * An instance of a class with __slots__ stores its attributes at fixed offsets, which the class's member descriptors
+ * record. The offsets are looked up once, on first use; after that, reading an attribute is a single load. Each attribute
+ * owns a reference to its value, or is NULL if it was never set. */
+#ifndef HASHSLOT_BRIDGE_PYCLASS_H
+#define HASHSLOT_BRIDGE_PYCLASS_H
 #include "commands/handler.h"
 
-#define CLASS_SLOTS 12
+#define CLASS_ATTRS_MAX 12
 
+/* Names a Python class and some of its __slots__. An attribute is identified by its index in `slots`. */
 typedef struct {
-    const char *module, *name, *slots[CLASS_SLOTS];
-    PyTypeObject *type;             /* NULL until it was looked up */
-    Py_ssize_t at[CLASS_SLOTS];     /* the offsets of `slots` */
-} Class;
+    const char *module, *name, *slots[CLASS_ATTRS_MAX];
+    PyTypeObject *type;  /* NULL until class_resolve has succeeded */
+    Py_ssize_t offsets[CLASS_ATTRS_MAX];  /* the offset of each of `slots` */
+} ClassLayout;
 
-int class_find(Class *class);       /* 0, or -1 when there is no such class or slot */
+/* Import the class and look up the offsets. Return 0, or -1 if the class or an attribute does not exist. */
+int class_resolve(ClassLayout *class);
 
-static inline int class_is(Class *class, PyObject *object) {
-    return (class->type || !class_find(class)) && Py_TYPE(object) == class->type;
+/* Return whether `object` is an instance of exactly this class, resolving the class on first use. */
+static inline int is_instance_of(ClassLayout *class, PyObject *object) {
+    return (class->type || !class_resolve(class)) && Py_TYPE(object) == class->type;
 }
 
-/* The Python object in an entry of kind OBJECT, which goes on owning it; NULL unless it is of this very class. */
-static inline PyObject *entry_instance(const Entry *e, Class *class) {
-    PyObject *held;
+/* Return the object in an entry (a borrowed reference) if it is an instance of exactly this class, otherwise NULL. */
+static inline PyObject *entry_instance(const Entry *e, ClassLayout *class) {
+    PyObject *object;
     if (entry_kind(e) != OBJECT) return NULL;
-    memcpy(&held, entry_value(e), sizeof held);
-    return class_is(class, held) ? held : NULL;
+    memcpy(&object, entry_value(e), sizeof object);
+    return is_instance_of(class, object) ? object : NULL;
 }
 
-/* What is in a slot; the object goes on owning it. */
-static inline PyObject *slot_get(PyObject *object, const Class *class, int slot) {
-    return *(PyObject **)((char *)object + class->at[slot]);
+/* Return an attribute's value (a borrowed reference). */
+static inline PyObject *attr_get(PyObject *object, const ClassLayout *class, int attr) {
+    return *(PyObject **)((char *)object + class->offsets[attr]);
 }
-/* Put something else in; the caller gives its reference away. */
-static inline void slot_put(PyObject *object, const Class *class, int slot, PyObject *value) {
-    PyObject **at = (PyObject **)((char *)object + class->at[slot]), *before = *at;
-    *at = value;
-    Py_XDECREF(before);
+/* Set an attribute, stealing the reference to `value`. */
+static inline void attr_set(PyObject *object, const ClassLayout *class, int attr, PyObject *value) {
+    PyObject **ptr = (PyObject **)((char *)object + class->offsets[attr]), *old = *ptr;
+    *ptr = value;
+    Py_XDECREF(old);
 }
-static inline void slot_clear(PyObject *object, const Class *class, int slot) {
-    if (slot_get(object, class, slot) != Py_None) slot_put(object, class, slot, Py_NewRef(Py_None));
+/* Set an attribute to None. */
+static inline void attr_set_none(PyObject *object, const ClassLayout *class, int attr) {
+    if (attr_get(object, class, attr) != Py_None) attr_set(object, class, attr, Py_NewRef(Py_None));
 }
-/* Numbers in slots, all of them within 64 bits. */
-static inline int64_t slot_number(PyObject *object, const Class *class, int slot) {
-    return PyLong_AsLongLong(slot_get(object, class, slot));
+/* Return an attribute whose value is an int that fits in 64 bits. */
+static inline int64_t attr_get_int(PyObject *object, const ClassLayout *class, int attr) {
+    return PyLong_AsLongLong(attr_get(object, class, attr));
 }
 
-/* Several objects were to be made before anything changes: whether all were. If not, the others are dropped again. */
-int all_made(PyObject **made, int count);
+/* Return whether none of `count` newly created objects is NULL. If one is, release the others and clear the exception.
+ * Handlers create all objects before they change anything. */
+int check_all_created(PyObject **objects, int count);
 
-/* Call a method for what it does, with one argument or NULL. False when it failed. */
+/* Call a method with one argument, or none if `argument` is NULL, and discard the result. Return false if it raised. */
 int call_method(PyObject *object, const char *name, PyObject *argument);
 
-/* Lists of bytes: an element, and its text. */
-static inline Text text_of(PyObject *bytes) { return (Text){PyBytes_AS_STRING(bytes), (size_t)PyBytes_GET_SIZE(bytes)}; }
-/* Put an element before all others, or take one out and give it to the caller. Moving addresses at once takes half the time of
- * list.insert. -1 without memory, and nothing has changed. */
-int list_push(PyObject *list, Py_ssize_t place, PyObject *element);
-PyObject *list_take(PyObject *list, Py_ssize_t place);
+/* Return a slice that borrows the contents of a bytes object. */
+static inline Slice bytes_as_slice(PyObject *bytes) { return (Slice){PyBytes_AS_STRING(bytes), (size_t)PyBytes_GET_SIZE(bytes)}; }
+/* Insert `element` at `index`, stealing the reference on success. One memmove takes half the time of list.insert. Return
+ * -1 if out of memory (nothing is changed). */
+int list_insert(PyObject *list, Py_ssize_t index, PyObject *element);
+/* Remove the element at `index` and return it. The caller owns the reference. */
+PyObject *list_pop(PyObject *list, Py_ssize_t index);
 
 #endif

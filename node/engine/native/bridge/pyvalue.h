@@ -1,25 +1,25 @@
-/* Values that are Python objects (kind OBJECT), as handlers in C see them. */
-#ifndef HASHSLOT_OBJECTS_H
-#define HASHSLOT_OBJECTS_H
+/* Helpers for values that are Python objects (entry kind OBJECT). */
+#ifndef HASHSLOT_BRIDGE_PYVALUE_H
+#define HASHSLOT_BRIDGE_PYVALUE_H
 #include "commands/handler.h"
 
-/* The object that an entry of kind OBJECT holds. The reference stays the entry's. */
+/* Return the object in an entry of kind OBJECT (a borrowed reference). */
 static inline PyObject *entry_object(const Entry *e) {
-    PyObject *held;
-    memcpy(&held, entry_value(e), sizeof held);
-    return held;
+    PyObject *object;
+    memcpy(&object, entry_value(e), sizeof object);
+    return object;
 }
 
-/* Whether a value is a string that was changed in place, a bytearray. */
-static inline int is_buffer(const Entry *e) { return entry_kind(e) == OBJECT && PyByteArray_CheckExact(entry_object(e)); }
+/* Return whether an entry holds a string in the form of a bytearray. */
+static inline int is_bytearray(const Entry *e) { return entry_kind(e) == OBJECT && PyByteArray_CheckExact(entry_object(e)); }
 
-/* A new bytearray of a text and more behind it; NULL without memory. */
-PyObject *buffer_with(const Text *text, const Text *more);
+/* Return a new bytearray of `text` followed by `suffix`, or NULL if out of memory. */
+PyObject *bytearray_concat(const Slice *text, const Slice *suffix);
 
-/* The request is over: of the chunk that has become a value only the value is left. */
-void cut_adopted(Call *call);
+/* After a request whose input chunk has become a value, trim the chunk to that value. */
+void trim_adopted_chunk(Call *call);
 
-/* Whether a value can be freed at once. Python frees the others, piece by piece where they are big. */
-static inline int is_quick_to_free(const Entry *e) { return entry_kind(e) != OBJECT || is_buffer(e); }
+/* Return whether a value can be freed at once. Python frees the others, incrementally if they are large. */
+static inline int is_quick_to_free(const Entry *e) { return entry_kind(e) != OBJECT || is_bytearray(e); }
 
 #endif

@@ -1,57 +1,58 @@
-/* Floating point numbers: doubles.h says what each of these does. */
+/* Parsing and formatting of floating-point numbers. commands/doubles.h documents the public functions. */
 #include "commands/doubles.h"
 #include <math.h>
 
-/* Reading ------------------------------------------------------------------------------------------------------------ */
+/* Parsing --------------------------------------------------------------------------------------------------------------- */
 
-#define PLAIN_MAX 32            /* longer texts are odd ones */
-#define EXACT_MAX (1ull << 53)  /* integers up to here are doubles */
+#define PLAIN_MAX 32  /* longer strings are left to Python */
+#define EXACT_MAX (1ull << 53)  /* integers up to this are exact as doubles */
 
-static int read_infinity(const char *text, size_t size, double *number) {
+/* Parse `inf` with an optional sign, ignoring case. Return false for anything else. */
+static int parse_infinity(const char *text, size_t size, double *number) {
     int sign = size == 4 && (*text == '-' || *text == '+');
-    Text word = {text + sign, size - (size_t)sign};
+    Slice rest = {text + sign, size - (size_t)sign};
     *number = sign && *text == '-' ? -INFINITY : INFINITY;
-    return is_word(&word, "INF");
+    return is_keyword(&rest, "INF");
 }
 
-int read_double(const char *text, size_t size, double *number) {
+int parse_double(const char *text, size_t size, double *number) {
     static const double tens[] = {1, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10, 1e11, 1e12, 1e13, 1e14, 1e15};
     if (!size || size > PLAIN_MAX) return 0;
     uint64_t value = 0;
-    int minus = *text == '-', digits = 0, behind = -1;      /* behind: digits behind the point, -1 before there was one */
-    for (size_t at = (size_t)minus; at < size; at++) {
-        unsigned digit = (unsigned)(text[at] - '0');
-        if (text[at] == '.' && behind < 0) behind = 0;
-        else if (digit > 9) return read_infinity(text, size, number);
+    int minus = *text == '-', digits = 0, decimals = -1;  /* decimals: digits after the point, or -1 before the point */
+    for (size_t pos = (size_t)minus; pos < size; pos++) {
+        unsigned digit = (unsigned)(text[pos] - '0');
+        if (text[pos] == '.' && decimals < 0) decimals = 0;
+        else if (digit > 9) return parse_infinity(text, size, number);
         else {
             if (digits++ < 18) value = value * 10 + digit;
-            behind += behind >= 0;
+            decimals += decimals >= 0;
         }
     }
     if (!digits) return 0;
-    if (behind < 0) behind = 0;
-    if (digits <= 18 && value <= EXACT_MAX && behind < 16) {
-        *number = (double)value / tens[behind];             /* of two exact numbers: rounded once, so it is the nearest */
+    if (decimals < 0) decimals = 0;
+    if (digits <= 18 && value <= EXACT_MAX && decimals < 16) {
+        *number = (double)value / tens[decimals];  /* both operands are exact, so the result is correctly rounded */
         if (minus) *number = -*number;
         return 1;
     }
-    char ended[PLAIN_MAX + 1];
-    memcpy(ended, text, size);
-    ended[size] = 0;
-    *number = PyOS_string_to_double(ended, NULL, NULL);
+    char terminated[PLAIN_MAX + 1];
+    memcpy(terminated, text, size);
+    terminated[size] = 0;
+    *number = PyOS_string_to_double(terminated, NULL, NULL);
     if (*number != -1 || !PyErr_Occurred()) return 1;
     PyErr_Clear();
     return 0;
 }
 
-/* Writing ------------------------------------------------------------------------------------------------------------ */
+/* Formatting ------------------------------------------------------------------------------------------------------------ */
 
-/* node/text/double_digits.py has the method, and computes these powers of ten from 10^-348 on, in steps of 10^8. */
+/* node/text/double_digits.py describes the algorithm and computes these powers of ten, from 10^-348 in steps of 10^8. */
 #define POWERS 87
 #define FIRST_POWER (-348)
 static struct { uint64_t mantissa; int exponent; } powers[POWERS];
 
-int doubles_known(void) {
+int init_double_formatting(void) {
     if (powers[0].mantissa) return 1;
     PyObject *module = PyImport_ImportModule("hashslot.node.text.double_digits");
     PyObject *list = module ? PyObject_GetAttrString(module, "_POWERS") : NULL;
@@ -68,70 +69,72 @@ int doubles_known(void) {
     return !failed;
 }
 
-/* The upper 64 bits of a product of two 64-bit mantissas, rounded. */
-static uint64_t product(uint64_t mantissa, uint64_t factor) {
+/* Return the upper 64 bits of the product of two 64-bit mantissas, rounded. */
+static uint64_t multiply_high(uint64_t mantissa, uint64_t factor) {
     return (uint64_t)(((unsigned __int128)mantissa * factor + (1ull << 63)) >> 64);
 }
 
-/* Lower the last digit while that comes nearer to the exact value and stays within bounds. */
-static void approach(char *last, uint64_t delta, uint64_t rest, uint64_t unit, uint64_t distance) {
+/* Decrement the last digit while that moves closer to the exact value and stays within bounds. */
+static void round_last_digit(char *last, uint64_t delta, uint64_t rest, uint64_t unit, uint64_t distance) {
     while (rest < distance && delta - rest >= unit && (rest + unit < distance || distance - rest > rest + unit - distance)) {
         --*last;
         rest += unit;
     }
 }
 
-/* Digits of high * 2^-shift until what is left is within `delta`; how many, and the exponent of the last one. */
-static int generate(char *digits, uint64_t high, uint64_t delta, uint64_t distance, int shift, int *exponent) {
-    uint64_t whole = high >> shift, part = high & ((1ull << shift) - 1), power = 1000000000;
+/* Write the digits of high * 2^-shift until the remainder is within `delta`. Return their count, and set *exponent to the
+ * exponent of the last one. */
+static int generate_digits(char *digits, uint64_t high, uint64_t delta, uint64_t distance, int shift, int *exponent) {
+    uint64_t whole = high >> shift, fraction = high & ((1ull << shift) - 1), power = 1000000000;
     int count = 0;
     for (*exponent = 9; *exponent >= 0; --*exponent, power /= 10) {
         if (whole / power || count) digits[count++] = (char)('0' + whole / power);
         whole %= power;
-        uint64_t rest = (whole << shift) + part;
+        uint64_t rest = (whole << shift) + fraction;
         if (rest <= delta) {
-            approach(digits + count - 1, delta, rest, power << shift, distance);
+            round_last_digit(digits + count - 1, delta, rest, power << shift, distance);
             return count;
         }
     }
     for (*exponent = -1;; --*exponent) {
-        part *= 10;
+        fraction *= 10;
         delta *= 10;
         distance *= 10;
-        if (part >> shift || count) digits[count++] = (char)('0' + (part >> shift));
-        part &= (1ull << shift) - 1;
-        if (part < delta) {
-            approach(digits + count - 1, delta, part, 1ull << shift, distance);
+        if (fraction >> shift || count) digits[count++] = (char)('0' + (fraction >> shift));
+        fraction &= (1ull << shift) - 1;
+        if (fraction < delta) {
+            round_last_digit(digits + count - 1, delta, fraction, 1ull << shift, distance);
             return count;
         }
     }
 }
 
-/* Digits of a positive finite number: it reads back from digits * 10^exponent. */
-static int digits_of(double number, char *digits, int *exponent) {
+/* Write the digits of a positive finite number, such that digits * 10^exponent parses back to it. Return their count. */
+static int double_to_digits(double number, char *digits, int *exponent) {
     uint64_t bits = load8(&number), fraction = bits & ((1ull << 52) - 1);
     int biased = (int)(bits >> 52), binary = biased ? biased - 1075 : -1074;
     uint64_t mantissa = biased ? fraction | 1ull << 52 : fraction;
-    int shift = __builtin_clzll(mantissa);          /* binary - shift: the exponent of all three that follow */
+    int shift = __builtin_clzll(mantissa);  /* binary - shift is the exponent of the three values below */
     uint64_t exact = mantissa << shift, upper = (2 * mantissa + 1) << (shift - 1);
     uint64_t lower = fraction ? (2 * mantissa - 1) << (shift - 1) : (4 * mantissa - 1) << (shift - 2);
     int index = ((int)(-(binary - shift + 87) * 0.30102999566398114) - FIRST_POWER) / 8, scaled;
     while ((scaled = binary - shift + powers[index].exponent + 64) < -60 || scaled > -32) index += scaled < -60 ? 1 : -1;
-    uint64_t factor = powers[index].mantissa, high = product(upper, factor) - 1, low = product(lower, factor) + 1;
-    int count = generate(digits, high, high - low, high - product(exact, factor), -scaled, exponent);
+    uint64_t factor = powers[index].mantissa, high = multiply_high(upper, factor) - 1, low = multiply_high(lower, factor) + 1;
+    int count = generate_digits(digits, high, high - low, high - multiply_high(exact, factor), -scaled, exponent);
     *exponent -= FIRST_POWER + index * 8;
     return count;
 }
 
-/* Digits and their exponent as text: with a point, or in scientific form when that is much shorter. */
-static int place_point(char *to, const char *digits, int count, int exponent) {
-    int scientific = count + exponent - 1, far = scientific < 0 ? -scientific : scientific, point = count + exponent;
-    if (exponent >= 0 && far < count + 7) {
+/* Format digits and their exponent with a decimal point, or in scientific notation if that is much shorter. Return the
+ * length. */
+static int format_digits(char *to, const char *digits, int count, int exponent) {
+    int scientific = count + exponent - 1, magnitude = scientific < 0 ? -scientific : scientific, point = count + exponent;
+    if (exponent >= 0 && magnitude < count + 7) {
         memcpy(to, digits, (size_t)count);
         memset(to + count, '0', (size_t)exponent);
         return point;
     }
-    if (exponent < 0 && (exponent > -7 || far < 4)) {
+    if (exponent < 0 && (exponent > -7 || magnitude < 4)) {
         int zeros = point > 0 ? 0 : 2 - point, before = point > 0 ? point : 0;
         memset(to, '0', (size_t)zeros);
         if (zeros) to[1] = '.';
@@ -149,12 +152,12 @@ static int place_point(char *to, const char *digits, int count, int exponent) {
     }
     to[size++] = 'e';
     to[size++] = scientific < 0 ? '-' : '+';
-    return size + write_number(to + size, far);
+    return size + format_int64(to + size, magnitude);
 }
 
-int write_double(char *to, double number) {
+int format_double(char *to, double number) {
     if (number >= -0x1p62 && number <= 0x1p62 && number == (double)(int64_t)number) {
-        if (number || !signbit(number)) return write_number(to, (int64_t)number);
+        if (number || !signbit(number)) return format_int64(to, (int64_t)number);
         memcpy(to, "-0", 2);
         return 2;
     }
@@ -164,18 +167,18 @@ int write_double(char *to, double number) {
         memcpy(to, "inf", 3);
         return minus + 3;
     }
-    if (number != number || !doubles_known()) return 0;
+    if (number != number || !init_double_formatting()) return 0;
     char digits[24];
-    count = digits_of(fabs(number), digits, &exponent);
+    count = double_to_digits(fabs(number), digits, &exponent);
     for (; digits[count - 1] == '0'; count--) exponent++;
-    return minus + place_point(to, digits, count, exponent);
+    return minus + format_digits(to, digits, count, exponent);
 }
 
 int reply_double(Call *call, double number) {
     char text[DOUBLE_TEXT_MAX + 3] = ",";
-    int size = write_double(text + 1, number);
+    int size = format_double(text + 1, number);
     if (!size) return DECLINED;
-    if (call->resp != 3) return reply_text(call, text + 1, (size_t)size);
+    if (call->resp != 3) return reply_bulk(call, text + 1, (size_t)size);
     memcpy(text + 1 + size, "\r\n", 2);
-    return reply_line(call, text, (size_t)size + 3);
+    return reply_raw(call, text, (size_t)size + 3);
 }

@@ -1,17 +1,19 @@
-/* Floating point numbers as clients write them and see them (scores). node/text/numbers.py defines both directions. */
-#ifndef HASHSLOT_DOUBLES_H
-#define HASHSLOT_DOUBLES_H
+/* Parsing and formatting of floating-point numbers (scores). node/text/numbers.py defines both directions. */
+#ifndef HASHSLOT_COMMANDS_DOUBLES_H
+#define HASHSLOT_COMMANDS_DOUBLES_H
 #include "commands/handler.h"
 
 #define DOUBLE_TEXT_MAX 32
 
-/* Read a plain number, digits with a minus and a point at most, or `inf`. False for anything else, right or wrong. */
-int read_double(const char *text, size_t size, double *number);
-/* Whether numbers can be written. The first call needs memory, so a handler asks before it changes anything. */
-int doubles_known(void);
-/* Write a number as replies have it; how many bytes, 0 when Python has to do it. */
-int write_double(char *to, double number);
-/* A score in a reply: a double for RESP3, a text for RESP2. */
+/* Parse a plain decimal number (digits, with an optional minus sign and point) or `inf`. Return false for anything else,
+ * valid or not. */
+int parse_double(const char *text, size_t size, double *number);
+/* Load the table that format_double needs, and return whether it is available. The first call allocates, so a handler
+ * calls this before it changes anything. */
+int init_double_formatting(void);
+/* Format a number as it appears in replies. Return its length, or 0 if Python must format it. */
+int format_double(char *to, double number);
+/* Reply with a score: a double in RESP3, a bulk string in RESP2. */
 int reply_double(Call *call, double number);
 
 #endif

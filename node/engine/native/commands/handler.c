@@ -1,39 +1,39 @@
-/* What all handlers use: keys, replies, numbers, words for the replicas. engine.h says what each does. */
+/* Helpers for handlers: key lookup, replies, integers and propagation. commands/handler.h documents the public functions. */
 #include <stdlib.h>
 #include "rdb/rdb.h"
 
-/* Buffers ------------------------------------------------------------------------------------------------------------ */
+/* Buffers --------------------------------------------------------------------------------------------------------------- */
 
 char *buffer_grow(Buffer *buffer, size_t size) {
-    size_t room = buffer->room ? buffer->room : 1024;
-    while (room - buffer->size < size) room *= 2;
-    char *at = realloc(buffer->at, room);
-    if (!at) return NULL;
-    buffer->at = at;
-    buffer->room = room;
-    return at + buffer->size;
+    size_t capacity = buffer->capacity ? buffer->capacity : 1024;
+    while (capacity - buffer->size < size) capacity *= 2;
+    char *ptr = realloc(buffer->data, capacity);
+    if (!ptr) return NULL;
+    buffer->data = ptr;
+    buffer->capacity = capacity;
+    return ptr + buffer->size;
 }
 
-int buffer_add(Buffer *buffer, const char *text, size_t size) {
-    char *to = buffer_room(buffer, size);
+int buffer_append(Buffer *buffer, const char *text, size_t size) {
+    char *to = buffer_reserve(buffer, size);
     if (!to) return -1;
     copy_bytes(to, text, size);
     buffer->size += size;
     return 0;
 }
 
-/* Keys --------------------------------------------------------------------------------------------------------------- */
+/* Keys ------------------------------------------------------------------------------------------------------------------ */
 
-int find_key(Call *call, Table *table, uint64_t hash, const Text *key, int writes, uint64_t **at) {
-    uint64_t *found = *at = table_find(table, hash, key->at, key->size);
+int find_key(Call *call, Table *table, uint64_t hash, const Slice *key, int writes, uint64_t **bucket) {
+    uint64_t *found = *bucket = table_find(table, hash, key->data, key->size);
     if (found) {
-        if (*found & WORD_DUE && entry_deadline(word_entry(*found)) <= call->now_ms) return 0;
-        if (writes && word_is_awaited(call->slots, *found)) {
-            int written = rdb_write_early(call->slots, found);
-            if (written < 0) call->unwritten = *key;
+        if (*found & BUCKET_HAS_EXPIRY && entry_expiry(bucket_entry(*found)) <= call->now_ms) return 0;
+        if (writes && is_snapshot_pending(call->slots, *found)) {
+            int written = rdb_save_before_change(call->slots, found);
+            if (written < 0) call->unsaved_key = *key;
             if (written <= 0) return 0;
         }
-        if (call->slots->clock && !call->slots->by_change) entry_set_clock(word_entry(*found), slots_used(call->slots, entry_clock(word_entry(*found))));
+        if (call->slots->clock && !call->slots->touch_on_write) entry_set_clock(bucket_entry(*found), next_access_clock(call->slots, entry_clock(bucket_entry(*found))));
     }
     if (!writes) {
         if (found) call->hits++;
@@ -42,76 +42,76 @@ int find_key(Call *call, Table *table, uint64_t hash, const Text *key, int write
     return 1;
 }
 
-int peek_key(Call *call, Table *table, uint64_t hash, const Text *key, uint64_t **at) {
-    uint64_t *found = *at = table_find(table, hash, key->at, key->size);
-    if (found && *found & WORD_DUE && entry_deadline(word_entry(*found)) <= call->now_ms) return 0;
+int peek_key(Call *call, Table *table, uint64_t hash, const Slice *key, uint64_t **bucket) {
+    uint64_t *found = *bucket = table_find(table, hash, key->data, key->size);
+    if (found && *found & BUCKET_HAS_EXPIRY && entry_expiry(bucket_entry(*found)) <= call->now_ms) return 0;
     if (found) call->hits++;
     else call->misses++;
     return 1;
 }
 
-int are_in_one_slot(const Call *call, const Request *r, int step) {
+int keys_share_slot(const Call *call, const Request *r, int step) {
     if (call->slots->count == 1 || r->argc <= 1 + step) return 1;
-    /* A key that begins as the first one does, up to the end of its hash tag, needs no sum of its own. */
-    const char *first = r->argv[1].at;
+    /* A key that matches the first key up to the end of its hash tag is in the same slot, so it needs no CRC. */
+    const char *first = r->argv[1].data;
     size_t tag_size;
-    const char *tag = hash_tag(first, r->argv[1].size, &tag_size);
-    size_t same = tag ? (size_t)(tag - first) + tag_size + 1 : SIZE_MAX;
+    const char *tag = find_hash_tag(first, r->argv[1].size, &tag_size);
+    size_t prefix_size = tag ? (size_t)(tag - first) + tag_size + 1 : SIZE_MAX;
     for (int i = 1 + step; i < r->argc; i += step) {
-        const Text *key = &r->argv[i];
-        if (key->size >= same && are_same(key->at, first, same)) continue;
-        if (slots_table(call->slots, key->at, key->size) != r->table) return 0;
+        const Slice *key = &r->argv[i];
+        if (key->size >= prefix_size && bytes_equal(key->data, first, prefix_size)) continue;
+        if (table_for_key(call->slots, key->data, key->size) != r->table) return 0;
     }
     return 1;
 }
 
-char *store_value(Call *call, Table *table, uint64_t hash, const Text *key, uint64_t *at, unsigned kind, size_t size,
-                  int64_t deadline, Entry **before) {
-    if (before) *before = NULL;
-    if (at) {
-        Entry *old = word_entry(*at);
-        if (!before && entry_kind(old) == kind && entry_size(old) == size && entry_deadline(old) == deadline) return entry_value(old);
-        Entry *made = entry_make(key->at, key->size, kind, size, deadline);
-        if (!made) return NULL;
-        made->meta |= old->meta >> CLOCK_SHIFT << CLOCK_SHIFT;
-        table_replace(call->slots, at, made);
-        if (before) *before = old;
+char *store_value(Call *call, Table *table, uint64_t hash, const Slice *key, uint64_t *bucket, unsigned kind, size_t size,
+                  int64_t expire_at, Entry **old_entry) {
+    if (old_entry) *old_entry = NULL;
+    if (bucket) {
+        Entry *old = bucket_entry(*bucket);
+        if (!old_entry && entry_kind(old) == kind && entry_value_size(old) == size && entry_expiry(old) == expire_at) return entry_value(old);
+        Entry *new_entry = entry_new(key->data, key->size, kind, size, expire_at);
+        if (!new_entry) return NULL;
+        new_entry->meta |= old->meta >> CLOCK_SHIFT << CLOCK_SHIFT;
+        table_replace(call->slots, bucket, new_entry);
+        if (old_entry) *old_entry = old;
         else entry_free(old);
-        return entry_value(made);
+        return entry_value(new_entry);
     }
-    Entry *made = entry_make(key->at, key->size, kind, size, deadline);
-    if (!made) return NULL;
-    if (table_put(call->slots, table, hash, made)) { entry_release(made); return NULL; }
-    return entry_value(made);
+    Entry *new_entry = entry_new(key->data, key->size, kind, size, expire_at);
+    if (!new_entry) return NULL;
+    if (table_insert(call->slots, table, hash, new_entry)) { entry_free_memory(new_entry); return NULL; }
+    return entry_value(new_entry);
 }
 
-void remove_key(Call *call, Table *table, uint64_t hash, uint64_t *at) {
-    Entry *old = word_entry(*at);
-    table_take(call->slots, table, hash, at);
+void remove_key(Call *call, Table *table, uint64_t hash, uint64_t *bucket) {
+    Entry *old = bucket_entry(*bucket);
+    table_remove(call->slots, table, hash, bucket);
     entry_free(old);
 }
 
-/* Numbers ------------------------------------------------------------------------------------------------------------ */
+/* Arguments ------------------------------------------------------------------------------------------------------------- */
 
-int write_number(char *to, int64_t number) {
+int format_int64(char *to, int64_t number) {
     char digits[20];
     int count = 0, size = 0;
-    uint64_t left = number < 0 ? -(uint64_t)number : (uint64_t)number;
+    uint64_t remaining = number < 0 ? -(uint64_t)number : (uint64_t)number;
     if (number < 0) to[size++] = '-';
-    do digits[count++] = (char)('0' + left % 10);
-    while (left /= 10);
+    do digits[count++] = (char)('0' + remaining % 10);
+    while (remaining /= 10);
     while (count) to[size++] = digits[--count];
     return size;
 }
 
-int read_number(const char *text, size_t size, int64_t *number) {
+int parse_int64(const char *text, size_t size, int64_t *number) {
     if (!size || size > 20 || text[0] > '9') return 0;
     int minus = text[0] == '-';
-    size_t at = (size_t)minus;
-    if (at == size || size - at > 19 || (text[at] == '0' && size > 1)) return 0;
+    size_t pos = (size_t)minus;
+    if (pos == size || size - pos > 19 || (text[pos] == '0' && size > 1)) return 0;
     uint64_t value = 0;
-    for (; at < size; at++) {
-        unsigned digit = (unsigned)(text[at] - '0');
+    for (; pos < size; pos++) {
+        unsigned digit = (unsigned)(text[pos] - '0');
         if (digit > 9) return 0;
         value = value * 10 + digit;
     }
@@ -120,41 +120,43 @@ int read_number(const char *text, size_t size, int64_t *number) {
     return 1;
 }
 
-int is_word(const Text *text, const char *word) {
-    size_t at = 0;
-    for (; at < text->size && word[at]; at++)
-        if ((text->at[at] & ~32) != word[at] && text->at[at] != word[at]) return 0;
-    return at == text->size && !word[at];
+int is_keyword(const Slice *arg, const char *keyword) {
+    size_t pos = 0;
+    for (; pos < arg->size && keyword[pos]; pos++)
+        if ((arg->data[pos] & ~32) != keyword[pos] && arg->data[pos] != keyword[pos]) return 0;
+    return pos == arg->size && !keyword[pos];
 }
 
-/* Replies ------------------------------------------------------------------------------------------------------------ */
+/* Replies --------------------------------------------------------------------------------------------------------------- */
 
-int reply_line(Call *call, const char *line, size_t size) { return buffer_add(call->out, line, size) ? DECLINED : DONE; }
+int reply_raw(Call *call, const char *line, size_t size) { return buffer_append(call->out, line, size) ? DECLINED : DONE; }
 
-/* Write `mark`, a number and a line break; returns what is behind. */
-static inline char *write_head(char *to, char mark, int64_t number) {
-    *to++ = mark;
+/* Write a RESP type byte, a number and CRLF. Return the address after them. */
+static inline char *write_header(char *to, char type, int64_t number) {
+    *to++ = type;
     if (number >= 0 && number < 10) *to++ = (char)('0' + number);
     else if (number >= 10 && number < 100) {
         *to++ = (char)('0' + number / 10);
         *to++ = (char)('0' + number % 10);
-    } else to += write_number(to, number);
+    } else to += format_int64(to, number);
     *to++ = '\r';
     *to++ = '\n';
     return to;
 }
 
-static int headed(Buffer *out, char mark, int64_t number) {
-    char *to = buffer_room(out, 24);
+/* Append a RESP type byte, a number and CRLF. Return -1 if out of memory. */
+static int append_header(Buffer *out, char type, int64_t number) {
+    char *to = buffer_reserve(out, 24);
     if (!to) return -1;
-    out->size += (size_t)(write_head(to, mark, number) - to);
+    out->size += (size_t)(write_header(to, type, number) - to);
     return 0;
 }
 
-static int bulk(Buffer *out, const char *text, size_t size) {
-    char *start = buffer_room(out, size + 26);
+/* Append a RESP bulk string. Return -1 if out of memory. */
+static int append_bulk(Buffer *out, const char *text, size_t size) {
+    char *start = buffer_reserve(out, size + 26);
     if (!start) return -1;
-    char *to = write_head(start, '$', (int64_t)size);
+    char *to = write_header(start, '$', (int64_t)size);
     copy_bytes(to, text, size);
     to[size] = '\r';
     to[size + 1] = '\n';
@@ -162,19 +164,19 @@ static int bulk(Buffer *out, const char *text, size_t size) {
     return 0;
 }
 
-int reply_number(Call *call, int64_t number) { return headed(call->out, ':', number) ? DECLINED : DONE; }
-int reply_text(Call *call, const char *text, size_t size) { return bulk(call->out, text, size) ? DECLINED : DONE; }
-int reply_nil(Call *call) { return call->resp == 3 ? reply_line(call, "_\r\n", 3) : reply_line(call, "$-1\r\n", 5); }
-int reply_array(Call *call, int64_t count) { return headed(call->out, '*', count) ? DECLINED : DONE; }
-int reply_set(Call *call, int64_t count) { return headed(call->out, call->resp == 3 ? '~' : '*', count) ? DECLINED : DONE; }
+int reply_integer(Call *call, int64_t number) { return append_header(call->out, ':', number) ? DECLINED : DONE; }
+int reply_bulk(Call *call, const char *text, size_t size) { return append_bulk(call->out, text, size) ? DECLINED : DONE; }
+int reply_nil(Call *call) { return call->resp == 3 ? reply_raw(call, "_\r\n", 3) : reply_raw(call, "$-1\r\n", 5); }
+int reply_array(Call *call, int64_t count) { return append_header(call->out, '*', count) ? DECLINED : DONE; }
+int reply_set(Call *call, int64_t count) { return append_header(call->out, call->resp == 3 ? '~' : '*', count) ? DECLINED : DONE; }
 int reply_map(Call *call, int64_t pairs) {
-    return headed(call->out, call->resp == 3 ? '%' : '*', call->resp == 3 ? pairs : 2 * pairs) ? DECLINED : DONE;
+    return append_header(call->out, call->resp == 3 ? '%' : '*', call->resp == 3 ? pairs : 2 * pairs) ? DECLINED : DONE;
 }
 
-/* For the replicas --------------------------------------------------------------------------------------------------- */
+/* Propagation ----------------------------------------------------------------------------------------------------------- */
 
-int told_begin(Call *call, int count) {
-    call->told_count++;
-    return headed(&call->told, '*', count);
+int propagate_begin(Call *call, int count) {
+    call->rewritten_count++;
+    return append_header(&call->rewritten, '*', count);
 }
-int told_text(Call *call, const char *text, size_t size) { return bulk(&call->told, text, size); }
+int propagate_arg(Call *call, const char *text, size_t size) { return append_bulk(&call->rewritten, text, size); }

@@ -1,57 +1,60 @@
-/* PUBLISH where nobody listens to patterns. node/commands/pubsub.py defines it, node/clients/pubsub.py what a message is. */
+/* Fast path for PUBLISH. node/commands/pubsub/commands.py defines the command, and node/clients/pubsub.py the message. */
 #include "bridge/pyclass.h"
 
 enum { SEND, RESP, CLOSING };
-static Class LISTENER = {"hashslot.node.engine.client", "Client", {"send", "resp", "closing"}, NULL, {0}};
+static ClassLayout SUBSCRIBER = {"hashslot.node.engine.client", "Client", {"send", "resp", "closing"}, NULL, {0}};
 
-/* The message as clients of a protocol get it; NULL without memory. */
-static PyObject *encoded(const Request *r, int resp) {
-    static Buffer room;
-    Call to = {.out = &room};
-    room.size = 0;
-    if (buffer_add(&room, resp == 3 ? ">3\r\n$7\r\nmessage\r\n" : "*3\r\n$7\r\nmessage\r\n", 17)) return NULL;
-    for (int i = 1; i < 3; i++) if (!reply_text(&to, r->argv[i].at, r->argv[i].size)) return NULL;
-    return PyBytes_FromStringAndSize(room.at, (Py_ssize_t)room.size);
+/* Return the message as new bytes in protocol version `resp`, or NULL if out of memory. */
+static PyObject *encode_message(const Request *r, int resp) {
+    static Buffer scratch;
+    Call to = {.out = &scratch};
+    scratch.size = 0;
+    if (buffer_append(&scratch, resp == 3 ? ">3\r\n$7\r\nmessage\r\n" : "*3\r\n$7\r\nmessage\r\n", 17)) return NULL;
+    for (int i = 1; i < 3; i++) if (!reply_bulk(&to, r->argv[i].data, r->argv[i].size)) return NULL;
+    return PyBytes_FromStringAndSize(scratch.data, (Py_ssize_t)scratch.size);
 }
 
-/* The end of a call for what it does. One who can not be reached keeps a message from nobody else. */
-static void finish(PyObject *done, PyObject *who) {
-    if (done) Py_DECREF(done);
-    else PyErr_WriteUnraisable(who);
+/* Release the result of a Python call, or log its exception. One failing subscriber must not keep the message from the
+ * others. */
+static void discard_result(PyObject *result, PyObject *context) {
+    if (result) Py_DECREF(result);
+    else PyErr_WriteUnraisable(context);
 }
 
-/* Send a message to these clients, each encoding made once. False without memory, and nobody has got anything. */
-static int send_all(const Request *r, PyObject *clients) {
-    PyObject *by_protocol[] = {encoded(r, 2), encoded(r, 3)};
-    if (!all_made(by_protocol, 2)) return 0;
+/* Send the message to a list of clients, encoding it once per protocol. Return false if out of memory (nothing is sent). */
+static int send_to_subscribers(const Request *r, PyObject *clients) {
+    PyObject *by_protocol[] = {encode_message(r, 2), encode_message(r, 3)};
+    if (!check_all_created(by_protocol, 2)) return 0;
     for (Py_ssize_t i = 0; i < PyList_GET_SIZE(clients); i++) {
         PyObject *client = PyList_GET_ITEM(clients, i);
-        if (!class_is(&LISTENER, client) || slot_get(client, &LISTENER, CLOSING) == Py_True) continue;
-        PyObject *data = by_protocol[slot_number(client, &LISTENER, RESP) == 3];
-        finish(PyObject_CallOneArg(slot_get(client, &LISTENER, SEND), data), client);
+        if (!is_instance_of(&SUBSCRIBER, client) || attr_get(client, &SUBSCRIBER, CLOSING) == Py_True) continue;
+        PyObject *data = by_protocol[attr_get_int(client, &SUBSCRIBER, RESP) == 3];
+        discard_result(PyObject_CallOneArg(attr_get(client, &SUBSCRIBER, SEND), data), client);
     }
     Py_DECREF(by_protocol[0]);
     Py_DECREF(by_protocol[1]);
     return 1;
 }
 
-static int publish(Call *call, Request *r) {
+/* Fast path for PUBLISH. Declines if there are any pattern subscriptions. */
+static int publish_command(Call *call, Request *r) {
     if (r->argc != 3 || !call->channels || PyDict_GET_SIZE(call->patterns)) return DECLINED;
-    if (!PyDict_GET_SIZE(call->channels) && (!call->spread || PyList_GET_SIZE(call->members) < 2)) {        /* Nobody listens at all. */
-        if (!call->spread) call->told_count = 1;
-        return reply_number(call, 0);
+    /* No subscribers and no other nodes. */
+    if (!PyDict_GET_SIZE(call->channels) && (!call->broadcast || PyList_GET_SIZE(call->cluster_nodes) < 2)) {
+        if (!call->broadcast) call->rewritten_count = 1;
+        return reply_integer(call, 0);
     }
-    PyObject *channel = PyBytes_FromStringAndSize(r->argv[1].at, (Py_ssize_t)r->argv[1].size);
+    PyObject *channel = PyBytes_FromStringAndSize(r->argv[1].data, (Py_ssize_t)r->argv[1].size);
     PyObject *found = channel ? PyDict_GetItemWithError(call->channels, channel) : NULL;
-    PyObject *clients = found ? PyDict_Keys(found) : NULL;      /* a copy: one who is sent something may leave */
+    PyObject *clients = found ? PyDict_Keys(found) : NULL;  /* a copy: sending may disconnect a client */
     int64_t count = found ? PyDict_GET_SIZE(found) : 0;
-    int failed = PyErr_Occurred() != NULL || !reply_number(call, count);
-    if (!call->spread) call->told_count = 1;
-    if (!failed && clients) failed = !send_all(r, clients);
+    int failed = PyErr_Occurred() != NULL || !reply_integer(call, count);
+    if (!call->broadcast) call->rewritten_count = 1;
+    if (!failed && clients) failed = !send_to_subscribers(r, clients);
     PyErr_Clear();
-    if (!failed && call->spread && PyList_GET_SIZE(call->members) > 1) {
-        PyObject *message = PyBytes_FromStringAndSize(r->argv[2].at, (Py_ssize_t)r->argv[2].size);
-        finish(message ? PyObject_CallFunctionObjArgs(call->spread, channel, message, Py_False, NULL) : NULL, call->spread);
+    if (!failed && call->broadcast && PyList_GET_SIZE(call->cluster_nodes) > 1) {
+        PyObject *message = PyBytes_FromStringAndSize(r->argv[2].data, (Py_ssize_t)r->argv[2].size);
+        discard_result(message ? PyObject_CallFunctionObjArgs(call->broadcast, channel, message, Py_False, NULL) : NULL, call->broadcast);
         Py_XDECREF(message);
     }
     Py_XDECREF(clients);
@@ -59,4 +62,4 @@ static int publish(Call *call, Request *r) {
     return failed ? DECLINED : DONE;
 }
 
-const Native PUBSUB[] = {{"PUBLISH", publish, 0}, {0}};
+const HandlerSpec PUBSUB_HANDLERS[] = {{"PUBLISH", publish_command, 0}, {0}};

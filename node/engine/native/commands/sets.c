@@ -1,338 +1,359 @@
-/* Sets for the usual case. node/commands/sets.py defines the commands, node/types/set.py the three forms: numbers in order,
- * members in one text, or in a table. What would turn one of the first two into a table is declined. */
+/* Fast paths for set commands. node/commands/sets/commands.py defines the commands, and node/types/set.py the three
+ * forms: an intset, members packed in one string, or a table.
+ *
+ * In addition to the cases in commands/handler.h, all handlers here decline for a small set whose encoding has not been
+ * chosen yet. Writes decline if they would convert a set to a table. */
 #include "bridge/pyclass.h"
 #include "store/fields.h"
 #include "store/packed.h"
 
-static Class SET_CLASS = {.module = "hashslot.node.types.set", .name = "Set", .slots = {"store", "table", "loaded"}};
+static ClassLayout SET_CLASS = {.module = "hashslot.node.types.set", .name = "Set", .slots = {"store", "table", "loaded"}};
 enum { STORE, TABLE, LOADED };
-enum { DIGITS = 20, NUMBERS_MAX = 1 << 30 };
+enum { DIGITS = 20, INTSET_MAX = 1 << 30 };
 
-/* A set as it was found. kind: SET or INTSET for one that is packed in its entry, OBJECT for one in a table. */
-typedef struct { unsigned kind; Text packed; Slots *members; } Found;
+/* A set that was looked up. `kind` is SET or INTSET if it is packed in its entry, or OBJECT if it is in a table. */
+typedef struct { unsigned kind; Slice packed; SlotTables *members; } SetView;
 
-/* Numbers in order ----------------------------------------------------------------------------------------------------- */
+/* Intsets --------------------------------------------------------------------------------------------------------------- */
 
-/* A packed INTSET: the width that its type code names, and what follows that. */
-static inline size_t width_of(const Text *packed) { return *packed->at == 'h' ? 2 : *packed->at == 'i' ? 4 : 8; }
-static inline int64_t count_numbers(const Text *packed) { return (int64_t)((packed->size - 1) / width_of(packed)); }
+/* Return the bytes per integer, which the type code in the first byte determines. */
+static inline size_t intset_width(const Slice *packed) { return *packed->data == 'h' ? 2 : *packed->data == 'i' ? 4 : 8; }
+/* Return the number of integers. */
+static inline int64_t intset_count(const Slice *packed) { return (int64_t)((packed->size - 1) / intset_width(packed)); }
 
-static inline int64_t number_at(const Text *packed, int64_t place) {
-    size_t width = width_of(packed);
-    const char *at = packed->at + 1 + (size_t)place * width;
-    int16_t narrow;
-    int32_t half;
-    if (width == 2) { memcpy(&narrow, at, 2); return narrow; }
-    if (width == 4) { memcpy(&half, at, 4); return half; }
-    return (int64_t)load8(at);
+/* Return the integer at `index`. */
+static inline int64_t intset_get(const Slice *packed, int64_t index) {
+    size_t width = intset_width(packed);
+    const char *ptr = packed->data + 1 + (size_t)index * width;
+    int16_t value16;
+    int32_t value32;
+    if (width == 2) { memcpy(&value16, ptr, 2); return value16; }
+    if (width == 4) { memcpy(&value32, ptr, 4); return value32; }
+    return (int64_t)load8(ptr);
 }
 
-/* The place of the first number that is not less. */
-static int64_t place_of(const Text *packed, int64_t number) {
-    int64_t low = 0, high = count_numbers(packed);
+/* Return the index of the first integer that is not less than `number`. */
+static int64_t intset_search(const Slice *packed, int64_t number) {
+    int64_t low = 0, high = intset_count(packed);
     while (low < high) {
         int64_t middle = (low + high) / 2;
-        if (number_at(packed, middle) < number) low = middle + 1;
+        if (intset_get(packed, middle) < number) low = middle + 1;
         else high = middle;
     }
     return low;
 }
 
-static int has_number(const Text *packed, const Text *member) {
+/* Return whether `member` is an integer in the intset. */
+static int intset_contains(const Slice *packed, const Slice *member) {
     int64_t number;
-    if (!read_number(member->at, member->size, &number)) return 0;
-    int64_t place = place_of(packed, number);
-    return place < count_numbers(packed) && number_at(packed, place) == number;
+    if (!parse_int64(member->data, member->size, &number)) return 0;
+    int64_t index = intset_search(packed, number);
+    return index < intset_count(packed) && intset_get(packed, index) == number;
 }
 
-/* Finding ------------------------------------------------------------------------------------------------------------ */
+/* Lookup ---------------------------------------------------------------------------------------------------------------- */
 
-/* Put the store of a small Set that Python has held, a text or an array, back into its entry. */
-static int pack_again(Call *call, Request *r, uint64_t *at, PyObject *store) {
+/* Pack the store (bytes or an array) of a small set that Python has unpacked into its entry again. */
+static int repack_set(Call *call, Request *r, uint64_t *bucket, PyObject *store) {
     Py_buffer view;
     if (PyObject_GetBuffer(store, &view, PyBUF_FORMAT)) { PyErr_Clear(); return DECLINED; }
     int is_text = PyBytes_Check(store);
-    int failed = draft_begin(view.format, !is_text) || buffer_add(&draft, view.buf, (size_t)view.len);
+    int failed = draft_begin(view.format, !is_text) || buffer_append(&draft, view.buf, (size_t)view.len);
     PyBuffer_Release(&view);
-    return failed ? DECLINED : draft_store(call, r, at, is_text ? SET : INTSET);
+    return failed ? DECLINED : draft_store(call, r, bucket, is_text ? SET : INTSET);
 }
 
-/* Find the set at the request's key. False when it is for Python: another type, or a form that is not settled. */
-static int find_set(Call *call, Request *r, int writes, uint64_t **at, Found *set) {
-    *set = (Found){SET, {NULL, 0}, NULL};
-    if (!find_key(call, r->table, r->hash, &r->argv[1], writes, at)) return 0;
-    if (!*at) return 1;
-    Entry *e = word_entry(**at);
+/* Look up the set at the request's key. Return false if the handler must decline. */
+static int find_set(Call *call, Request *r, int writes, uint64_t **bucket, SetView *set) {
+    *set = (SetView){SET, {NULL, 0}, NULL};
+    if (!find_key(call, r->table, r->hash, &r->argv[1], writes, bucket)) return 0;
+    if (!*bucket) return 1;
+    Entry *e = bucket_entry(**bucket);
     if (entry_kind(e) == OBJECT) {
         PyObject *object = entry_instance(e, &SET_CLASS);
         if (!object) return 0;
-        PyObject *store = slot_get(object, &SET_CLASS, STORE);
-        int is_table = slot_get(object, &SET_CLASS, TABLE) == Py_True;
-        int is_settled = slot_get(object, &SET_CLASS, LOADED) == Py_False;
-        if ((set->members = fields_of(store))) {
+        PyObject *store = attr_get(object, &SET_CLASS, STORE);
+        int is_table = attr_get(object, &SET_CLASS, TABLE) == Py_True;
+        int has_encoding = attr_get(object, &SET_CLASS, LOADED) == Py_False;
+        if ((set->members = as_field_table(store))) {
             set->kind = OBJECT;
-            return !writes || (is_table && is_settled);
+            return !writes || (is_table && has_encoding);
         }
-        if (Py_REFCNT(object) > 1 || !is_settled || !pack_again(call, r, *at, store)) return 0;
-        e = word_entry(**at);
+        if (Py_REFCNT(object) > 1 || !has_encoding || !repack_set(call, r, *bucket, store)) return 0;
+        e = bucket_entry(**bucket);
     }
     set->kind = entry_kind(e);
-    set->packed = (Text){entry_value(e), entry_size(e)};
+    set->packed = (Slice){entry_value(e), entry_value_size(e)};
     return set->kind == SET || set->kind == INTSET;
 }
 
-static int64_t count_members(const Found *set) {
-    if (set->members) return (int64_t)set->members->keys;
-    if (!set->packed.at) return 0;
-    return set->kind == INTSET ? count_numbers(&set->packed) : (int64_t)count_byte(set->packed.at, set->packed.size, 0) - 1;
+/* Return the number of members. */
+static int64_t count_members(const SetView *set) {
+    if (set->members) return (int64_t)set->members->key_count;
+    if (!set->packed.data) return 0;
+    return set->kind == INTSET ? intset_count(&set->packed) : (int64_t)count_byte(set->packed.data, set->packed.size, 0) - 1;
 }
 
-/* Where a member stands in a text: the zero byte before it. */
-static const char *find_member(const Text *packed, const Text *member) {
-    const char *found = find_marked(packed->at, packed->size, 0, member, 0);
-    return found && memchr(member->at, 0, member->size) ? NULL : found;
+/* Return the zero byte before `member` in a packed set, or NULL if it is not a member. */
+static const char *find_packed_member(const Slice *packed, const Slice *member) {
+    const char *found = find_delimited(packed->data, packed->size, 0, member, 0);
+    return found && memchr(member->data, 0, member->size) ? NULL : found;
 }
 
-static int has(const Found *set, const Text *member) {
+/* Return whether a set of any form contains `member`. */
+static int set_contains(const SetView *set, const Slice *member) {
     if (set->members) return field_find(set->members, member) != NULL;
-    if (!set->packed.at) return 0;
-    return set->kind == INTSET ? has_number(&set->packed, member) : find_member(&set->packed, member) != NULL;
+    if (!set->packed.data) return 0;
+    return set->kind == INTSET ? intset_contains(&set->packed, member) : find_packed_member(&set->packed, member) != NULL;
 }
 
-/* Reading ------------------------------------------------------------------------------------------------------------ */
+/* Reading --------------------------------------------------------------------------------------------------------------- */
 
-static int is_member(Call *call, Request *r) {
-    uint64_t *at;
-    Found set;
-    if (r->argc != 3 || !find_set(call, r, 0, &at, &set)) return DECLINED;
-    return reply_number(call, has(&set, &r->argv[2]));
+/* Fast path for SISMEMBER. */
+static int sismember_command(Call *call, Request *r) {
+    uint64_t *bucket;
+    SetView set;
+    if (r->argc != 3 || !find_set(call, r, 0, &bucket, &set)) return DECLINED;
+    return reply_integer(call, set_contains(&set, &r->argv[2]));
 }
 
-static int are_members(Call *call, Request *r) {
-    uint64_t *at;
-    Found set;
-    if (r->argc < 3 || !find_set(call, r, 0, &at, &set) || !reply_array(call, r->argc - 2)) return DECLINED;
-    for (int i = 2; i < r->argc; i++) if (!reply_number(call, has(&set, &r->argv[i]))) return DECLINED;
+/* Fast path for SMISMEMBER. */
+static int smismember_command(Call *call, Request *r) {
+    uint64_t *bucket;
+    SetView set;
+    if (r->argc < 3 || !find_set(call, r, 0, &bucket, &set) || !reply_array(call, r->argc - 2)) return DECLINED;
+    for (int i = 2; i < r->argc; i++) if (!reply_integer(call, set_contains(&set, &r->argv[i]))) return DECLINED;
     return DONE;
 }
 
-static int cardinality(Call *call, Request *r) {
-    uint64_t *at;
-    Found set;
-    return r->argc == 2 && find_set(call, r, 0, &at, &set) ? reply_number(call, count_members(&set)) : DECLINED;
+/* Fast path for SCARD. */
+static int scard_command(Call *call, Request *r) {
+    uint64_t *bucket;
+    SetView set;
+    return r->argc == 2 && find_set(call, r, 0, &bucket, &set) ? reply_integer(call, count_members(&set)) : DECLINED;
 }
 
-static int reply_digits(Call *call, int64_t number) {
+/* Reply with an integer as a bulk string. */
+static int reply_integer_as_bulk(Call *call, int64_t number) {
     char digits[DIGITS];
-    return reply_text(call, digits, (size_t)write_number(digits, number));
+    return reply_bulk(call, digits, (size_t)format_int64(digits, number));
 }
 
-static int members(Call *call, Request *r) {
-    uint64_t *at;
-    Found set;
-    if (r->argc != 2 || !find_set(call, r, 0, &at, &set)) return DECLINED;
+/* Fast path for SMEMBERS. */
+static int smembers_command(Call *call, Request *r) {
+    uint64_t *bucket;
+    SetView set;
+    if (r->argc != 2 || !find_set(call, r, 0, &bucket, &set)) return DECLINED;
     int64_t count = count_members(&set);
     if (!reply_set(call, count)) return DECLINED;
     if (set.members) {
-        Reader reader = reader_from(set.members, 0, 1, 0);
-        for (uint64_t *word; (word = reader_next(&reader));) {
-            Text member = field_name(word_entry(*word));
-            if (!reply_text(call, member.at, member.size)) return DECLINED;
+        TableIterator it = iterator_at(set.members, 0, 1, 0);
+        for (uint64_t *member_bucket; (member_bucket = iterator_next(&it));) {
+            Slice member = field_name(bucket_entry(*member_bucket));
+            if (!reply_bulk(call, member.data, member.size)) return DECLINED;
         }
     } else if (set.kind == INTSET) {
-        for (int64_t i = 0; i < count; i++) if (!reply_digits(call, number_at(&set.packed, i))) return DECLINED;
+        for (int64_t i = 0; i < count; i++) if (!reply_integer_as_bulk(call, intset_get(&set.packed, i))) return DECLINED;
     } else {
-        const char *text = set.packed.at + 1;
+        const char *text = set.packed.data + 1;
         for (int64_t i = 0; i < count; i++) {
-            size_t size = strlen(text);             /* there is a zero byte behind each */
-            if (!reply_text(call, text, size)) return DECLINED;
+            size_t size = strlen(text);  /* each member ends with a zero byte */
+            if (!reply_bulk(call, text, size)) return DECLINED;
             text += size + 1;
         }
     }
     return DONE;
 }
 
-/* Adding a new member to the set that is in the draft. -1 for what is for Python ------------------------------------- */
+/* Adding a new member to the set in the draft: each returns 0, or -1 if the handler must decline ------------------------ */
 
-/* Make room for wider numbers. */
-static int widen(char code) {
-    static Buffer before;
-    before.size = 0;
-    if (buffer_add(&before, draft.at, draft.size)) return -1;
-    Text packed = {before.at, before.size};
+/* Convert the intset to the wider type `code`. */
+static int widen_intset(char code) {
+    static Buffer old;
+    old.size = 0;
+    if (buffer_append(&old, draft.data, draft.size)) return -1;
+    Slice packed = {old.data, old.size};
     draft.size = 0;
-    if (buffer_add(&draft, &code, 1)) return -1;
-    for (int64_t i = 0; i < count_numbers(&packed); i++) {
-        int64_t number = number_at(&packed, i);
-        if (buffer_add(&draft, (char *)&number, code == 'i' ? 4 : 8)) return -1;        /* its lower half comes first */
+    if (buffer_append(&draft, &code, 1)) return -1;
+    for (int64_t i = 0; i < intset_count(&packed); i++) {
+        int64_t number = intset_get(&packed, i);
+        if (buffer_append(&draft, (char *)&number, code == 'i' ? 4 : 8)) return -1;  /* little-endian */
     }
     return 0;
 }
 
-static int add_number(const Limits *limits, int64_t number) {
+/* Insert an integer into the intset. */
+static int add_to_intset(const Limits *limits, int64_t number) {
     char code = number == (int16_t)number ? 'h' : number == (int32_t)number ? 'i' : 'q';
-    Text packed = {draft.at, draft.size};
-    int64_t place = place_of(&packed, number), count = count_numbers(&packed);
-    if (count >= limits->set_intset || count >= NUMBERS_MAX) return -1;
-    if (code > *draft.at && widen(code)) return -1;
-    packed.at = draft.at;
-    size_t width = width_of(&packed);
-    return draft_splice(1 + (size_t)place * width, 0, (char *)&number, width);
+    Slice packed = {draft.data, draft.size};
+    int64_t index = intset_search(&packed, number), count = intset_count(&packed);
+    if (count >= limits->set_intset || count >= INTSET_MAX) return -1;
+    if (code > *draft.data && widen_intset(code)) return -1;
+    packed.data = draft.data;
+    size_t width = intset_width(&packed);
+    return draft_splice(1 + (size_t)index * width, 0, (char *)&number, width);
 }
 
-/* Write the numbers as texts: the first member that is none has come. */
-static int to_text(const Limits *limits, const Text *member) {
-    static Buffer before;
+/* Convert the intset to a packed set, because `member` is not an integer. */
+static int convert_intset_to_packed(const Limits *limits, const Slice *member) {
+    static Buffer old;
     char digits[DIGITS + 1];
-    before.size = 0;
-    if (buffer_add(&before, draft.at, draft.size)) return -1;
-    Text packed = {before.at, before.size};
-    int64_t count = count_numbers(&packed);
+    old.size = 0;
+    if (buffer_append(&old, draft.data, draft.size)) return -1;
+    Slice packed = {old.data, old.size};
+    int64_t count = intset_count(&packed);
     if (count >= limits->set_entries || (int64_t)member->size > limits->set_value) return -1;
-    for (int64_t i = 0; i < count; i += count > 1 ? count - 1 : 1)          /* the longest is the first or the last */
-        if (write_number(digits, number_at(&packed, i)) > limits->set_value) return -1;
+    for (int64_t i = 0; i < count; i += count > 1 ? count - 1 : 1)  /* the first or the last is the longest */
+        if (format_int64(digits, intset_get(&packed, i)) > limits->set_value) return -1;
     draft.size = 0;
-    if (buffer_add(&draft, "", 1)) return -1;
+    if (buffer_append(&draft, "", 1)) return -1;
     for (int64_t i = 0; i < count; i++) {
-        int size = write_number(digits, number_at(&packed, i));
+        int size = format_int64(digits, intset_get(&packed, i));
         digits[size] = 0;
-        if (buffer_add(&draft, digits, (size_t)size + 1)) return -1;
+        if (buffer_append(&draft, digits, (size_t)size + 1)) return -1;
     }
     return 0;
 }
 
-static int add_text(const Limits *limits, const Text *member) {
-    if ((int64_t)member->size > limits->set_value || memchr(member->at, 0, member->size)) return -1;
-    /* A member takes a byte at least, so a short text need not be counted. */
-    int64_t most = limits->set_entries;
-    if ((int64_t)draft.size > most && (int64_t)count_byte(draft.at, draft.size, 0) > most) return -1;
-    return buffer_add(&draft, member->at, member->size) || buffer_add(&draft, "", 1) ? -1 : 0;
+/* Append a member to the packed set. */
+static int add_to_packed(const Limits *limits, const Slice *member) {
+    if ((int64_t)member->size > limits->set_value || memchr(member->data, 0, member->size)) return -1;
+    /* Each member takes at least one byte, so a short set needs no counting. */
+    int64_t max_members = limits->set_entries;
+    if ((int64_t)draft.size > max_members && (int64_t)count_byte(draft.data, draft.size, 0) > max_members) return -1;
+    return buffer_append(&draft, member->data, member->size) || buffer_append(&draft, "", 1) ? -1 : 0;
 }
 
-static int add_member(const Limits *limits, unsigned *kind, const Text *member) {
+/* Add a member, and update *kind if that converts an intset. */
+static int add_to_draft(const Limits *limits, unsigned *kind, const Slice *member) {
     int64_t number;
     if (*kind == INTSET) {
-        if (read_number(member->at, member->size, &number)) return add_number(limits, number);
-        if (to_text(limits, member)) return -1;
+        if (parse_int64(member->data, member->size, &number)) return add_to_intset(limits, number);
+        if (convert_intset_to_packed(limits, member)) return -1;
         *kind = SET;
     }
-    return add_text(limits, member);
+    return add_to_packed(limits, member);
 }
 
-/* Changing ----------------------------------------------------------------------------------------------------------- */
+/* Writing --------------------------------------------------------------------------------------------------------------- */
 
-/* Add members to a big set. Returns how many are new; without memory some may be missing, and -1 is returned. */
-static int64_t add_big(Slots *members, const Text *added, int count) {
-    static const Text nothing = {"", 0};
+/* Add `count` members to a large set. Return how many are new, or -1 if out of memory, in which case some may have been
+ * added. */
+static int64_t add_to_table(SlotTables *members, const Slice *added, int count) {
+    static const Slice empty = {"", 0};
     int64_t total = 0;
     for (int i = 0; i < count; i++) {
-        int is_new = field_put(members, &added[i], &nothing);
+        int is_new = field_set(members, &added[i], &empty);
         if (is_new < 0) return -1;
         total += is_new;
     }
     return total;
 }
 
-/* Add members to a packed set, or to a new one. Returns how many are new, -1 for what is for Python. */
-static int64_t add_packed(Call *call, Request *r, uint64_t *at, Found *set) {
+/* Add the request's members to a packed or new set. Return how many are new, or -1 if the handler must decline. */
+static int64_t add_to_small_set(Call *call, Request *r, uint64_t *bucket, SetView *set) {
     const Limits *limits = call->limits;
     int count = r->argc - 2;
     int64_t number, added = 0;
-    if (!at) {              /* the request's first member and their number decide on the form */
-        set->kind = count <= limits->set_intset && read_number(r->argv[2].at, r->argv[2].size, &number) ? INTSET : SET;
-        set->packed = (Text){set->kind == INTSET ? "h" : "", 1};
+    if (!bucket) {  /* the first member and the number of members determine the form */
+        set->kind = count <= limits->set_intset && parse_int64(r->argv[2].data, r->argv[2].size, &number) ? INTSET : SET;
+        set->packed = (Slice){set->kind == INTSET ? "h" : "", 1};
     }
-    if ((count > 1 || !at) && count > (set->kind == INTSET ? limits->set_intset : limits->set_entries)) return -1;
-    for (const Text *member = &r->argv[2]; member < r->argv + r->argc; member++) {
-        if (has(set, member)) continue;
-        if (!added++ && draft_begin(set->packed.at, set->packed.size)) return -1;
-        if (add_member(limits, &set->kind, member)) return -1;
-        set->packed = (Text){draft.at, draft.size};
+    if ((count > 1 || !bucket) && count > (set->kind == INTSET ? limits->set_intset : limits->set_entries)) return -1;
+    for (const Slice *member = &r->argv[2]; member < r->argv + r->argc; member++) {
+        if (set_contains(set, member)) continue;
+        if (!added++ && draft_begin(set->packed.data, set->packed.size)) return -1;
+        if (add_to_draft(limits, &set->kind, member)) return -1;
+        set->packed = (Slice){draft.data, draft.size};
     }
-    return added && !draft_store(call, r, at, set->kind) ? -1 : added;
+    return added && !draft_store(call, r, bucket, set->kind) ? -1 : added;
 }
 
-static int add(Call *call, Request *r) {
-    uint64_t *at;
-    Found set;
-    if (r->argc < 3 || !find_set(call, r, 1, &at, &set) || !buffer_room(call->out, 24)) return DECLINED;
-    int64_t added = set.members ? add_big(set.members, &r->argv[2], r->argc - 2) : add_packed(call, r, at, &set);
+/* Fast path for SADD. */
+static int sadd_command(Call *call, Request *r) {
+    uint64_t *bucket;
+    SetView set;
+    if (r->argc < 3 || !find_set(call, r, 1, &bucket, &set) || !buffer_reserve(call->out, 24)) return DECLINED;
+    int64_t added = set.members ? add_to_table(set.members, &r->argv[2], r->argc - 2) : add_to_small_set(call, r, bucket, &set);
     if (added < 0) return DECLINED;
     call->changes = added;
-    return reply_number(call, added);
+    return reply_integer(call, added);
 }
 
-/* Remove a member of the set that is in the draft; whether it was there. */
-static int remove_packed(unsigned kind, const Text *member) {
-    Text packed = {draft.at, draft.size};
+/* Remove a member from the set in the draft. Return whether it was a member. */
+static int remove_from_draft(unsigned kind, const Slice *member) {
+    Slice packed = {draft.data, draft.size};
     int64_t number;
     if (kind == SET) {
-        const char *found = find_member(&packed, member);
-        return found && !draft_splice((size_t)(found - draft.at), member->size + 1, "", 0);
+        const char *found = find_packed_member(&packed, member);
+        return found && !draft_splice((size_t)(found - draft.data), member->size + 1, "", 0);
     }
-    if (!has_number(&packed, member) || !read_number(member->at, member->size, &number)) return 0;
-    size_t width = width_of(&packed);
-    return !draft_splice(1 + (size_t)place_of(&packed, number) * width, width, "", 0);
+    if (!intset_contains(&packed, member) || !parse_int64(member->data, member->size, &number)) return 0;
+    size_t width = intset_width(&packed);
+    return !draft_splice(1 + (size_t)intset_search(&packed, number) * width, width, "", 0);
 }
 
-/* Remove members from a set, and the key with the last one. Returns how many were there, -1 without memory. */
-static int64_t remove_all(Call *call, Request *r, uint64_t *at, const Found *set, const Text *gone, int count) {
+/* Remove `count` members, and delete the key if the set becomes empty. Return how many were members, or -1 if out of
+ * memory. */
+static int64_t remove_members(Call *call, Request *r, uint64_t *bucket, const SetView *set, const Slice *to_remove, int count) {
     int64_t removed = 0;
     int is_empty;
     if (set->members) {
-        for (int i = 0; i < count; i++) removed += field_remove(set->members, &gone[i]);
-        is_empty = !set->members->keys;
+        for (int i = 0; i < count; i++) removed += field_remove(set->members, &to_remove[i]);
+        is_empty = !set->members->key_count;
     } else {
-        if (draft_begin(set->packed.at, set->packed.size)) return -1;
-        for (int i = 0; i < count; i++) removed += remove_packed(set->kind, &gone[i]);
+        if (draft_begin(set->packed.data, set->packed.size)) return -1;
+        for (int i = 0; i < count; i++) removed += remove_from_draft(set->kind, &to_remove[i]);
         is_empty = draft.size == 1;
-        if (removed && !is_empty && !draft_store(call, r, at, set->kind)) return -1;
+        if (removed && !is_empty && !draft_store(call, r, bucket, set->kind)) return -1;
     }
-    if (is_empty) remove_key(call, r->table, r->hash, at);
+    if (is_empty) remove_key(call, r->table, r->hash, bucket);
     return removed;
 }
 
-static int delete(Call *call, Request *r) {
-    uint64_t *at;
-    Found set;
-    if (r->argc < 3 || !find_set(call, r, 1, &at, &set) || !buffer_room(call->out, 24)) return DECLINED;
-    int64_t removed = at ? remove_all(call, r, at, &set, &r->argv[2], r->argc - 2) : 0;
+/* Fast path for SREM. */
+static int srem_command(Call *call, Request *r) {
+    uint64_t *bucket;
+    SetView set;
+    if (r->argc < 3 || !find_set(call, r, 1, &bucket, &set) || !buffer_reserve(call->out, 24)) return DECLINED;
+    int64_t removed = bucket ? remove_members(call, r, bucket, &set, &r->argv[2], r->argc - 2) : 0;
     if (removed < 0) return DECLINED;
     call->changes = removed;
-    return reply_number(call, removed);
+    return reply_integer(call, removed);
 }
 
-/* A random member; `digits` is room for a number's. */
-static Text random_member(const Found *set, char *digits) {
+/* Return a random member of a non-empty set. An integer is formatted into `digits`. */
+static Slice random_member(const SetView *set, char *digits) {
     if (set->members) return field_name(table_random(set->members->tables));
-    int64_t place = (int64_t)random_below((uint64_t)count_members(set));
-    if (set->kind == INTSET) return (Text){digits, (size_t)write_number(digits, number_at(&set->packed, place))};
-    const char *text = set->packed.at + 1;
-    for (; place; place--) text += strlen(text) + 1;
-    return (Text){text, strlen(text)};
+    int64_t index = (int64_t)random_below((uint64_t)count_members(set));
+    if (set->kind == INTSET) return (Slice){digits, (size_t)format_int64(digits, intset_get(&set->packed, index))};
+    const char *text = set->packed.data + 1;
+    for (; index; index--) text += strlen(text) + 1;
+    return (Slice){text, strlen(text)};
 }
 
-/* Reply with a member that goes, and tell replicas which one it was. */
-static int tell_popped(Call *call, const Text *key, const Text *member) {
-    if (!reply_text(call, member->at, member->size)) return DECLINED;
-    if (!call->feeds) return DONE;
-    if (told_begin(call, 3) || told_text(call, "SREM", 4) || told_text(call, key->at, key->size)) return DECLINED;
-    return told_text(call, member->at, member->size) ? DECLINED : DONE;
+/* Reply with the popped member, and propagate its removal as SREM. */
+static int reply_and_propagate_pop(Call *call, const Slice *key, const Slice *member) {
+    if (!reply_bulk(call, member->data, member->size)) return DECLINED;
+    if (!call->propagates) return DONE;
+    if (propagate_begin(call, 3) || propagate_arg(call, "SREM", 4) || propagate_arg(call, key->data, key->size)) return DECLINED;
+    return propagate_arg(call, member->data, member->size) ? DECLINED : DONE;
 }
 
-static int pop(Call *call, Request *r) {
-    uint64_t *at;
-    Found set;
+/* Fast path for SPOP without a count. Propagated as SREM. */
+static int spop_command(Call *call, Request *r) {
+    uint64_t *bucket;
+    SetView set;
     char digits[DIGITS];
-    if (r->argc != 2 || !find_set(call, r, 1, &at, &set)) return DECLINED;
-    if (!at) return reply_nil(call);
-    Text member = random_member(&set, digits);
-    if (!tell_popped(call, &r->argv[1], &member) || remove_all(call, r, at, &set, &member, 1) < 0) return DECLINED;
+    if (r->argc != 2 || !find_set(call, r, 1, &bucket, &set)) return DECLINED;
+    if (!bucket) return reply_nil(call);
+    Slice member = random_member(&set, digits);
+    if (!reply_and_propagate_pop(call, &r->argv[1], &member) || remove_members(call, r, bucket, &set, &member, 1) < 0) return DECLINED;
     call->changes = 1;
     return DONE;
 }
 
-const Native SETS[] = {
-    {"SISMEMBER", is_member, 0}, {"SMISMEMBER", are_members, 0}, {"SCARD", cardinality, 0}, {"SMEMBERS", members, 0},
-    {"SADD", add, 1}, {"SREM", delete, 1}, {"SPOP", pop, 1}, {0},
+const HandlerSpec SET_HANDLERS[] = {
+    {"SISMEMBER", sismember_command, 0}, {"SMISMEMBER", smismember_command, 0}, {"SCARD", scard_command, 0}, {"SMEMBERS", smembers_command, 0},
+    {"SADD", sadd_command, 1}, {"SREM", srem_command, 1}, {"SPOP", spop_command, 1}, {0},
 };

@@ -1,56 +1,65 @@
-/* Sorted sets: adding members, changing scores, removing. node/commands/sorted_sets.py defines the commands. */
+/* Fast paths for sorted set commands. node/commands/sorted_sets/commands.py and node/commands/sorted_sets/ranges.py
+ * define the commands, and node/types/zset.py the value. commands/handler.h lists the cases in which every handler
+ * declines.
+ *
+ * A small sorted set is one packed string (store/packed_sequence.h): its scores, of 8 or 4 bytes each, then its members
+ * in the same order, delimited by zero bytes. A large one is a Python object with a dict from members to scores. It also
+ * has an ordered index (store/zset_order.h) once it has grown or ranks have been requested. */
 #include "commands/sorted_sets.h"
 
 enum { PACKED, COUNT, SCORES, ORDER, SKIPLIST };
-Class ZSET_CLASS = {"hashslot.node.types.zset", "ZSet", {"_packed", "_count", "_scores", "_index", "skiplist"}, 0, {0}};
-const Form ZSET_FORM = {ZSET, &ZSET_CLASS, PACKED, COUNT, SKIPLIST, -1};
+ClassLayout ZSET_CLASS = {"hashslot.node.types.zset", "ZSet", {"_packed", "_count", "_scores", "_index", "skiplist"}, 0, {0}};
+const SeqLayout ZSET_LAYOUT = {ZSET, &ZSET_CLASS, PACKED, COUNT, SKIPLIST, -1};
 
-#define PACKED_MEMBERS_MAX 256      /* these three are the same in node/types/zset.py */
+#define PACKED_MEMBERS_MAX 256  /* these three must match node/types/zset.py */
 #define PACKED_BYTES_MAX (16 * 1024)
 #define ORDERED_ABOVE 1024
 
-/* What stands before scores and members. first: where those begin. */
-typedef struct { int only_new, only_old, greater, less, changes, increments, first; } Conditions;
+/* The options of ZADD. `first_score` is the index of the first score argument. */
+typedef struct { int nx, xx, gt, lt, ch, incr, first_score; } ZaddOptions;
 
-static int read_conditions(const Request *r, Conditions *found) {
-    int at = 2;
-    for (; at < r->argc; at++) {
-        const Text *word = r->argv + at;
-        if (word->size != 2) break;
-        if (is_word(word, "NX")) found->only_new = 1;
-        else if (is_word(word, "XX")) found->only_old = 1;
-        else if (is_word(word, "GT")) found->greater = 1;
-        else if (is_word(word, "LT")) found->less = 1;
-        else if (is_word(word, "CH")) found->changes = 1;
+/* Parse NX, XX, GT, LT and CH. Return false if they conflict or are not followed by score-member pairs. */
+static int parse_zadd_options(const Request *r, ZaddOptions *options) {
+    int pos = 2;
+    for (; pos < r->argc; pos++) {
+        const Slice *option = r->argv + pos;
+        if (option->size != 2) break;
+        if (is_keyword(option, "NX")) options->nx = 1;
+        else if (is_keyword(option, "XX")) options->xx = 1;
+        else if (is_keyword(option, "GT")) options->gt = 1;
+        else if (is_keyword(option, "LT")) options->lt = 1;
+        else if (is_keyword(option, "CH")) options->ch = 1;
         else break;
     }
-    found->first = at;
-    if (at >= r->argc || (r->argc - at) % 2 || found->greater + found->less + found->only_new > 1) return 0;
-    return !(found->only_new && found->only_old);
+    options->first_score = pos;
+    if (pos >= r->argc || (r->argc - pos) % 2 || options->gt + options->lt + options->nx > 1) return 0;
+    return !(options->nx && options->xx);
 }
 
-/* What a request did so far. after: the score that the last member got or has. */
-typedef struct { int64_t added, updated; double after; } Done;
+/* The result of a request so far. `last_score` is the resulting score of the last member. */
+typedef struct { int64_t added, updated; double last_score; } ZaddResult;
 
-/* The score that a member gets. was: whether it is there, with the score `before`. 0 when nothing is to change, -1 for what is
- * an error. */
-static int new_score(const Conditions *c, int was, double before, double score, Done *done) {
-    done->after = score;
-    if (!was) return !c->only_old;
-    if (c->only_new) return 0;
-    if (c->increments) done->after = score += before;
+/* Apply the options to one member and store its new score in result->last_score. `old_score` is valid if `exists`. Return
+ * 1 to set the score, 0 if nothing changes, or -1 if the score is NaN. */
+static int compute_score(const ZaddOptions *options, int exists, double old_score, double score, ZaddResult *result) {
+    result->last_score = score;
+    if (!exists) return !options->xx;
+    if (options->nx) return 0;
+    if (options->incr) result->last_score = score += old_score;
     if (score != score) return -1;
-    return score != before && !(c->less && score > before) && !(c->greater && score < before);
+    return score != old_score && !(options->lt && score > old_score) && !(options->gt && score < old_score);
 }
 
-/* Small ones --------------------------------------------------------------------------------------------------------- */
+/* Packed sets ----------------------------------------------------------------------------------------------------------- */
 
-/* A small one while it is being changed, taken apart. There is one: handlers run one at a time. */
+/* The packed set that is being modified, split into scores and members. One instance suffices: handlers run one at a
+ * time. */
 static struct { int64_t count; size_t size; double scores[PACKED_MEMBERS_MAX + 1]; char names[PACKED_BYTES_MAX + 64]; } work;
 
-static int work_begin(const Small *set) {
+/* Copy a packed set into `work`. Return false if it is too large or its encoding has not been chosen yet. */
+static int work_begin(const PackedSeq *set) {
     size_t scores = scores_size(set);
-    if (set->unsettled || set->count > PACKED_MEMBERS_MAX || set->size - scores > sizeof work.names) return 0;
+    if (set->needs_encoding || set->count > PACKED_MEMBERS_MAX || set->size - scores > sizeof work.names) return 0;
     work.count = set->count;
     work.size = set->size - scores;
     for (int64_t i = 0; i < work.count; i++) work.scores[i] = score_at(set, i);
@@ -58,95 +67,97 @@ static int work_begin(const Small *set) {
     return 1;
 }
 
-/* Give it back to its key. at: NULL for one that is made now. */
-static int work_end(Call *call, Request *r, uint64_t *at, Small *set) {
+/* Store `work` as the value of the request's key, or delete the key if it is empty. `bucket` is NULL for a new key. */
+static int work_store(Call *call, Request *r, uint64_t *bucket, PackedSeq *set) {
     if (!work.count) {
-        remove_key(call, r->table, r->hash, at);
+        remove_key(call, r->table, r->hash, bucket);
         return DONE;
     }
     int64_t fit = 0;
     while (!set->object && fit < work.count && (double)(float)work.scores[fit] == work.scores[fit]) fit++;
-    int narrow = fit == work.count;
-    size_t scores = (size_t)work.count * (narrow ? 4 : 8);
-    char *to = small_change(call, r, at, set, scores + work.size, work.count | (narrow ? NARROW : 0), 0);
+    int use_floats = fit == work.count;
+    size_t scores = (size_t)work.count * (use_floats ? 4 : 8);
+    char *to = packed_seq_begin_write(call, r, bucket, set, scores + work.size, work.count | (use_floats ? FLOAT_SCORES : 0), 0);
     if (!to) return DECLINED;
-    if (!narrow) memcpy(to, work.scores, scores);
-    for (int64_t i = 0; narrow && i < work.count; i++) memcpy(to + 4 * i, &(float){(float)work.scores[i]}, 4);
+    if (!use_floats) memcpy(to, work.scores, scores);
+    for (int64_t i = 0; use_floats && i < work.count; i++) memcpy(to + 4 * i, &(float){(float)work.scores[i]}, 4);
     memcpy(to + scores, work.names, work.size);
-    small_changed(set);
+    packed_seq_end_write(set);
     return DONE;
 }
 
-int64_t find_name(const char *names, size_t size, const Text *member, const char **at) {
-    *at = find_marked(names, size, 0, member, 0);
-    if (!*at || memchr(member->at, 0, member->size)) return -1;         /* none has a zero byte, but two side by side have */
-    return (int64_t)count_byte(names, (size_t)(*at - names), 0);
+int64_t find_packed_member(const char *names, size_t size, const Slice *member, const char **ptr) {
+    *ptr = find_delimited(names, size, 0, member, 0);
+    if (!*ptr || memchr(member->data, 0, member->size)) return -1;  /* a zero byte could match across two members */
+    return (int64_t)count_byte(names, (size_t)(*ptr - names), 0);
 }
 
+/* Remove the member at `rank` from `work`. `name` points to the zero byte before its `size` bytes. */
 static void work_remove(int64_t rank, const char *name, size_t size) {
-    char *at = work.names + (name - work.names);
-    memmove(at, at + size + 1, (size_t)(work.names + work.size - at) - size - 1);
+    char *ptr = work.names + (name - work.names);
+    memmove(ptr, ptr + size + 1, (size_t)(work.names + work.size - ptr) - size - 1);
     work.size -= size + 1;
     work.count--;
     memmove(work.scores + rank, work.scores + rank + 1, (size_t)(work.count - rank) * 8);
 }
 
-/* Put in a member that is not there. */
-static void work_add(double score, const Text *member) {
-    int64_t place = 0, high = work.count;
-    while (place < high) {
-        int64_t middle = (place + high) / 2;
-        if (work.scores[middle] < score) place = middle + 1;
+/* Insert a member that is not present into `work`. */
+static void work_add(double score, const Slice *member) {
+    int64_t index = 0, high = work.count;
+    while (index < high) {
+        int64_t middle = (index + high) / 2;
+        if (work.scores[middle] < score) index = middle + 1;
         else high = middle;
     }
-    const char *end = work.names + work.size, *name = place < work.count ? elements_skip(work.names, place) : end - 1;
-    for (; place < work.count && work.scores[place] == score; place++) {        /* equal scores: by their bytes */
+    const char *end = work.names + work.size, *name = index < work.count ? elements_skip(work.names, index) : end - 1;
+    for (; index < work.count && work.scores[index] == score; index++) {  /* equal scores are ordered by member */
         const char *next = element_end(name, end);
         size_t size = (size_t)(next - name) - 1;
-        int order = memcmp(name + 1, member->at, size < member->size ? size : member->size);
+        int order = memcmp(name + 1, member->data, size < member->size ? size : member->size);
         if (order ? order > 0 : size > member->size) break;
         name = next;
     }
-    char *at = work.names + (name - work.names);
-    memmove(at + member->size + 1, at, (size_t)(end - at));
-    memcpy(at + 1, member->at, member->size);
+    char *ptr = work.names + (name - work.names);
+    memmove(ptr + member->size + 1, ptr, (size_t)(end - ptr));
+    memcpy(ptr + 1, member->data, member->size);
     work.size += member->size + 1;
-    memmove(work.scores + place + 1, work.scores + place, (size_t)(work.count - place) * 8);
-    work.scores[place] = score == 0 ? 0 : score;            /* a listpack holds it as an integer, so -0 is lost */
+    memmove(work.scores + index + 1, work.scores + index, (size_t)(work.count - index) * 8);
+    work.scores[index] = score == 0 ? 0 : score;  /* a listpack stores zero as an integer, so -0 is lost */
     work.count++;
 }
 
-/* Set a member's score as asked for. False when it does not stay a small one, or for an error. */
-static int put_small(const Call *call, const Conditions *conditions, double score, const Text *member, Done *done) {
-    const char *at;
-    int64_t rank = find_name(work.names, work.size, member, &at);
-    int changes = new_score(conditions, rank >= 0, rank < 0 ? 0 : work.scores[rank], score, done);
+/* Set a member's score in `work` as the options say. Return false if the set would outgrow the packed form, or on an
+ * error. */
+static int add_to_packed(const Call *call, const ZaddOptions *options, double score, const Slice *member, ZaddResult *result) {
+    const char *ptr;
+    int64_t rank = find_packed_member(work.names, work.size, member, &ptr);
+    int changes = compute_score(options, rank >= 0, rank < 0 ? 0 : work.scores[rank], score, result);
     if (changes <= 0) return !changes;
     if (rank < 0 && (work.count >= call->limits->zset_entries || (int64_t)member->size > call->limits->zset_value)) return 0;
     if (work.count >= PACKED_MEMBERS_MAX || (size_t)work.count * 8 + work.size + member->size >= PACKED_BYTES_MAX) return 0;
-    if (memchr(member->at, 0, member->size)) return 0;
-    if (rank >= 0) work_remove(rank, at, member->size);
-    work_add(done->after, member);
-    done->added += rank < 0;
-    done->updated += rank >= 0;
+    if (memchr(member->data, 0, member->size)) return 0;
+    if (rank >= 0) work_remove(rank, ptr, member->size);
+    work_add(result->last_score, member);
+    result->added += rank < 0;
+    result->updated += rank >= 0;
     return 1;
 }
 
-/* Big ones ----------------------------------------------------------------------------------------------------------- */
+/* Large sets ------------------------------------------------------------------------------------------------------------ */
 
-int big_read(const Entry *entry, Big *set) {
+int open_large(const Entry *entry, LargeZset *set) {
     PyObject *object = set->object = entry_instance(entry, &ZSET_CLASS);
-    if (!object || slot_get(object, &ZSET_CLASS, PACKED) != Py_None) return 0;
-    set->scores = slot_get(object, &ZSET_CLASS, SCORES);
-    set->order = slot_get(object, &ZSET_CLASS, ORDER);
-    set->skiplist = slot_get(object, &ZSET_CLASS, SKIPLIST) == Py_True;
+    if (!object || attr_get(object, &ZSET_CLASS, PACKED) != Py_None) return 0;
+    set->scores = attr_get(object, &ZSET_CLASS, SCORES);
+    set->order = attr_get(object, &ZSET_CLASS, ORDER);
+    set->skiplist = attr_get(object, &ZSET_CLASS, SKIPLIST) == Py_True;
     if (set->order == Py_None) set->order = NULL;
-    return !set->order || order_known(set->order);
+    return !set->order || order_is_supported(set->order);
 }
 
-/* The same, with the number itself, which goes on being the dict's. */
-static int held_score(const Big *set, PyObject *member, double *score, PyObject **held) {
-    PyObject *found = *held = PyDict_GetItemWithError(set->scores, member);
+/* Like get_large_score, but also set *score_object to the float object in the dict (a borrowed reference). */
+static int get_score_object(const LargeZset *set, PyObject *member, double *score, PyObject **score_object) {
+    PyObject *found = *score_object = PyDict_GetItemWithError(set->scores, member);
     if (!found) {
         if (!PyErr_Occurred()) return 0;
         PyErr_Clear();
@@ -157,22 +168,23 @@ static int held_score(const Big *set, PyObject *member, double *score, PyObject 
     return 1;
 }
 
-int big_score(const Big *set, PyObject *member, double *score) {
-    PyObject *held;
-    return held_score(set, member, score, &held);
+int get_large_score(const LargeZset *set, PyObject *member, double *score) {
+    PyObject *score_object;
+    return get_score_object(set, member, score, &score_object);
 }
 
-/* There was no memory for the order, which is not right any more: whoever asks for it next gets one that is made of the scores. */
-static void drop_order(Big *set) {
+/* Discard an ordered index that is inconsistent after an allocation failure. It is rebuilt from the scores when next
+ * needed. */
+static void drop_order(LargeZset *set) {
     set->order = NULL;
-    slot_clear(set->object, &ZSET_CLASS, ORDER);
+    attr_set_none(set->object, &ZSET_CLASS, ORDER);
 }
 
-/* Put a score into the dict. The number that is there becomes another one where nobody else has it, which saves the dict from
- * looking for its place again. */
-static int put_score(Big *set, PyObject *member, PyObject *held, double score) {
-    if (held && Py_REFCNT(held) == 1) {
-        ((PyFloatObject *)held)->ob_fval = score;
+/* Store a score in the dict. If nothing else refers to the existing float, overwrite it in place to save a second lookup.
+ * Return false if out of memory. */
+static int store_in_dict(LargeZset *set, PyObject *member, PyObject *score_object, double score) {
+    if (score_object && Py_REFCNT(score_object) == 1) {
+        ((PyFloatObject *)score_object)->ob_fval = score;
         return 1;
     }
     PyObject *value = PyFloat_FromDouble(score);
@@ -181,94 +193,103 @@ static int put_score(Big *set, PyObject *member, PyObject *held, double score) {
     return done;
 }
 
-/* Give a member a score, or another one in place of `before`, which is `held`. */
-static int set_big(Big *set, PyObject *member, PyObject *held, double before, double score) {
-    Text text = text_of(member);
-    int done = put_score(set, member, held, score);
+/* Set a member's score in the dict and the ordered index. `score_object` is NULL for a new member. Return false if out of
+ * memory. */
+static int set_large_score(LargeZset *set, PyObject *member, PyObject *score_object, double old_score, double score) {
+    Slice text = bytes_as_slice(member);
+    int done = store_in_dict(set, member, score_object, score);
     if (!done) PyErr_Clear();
-    else if (set->order && (held ? order_move(set->order, before, score, &text) : order_add(set->order, score, member))) drop_order(set);
+    else if (set->order && (score_object ? order_move(set->order, old_score, score, &text) : order_add(set->order, score, member))) drop_order(set);
     return done;
 }
 
-static int put_big(const Call *call, Big *set, const Conditions *conditions, double score, const Text *text, Done *done) {
-    double before = 0;
-    PyObject *held = NULL, *member = PyBytes_FromStringAndSize(text->at, (Py_ssize_t)text->size);
-    int was = member ? held_score(set, member, &before, &held) : -1, changes = was < 0 ? -1 : new_score(conditions, was, before, score, done);
-    if (!was && changes > 0 && !set->skiplist)              /* a listpack, as which Redis would hold it, takes so much */
+/* Set a member's score in a large set as the options say. Return false if the handler must decline. */
+static int add_to_large(const Call *call, LargeZset *set, const ZaddOptions *options, double score, const Slice *text, ZaddResult *result) {
+    double old_score = 0;
+    PyObject *score_object = NULL, *member = PyBytes_FromStringAndSize(text->data, (Py_ssize_t)text->size);
+    int exists = member ? get_score_object(set, member, &old_score, &score_object) : -1, changes = exists < 0 ? -1 : compute_score(options, exists, old_score, score, result);
+    if (!exists && changes > 0 && !set->skiplist)  /* the reported encoding is still listpack: respect its limits */
         if (PyDict_GET_SIZE(set->scores) >= call->limits->zset_entries || (int64_t)text->size > call->limits->zset_value) changes = -1;
     if (changes > 0) {
-        score = set->skiplist || done->after != 0 ? done->after : 0;
-        if (!set_big(set, member, held, before, score)) changes = -1;
-        done->added += !was;
-        done->updated += was;
+        score = set->skiplist || result->last_score != 0 ? result->last_score : 0;
+        if (!set_large_score(set, member, score_object, old_score, score)) changes = -1;
+        result->added += !exists;
+        result->updated += exists;
     }
     PyErr_Clear();
     Py_XDECREF(member);
     return changes >= 0;
 }
 
-/* Whether a big one stays as it is when so many members come: the rest of the request can then not be declined. */
-static int stays_big(const Big *set, int64_t members) {
-    if (slot_get(set->object, &ZSET_CLASS, SKIPLIST) == Py_None || (!set->skiplist && members > 1)) return 0;
+/* Return whether a large set keeps its form when `members` members are added, so that the request cannot be declined
+ * halfway. */
+static int keeps_form(const LargeZset *set, int64_t members) {
+    if (attr_get(set->object, &ZSET_CLASS, SKIPLIST) == Py_None || (!set->skiplist && members > 1)) return 0;
     return set->order || PyDict_GET_SIZE(set->scores) + members <= ORDERED_ABOVE;
 }
 
-/* Commands ----------------------------------------------------------------------------------------------------------- */
+/* Write commands -------------------------------------------------------------------------------------------------------- */
 
-/* Set all scores of a request. Nothing is changed before all of them were read. */
-static int put_all(Call *call, Request *r, const Conditions *conditions, Done *done) {
-    uint64_t *at;
+/* Apply all score-member pairs of ZADD or ZINCRBY. Every score is parsed before anything is changed. */
+static int zadd_generic(Call *call, Request *r, const ZaddOptions *options, ZaddResult *result) {
+    uint64_t *bucket;
     double score = 0;
-    int64_t members = (r->argc - conditions->first) / 2;
-    for (int i = conditions->first; i < r->argc; i += 2)
-        if (!read_double(r->argv[i].at, r->argv[i].size, &score)) return DECLINED;
-    if (!find_to_write(call, r, &at) || !buffer_room(call->out, DOUBLE_TEXT_MAX + 32)) return DECLINED;
-    Small small = {.form = &ZSET_FORM, .text = "", .size = 1};
-    Big big = {0};
-    int is_small = !at || small_read(word_entry(*at), &ZSET_FORM, &small);
-    if (!at && conditions->only_old) return DONE;
-    if (is_small ? !work_begin(&small) : !big_read(word_entry(*at), &big) || !stays_big(&big, members)) return DECLINED;
-    if (!big.skiplist && members > call->limits->zset_entries) return DECLINED;     /* It becomes one, even if none is new. */
-    for (int i = conditions->first; i < r->argc; i += 2) {
-        if (members > 1) read_double(r->argv[i].at, r->argv[i].size, &score);
-        if (!(is_small ? put_small(call, conditions, score, r->argv + i + 1, done) : put_big(call, &big, conditions, score, r->argv + i + 1, done)))
+    int64_t members = (r->argc - options->first_score) / 2;
+    for (int i = options->first_score; i < r->argc; i += 2)
+        if (!parse_double(r->argv[i].data, r->argv[i].size, &score)) return DECLINED;
+    if (!find_for_write(call, r, &bucket) || !buffer_reserve(call->out, DOUBLE_TEXT_MAX + 32)) return DECLINED;
+    PackedSeq small = {.layout = &ZSET_LAYOUT, .text = "", .size = 1};
+    LargeZset large = {0};
+    int is_small = !bucket || packed_seq_open(bucket_entry(*bucket), &ZSET_LAYOUT, &small);
+    if (!bucket && options->xx) return DONE;
+    if (is_small ? !work_begin(&small) : !open_large(bucket_entry(*bucket), &large) || !keeps_form(&large, members)) return DECLINED;
+    /* It becomes a skiplist even if no member is new. */
+    if (!large.skiplist && members > call->limits->zset_entries) return DECLINED;
+    for (int i = options->first_score; i < r->argc; i += 2) {
+        if (members > 1) parse_double(r->argv[i].data, r->argv[i].size, &score);
+        if (!(is_small ? add_to_packed(call, options, score, r->argv + i + 1, result) : add_to_large(call, &large, options, score, r->argv + i + 1, result)))
             return DECLINED;
     }
-    call->changes = done->added + done->updated;
-    return is_small && call->changes ? work_end(call, r, at, &small) : DONE;
+    call->changes = result->added + result->updated;
+    return is_small && call->changes ? work_store(call, r, bucket, &small) : DONE;
 }
 
-static int zadd(Call *call, Request *r) {
-    Conditions conditions = {0};
-    Done done = {0};
-    if (r->argc < 4 || !read_conditions(r, &conditions) || !put_all(call, r, &conditions, &done)) return DECLINED;
-    return reply_number(call, conditions.changes ? done.added + done.updated : done.added);
+/* Fast path for ZADD. Declines for INCR, for scores that are not plain decimals or `inf`, and if the set would change its
+ * form. */
+static int zadd_command(Call *call, Request *r) {
+    ZaddOptions options = {0};
+    ZaddResult result = {0};
+    if (r->argc < 4 || !parse_zadd_options(r, &options) || !zadd_generic(call, r, &options, &result)) return DECLINED;
+    return reply_integer(call, options.ch ? result.added + result.updated : result.added);
 }
 
-static int zincrby(Call *call, Request *r) {
-    Conditions conditions = {.increments = 1, .first = 2};
-    Done done = {0};
-    return r->argc == 4 && doubles_known() && put_all(call, r, &conditions, &done) ? reply_double(call, done.after) : DECLINED;
+/* Fast path for ZINCRBY. Declines for increments that are not plain decimals or `inf`, and if the set would change its
+ * form. */
+static int zincrby_command(Call *call, Request *r) {
+    ZaddOptions options = {.incr = 1, .first_score = 2};
+    ZaddResult result = {0};
+    return r->argc == 4 && init_double_formatting() && zadd_generic(call, r, &options, &result) ? reply_double(call, result.last_score) : DECLINED;
 }
 
-static int zrem_small(Call *call, Request *r, uint64_t *at, Small *set) {
+/* Remove the request's members from a packed set, and reply. */
+static int remove_from_packed(Call *call, Request *r, uint64_t *bucket, PackedSeq *set) {
     if (!work_begin(set)) return DECLINED;
     for (int i = 2; i < r->argc; i++) {
         const char *name;
-        int64_t rank = find_name(work.names, work.size, r->argv + i, &name);
+        int64_t rank = find_packed_member(work.names, work.size, r->argv + i, &name);
         if (rank >= 0) work_remove(rank, name, r->argv[i].size);
     }
     int64_t removed = set->count - work.count;
-    if (!reply_number(call, removed)) return DECLINED;
+    if (!reply_integer(call, removed)) return DECLINED;
     call->changes = removed;
-    return removed ? work_end(call, r, at, set) : DONE;
+    return removed ? work_store(call, r, bucket, set) : DONE;
 }
 
-/* Remove a member: whether it was there, -1 without memory. */
-static int remove_big(Big *set, const Text *text) {
+/* Remove a member from a large set. Return 1 if it was a member, 0 if not, or -1 if out of memory. */
+static int remove_from_large(LargeZset *set, const Slice *text) {
     double score;
-    PyObject *member = PyBytes_FromStringAndSize(text->at, (Py_ssize_t)text->size);
-    int found = member ? big_score(set, member, &score) : -1;
+    PyObject *member = PyBytes_FromStringAndSize(text->data, (Py_ssize_t)text->size);
+    int found = member ? get_large_score(set, member, &score) : -1;
     if (found > 0 && PyDict_DelItem(set->scores, member)) found = -1;
     if (found > 0 && set->order && order_remove(set->order, score, text)) drop_order(set);
     PyErr_Clear();
@@ -276,24 +297,26 @@ static int remove_big(Big *set, const Text *text) {
     return found;
 }
 
-static int zrem(Call *call, Request *r) {
-    uint64_t *at;
-    Small small;
-    Big big;
-    if (r->argc < 3 || !find_to_write(call, r, &at)) return DECLINED;
-    if (!at) return reply_number(call, 0);
-    if (small_read(word_entry(*at), &ZSET_FORM, &small)) return zrem_small(call, r, at, &small);
-    if (!big_read(word_entry(*at), &big) || slot_get(big.object, &ZSET_CLASS, SKIPLIST) == Py_None) return DECLINED;
-    if (PyDict_GET_SIZE(big.scores) <= r->argc - 2 || !buffer_room(call->out, 24)) return DECLINED;     /* it may become empty */
+/* Fast path for ZREM. Declines if a large set might become empty, or if the encoding has not been chosen yet. */
+static int zrem_command(Call *call, Request *r) {
+    uint64_t *bucket;
+    PackedSeq small;
+    LargeZset large;
+    if (r->argc < 3 || !find_for_write(call, r, &bucket)) return DECLINED;
+    if (!bucket) return reply_integer(call, 0);
+    if (packed_seq_open(bucket_entry(*bucket), &ZSET_LAYOUT, &small)) return remove_from_packed(call, r, bucket, &small);
+    if (!open_large(bucket_entry(*bucket), &large) || attr_get(large.object, &ZSET_CLASS, SKIPLIST) == Py_None) return DECLINED;
+    /* It may become empty. */
+    if (PyDict_GET_SIZE(large.scores) <= r->argc - 2 || !buffer_reserve(call->out, 24)) return DECLINED;
     for (int i = 2; i < r->argc; i++) {
-        int removed = remove_big(&big, r->argv + i);
-        if (removed < 0) return DECLINED;       /* Python removes those that are left. */
+        int removed = remove_from_large(&large, r->argv + i);
+        if (removed < 0) return DECLINED;  /* Python removes the remaining members */
         call->changes += removed;
     }
-    return reply_number(call, call->changes);
+    return reply_integer(call, call->changes);
 }
 
-const Native SORTED_SETS[] = {
-    {"ZADD", zadd, 1}, {"ZINCRBY", zincrby, 1}, {"ZREM", zrem, 1}, {"ZSCORE", zscore, 0}, {"ZCARD", zcard, 0}, {"ZRANK", zrank, 0},
-    {"ZREVRANK", zrevrank, 0}, {"ZRANGE", zrange, 0}, {"ZREVRANGE", zrevrange, 0}, {0},
+const HandlerSpec SORTED_SET_HANDLERS[] = {
+    {"ZADD", zadd_command, 1}, {"ZINCRBY", zincrby_command, 1}, {"ZREM", zrem_command, 1}, {"ZSCORE", zscore_command, 0}, {"ZCARD", zcard_command, 0}, {"ZRANK", zrank_command, 0},
+    {"ZREVRANK", zrevrank_command, 0}, {"ZRANGE", zrange_command, 0}, {"ZREVRANGE", zrevrange_command, 0}, {0},
 };

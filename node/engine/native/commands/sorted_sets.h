@@ -1,43 +1,44 @@
-/* What the files of handlers for sorted sets share. node/types/zset.py defines the value.
- *
- * A small one is one text (small.h): its scores, of 8 or 4 bytes each, then its members with zero bytes around them, in the same order.
- * A big one is a ZSet with a dict from members to scores and, once somebody asked for ranks or it has grown, an Order. */
-#ifndef HASHSLOT_SORTED_SETS_H
-#define HASHSLOT_SORTED_SETS_H
+/* Declarations shared by the sorted set handlers. */
+#ifndef HASHSLOT_COMMANDS_SORTED_SETS_H
+#define HASHSLOT_COMMANDS_SORTED_SETS_H
 #include "commands/doubles.h"
 #include "store/zset_order.h"
 #include "store/packed_sequence.h"
 
-extern Class ZSET_CLASS;
-extern const Form ZSET_FORM;
+extern ClassLayout ZSET_CLASS;
+extern const SeqLayout ZSET_LAYOUT;
 
-typedef struct { PyObject *object, *scores, *order; int skiplist; } Big;       /* order: NULL while there is none */
+/* A large sorted set. `scores` is its dict. `order` is its ordered index, or NULL if that has not been built. */
+typedef struct { PyObject *object, *scores, *order; int skiplist; } LargeZset;
 
-/* What a big one consists of. False when the entry is something else, or in a state that only Python knows. */
-int big_read(const Entry *entry, Big *set);
-/* The score of a member in a big one: 1, 0 when it is not there, -1 when Python has to look. */
-int big_score(const Big *set, PyObject *member, double *score);
+/* Fill *set from an entry. Return false if the value is not a large sorted set, or is in a state that only Python
+ * handles. */
+int open_large(const Entry *entry, LargeZset *set);
+/* Look up a member's score in a large set. Return 1 if found, 0 if not, or -1 if the handler must decline. */
+int get_large_score(const LargeZset *set, PyObject *member, double *score);
 
-/* How many bytes the scores of a small one take, and one of them. */
-static inline size_t scores_size(const Small *set) { return (size_t)set->count * (set->narrow ? 4 : 8); }
-static inline double score_at(const Small *set, int64_t rank) {
+/* Return the bytes that the scores of a packed set take. */
+static inline size_t scores_size(const PackedSeq *set) { return (size_t)set->count * (set->has_float_scores ? 4 : 8); }
+/* Return the score at `rank` in a packed set. */
+static inline double score_at(const PackedSeq *set, int64_t rank) {
     double score;
-    float narrow;
-    if (set->narrow) {
-        memcpy(&narrow, set->text + 4 * rank, 4);
-        return (double)narrow;
+    float float_score;
+    if (set->has_float_scores) {
+        memcpy(&float_score, set->text + 4 * rank, 4);
+        return (double)float_score;
     }
     memcpy(&score, set->text + 8 * rank, 8);
     return score;
 }
-/* The rank of a member among `count` whose names these are, -1 when it is not there. at: where it stands. */
-int64_t find_name(const char *names, size_t size, const Text *member, const char **at);
+/* Return the rank of `member` in the packed members `names` and set *ptr to the zero byte before it. Return -1 if it is
+ * missing. */
+int64_t find_packed_member(const char *names, size_t size, const Slice *member, const char **ptr);
 
-int zscore(Call *call, Request *r);
-int zcard(Call *call, Request *r);
-int zrank(Call *call, Request *r);
-int zrevrank(Call *call, Request *r);
-int zrange(Call *call, Request *r);
-int zrevrange(Call *call, Request *r);
+int zscore_command(Call *call, Request *r);
+int zcard_command(Call *call, Request *r);
+int zrank_command(Call *call, Request *r);
+int zrevrank_command(Call *call, Request *r);
+int zrange_command(Call *call, Request *r);
+int zrevrange_command(Call *call, Request *r);
 
 #endif

@@ -1,325 +1,341 @@
-/* Strings: GET, SET and their kin for the usual case. node/commands/strings*.py define them.
+/* Fast paths for string commands. node/commands/strings/commands.py and its neighbors define the commands.
+ * commands/handler.h lists the cases in which every handler declines.
  *
- * A string lies in its entry as TEXT, as NUMBER when its text is the canonical form of one, or it is a bytearray (OBJECT) when it
- * is long, or once APPEND has changed it in place: the same three forms as in node/types/string.py.
+ * A string has the same three forms as in node/types/string.py: STRING, INTEGER if it is the canonical form of an int64,
+ * or a bytearray (OBJECT) if it is long or APPEND has modified it in place.
  *
- * Whoever changes something replies first and changes last: until then it can still decline. */
+ * A handler that writes replies first and modifies the key last, so that it can decline until then. */
 #include "store/heap.h"
 #include "bridge/pyvalue.h"
 
 #define OK "+OK\r\n"
 enum { DIGITS = 20 };
 
-/* Reading ------------------------------------------------------------------------------------------------------------ */
+/* Reading --------------------------------------------------------------------------------------------------------------- */
 
-/* The text of a string; `digits` is room for one that is kept as a number. False for a value of another type. */
-static int read_text(const Entry *e, char *digits, Text *text) {
+/* Set *text to the string in an entry, formatting an INTEGER into `digits`. Return false if the value is not a string. */
+static int get_string(const Entry *e, char *digits, Slice *text) {
     unsigned kind = entry_kind(e);
-    if (kind == TEXT) *text = (Text){entry_value(e), entry_size(e)};
-    else if (kind == NUMBER) *text = (Text){digits, (size_t)write_number(digits, (int64_t)load8(entry_value(e)))};
-    else if (is_buffer(e))
-        *text = (Text){PyByteArray_AS_STRING(entry_object(e)), (size_t)PyByteArray_GET_SIZE(entry_object(e))};
+    if (kind == STRING) *text = (Slice){entry_value(e), entry_value_size(e)};
+    else if (kind == INTEGER) *text = (Slice){digits, (size_t)format_int64(digits, (int64_t)load8(entry_value(e)))};
+    else if (is_bytearray(e))
+        *text = (Slice){PyByteArray_AS_STRING(entry_object(e)), (size_t)PyByteArray_GET_SIZE(entry_object(e))};
     else return 0;
     return 1;
 }
 
-/* The string at the request's key, which counts as read. `text->at` is NULL when there is none; false for another type. */
-static int find_text(Call *call, Request *r, char *digits, Text *text) {
-    uint64_t *at;
-    *text = (Text){NULL, 0};
-    return find_to_read(call, r, &at) && (!at || read_text(word_entry(*at), digits, text));
+/* Look up the request's key for reading and set *text to its string; `text->data` is NULL if the key does not exist.
+ * Return false if the handler must decline. */
+static int find_string(Call *call, Request *r, char *digits, Slice *text) {
+    uint64_t *bucket;
+    *text = (Slice){NULL, 0};
+    return find_for_read(call, r, &bucket) && (!bucket || get_string(bucket_entry(*bucket), digits, text));
 }
 
-static int get(Call *call, Request *r) {
+/* Fast path for GET. */
+static int get_command(Call *call, Request *r) {
     char digits[DIGITS];
-    Text text;
-    if (r->argc != 2 || !find_text(call, r, digits, &text)) return DECLINED;
-    return text.at ? reply_text(call, text.at, text.size) : reply_nil(call);
+    Slice text;
+    if (r->argc != 2 || !find_string(call, r, digits, &text)) return DECLINED;
+    return text.data ? reply_bulk(call, text.data, text.size) : reply_nil(call);
 }
 
-static int string_length(Call *call, Request *r) {
+/* Fast path for STRLEN. */
+static int strlen_command(Call *call, Request *r) {
     char digits[DIGITS];
-    Text text;
-    if (r->argc != 2 || !find_text(call, r, digits, &text)) return DECLINED;
-    return reply_number(call, (int64_t)text.size);
+    Slice text;
+    if (r->argc != 2 || !find_string(call, r, digits, &text)) return DECLINED;
+    return reply_integer(call, (int64_t)text.size);
 }
 
-static int get_range(Call *call, Request *r) {
+/* Fast path for GETRANGE. */
+static int getrange_command(Call *call, Request *r) {
     char digits[DIGITS];
-    Text text;
+    Slice text;
     int64_t first, last;
-    if (r->argc != 4 || !read_number(r->argv[2].at, r->argv[2].size, &first)) return DECLINED;
-    if (!read_number(r->argv[3].at, r->argv[3].size, &last) || !find_text(call, r, digits, &text)) return DECLINED;
+    if (r->argc != 4 || !parse_int64(r->argv[2].data, r->argv[2].size, &first)) return DECLINED;
+    if (!parse_int64(r->argv[3].data, r->argv[3].size, &last) || !find_string(call, r, digits, &text)) return DECLINED;
     int64_t size = (int64_t)text.size;
-    if (first < 0 && last < 0 && first > last) return reply_text(call, "", 0);
+    if (first < 0 && last < 0 && first > last) return reply_bulk(call, "", 0);
     if (first < 0) first = first + size < 0 ? 0 : first + size;
     if (last < 0) last = last + size < 0 ? 0 : last + size;
     if (last >= size) last = size - 1;
-    return first > last ? reply_text(call, "", 0) : reply_text(call, text.at + first, (size_t)(last - first + 1));
+    return first > last ? reply_bulk(call, "", 0) : reply_bulk(call, text.data + first, (size_t)(last - first + 1));
 }
 
-static int get_many(Call *call, Request *r) {
+/* Fast path for MGET. */
+static int mget_command(Call *call, Request *r) {
     char digits[DIGITS];
-    if (r->argc < 2 || !are_in_one_slot(call, r, 1) || !reply_array(call, r->argc - 1)) return DECLINED;
+    if (r->argc < 2 || !keys_share_slot(call, r, 1) || !reply_array(call, r->argc - 1)) return DECLINED;
     for (int i = 1; i < r->argc; i++) {
-        Text *key = &r->argv[i], text;
-        uint64_t *at;
-        if (!find_key(call, r->table, i > 1 ? hash_of(key->at, key->size) : r->hash, key, 0, &at)) return DECLINED;
-        int is_text = at && read_text(word_entry(*at), digits, &text);       /* what is no string shows as nil */
-        if (!(is_text ? reply_text(call, text.at, text.size) : reply_nil(call))) return DECLINED;
+        Slice *key = &r->argv[i], text;
+        uint64_t *bucket;
+        if (!find_key(call, r->table, i > 1 ? hash_bytes(key->data, key->size) : r->hash, key, 0, &bucket)) return DECLINED;
+        int is_text = bucket && get_string(bucket_entry(*bucket), digits, &text);  /* other types give nil */
+        if (!(is_text ? reply_bulk(call, text.data, text.size) : reply_nil(call))) return DECLINED;
     }
     return DONE;
 }
 
-/* Setting ------------------------------------------------------------------------------------------------------------ */
+/* Setting --------------------------------------------------------------------------------------------------------------- */
 
-/* Give the request's key a number. `at`: what find_key said. */
-static int store_number(Call *call, const Request *r, uint64_t *at, int64_t number, int64_t deadline) {
-    char *to = store_value(call, r->table, r->hash, &r->argv[1], at, NUMBER, 8, deadline, NULL);
+/* Set the request's key to an integer. `bucket` is the result of find_key. */
+static int store_integer(Call *call, const Request *r, uint64_t *bucket, int64_t number, int64_t expire_at) {
+    char *to = store_value(call, r->table, r->hash, &r->argv[1], bucket, INTEGER, 8, expire_at, NULL);
     if (!to) return DECLINED;
     memcpy(to, &number, 8);
     return DONE;
 }
 
-PyObject *buffer_with(const Text *text, const Text *more) {
-    PyObject *made = PyByteArray_FromStringAndSize(NULL, (Py_ssize_t)(text->size + more->size));
-    if (!made) { PyErr_Clear(); return NULL; }
-    memcpy(PyByteArray_AS_STRING(made), text->at, text->size);
-    memcpy(PyByteArray_AS_STRING(made) + text->size, more->at, more->size);
-    heap_lend(text->size + more->size);
-    return made;
+PyObject *bytearray_concat(const Slice *text, const Slice *suffix) {
+    PyObject *value = PyByteArray_FromStringAndSize(NULL, (Py_ssize_t)(text->size + suffix->size));
+    if (!value) { PyErr_Clear(); return NULL; }
+    memcpy(PyByteArray_AS_STRING(value), text->data, text->size);
+    memcpy(PyByteArray_AS_STRING(value) + text->size, suffix->data, suffix->size);
+    heap_add_external(text->size + suffix->size);
+    return value;
 }
 
-/* Whether a text is most of the bytearray in which its request has come: then that can become the value as it is. */
-static int is_most_of_chunk(const Call *call, const Request *r, const Text *text) {
+/* Return whether `text` fills most of the bytearray that the request arrived in, which can then become the value without
+ * a copy. */
+static int is_most_of_chunk(const Call *call, const Request *r, const Slice *text) {
     if (!call->chunk) return 0;
     const char *begin = PyByteArray_AS_STRING(call->chunk);
     size_t size = (size_t)PyByteArray_GET_SIZE(call->chunk);
-    return r->end == size && text->at >= begin && text->at < begin + size && text->size > size / 2;
+    return r->end == size && text->data >= begin && text->data < begin + size && text->size > size / 2;
 }
 
-static PyObject *adopt(Call *call, const Text *text) {
+/* Return a new reference to the request's bytearray for use as a value. It is trimmed to `text` after the request. */
+static PyObject *adopt_chunk(Call *call, const Slice *text) {
     call->adopted = *text;
-    heap_lend(text->size);
+    heap_add_external(text->size);
     return Py_NewRef(call->chunk);
 }
 
-void cut_adopted(Call *call) {
-    Py_ssize_t before = call->adopted.at - PyByteArray_AS_STRING(call->chunk);
-    if (PySequence_DelSlice(call->chunk, 0, before) || PyByteArray_Resize(call->chunk, (Py_ssize_t)call->adopted.size))
-        Py_FatalError("no memory for a string that is there already");
+void trim_adopted_chunk(Call *call) {
+    Py_ssize_t offset = call->adopted.data - PyByteArray_AS_STRING(call->chunk);
+    if (PySequence_DelSlice(call->chunk, 0, offset) || PyByteArray_Resize(call->chunk, (Py_ssize_t)call->adopted.size))
+        Py_FatalError("out of memory while trimming an adopted string");
 }
 
-/* Give it a bytearray of a text and more behind it. */
-static int store_buffer(Call *call, const Request *r, uint64_t *at, const Text *text, const Text *more, int64_t deadline) {
-    Entry *before;
-    PyObject *made = !more->size && is_most_of_chunk(call, r, text) ? adopt(call, text) : buffer_with(text, more);
-    if (!made) return DECLINED;
-    char *to = store_value(call, r->table, r->hash, &r->argv[1], at, OBJECT, sizeof made, deadline, &before);
-    if (!to) { Py_DECREF(made); call->adopted.at = NULL; return DECLINED; }
-    memcpy(to, &made, sizeof made);
-    if (before) entry_free(before);
+/* Set the request's key to a bytearray of `text` followed by `suffix`. */
+static int store_bytearray(Call *call, const Request *r, uint64_t *bucket, const Slice *text, const Slice *suffix, int64_t expire_at) {
+    Entry *old_entry;
+    PyObject *value = !suffix->size && is_most_of_chunk(call, r, text) ? adopt_chunk(call, text) : bytearray_concat(text, suffix);
+    if (!value) return DECLINED;
+    char *to = store_value(call, r->table, r->hash, &r->argv[1], bucket, OBJECT, sizeof value, expire_at, &old_entry);
+    if (!to) { Py_DECREF(value); call->adopted.data = NULL; return DECLINED; }
+    memcpy(to, &value, sizeof value);
+    if (old_entry) entry_free(old_entry);
     return DONE;
 }
 
-/* Give it a string that is set whole; the value before it is quick to free. */
-static int store_text(Call *call, const Request *r, uint64_t *at, const Text *text, int64_t deadline) {
+/* Set the request's key to `text`, in the form that suits it. The previous value must be quick to free. */
+static int store_string(Call *call, const Request *r, uint64_t *bucket, const Slice *text, int64_t expire_at) {
     int64_t number;
-    if (text->size > TEXT_MAX) return store_buffer(call, r, at, text, &(Text){"", 0}, deadline);
-    if (read_number(text->at, text->size, &number)) return store_number(call, r, at, number, deadline);
-    char *to = store_value(call, r->table, r->hash, &r->argv[1], at, TEXT, text->size, deadline, NULL);
+    if (text->size > INLINE_STRING_MAX) return store_bytearray(call, r, bucket, text, &(Slice){"", 0}, expire_at);
+    if (parse_int64(text->data, text->size, &number)) return store_integer(call, r, bucket, number, expire_at);
+    char *to = store_value(call, r->table, r->hash, &r->argv[1], bucket, STRING, text->size, expire_at, NULL);
     if (!to) return DECLINED;
-    memcpy(to, text->at, text->size);
+    memcpy(to, text->data, text->size);
     return DONE;
 }
 
-/* Find the request's key to replace its value, whatever that is. */
-static int find_to_replace(Call *call, Request *r, uint64_t **at) {
-    return find_to_write(call, r, at) && (!*at || is_quick_to_free(word_entry(**at)));
+/* Look up the request's key in order to overwrite a value of any type. Return false if that value may be slow to free. */
+static int find_for_overwrite(Call *call, Request *r, uint64_t **bucket) {
+    return find_for_write(call, r, bucket) && (!*bucket || is_quick_to_free(bucket_entry(**bucket)));
 }
 
-/* Read an amount of time as an option gives it; the result is unix time in ms. False for what Python refuses. */
-static int read_deadline(const Call *call, const Text *amount, int64_t unit_ms, int relative, int64_t *deadline) {
+/* Parse a TTL (if `relative`) or an expiry time, given in units of `unit_ms`, into Unix ms. Return false if it is
+ * invalid. */
+static int parse_expiry(const Call *call, const Slice *amount, int64_t unit_ms, int relative, int64_t *expire_at) {
     int64_t number, base = relative ? call->now_ms : 0;
-    if (!read_number(amount->at, amount->size, &number) || number <= 0 || number > (INT64_MAX - base) / unit_ms) return 0;
-    *deadline = number * unit_ms + base;
+    if (!parse_int64(amount->data, amount->size, &number) || number <= 0 || number > (INT64_MAX - base) / unit_ms) return 0;
+    *expire_at = number * unit_ms + base;
     return 1;
 }
 
-/* What stands behind SET's key and value. deadline: -1 for none. condition: 'N' for NX, 'X' for XX. */
-typedef struct { int64_t deadline; char condition, get, keep_ttl; } Options;
+/* The options of SET. `expire_at` is -1 for none. `condition` is 'N' for NX, 'X' for XX or 0. */
+typedef struct { int64_t expire_at; char condition, get, keep_ttl; } SetOptions;
 
-/* False for everything unusual: words that are unknown, that do not go together, or that come twice. */
-static int read_options(const Call *call, const Request *r, Options *options) {
-    *options = (Options){-1, 0, 0, 0};
+/* Parse the options of SET. Return false for unknown or conflicting options, and for a repeated expiry or condition. */
+static int parse_set_options(const Call *call, const Request *r, SetOptions *options) {
+    *options = (SetOptions){-1, 0, 0, 0};
     for (int i = 3; i < r->argc; i++) {
-        const Text *word = &r->argv[i];
-        int seconds = is_word(word, "EX") || is_word(word, "EXAT");
-        if (seconds || is_word(word, "PX") || is_word(word, "PXAT")) {
-            if (++i == r->argc || options->deadline >= 0) return 0;
-            if (!read_deadline(call, &r->argv[i], seconds ? 1000 : 1, word->size == 2, &options->deadline)) return 0;
-        } else if (is_word(word, "NX") || is_word(word, "XX")) {
+        const Slice *option = &r->argv[i];
+        int seconds = is_keyword(option, "EX") || is_keyword(option, "EXAT");
+        if (seconds || is_keyword(option, "PX") || is_keyword(option, "PXAT")) {
+            if (++i == r->argc || options->expire_at >= 0) return 0;
+            if (!parse_expiry(call, &r->argv[i], seconds ? 1000 : 1, option->size == 2, &options->expire_at)) return 0;
+        } else if (is_keyword(option, "NX") || is_keyword(option, "XX")) {
             if (options->condition) return 0;
-            options->condition = word->at[0] & ~32;
-        } else if (is_word(word, "GET")) options->get = 1;
-        else if (is_word(word, "KEEPTTL")) options->keep_ttl = 1;
+            options->condition = option->data[0] & ~32;
+        } else if (is_keyword(option, "GET")) options->get = 1;
+        else if (is_keyword(option, "KEEPTTL")) options->keep_ttl = 1;
         else return 0;
     }
-    return !(options->keep_ttl && options->deadline >= 0);
+    return !(options->keep_ttl && options->expire_at >= 0);
 }
 
-/* Tell replicas a string with its deadline: SET key text PXAT deadline. */
-static int tell_deadline(Call *call, const Text *key, const Text *text, int64_t deadline) {
+/* Propagate the request as SET key text PXAT expire_at. */
+static int propagate_set_pxat(Call *call, const Slice *key, const Slice *text, int64_t expire_at) {
     char digits[DIGITS];
-    if (!call->feeds) return DONE;
-    if (told_begin(call, 5) || told_text(call, "SET", 3) || told_text(call, key->at, key->size)) return DECLINED;
-    if (told_text(call, text->at, text->size) || told_text(call, "PXAT", 4)) return DECLINED;
-    return told_text(call, digits, (size_t)write_number(digits, deadline)) ? DECLINED : DONE;
+    if (!call->propagates) return DONE;
+    if (propagate_begin(call, 5) || propagate_arg(call, "SET", 3) || propagate_arg(call, key->data, key->size)) return DECLINED;
+    if (propagate_arg(call, text->data, text->size) || propagate_arg(call, "PXAT", 4)) return DECLINED;
+    return propagate_arg(call, digits, (size_t)format_int64(digits, expire_at)) ? DECLINED : DONE;
 }
 
-/* Tell replicas a SET without its GET. */
-static int tell_without_get(Call *call, const Request *r) {
-    if (!call->feeds) return DONE;
+/* Propagate a SET request without its GET option. */
+static int propagate_set_without_get(Call *call, const Request *r) {
+    if (!call->propagates) return DONE;
     int count = 0;
-    for (int i = 0; i < r->argc; i++) count += i < 3 || !is_word(&r->argv[i], "GET");
-    if (told_begin(call, count)) return DECLINED;
+    for (int i = 0; i < r->argc; i++) count += i < 3 || !is_keyword(&r->argv[i], "GET");
+    if (propagate_begin(call, count)) return DECLINED;
     for (int i = 0; i < r->argc; i++)
-        if ((i < 3 || !is_word(&r->argv[i], "GET")) && told_text(call, r->argv[i].at, r->argv[i].size)) return DECLINED;
+        if ((i < 3 || !is_keyword(&r->argv[i], "GET")) && propagate_arg(call, r->argv[i].data, r->argv[i].size)) return DECLINED;
     return DONE;
 }
 
+/* Fast path for SET with EX, PX, EXAT, PXAT, KEEPTTL, NX, XX or GET. Declines for any other option. */
 static int set_with_options(Call *call, Request *r) {
-    Options options;
+    SetOptions options;
     char digits[DIGITS];
-    uint64_t *at;
-    Text before;
-    if (!read_options(call, r, &options) || !find_to_replace(call, r, &at)) return DECLINED;
+    uint64_t *bucket;
+    Slice old_value;
+    if (!parse_set_options(call, r, &options) || !find_for_overwrite(call, r, &bucket)) return DECLINED;
     if (options.get) {
-        if (at) call->hits++;
+        if (bucket) call->hits++;
         else call->misses++;
-        if (at && !read_text(word_entry(*at), digits, &before)) return DECLINED;
-        if (at ? !reply_text(call, before.at, before.size) : !reply_nil(call)) return DECLINED;
+        if (bucket && !get_string(bucket_entry(*bucket), digits, &old_value)) return DECLINED;
+        if (bucket ? !reply_bulk(call, old_value.data, old_value.size) : !reply_nil(call)) return DECLINED;
     }
-    if (options.condition && !at != (options.condition == 'N')) return options.get ? DONE : reply_nil(call);
-    if (!options.get && !reply_line(call, OK, 5)) return DECLINED;
-    if (options.deadline >= 0) {
-        if (!tell_deadline(call, &r->argv[1], &r->argv[2], options.deadline)) return DECLINED;
-    } else if (options.get && !tell_without_get(call, r)) return DECLINED;
-    if (options.keep_ttl && at) options.deadline = entry_deadline(word_entry(*at));
+    if (options.condition && !bucket != (options.condition == 'N')) return options.get ? DONE : reply_nil(call);
+    if (!options.get && !reply_raw(call, OK, 5)) return DECLINED;
+    if (options.expire_at >= 0) {
+        if (!propagate_set_pxat(call, &r->argv[1], &r->argv[2], options.expire_at)) return DECLINED;
+    } else if (options.get && !propagate_set_without_get(call, r)) return DECLINED;
+    if (options.keep_ttl && bucket) options.expire_at = entry_expiry(bucket_entry(*bucket));
     call->changes = 1;
-    return store_text(call, r, at, &r->argv[2], options.deadline);
+    return store_string(call, r, bucket, &r->argv[2], options.expire_at);
 }
 
-static int set(Call *call, Request *r) {
-    uint64_t *at;
+/* Fast path for SET. Declines if the old value is a Python object that may be slow to free. */
+static int set_command(Call *call, Request *r) {
+    uint64_t *bucket;
     if (r->argc != 3) return r->argc > 3 ? set_with_options(call, r) : DECLINED;
-    if (!find_to_replace(call, r, &at) || !reply_line(call, OK, 5)) return DECLINED;
+    if (!find_for_overwrite(call, r, &bucket) || !reply_raw(call, OK, 5)) return DECLINED;
     call->changes = 1;
-    return store_text(call, r, at, &r->argv[2], -1);
+    return store_string(call, r, bucket, &r->argv[2], -1);
 }
 
-static int set_if_new(Call *call, Request *r) {
-    uint64_t *at;
-    if (r->argc != 3 || !find_to_write(call, r, &at)) return DECLINED;
-    if (at) return reply_number(call, 0);
+/* Fast path for SETNX. */
+static int setnx_command(Call *call, Request *r) {
+    uint64_t *bucket;
+    if (r->argc != 3 || !find_for_write(call, r, &bucket)) return DECLINED;
+    if (bucket) return reply_integer(call, 0);
     call->changes = 1;
-    return reply_number(call, 1) ? store_text(call, r, at, &r->argv[2], -1) : DECLINED;
+    return reply_integer(call, 1) ? store_string(call, r, bucket, &r->argv[2], -1) : DECLINED;
 }
 
-/* SETEX and PSETEX: key, time, value. */
-static int set_until(Call *call, Request *r, int64_t unit_ms) {
-    uint64_t *at;
-    int64_t deadline;
-    if (r->argc != 4 || !read_deadline(call, &r->argv[2], unit_ms, 1, &deadline)) return DECLINED;
-    if (!find_to_replace(call, r, &at) || !reply_line(call, OK, 5)) return DECLINED;
-    if (!tell_deadline(call, &r->argv[1], &r->argv[3], deadline)) return DECLINED;
+/* Fast path for SETEX and PSETEX. Propagated as SET with PXAT. Declines if the old value may be slow to free. */
+static int setex_generic(Call *call, Request *r, int64_t unit_ms) {
+    uint64_t *bucket;
+    int64_t expire_at;
+    if (r->argc != 4 || !parse_expiry(call, &r->argv[2], unit_ms, 1, &expire_at)) return DECLINED;
+    if (!find_for_overwrite(call, r, &bucket) || !reply_raw(call, OK, 5)) return DECLINED;
+    if (!propagate_set_pxat(call, &r->argv[1], &r->argv[3], expire_at)) return DECLINED;
     call->changes = 1;
-    return store_text(call, r, at, &r->argv[3], deadline);
+    return store_string(call, r, bucket, &r->argv[3], expire_at);
 }
 
-static int set_for_seconds(Call *call, Request *r) { return set_until(call, r, 1000); }
-static int set_for_ms(Call *call, Request *r) { return set_until(call, r, 1); }
+static int setex_command(Call *call, Request *r) { return setex_generic(call, r, 1000); }
+static int psetex_command(Call *call, Request *r) { return setex_generic(call, r, 1); }
 
-/* Point a request at another of its keys, as if that were the only one. */
-static Request at_key(const Request *r, int place) {
-    Request one = *r;
-    one.argv += place - 1;
-    if (place > 1) one.hash = hash_of(r->argv[place].at, r->argv[place].size);
-    return one;
+/* Return a copy of the request in which the key at argv[index] is the first key. */
+static Request request_for_key(const Request *r, int index) {
+    Request key_request = *r;
+    key_request.argv += index - 1;
+    if (index > 1) key_request.hash = hash_bytes(r->argv[index].data, r->argv[index].size);
+    return key_request;
 }
 
-/* All keys are looked at before the first one changes. Without memory halfway Python sets them all once more. */
-static int set_many(Call *call, Request *r) {
-    uint64_t *at;
-    if (r->argc < 3 || !(r->argc & 1) || !are_in_one_slot(call, r, 2)) return DECLINED;
+/* Fast path for MSET. Declines if any old value may be slow to free.
+ *
+ * All keys are checked before the first one is set. If memory runs out halfway, the Python handler sets them all again. */
+static int mset_command(Call *call, Request *r) {
+    uint64_t *bucket;
+    if (r->argc < 3 || !(r->argc & 1) || !keys_share_slot(call, r, 2)) return DECLINED;
     for (int i = 1; i < r->argc; i += 2) {
-        Request one = at_key(r, i);
-        if (!find_to_replace(call, &one, &at)) return DECLINED;
+        Request key_request = request_for_key(r, i);
+        if (!find_for_overwrite(call, &key_request, &bucket)) return DECLINED;
     }
-    if (!reply_line(call, OK, 5)) return DECLINED;
+    if (!reply_raw(call, OK, 5)) return DECLINED;
     for (int i = 1; i < r->argc; i += 2) {
-        Request one = at_key(r, i);
-        at = table_find(r->table, one.hash, r->argv[i].at, r->argv[i].size);
-        if (!store_text(call, &one, at, &r->argv[i + 1], -1)) return DECLINED;
+        Request key_request = request_for_key(r, i);
+        bucket = table_find(r->table, key_request.hash, r->argv[i].data, r->argv[i].size);
+        if (!store_string(call, &key_request, bucket, &r->argv[i + 1], -1)) return DECLINED;
     }
     call->changes = r->argc / 2;
     return DONE;
 }
 
-/* Changing ----------------------------------------------------------------------------------------------------------- */
+/* Modifying in place ---------------------------------------------------------------------------------------------------- */
 
-static int add(Call *call, Request *r, int64_t amount) {
+/* Fast path for INCR, DECR, INCRBY and DECRBY. Declines on overflow or if the value is not an integer. */
+static int incr_generic(Call *call, Request *r, int64_t amount) {
     char digits[DIGITS];
-    Text text;
-    uint64_t *at;
-    int64_t number = 0, deadline = -1;
-    if (!find_to_write(call, r, &at)) return DECLINED;
-    if (at) {
-        Entry *e = word_entry(*at);
-        deadline = entry_deadline(e);
-        if (entry_kind(e) == NUMBER) number = (int64_t)load8(entry_value(e));
-        else if (!read_text(e, digits, &text) || !read_number(text.at, text.size, &number)) return DECLINED;
+    Slice text;
+    uint64_t *bucket;
+    int64_t number = 0, expire_at = -1;
+    if (!find_for_write(call, r, &bucket)) return DECLINED;
+    if (bucket) {
+        Entry *e = bucket_entry(*bucket);
+        expire_at = entry_expiry(e);
+        if (entry_kind(e) == INTEGER) number = (int64_t)load8(entry_value(e));
+        else if (!get_string(e, digits, &text) || !parse_int64(text.data, text.size, &number)) return DECLINED;
     }
-    if (__builtin_add_overflow(number, amount, &number) || !reply_number(call, number)) return DECLINED;
+    if (__builtin_add_overflow(number, amount, &number) || !reply_integer(call, number)) return DECLINED;
     call->changes = 1;
-    return store_number(call, r, at, number, deadline);
+    return store_integer(call, r, bucket, number, expire_at);
 }
 
-static int increment(Call *call, Request *r) { return r->argc == 2 ? add(call, r, 1) : DECLINED; }
-static int decrement(Call *call, Request *r) { return r->argc == 2 ? add(call, r, -1) : DECLINED; }
+static int incr_command(Call *call, Request *r) { return r->argc == 2 ? incr_generic(call, r, 1) : DECLINED; }
+static int decr_command(Call *call, Request *r) { return r->argc == 2 ? incr_generic(call, r, -1) : DECLINED; }
 
-static int increment_by(Call *call, Request *r) {
+static int incrby_command(Call *call, Request *r) {
     int64_t amount;
-    return r->argc == 3 && read_number(r->argv[2].at, r->argv[2].size, &amount) ? add(call, r, amount) : DECLINED;
+    return r->argc == 3 && parse_int64(r->argv[2].data, r->argv[2].size, &amount) ? incr_generic(call, r, amount) : DECLINED;
 }
 
-static int decrement_by(Call *call, Request *r) {
+static int decrby_command(Call *call, Request *r) {
     int64_t amount;
-    if (r->argc != 3 || !read_number(r->argv[2].at, r->argv[2].size, &amount) || amount == INT64_MIN) return DECLINED;
-    return add(call, r, -amount);
+    if (r->argc != 3 || !parse_int64(r->argv[2].data, r->argv[2].size, &amount) || amount == INT64_MIN) return DECLINED;
+    return incr_generic(call, r, -amount);
 }
 
-static int append(Call *call, Request *r) {
+/* Fast path for APPEND. Declines if the result would exceed proto-max-bulk-len. */
+static int append_command(Call *call, Request *r) {
     char digits[DIGITS];
-    Text text = {NULL, 0}, *more = &r->argv[2];
-    uint64_t *at;
-    if (r->argc != 3 || !find_to_write(call, r, &at)) return DECLINED;
-    if (at && !read_text(word_entry(*at), digits, &text)) return DECLINED;
-    if (at && text.size + more->size > (size_t)call->limits->bulk_max) return DECLINED;
-    if (!reply_number(call, (int64_t)(text.size + more->size))) return DECLINED;
+    Slice text = {NULL, 0}, *suffix = &r->argv[2];
+    uint64_t *bucket;
+    if (r->argc != 3 || !find_for_write(call, r, &bucket)) return DECLINED;
+    if (bucket && !get_string(bucket_entry(*bucket), digits, &text)) return DECLINED;
+    if (bucket && text.size + suffix->size > (size_t)call->limits->bulk_max) return DECLINED;
+    if (!reply_integer(call, (int64_t)(text.size + suffix->size))) return DECLINED;
     call->changes = 1;
-    if (!at) return store_text(call, r, at, more, -1);
-    if (entry_kind(word_entry(*at)) != OBJECT) return store_buffer(call, r, at, &text, more, entry_deadline(word_entry(*at)));
-    /* A bytearray grows with room for more, so that many appends copy little. One that Python is looking into does not. */
-    PyObject *buffer = entry_object(word_entry(*at));
-    if (PyByteArray_Resize(buffer, (Py_ssize_t)(text.size + more->size))) { PyErr_Clear(); return DECLINED; }
-    memcpy(PyByteArray_AS_STRING(buffer) + text.size, more->at, more->size);
+    if (!bucket) return store_string(call, r, bucket, suffix, -1);
+    if (entry_kind(bucket_entry(*bucket)) != OBJECT) return store_bytearray(call, r, bucket, &text, suffix, entry_expiry(bucket_entry(*bucket)));
+    /* A bytearray over-allocates, so repeated appends copy little. Resizing fails while Python holds a view of it. */
+    PyObject *buffer = entry_object(bucket_entry(*bucket));
+    if (PyByteArray_Resize(buffer, (Py_ssize_t)(text.size + suffix->size))) { PyErr_Clear(); return DECLINED; }
+    memcpy(PyByteArray_AS_STRING(buffer) + text.size, suffix->data, suffix->size);
     return DONE;
 }
 
-const Native STRINGS[] = {
-    {"GET", get, 0}, {"MGET", get_many, 0}, {"STRLEN", string_length, 0}, {"GETRANGE", get_range, 0},
-    {"SET", set, 1}, {"MSET", set_many, 1}, {"SETNX", set_if_new, 1}, {"SETEX", set_for_seconds, 1}, {"PSETEX", set_for_ms, 1},
-    {"INCR", increment, 1}, {"DECR", decrement, 1}, {"INCRBY", increment_by, 1}, {"DECRBY", decrement_by, 1},
-    {"APPEND", append, 1}, {0},
+const HandlerSpec STRING_HANDLERS[] = {
+    {"GET", get_command, 0}, {"MGET", mget_command, 0}, {"STRLEN", strlen_command, 0}, {"GETRANGE", getrange_command, 0},
+    {"SET", set_command, 1}, {"MSET", mset_command, 1}, {"SETNX", setnx_command, 1}, {"SETEX", setex_command, 1}, {"PSETEX", psetex_command, 1},
+    {"INCR", incr_command, 1}, {"DECR", decr_command, 1}, {"INCRBY", incrby_command, 1}, {"DECRBY", decrby_command, 1},
+    {"APPEND", append_command, 1}, {0},
 };

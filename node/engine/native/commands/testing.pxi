@@ -1,15 +1,15 @@
-# Requests, one at a time: for tests of handlers without a socket.
+# Runs a single fast-path handler without a connection, for tests.
 
-cdef const Native *native_of(bytes name):
-    """The native handler of a command; NULL when it has none."""
-    cdef const Native *const *group = GROUPS
-    cdef const Native *at
+cdef const HandlerSpec *find_handler(bytes name):
+    """Return the handler of the command `name`, or NULL if it has none."""
+    cdef const HandlerSpec *const *group = HANDLER_GROUPS
+    cdef const HandlerSpec *ptr
     while group[0] != NULL:
-        at = group[0]
-        while at.name != NULL:
-            if at.name == name.upper():
-                return at
-            at += 1
+        ptr = group[0]
+        while ptr.name != NULL:
+            if ptr.name == name.upper():
+                return ptr
+            ptr += 1
         group += 1
     return NULL
 
@@ -21,33 +21,36 @@ DEFAULT_LIMITS = {
 
 
 def run_handler(Keyspace keyspace, list args, int64_t now_ms=0, int resp=2, dict limits=None):
-    """What a native handler does with one request: its reply, how many changes it made, what it told replicas in other words, and
-    its hits and misses. None when it declines. limits: those that differ from the defaults, by the names in `Limits`."""
-    cdef const Native *native = native_of(args[0])
+    """Run the fast-path handler for one request. Return None if it declines or there is none.
+
+    Otherwise return the reply, the number of changes, the rewritten commands for replicas, the hits and the misses.
+    `limits` overrides entries of DEFAULT_LIMITS.
+    """
+    cdef const HandlerSpec *spec = find_handler(args[0])
     cdef Call call
     cdef Request request
-    cdef Text argv[64]
+    cdef Slice argv[64]
     cdef Buffer out
-    cdef Limits set_to
-    if native == NULL or len(args) > 64:
+    cdef Limits call_limits
+    if spec == NULL or len(args) > 64:
         return None
     memset(&out, 0, sizeof(out))
     memset(&call, 0, sizeof(call))
     memset(&request, 0, sizeof(request))
-    call.slots, call.now_ms, call.resp, call.feeds, call.out = &keyspace.slots, now_ms, resp, 1, &out
-    set_to = dict(DEFAULT_LIMITS, **(limits or {}))
-    call.limits = &set_to
-    for at in range(len(args)):
-        argv[at].at, argv[at].size = PyBytes_AS_STRING(args[at]), PyBytes_GET_SIZE(args[at])
+    call.slots, call.now_ms, call.resp, call.propagates, call.out = &keyspace.slots, now_ms, resp, 1, &out
+    call_limits = dict(DEFAULT_LIMITS, **(limits or {}))
+    call.limits = &call_limits
+    for i in range(len(args)):
+        argv[i].data, argv[i].size = PyBytes_AS_STRING(args[i]), PyBytes_GET_SIZE(args[i])
     request.argc, request.argv = len(args), argv
     if len(args) > 1:
-        request.table = slots_table(&keyspace.slots, argv[1].at, argv[1].size)
-        request.hash = hash_of(argv[1].at, argv[1].size)
+        request.table = table_for_key(&keyspace.slots, argv[1].data, argv[1].size)
+        request.hash = hash_bytes(argv[1].data, argv[1].size)
     try:
-        if native.handler(&call, &request) == DECLINED:
+        if spec.handler(&call, &request) == DECLINED:
             return None
-        told = call.told.at[:call.told.size] if call.told.size else b""
-        return out.at[:out.size], call.changes, told, call.hits, call.misses
+        rewritten = call.rewritten.data[:call.rewritten.size] if call.rewritten.size else b""
+        return out.data[:out.size], call.changes, rewritten, call.hits, call.misses
     finally:
-        free(out.at)
-        free(call.told.at)
+        free(out.data)
+        free(call.rewritten.data)

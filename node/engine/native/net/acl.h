@@ -1,24 +1,23 @@
-/* What a user who may not do everything may do for sure: node/access/quick.py says it of the usual commands, on keys of the
- * usual patterns. Whatever is not in here is for Python, which refuses it or not.
- */
-#ifndef HASHSLOT_GRANTED_H
-#define HASHSLOT_GRANTED_H
+/* The part of a restricted user's ACL that the fast path can check: common commands on keys that match simple patterns
+ * (see node/access/native_grants.py). Any other request goes to Python, which allows or rejects it. */
+#ifndef HASHSLOT_NET_ACL_H
+#define HASHSLOT_NET_ACL_H
 #include "commands/handler.h"
 
-enum { COMMANDS = 160 };                 /* room for so many commands with a native handler */
-enum { ASK = -2, NO_KEYS = -1 };         /* what else `needs` may say */
+enum { COMMANDS_MAX = 160 };  /* maximum number of commands with a native handler */
+enum { CHECK_IN_PYTHON = -2, NO_KEYS = -1 };  /* special values in `needs` */
 
-/* Keys that are this text, or begin so, and what may be done with them. */
-typedef struct { const char *text; size_t size; int access, is_open; } Pattern;
+/* Allows the `access` bits on the key `text`, or on all keys that start with it if `is_prefix`. */
+typedef struct { const char *text; size_t size; int access, is_prefix; } KeyPattern;
 
 typedef struct {
-    signed char needs[COMMANDS];         /* what a command does with its keys: bits of `access` */
-    int every_key;                       /* all of that may be done with any key */
+    signed char needs[COMMANDS_MAX];  /* per command: the `access` bits that it needs on its keys */
+    int all_keys;  /* whether all keys are allowed */
     int count;
-    Pattern *patterns;
-} Granted;
+    KeyPattern *patterns;
+} AclRules;
 
-/* Whether a request, of the command with this number, is among it. */
-int is_granted(const Granted *granted, int number, const Request *request);
+/* Return whether the rules certainly allow a request. `command_index` is the index of its command in the command table. */
+int acl_allows(const AclRules *acl, int command_index, const Request *request);
 
 #endif

@@ -1,26 +1,31 @@
-# What a user may do for sure, as C asks for it.
+# Converts a user's permissions to the C structure of net/acl.h.
 
-cdef class Grant:
-    """Made of a `Quick` of node/access/quick.py: `needs` and `patterns` are its fields."""
+cdef class FastPathAcl:
+    """The permissions that the fast path can check.
 
-    cdef Granted plain
-    cdef object texts           # of the patterns
+    `needs` and `patterns` are the fields of `GrantSpec` in node/access/native_grants.py.
+    """
+
+    cdef AclRules rules
+    cdef object pattern_owner  # keeps the bytes of the patterns alive
 
     def __cinit__(self, dict needs, patterns):
         cdef Command *command
-        cdef int at
-        for at in range(all_commands(&command)):
+        cdef int i
+        for i in range(get_commands(&command)):
             known = command.python != NULL
-            self.plain.needs[at] = needs.get(<object>command.python, ASK) if known else ASK
+            self.rules.needs[i] = needs.get(<object>command.python, CHECK_IN_PYTHON) if known else CHECK_IN_PYTHON
             command += 1
-        self.plain.every_key = patterns is None
-        self.texts = patterns = patterns or []
-        self.plain.patterns = <Pattern *>calloc(len(patterns) + 1, sizeof(Pattern))
-        if self.plain.patterns == NULL:
+        self.rules.all_keys = patterns is None
+        self.pattern_owner = patterns = patterns or []
+        self.rules.patterns = <KeyPattern *>calloc(len(patterns) + 1, sizeof(KeyPattern))
+        if self.rules.patterns == NULL:
             raise MemoryError
-        for access, text, is_open in patterns:
-            self.plain.patterns[self.plain.count] = Pattern(PyBytes_AS_STRING(text), PyBytes_GET_SIZE(text), access, is_open)
-            self.plain.count += 1
+        for access, text, is_prefix in patterns:
+            self.rules.patterns[self.rules.count] = KeyPattern(
+                PyBytes_AS_STRING(text), PyBytes_GET_SIZE(text), access, is_prefix
+            )
+            self.rules.count += 1
 
     def __dealloc__(self):
-        free(self.plain.patterns)
+        free(self.rules.patterns)

@@ -1,60 +1,68 @@
-# The stream of a primary that this node follows, applied natively.
+# The fast path for applying a primary's replication stream on a replica.
 
 cdef enum:
-    APPLIED_MAX = 1 << 15       # so many bytes of the stream are applied at a time, or a request more: some tenths of a millisecond
+    APPLY_BYTES_MAX = 1 << 15  # bytes applied per call, plus at most one batch: a few tenths of a millisecond
 
 cdef bytes EVERY_SLOT = b"\x01" * 16384
 
 
 cdef class ReplicationApplier:
-    """Runs a primary's requests as far as they are usual: nobody is answered, and whoever serves the slot, it is for us."""
+    """Applies the primary's commands that have a fast path. Replies are discarded, and slot ownership is not checked."""
 
     cdef NativeService service
-    cdef int64_t harmless       # what may be unusual about a node that follows, and about the primary as its client
-    cdef Buffer unheard         # replies that nobody gets
+    cdef int64_t ignored_flags  # slow-path flags that are expected on a replica and on its primary's client
+    cdef Buffer discarded_replies
 
     def __init__(self, NativeService service):
         from hashslot.node.engine.client import SlowPathFlags as U
         self.service = service
-        self.harmless = int(
-            U.FROM_PRIMARY | U.REPLICA | U.STALE | U.PAUSED | U.TOO_FEW_REPLICAS | U.SAVE_FAILED | U.AOF_FAILED | U.RECORDING_ACCESS
+        self.ignored_flags = int(
+            U.FROM_PRIMARY | U.REPLICA | U.STALE | U.PAUSED | U.TOO_FEW_REPLICAS | U.SAVE_FAILED | U.AOF_FAILED
+            | U.RECORDING_ACCESS
             | U.LOADING
         )
 
     def __dealloc__(self):
-        free(self.unheard.at)
+        free(self.discarded_replies.data)
 
     def __call__(self, client, bytes data, size_t start):
-        """Run requests of `data` from `start` on. Returns where the first one begins that is for Python, or for later."""
+        """Apply the commands in `data` from offset `start`.
+
+        Return the offset of the first that needs Python or a later call.
+        """
         cdef NativeService service = self.service
         cdef Engine *engine = service.engine
         cdef const unsigned char *served = engine.served
-        cdef size_t done
+        cdef size_t offset
         cdef int64_t heap_max
-        if (client.slow_path_flags | service.node.slow_path_flags) & ~self.harmless:
+        if (client.slow_path_flags | service.node.slow_path_flags) & ~self.ignored_flags:
             return start
-        service.look()
-        service.writes = not service.observers or service.knows_awaited()
-        service.enter(client.database)
+        service.refresh()
+        service.writes_allowed = not service.observers or service.load_observed_keys()
+        service.select_database(client.database)
         engine.call.now_ms = service.context.now_ms
-        engine.call.resp, engine.call.out, engine.call.feeds = 2, &self.unheard, False
-        engine.granted = NULL
+        engine.call.resp, engine.call.out, engine.call.propagates = 2, &self.discarded_replies, False
+        engine.acl = NULL
         engine.served = <const unsigned char *>PyBytes_AS_STRING(EVERY_SLOT)
-        heap_max, engine.heap_max = engine.heap_max, FOREVER       # What a primary says is done.
-        done = self.run(engine, PyBytes_AS_STRING(data), PyBytes_GET_SIZE(data), start)
+        heap_max, engine.heap_max = engine.heap_max, NO_LIMIT  # a replica never refuses or evicts for its primary's writes
+        offset = self.apply_batches(engine, PyBytes_AS_STRING(data), PyBytes_GET_SIZE(data), start)
         engine.served, engine.heap_max = served, heap_max
-        service.tell()
-        return done
+        service.flush_to_python()
+        return offset
 
-    cdef size_t run(self, Engine *engine, const char *chunk, size_t size, size_t start) noexcept:
-        cdef size_t done = start
+    cdef size_t apply_batches(self, Engine *engine, const char *chunk, size_t size, size_t start) noexcept:
+        """Parse and execute batches from offset `start` until one is declined or the budget is used up.
+
+        Return the new offset.
+        """
+        cdef size_t offset = start
         cdef int count
-        while done < size and done - start < APPLIED_MAX:
-            read_requests(engine, chunk, size, done)
-            count = serve_requests(engine, 0, chunk)
-            self.unheard.size = 0
+        while offset < size and offset - start < APPLY_BYTES_MAX:
+            parse_batch(engine, chunk, size, offset)
+            count = execute_batch(engine, 0, chunk)
+            self.discarded_replies.size = 0
             if count:
-                done = engine.batch.requests[count - 1].end
+                offset = engine.batch.requests[count - 1].end
             if count < engine.batch.count or not count:
                 break
-        return done
+        return offset

@@ -1,51 +1,59 @@
-# Replies of writes that may not leave yet: what they rest on has not left this host, or nobody has confirmed this node since.
+# Write replies that cannot be sent yet: their writes have not left this host, or no other node has confirmed this one since.
 
 
-cdef class Uncovered:
-    """Whose replies wait together. For the guard that is one connection: no Python code runs for each of them, and what they
-    send meanwhile stays in their sockets."""
+cdef class HeldReplies:
+    """The links whose replies wait for write confirmation.
+
+    The guard sees them as a single connection, so no Python code runs per link. Whatever they send meanwhile stays in
+    their sockets.
+    """
 
     cdef NativeService service
     cdef list links
-    cdef object go_on, wait
+    cdef object proceed_verdict, wait_verdict
 
     def __cinit__(self, NativeService service):
         from hashslot.node.engine.gate import GuardVerdict
         self.service, self.links = service, []
-        self.go_on, self.wait = GuardVerdict.PROCEED, GuardVerdict.WAIT
+        self.proceed_verdict, self.wait_verdict = GuardVerdict.PROCEED, GuardVerdict.WAIT
 
-    cdef list keep(self, list leaving):
-        """Replies are about to leave while those of writes may not. Returns whose may."""
-        cdef Link link
-        cdef list late = [], others = []
-        for link in leaving:
-            waits = link.answered and link.late and link.connection is not None and not link.at_once
-            (late if waits else others).append(link)
-        if not late:
-            return leaving
+    cdef list hold_unconfirmed(self, list links):
+        """Hold the links with unconfirmed write replies, unless the guard lets them proceed.
+
+        Return the links that may send.
+        """
+        cdef NativeTransport link
+        cdef list unconfirmed = [], others = []
+        for link in links:
+            must_wait = (
+                link.has_new_replies and link.needs_confirmation and link.connection is not None and not link.unbuffered
+            )
+            (unconfirmed if must_wait else others).append(link)
+        if not unconfirmed:
+            return links
         verdict = self.service.guard.decide(self, executed=True)
-        if verdict is self.go_on:
-            self.service.ask_guard()
-            return leaving
-        for link in late:
-            link.kept_back = True
-        self.links += late
-        if verdict is not self.wait:
+        if verdict is self.proceed_verdict:
+            self.service.read_guard()
+            return links
+        for link in unconfirmed:
+            link.is_held = True
+        self.links += unconfirmed
+        if verdict is not self.wait_verdict:
             self.on_released(False)
         return others
 
-    def on_released(self, bint kept):
-        """The guard knows what becomes of them: they leave, or nobody may see them."""
-        cdef Link link
+    def on_released(self, bint still_owner):
+        """Send the held replies if `still_owner`. Otherwise this node has lost slots, and no client may see them."""
+        cdef NativeTransport link
         cdef list links
         links, self.links = self.links, []
-        if kept:
-            self.service.let_leave(links)
+        if still_owner:
+            self.service.send_if_confirmed(links)
             return
         for link in links:
-            link.leaves = link.kept_back = False
+            link.is_queued = link.is_held = False
             try:
                 link.connection.withhold_until_fsync()
                 link.connection.on_released(False)
             except Exception:
-                link.fail()
+                link.handle_internal_error()

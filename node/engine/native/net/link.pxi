@@ -1,229 +1,232 @@
-# A client's connection as the native way has it: for its `Connection` in Python it is the asyncio transport.
+# The native side of a client connection. For the client's Connection in Python it acts as the asyncio transport.
 
 cdef enum:
-    HIGH = 1 << 16
+    HIGH_WATER = 1 << 16
 
 
-cdef class Link:
-    """What `Socket` and `TransportAdapter` have in common. The bytes in `out` are replies; those before `sent` are gone already."""
+cdef class NativeTransport:
+    """Base of `SocketTransport` and `TransportAdapter`. `out` holds the replies; its first `sent` bytes have been sent."""
 
     cdef NativeService service
-    cdef readonly object connection      # serves what is not native; None once another protocol has taken over
-    cdef object protocol                 # whom an asyncio transport would tell what happens
-    cdef object client                   # what the node knows of it
-    cdef object database                 # the client's, as of its last request in Python; so is `resp`
+    cdef readonly object connection  # executes slow-path requests; None once another protocol has taken over
+    cdef object protocol  # receives the asyncio protocol callbacks
+    cdef object client  # the node's Client object
+    cdef object database  # this and `resp` are copied from the client after each slow-path request
     cdef int resp
-    cdef bint readonly                   # it has said READONLY
-    cdef Grant grant                     # what its user may do for sure; None: everything
-    cdef Command *last                   # what it was told to have asked for last; NULL when Python has told it
-    cdef size_t wrote                    # where its writes end in the stream that was not handed over yet; 0 without any
-    cdef bint usual                      # whether nothing is held back for this client, and nothing about it is odd
+    cdef bint readonly  # whether the client has sent READONLY
+    cdef FastPathAcl acl  # the user's permissions; None if unrestricted
+    cdef Command *last_command  # the command recorded as the client's last; NULL if Python recorded it
+    cdef size_t stream_end  # where this client's writes end in the pending replication stream; 0 if there are none
+    cdef bint fast_path_allowed  # whether the client's state allows the fast path and no reply is pending in Python
     cdef bint closing, ended, reading
-    cdef bint leaves                     # is among those whose replies leave at the end of the turn
-    cdef bint answered                   # there are replies, from `fresh` on, that the guard has still to let go
-    cdef bint late                       # they say what replicas were not told when they were made
-    cdef bint congested                  # the protocol was told to pause, since so much is unsent
-    cdef bint kept_back                  # what it has to send waits for the disk, and so does what it asks for meanwhile
-    cdef bint newer                      # there is more to send by now, which may have to wait longer
-    cdef bint at_once                    # what is written does not wait for the end of the turn
-    cdef size_t fresh, sent, high
-    cdef int64_t received, left, served  # in all: bytes, and requests that took the native way
+    cdef bint is_queued  # whether it is in the service's `pending_links`
+    cdef bint has_new_replies  # whether the replies from `new_replies_start` on have yet to pass the guard
+    cdef bint needs_confirmation  # whether those replies depend on writes that had not been sent to replicas
+    cdef bint writing_paused  # whether `pause_writing` has been called on the protocol
+    cdef bint is_held  # its output waits for the disk or for confirmation, and its input waits too
+    cdef bint has_newer_output  # output was added while it was held, and may have to wait longer
+    cdef bint unbuffered  # writes are sent at once instead of at the end of the iteration
+    cdef size_t new_replies_start, sent, high_water
+    cdef int64_t total_received, total_sent, total_requests  # bytes, bytes and fast-path requests
     cdef Buffer out
-    cdef Buffer tail                     # what was received and not served yet
-    cdef object long                     # the bytearray in which `tail` lies while a long argument comes, which may become a value
-    cdef bint is_long                    # whether there is one
-    cdef size_t missing                  # how much has to come at least before that can go on
+    cdef Buffer input  # received bytes that have not been executed yet
+    cdef object long_input  # the bytearray behind `input` while a long argument arrives; it may become the value
+    cdef bint has_long_input
+    cdef size_t missing  # the minimum number of bytes that must arrive before parsing can continue
 
     def __cinit__(self, NativeService service, connection, *_):
         self.service = service
         self.connection = self.protocol = connection
         self.client = connection.client
         self.reading = True
-        self.high = HIGH
+        self.high_water = HIGH_WATER
 
     def __dealloc__(self):
-        free(self.out.at)
-        if not self.is_long:
-            free(self.tail.at)
+        free(self.out.data)
+        if not self.has_long_input:
+            free(self.input.data)
 
-    cdef char *room_behind(self, size_t size) except NULL:
-        """Room for so many more bytes behind what is kept."""
+    cdef char *reserve_input(self, size_t size) except NULL:
+        """Ensure space for `size` more bytes in the input buffer and return where they go."""
         cdef char *to
-        if self.missing > TEXT_MAX and not self.is_long:
-            self.long = PyByteArray_FromStringAndSize(self.tail.at, self.tail.size)
-            self.is_long = True
-            free(self.tail.at)
-        if self.is_long:
-            PyByteArray_Resize(self.long, self.tail.size + size)
-            self.tail.at, self.tail.room = PyByteArray_AS_STRING(self.long), self.tail.size + size
-        to = buffer_room(&self.tail, size)
+        if self.missing > INLINE_STRING_MAX and not self.has_long_input:
+            self.long_input = PyByteArray_FromStringAndSize(self.input.data, self.input.size)
+            self.has_long_input = True
+            free(self.input.data)
+        if self.has_long_input:
+            PyByteArray_Resize(self.long_input, self.input.size + size)
+            self.input.data, self.input.capacity = PyByteArray_AS_STRING(self.long_input), self.input.size + size
+        to = buffer_reserve(&self.input, size)
         if to == NULL:
             raise MemoryError
         return to
 
-    cdef void drop_tail(self) noexcept:
-        """Nothing is kept any more."""
-        if not self.is_long:
-            free(self.tail.at)
-        self.long, self.is_long = None, False
-        self.tail.at, self.tail.size, self.tail.room = NULL, 0, 0
+    cdef void clear_input(self) noexcept:
+        """Discard the input buffer."""
+        if not self.has_long_input:
+            free(self.input.data)
+        self.long_input, self.has_long_input = None, False
+        self.input.data, self.input.size, self.input.capacity = NULL, 0, 0
 
-    cdef int note(self, bint usual) except -1:
-        """Python has served this client, after which it may be in another state."""
-        self.usual = usual and self.reading
-        self.last = NULL
+    cdef int refresh_client(self, bint fast_path_allowed) except -1:
+        """Reload the client's state after Python has executed its requests."""
+        self.fast_path_allowed = fast_path_allowed and self.reading
+        self.last_command = NULL
         self.database, self.resp = self.client.database, self.client.resp
-        self.readonly = self.client.slow_path_flags & self.service.readonly
-        self.grant = self.client.grant
+        self.readonly = self.client.slow_path_flags & self.service.readonly_flag
+        self.acl = self.client.grant
         return 0
 
     cdef int serve(self, const char *data, size_t size) except -1:
-        """Serve these bytes, behind which nothing is kept yet, and keep what is not served."""
-        cdef size_t done = self.service.serve(self, data, size)
-        if done < size and not self.closing:
-            if buffer_add(&self.tail, data + done, size - done):
+        """Execute the requests in `data` and buffer what is left. The input buffer must be empty."""
+        cdef size_t consumed = self.service.serve(self, data, size)
+        if consumed < size and not self.closing:
+            if buffer_append(&self.input, data + consumed, size - consumed):
                 raise MemoryError
             if self.service.out_of_time:
                 self.serve_later()
         return 0
 
-    cdef int serve_tail(self, size_t come) except -1:
-        """So many bytes have come behind those that were kept: serve all of them."""
-        cdef size_t done
-        self.tail.size += come
-        if come < self.missing:
-            self.missing -= come
+    cdef int serve_buffered(self, size_t arrived) except -1:
+        """Execute the requests in the input buffer, to which `arrived` bytes have just been written."""
+        cdef size_t consumed
+        self.input.size += arrived
+        if arrived < self.missing:
+            self.missing -= arrived
             return 0
-        if self.is_long:
-            self.service.engine.call.chunk = <PyObject *>self.long
+        if self.has_long_input:
+            self.service.engine.call.chunk = <PyObject *>self.long_input
         try:
-            done = self.service.serve(self, self.tail.at, self.tail.size)
+            consumed = self.service.serve(self, self.input.data, self.input.size)
         finally:
             self.service.engine.call.chunk = NULL
-        if self.closing or done == self.tail.size:
-            self.drop_tail()
+        if self.closing or consumed == self.input.size:
+            self.clear_input()
             return 0
-        memmove(self.tail.at, self.tail.at + done, self.tail.size - done)
-        self.tail.size -= done
+        memmove(self.input.data, self.input.data + consumed, self.input.size - consumed)
+        self.input.size -= consumed
         return self.serve_later() if self.service.out_of_time else 0
 
     cdef int serve_later(self) except -1:
-        """There is more to serve, when others have had their turn."""
+        """Schedule the buffered requests to be executed after the other clients have been served."""
         raise NotImplementedError
 
-    cdef int go_on(self) except -1:
-        """It may have been kept back, and is no more."""
+    cdef int resume_after_hold(self) except -1:
+        """Resume receiving if the link was held and has been released."""
         return 0
 
-    # Leaving ------------------------------------------------------------------------------------------------------------
+    # Sending ---------------------------------------------------------------------------------------------------------------
 
-    cdef int leave(self) except -1:
-        """The turn is over: send what is there, if it may leave."""
-        cdef int64_t until_ns = self.service.answers_ns if self.late else self.service.until_ns
-        if self.answered and self.service.guard is not None and self.service.ended_ns >= until_ns:
-            self.hold_back()
-        self.answered = self.late = False
+    cdef int send_output(self) except -1:
+        """Send the output at the end of an iteration, unless the guard withholds it."""
+        cdef int64_t until_ns = self.service.write_replies_until_ns if self.needs_confirmation else self.service.lease_end_ns
+        if self.has_new_replies and self.service.guard is not None and self.service.ended_ns >= until_ns:
+            self.withhold_replies()
+        self.has_new_replies = self.needs_confirmation = False
         if self.out.size > self.sent:
             self.flush()
         elif self.closing:
-            self.lose(None)
+            self.disconnect(None)
         return 0
 
-    cdef int hold_back(self) except -1:
-        """The time to answer is past: let the connection find out what that means. It may take the replies back."""
-        self.fresh = max(self.fresh, self.sent)     # What was not to wait for the end of the turn is gone.
-        data = PyBytes_FromStringAndSize(self.out.at + self.fresh, self.out.size - self.fresh)
+    cdef int withhold_replies(self) except -1:
+        """Offer the new replies to the connection because the time to send them has passed.
+
+        It may take them out of the buffer.
+        """
+        self.new_replies_start = max(self.new_replies_start, self.sent)  # unbuffered output has been sent already
+        data = PyBytes_FromStringAndSize(self.out.data + self.new_replies_start, self.out.size - self.new_replies_start)
         closing, self.closing = self.closing, False
         if self.connection is None or not self.connection.withhold_native_replies(data):
             self.closing = closing
         elif not self.ended:
-            self.out.size = self.fresh
-            self.usual = False
+            self.out.size = self.new_replies_start
+            self.fast_path_allowed = False
         return 0
 
     cdef int flush(self) except -1:
-        """Send as much as can be sent now."""
+        """Send as much as the socket accepts now."""
         raise NotImplementedError
 
-    cdef int lose(self, error) except -1:
-        """The connection is at its end: nothing more is sent or received, and its protocol will hear of it."""
+    cdef int disconnect(self, error) except -1:
+        """End the connection at once. The protocol's `connection_lost` is called later."""
         raise NotImplementedError
 
-    cdef int fail(self) except -1:
-        """An exception that nobody expected: it costs this client its connection, and nobody else anything."""
+    cdef int handle_internal_error(self) except -1:
+        """Log the current unexpected exception and disconnect this client. Other clients are not affected."""
         log.exception("Internal error on a client's connection")
-        return self.lose(None)
+        return self.disconnect(None)
 
-    cdef int went(self, size_t size) except -1:
-        """So many bytes have left."""
-        cdef size_t left
-        self.left += size
+    cdef int on_sent(self, size_t size) except -1:
+        """Remove `size` sent bytes from the output buffer."""
+        cdef size_t unsent
+        self.total_sent += size
         self.sent += size
-        left = self.out.size - self.sent
-        if left == 0:
-            self.service.give_back(&self.out)
-            self.sent = self.fresh = 0
-        elif self.sent > left:
-            memmove(self.out.at, self.out.at + self.sent, left)
-            self.fresh -= min(self.fresh, self.sent)
-            self.out.size, self.sent = left, 0
-        return self.watch_level()
+        unsent = self.out.size - self.sent
+        if unsent == 0:
+            self.service.recycle_buffer(&self.out)
+            self.sent = self.new_replies_start = 0
+        elif self.sent > unsent:
+            memmove(self.out.data, self.out.data + self.sent, unsent)
+            self.new_replies_start -= min(self.new_replies_start, self.sent)
+            self.out.size, self.sent = unsent, 0
+        return self.check_water_marks()
 
-    cdef int watch_level(self) except -1:
-        """Tell the protocol when much is unsent, and when that is over."""
-        cdef size_t left = self.out.size - self.sent
-        if left > self.high:
-            self.service.handed = True
-            if not self.congested:
-                self.congested = True
+    cdef int check_water_marks(self) except -1:
+        """Pause the protocol's writing above the high-water mark, and resume it at a quarter of that."""
+        cdef size_t unsent = self.out.size - self.sent
+        if unsent > self.high_water:
+            self.service.needs_event_loop = True
+            if not self.writing_paused:
+                self.writing_paused = True
                 self.protocol.pause_writing()
             if self.connection is not None:
                 self.connection.enforce_output_limit()
-        elif self.congested and left <= self.high // 4:
-            self.congested = False
+        elif self.writing_paused and unsent <= self.high_water // 4:
+            self.writing_paused = False
             self.protocol.resume_writing()
         return 0
 
     def follow_stream(self):
-        """What is written from here on tells of what replicas have not been told yet: it leaves behind that."""
-        if not self.answered:
-            self.answered, self.fresh = True, self.out.size
-        self.late = True
-        self.service.leave_later(self)
+        """Mark the output from here on as depending on unsent writes, so that it is sent after the replication stream."""
+        if not self.has_new_replies:
+            self.has_new_replies, self.new_replies_start = True, self.out.size
+        self.needs_confirmation = True
+        self.service.schedule_send(self)
 
     def reconsider(self):
-        """The client may not be what it was, by what others did: what it sends next is for Python, which tells how it goes on."""
-        self.usual = False
+        """Send the client's next request to the slow path, because another client may have changed its state."""
+        self.fast_path_allowed = False
 
-    # As a transport -----------------------------------------------------------------------------------------------------
+    # The asyncio transport interface ---------------------------------------------------------------------------------------
 
     def write(self, data):
-        cdef const char *at
+        cdef const char *ptr
         cdef Py_ssize_t size
         cdef bytes text = data if type(data) is bytes else bytes(data)
-        at, size = PyBytes_AS_STRING(text), PyBytes_GET_SIZE(text)
+        ptr, size = PyBytes_AS_STRING(text), PyBytes_GET_SIZE(text)
         if self.closing or self.ended or not size:
             return
-        if buffer_add(&self.out, at, size):
+        if buffer_append(&self.out, ptr, size):
             raise MemoryError
-        if self.at_once:
+        if self.unbuffered:
             self.flush()
             return
-        self.service.leave_later(self)
-        if self.out.size - self.sent > self.high and not self.congested:
-            self.congested = True
+        self.service.schedule_send(self)
+        if self.out.size - self.sent > self.high_water and not self.writing_paused:
+            self.writing_paused = True
             self.protocol.pause_writing()
 
     def close(self):
-        """End the connection when everything that was written is out."""
+        """Close the connection after all buffered output has been sent."""
         if self.closing or self.ended:
             return
         self.closing = True
         self.pause_reading()
-        self.service.leave_later(self)
+        self.service.schedule_send(self)
 
     def abort(self):
-        self.lose(None)
+        self.disconnect(None)
 
     def is_closing(self):
         return self.closing or self.ended
@@ -232,22 +235,23 @@ cdef class Link:
         return self.out.size - self.sent
 
     def totals(self):
-        """Bytes received and sent, and requests that were served natively, since the connection began."""
-        return self.received, self.left, self.served
+        """Return the bytes received, the bytes sent and the number of fast-path requests since the connection was made."""
+        return self.total_received, self.total_sent, self.total_requests
 
     @property
     def unserved_size(self):
-        return self.tail.size
+        """The number of received bytes that have not been executed yet."""
+        return self.input.size
 
     def set_write_buffer_limits(self, high=None, low=None):
-        self.high = HIGH if high is None else high
-        self.at_once = self.high == 0
+        self.high_water = HIGH_WATER if high is None else high
+        self.unbuffered = self.high_water == 0
 
     def set_protocol(self, protocol):
-        """Let another protocol have what is received from here on; natively nothing is served any more."""
+        """Pass all further input to `protocol`. Any protocol other than the connection turns the fast path off."""
         if protocol is not self.connection:
             self.connection = None
-            self.usual = False
+            self.fast_path_allowed = False
         self.protocol = protocol
 
     def get_protocol(self):

@@ -1,38 +1,46 @@
-# When it pays to let requests gather (`client-gather-us`).
+# Decides when to wait briefly for more requests (`client-gather-us`).
 #
-# A node that is faster than its clients falls asleep after each request and is woken for the next one, which costs both sides
-# about as much as the request. A short sleep that nobody interrupts gives it a dozen at a time. That must not slow clients down
-# that wait for this node alone: so it is only for many that take turns.
+# A node that is faster than its clients sleeps after each request and is woken for the next, which costs both sides about as
+# much as the request itself. One short uninterrupted sleep yields a dozen requests at once. That must not slow down clients
+# that wait only for this node, so it is done only when many clients are taking turns.
 
 cdef enum:
-    CROWD = 16                  # so many clients are a crowd
-    CROWD_MS = 1000             # for so long after they were all ready at one moment
-    STEADY = 64                 # so many reads in a row were of clients that had let a crowd of others go first
-    ENOUGH = 8                  # so many that are ready are served at once
+    MANY_CLIENTS = 16  # the number of clients from which batching pays
+    MANY_CLIENTS_MS = 1000  # how long batching stays on after that many were ready at once
+    STEADY_READS = 64  # consecutive reads that must each follow MANY_CLIENTS reads of other clients
+    FULL_BATCH = 8  # this many ready clients are served without waiting
 
 
 @cython.final
-cdef class Crowd:
-    """Tells from the order in which clients are read whether many of them take turns."""
+cdef class ReadBatcher:
+    """Detects from the order of reads whether many clients are taking turns."""
 
-    cdef int64_t reads          # of all clients
-    cdef int64_t steady_from    # since which of those no client has come right back
-    cdef int64_t seen_ms        # when a crowd was ready at one moment
+    cdef int64_t reads  # number of reads of all clients
+    cdef int64_t steady_since  # the last read at which a client came back too soon
+    cdef int64_t many_ready_ms  # when MANY_CLIENTS were last ready at once
 
-    cpdef int64_t read(self, int64_t last) noexcept:
-        """A client is read. Returns the number of this read; last: that of the client's read before."""
+    cpdef int64_t record_read(self, int64_t last) noexcept:
+        """Record a read and return its sequence number. `last` is the number of the same client's previous read."""
         self.reads += 1
-        if self.reads - last <= CROWD:
-            self.steady_from = self.reads
+        if self.reads - last <= MANY_CLIENTS:
+            self.steady_since = self.reads
         return self.reads
 
-    cpdef bint is_worth_waiting(self, int ready, int64_t now_ms) noexcept:
-        """So many clients are ready: whether to wait for more. One caller that goes round a pool of connections is no crowd."""
-        if ready >= CROWD:
-            self.seen_ms = now_ms
-        return ready < ENOUGH and self.reads - self.steady_from >= STEADY and 0 <= now_ms - self.seen_ms < CROWD_MS
+    cpdef bint should_wait(self, int ready, int64_t now_ms) noexcept:
+        """Return whether to wait for more clients when `ready` are ready.
 
-    cpdef void waited(self, int come) noexcept:
-        """So many clients became ready during a wait. If none did, the crowd has to show itself anew."""
-        if come <= 0:
-            self.steady_from = self.reads
+        A single caller that cycles through a connection pool does not qualify, because its connections are never ready at
+        once.
+        """
+        if ready >= MANY_CLIENTS:
+            self.many_ready_ms = now_ms
+        return (
+            ready < FULL_BATCH
+            and self.reads - self.steady_since >= STEADY_READS
+            and 0 <= now_ms - self.many_ready_ms < MANY_CLIENTS_MS
+        )
+
+    cpdef void record_wait(self, int arrived) noexcept:
+        """Record that `arrived` clients became ready during a wait. If none did, detection starts over."""
+        if arrived <= 0:
+            self.steady_since = self.reads

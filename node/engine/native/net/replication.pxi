@@ -1,100 +1,107 @@
-# What replicas are told of native writes. It is gathered in C, and `Replication` has it before any Python code can look.
+# Propagation of native writes. They are collected in C and passed to `Replication` before any Python code runs.
 
 
-cdef class Stream:
+cdef class ReplicationFeed:
     """The native end of the replication stream."""
 
     cdef object replication
-    cdef object database        # on which the requests ran that were not handed over yet
-    cdef list writers           # whose they are
-    cdef bint feeding           # whether there are replicas, as of the last look
-    cdef bint behind            # whether they still have to be told something, and what is answered leaves after it
+    cdef object database  # the database of the pending commands
+    cdef list writers  # the links that wrote them
+    cdef bint propagates  # whether writes are propagated, as of the last refresh
+    cdef bint has_unsent  # whether part of the stream is unsent, so that replies must be sent after it
 
     def __cinit__(self, replication):
         self.replication = replication
         self.writers = []
 
-    cdef int look(self) except -1:
-        self.feeding = self.replication.is_feeding
-        self.behind = self.feeding and self.has_more()
+    cdef int refresh(self) except -1:
+        """Reload the replication state after Python code has run."""
+        self.propagates = self.replication.is_feeding
+        self.has_unsent = self.propagates and self.has_unsent_in_python()
         return 0
 
-    cdef bint is_told(self) except -1:
-        """Whether no reply has to wait: nothing was written, or replicas have been told and there is no append-only file."""
-        return not self.feeding or (not self.behind and self.replication.primary_side.direct_links is not None)
+    cdef bint is_flushed(self) except -1:
+        """Return whether no reply has to wait.
 
-    cdef bint has_more(self) except -1:
-        """What Replication.is_behind says."""
+        That is so if nothing is propagated, or the stream has been sent and there is no AOF.
+        """
+        return not self.propagates or (not self.has_unsent and self.replication.primary_side.direct_links is not None)
+
+    cdef bint has_unsent_in_python(self) except -1:
+        """Return `Replication.has_unflushed_data` without calling it."""
         replication = self.replication
         if replication._pending or replication._acks_requested:
             return True
         recorder = replication.recorder
         return recorder is not None and recorder.has_unflushed_data
 
-    cdef int wrote(self, Engine *engine, Link link) except -1:
-        """The requests up to here include some of this client."""
-        if not link.wrote:
+    cdef int record_writer(self, Engine *engine, NativeTransport link) except -1:
+        """Record that the pending stream, up to its current end, includes writes of `link`."""
+        if not link.stream_end:
             self.writers.append(link)
-        link.wrote = engine.stream.size
+        link.stream_end = engine.stream.size
         self.database = link.database
-        self.behind = True
+        self.has_unsent = True
         return 0
 
-    cdef int tell(self, Engine *engine) except -1:
-        """Hand over what there is."""
-        cdef Link link
-        cdef int64_t before
+    cdef int flush_to_python(self, Engine *engine) except -1:
+        """Pass the pending commands to `Replication`."""
+        cdef NativeTransport link
+        cdef int64_t start_offset
         if not engine.stream.size:
             return 0
-        data = PyBytes_FromStringAndSize(engine.stream.at, engine.stream.size)
+        data = PyBytes_FromStringAndSize(engine.stream.data, engine.stream.size)
         engine.stream.size = 0
-        return self.note_writers(self.replication.feed_encoded(self.database.index, data))
+        return self.update_write_offsets(self.replication.feed_encoded(self.database.index, data))
 
-    cdef int note_writers(self, int64_t before) except -1:
-        """The stream had so many bytes before what was written natively."""
-        cdef Link link
+    cdef int update_write_offsets(self, int64_t start_offset) except -1:
+        """Set each writer's replication offset, given that the pending commands start at `start_offset`."""
+        cdef NativeTransport link
         for link in self.writers:
-            slot_set(link.client, &CLIENT, WRITE_OFFSET, before + link.wrote)
-            link.wrote = 0
+            attr_set_int(link.client, &CLIENT, WRITE_OFFSET, start_offset + link.stream_end)
+            link.stream_end = 0
         self.writers.clear()
         return 0
 
-    cdef bint go_straight(self, NativeService service) except -1:
-        """The turn is over. If all that was written came from here, and there is nothing to it but to keep it in the backlog and
-        to send it to replicas that have taken all before it, do that: as `Replication.feed_served` and `Server.send_stream`
-        would, without a step in Python. Returns whether it was so."""
-        cdef Buffer *written = &service.engine.stream
-        cdef Socket link
-        cdef int64_t before
-        cdef bint left = True
+    cdef bint send_directly(self, NativeService service) except -1:
+        """Append the pending commands to the backlog and send them to the replicas without running Python.
+
+        Return whether it did. This does the work of `Replication.feed_encoded` and `NodeServer.send_stream` at the end of
+        an iteration. It applies only if all pending writes are native, all replicas are drained, and nothing else needs
+        the stream.
+        """
+        cdef Buffer *pending = &service.engine.stream
+        cdef SocketTransport link
+        cdef int64_t start_offset
+        cdef bint transmitted = True
         guard, replication = service.guard, self.replication
-        cdef list way = replication.primary_side.direct_links
-        if way is None or replication._pending or replication._acks_requested:
+        cdef list replica_links = replication.primary_side.direct_links
+        if replica_links is None or replication._pending or replication._acks_requested:
             return False
         if self.database.index != replication._selected:
             return False
-        if guard is not None and clock_ns(service.clock) >= slot_time(guard, &GUARD, ASKS):
+        if guard is not None and clock_ns(service.clock) >= attr_get_time_ns(guard, &GUARD, REPORT_WRITES_AT):
             return False
-        for one in way:
-            if not isinstance(one, Socket) or not (<Socket>one).is_clear():
+        for candidate in replica_links:
+            if not isinstance(candidate, SocketTransport) or not (<SocketTransport>candidate).is_drained():
                 return False
-        before = replication.offset
-        replication.offset = before + written.size
-        backlog_add(replication.backlog, written.at, written.size)
-        self.note_writers(before)
-        if way:
-            service.counters.counted[WRITES] += len(way)
-            service.counters.counted[OUTPUT_BYTES] += written.size * len(way)
-            service.node.stats.net_repl_output_bytes += written.size * len(way)
-        for link in way:
-            slot_add(link.client, &CLIENT, SENT, written.size)
+        start_offset = replication.offset
+        replication.offset = start_offset + pending.size
+        backlog_append(replication.backlog, pending.data, pending.size)
+        self.update_write_offsets(start_offset)
+        if replica_links:
+            service.counters.pending[WRITES] += len(replica_links)
+            service.counters.pending[OUTPUT_BYTES] += pending.size * len(replica_links)
+            service.node.stats.net_repl_output_bytes += pending.size * len(replica_links)
+        for link in replica_links:
+            attr_add_int(link.client, &CLIENT, SENT, pending.size)
             try:
-                link.feed(written.at, written.size)
+                link.send_stream(pending.data, pending.size)
             except Exception:
-                link.fail()
-            left = left and (link.ended or (link.is_clear() and has_left(link.fd)))
-        written.size = 0
-        if guard is not None and (not left or slot_time(guard, &GUARD, BEHIND)):
-            guard.set_stream_sent(sent=left)
-        self.behind = False
+                link.handle_internal_error()
+            transmitted = transmitted and (link.ended or (link.is_drained() and is_send_queue_empty(link.fd)))
+        pending.size = 0
+        if guard is not None and (not transmitted or attr_get_time_ns(guard, &GUARD, UNSENT_SINCE)):
+            guard.set_stream_sent(sent=transmitted)
+        self.has_unsent = False
         return True

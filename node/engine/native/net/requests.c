@@ -1,4 +1,4 @@
-/* Reading requests and running them: requests.h says what each of these does. */
+/* Parsing and executing requests. net/requests.h documents the public functions. */
 #include <time.h>
 #include "store/eviction.h"
 #include "store/fields.h"
@@ -18,422 +18,432 @@ uint64_t ticks_now(void) {
 }
 #endif
 
-/* Commands ----------------------------------------------------------------------------------------------------------- */
+/* Commands -------------------------------------------------------------------------------------------------------------- */
 
-static int ping(Call *call, Request *r) {
+/* Fast path for PING. */
+static int ping_command(Call *call, Request *r) {
     if (r->argc > 2) return DECLINED;
-    return r->argc == 1 ? reply_line(call, "+PONG\r\n", 7) : reply_text(call, r->argv[1].at, r->argv[1].size);
+    return r->argc == 1 ? reply_raw(call, "+PONG\r\n", 7) : reply_bulk(call, r->argv[1].data, r->argv[1].size);
 }
-static const Native CONNECTION[] = {{"PING", ping, 0}, {0}};
+static const HandlerSpec CONNECTION_HANDLERS[] = {{"PING", ping_command, 0}, {0}};
 
-const Native *const GROUPS[] = {CONNECTION, STRINGS, KEYS, HASHES, LISTS, SETS, SORTED_SETS, STREAMS, PUBSUB, NULL};
+const HandlerSpec *const HANDLER_GROUPS[] = {CONNECTION_HANDLERS, STRING_HANDLERS, KEY_HANDLERS, HASH_HANDLERS, LIST_HANDLERS, SET_HANDLERS, SORTED_SET_HANDLERS, STREAM_HANDLERS, PUBSUB_HANDLERS, NULL};
 
-enum { SPELLINGS = 1024 };
+enum { COMMAND_CACHE_SIZE = 1024 };
 
 Command NOT_NATIVE;
-static Command commands[COMMANDS];
+static Command commands[COMMANDS_MAX];
 
-int all_commands(Command **first) {
+int get_commands(Command **first) {
     static int count;
     *first = commands;
     if (count) return count;
-    for (const Native *const *group = GROUPS; *group; group++)
-        for (const Native *one = *group; one->name && count < COMMANDS; one++)
+    for (const HandlerSpec *const *group = HANDLER_GROUPS; *group; group++)
+        for (const HandlerSpec *spec = *group; spec->name && count < COMMANDS_MAX; spec++)
             commands[count++] = (Command){
-                .name = one->name, .handler = one->handler, .writes = one->writes, .has_field = *group == HASHES || *group == SETS,
+                .name = spec->name, .handler = spec->handler, .writes = spec->writes, .has_field = *group == HASH_HANDLERS || *group == SET_HANDLERS,
             };
     return count;
 }
 
-static Command *find_command(const Text *name) {
+/* Search all enabled native commands for `name`, ignoring case. Return &NOT_NATIVE if there is none. */
+static Command *find_command(const Slice *name) {
     Command *first;
-    for (int left = all_commands(&first); left--; first++)
-        if (first->python && is_word(name, first->name)) return first;
+    for (int remaining = get_commands(&first); remaining--; first++)
+        if (first->python && is_keyword(name, first->name)) return first;
     return &NOT_NATIVE;
 }
 
-/* A name as it was sent, and its command. */
-typedef struct { Short text; size_t size; Command *command; } Spelling;
-static Spelling spellings[SPELLINGS];
+/* A command name as a client spelled it, and its command. */
+typedef struct { ShortString text; size_t size; Command *command; } CachedCommand;
+static CachedCommand command_cache[COMMAND_CACHE_SIZE];
 
-Command *command_named(const Text *name) {
+Command *lookup_command(const Slice *name) {
     if (!name->size || name->size > SHORT_MAX) return &NOT_NATIVE;
-    Short text = short_of(name->at, name->size);
-    Spelling *found = &spellings[((text.front ^ text.back * 31) * 0x9e3779b97f4a7c15ull) >> 54];
+    ShortString text = load_short_string(name->data, name->size);
+    CachedCommand *found = &command_cache[((text.front ^ text.back * 31) * 0x9e3779b97f4a7c15ull) >> 54];
     if (found->text.front != text.front || found->text.back != text.back || found->size != name->size)
-        *found = (Spelling){text, name->size, find_command(name)};
+        *found = (CachedCommand){text, name->size, find_command(name)};
     return found->command;
 }
 
-void forget_spellings(void) { memset(spellings, 0, sizeof spellings); }
+void clear_command_cache(void) { memset(command_cache, 0, sizeof command_cache); }
 
-/* Reading ------------------------------------------------------------------------------------------------------------ */
+/* Parsing --------------------------------------------------------------------------------------------------------------- */
 
-static inline int is_line_break(const char *at) { return !memcmp(at, "\r\n", 2); }
+/* Return whether CRLF is at `ptr`. */
+static inline int is_crlf(const char *ptr) { return !memcmp(ptr, "\r\n", 2); }
 
-/* The number at *at and the line break behind it: *at is behind both then. Only its canonical form of up to nine digits is
- * read here. -1: the chunk ends too early, -2: it is something else. */
-static inline __attribute__((always_inline)) int64_t read_count(const char **at, const char *end) {
-    const char *digit = *at;
-    if (end - digit >= 4) {      /* Nearly all have one digit or two. */
+/* Parse the length at *ptr and the CRLF after it, and advance *ptr past both. Only the canonical form of up to nine
+ * digits is accepted. Return -1 if the chunk ends too early, or -2 for anything else. */
+static inline __attribute__((always_inline)) int64_t parse_length(const char **ptr, const char *end) {
+    const char *digit = *ptr;
+    if (end - digit >= 4) {  /* nearly all lengths have one or two digits */
         unsigned first = (unsigned)(digit[0] - '0'), second = (unsigned)(digit[1] - '0');
-        if (first <= 9 && is_line_break(digit + 1)) { *at += 3; return first; }
-        if (first - 1 < 9 && second <= 9 && is_line_break(digit + 2)) { *at += 4; return first * 10 + second; }
+        if (first <= 9 && is_crlf(digit + 1)) { *ptr += 3; return first; }
+        if (first - 1 < 9 && second <= 9 && is_crlf(digit + 2)) { *ptr += 4; return first * 10 + second; }
     }
     int64_t value = 0;
-    while (digit < end && (unsigned char)(*digit - '0') <= 9 && digit - *at < 9) value = value * 10 + (*digit++ - '0');
-    if (end - digit < 2) return digit == end || digit > *at ? -1 : -2;
-    if (digit == *at || !is_line_break(digit) || (**at == '0' && digit - *at > 1)) return -2;
-    *at = digit + 2;
+    while (digit < end && (unsigned char)(*digit - '0') <= 9 && digit - *ptr < 9) value = value * 10 + (*digit++ - '0');
+    if (end - digit < 2) return digit == end || digit > *ptr ? -1 : -2;
+    if (digit == *ptr || !is_crlf(digit) || (**ptr == '0' && digit - *ptr > 1)) return -2;
+    *ptr = digit + 2;
     return value;
 }
 
-/* One request. `arguments`: room for `room` of them. */
-static enum Reading read_request(Engine *engine, Request *r, const char *chunk, const char *end, size_t start, Text *arguments, int room) {
-    const char *at = chunk + start;
+/* Parse one request, starting at offset `start` of `chunk`. `arguments` has space for `capacity` arguments. */
+static enum ParseStatus parse_request(Engine *engine, Request *r, const char *chunk, const char *end, size_t start, Slice *arguments, int capacity) {
+    const char *ptr = chunk + start;
     engine->batch.missing = 0;
-    if (*at++ != '*') return ODD;
-    int64_t count = read_count(&at, end);
-    if (count <= 0 || count > room) return count == -1 ? UNFINISHED : ODD;
+    if (*ptr++ != '*') return IRREGULAR;
+    int64_t count = parse_length(&ptr, end);
+    if (count <= 0 || count > capacity) return count == -1 ? INCOMPLETE : IRREGULAR;
     r->is_canonical = 1;
     for (int i = 0; i < count; i++) {
-        if (at == end) return UNFINISHED;
-        if (*at++ != '$') return ODD;
-        int64_t size = read_count(&at, end);
-        if (size < 0) return size == -1 ? UNFINISHED : ODD;
-        if (end - at < size + 2) {
-            engine->batch.missing = (size_t)(size + 2 - (end - at));
-            return size > engine->call.limits->bulk_max ? ODD : UNFINISHED;
+        if (ptr == end) return INCOMPLETE;
+        if (*ptr++ != '$') return IRREGULAR;
+        int64_t size = parse_length(&ptr, end);
+        if (size < 0) return size == -1 ? INCOMPLETE : IRREGULAR;
+        if (end - ptr < size + 2) {
+            engine->batch.missing = (size_t)(size + 2 - (end - ptr));
+            return size > engine->call.limits->bulk_max ? IRREGULAR : INCOMPLETE;
         }
-        arguments[i] = (Text){at, (size_t)size};
-        at += size + 2;
-        if (!is_line_break(at - 2)) r->is_canonical = 0;
+        arguments[i] = (Slice){ptr, (size_t)size};
+        ptr += size + 2;
+        if (!is_crlf(ptr - 2)) r->is_canonical = 0;
     }
     r->argc = (int)count;
     r->argv = arguments;
     r->start = start;
-    r->end = (size_t)(at - chunk);
-    return WHOLE;
+    r->end = (size_t)(ptr - chunk);
+    return COMPLETE;
 }
 
-/* Ask for the memory of the keys that requests name, as many as the processor's nearest caches keep until they are needed. */
-static void ask_for_keys(const Batch *batch) {
-    enum { FURTHER = 512 };
-    struct { const Table *table; uint64_t hash; } asked[BATCH + FURTHER];
+/* Prefetch the keys of a batch, but no more than the CPU's nearest caches can hold until they are needed. */
+static void prefetch_keys(const Batch *batch) {
+    enum { EXTRA_KEYS = 512 };
+    struct { const Table *table; uint64_t hash; } lookups[BATCH_MAX + EXTRA_KEYS];
     int count = 0;
     for (const Request *r = batch->requests; r < batch->requests + batch->count; r++) {
         if (!r->table) continue;
-        int at = 1, end = keys_end(r) < r->argc ? keys_end(r) : r->argc;
+        int pos = 1, end = keys_end(r) < r->argc ? keys_end(r) : r->argc;
         do {
-            asked[count].table = r->table;
-            asked[count].hash = at > 1 ? hash_of(r->argv[at].at, r->argv[at].size) : r->hash;
-            table_ask_for_word(r->table, asked[count++].hash);
-            at += r->command->keys_step;
-        } while (at < end && count < FURTHER);
+            lookups[count].table = r->table;
+            lookups[count].hash = pos > 1 ? hash_bytes(r->argv[pos].data, r->argv[pos].size) : r->hash;
+            table_prefetch_bucket(r->table, lookups[count++].hash);
+            pos += r->command->keys_step;
+        } while (pos < end && count < EXTRA_KEYS);
     }
-    for (int i = 0; count > 1 && i < count; i++) table_ask_for_entry(asked[i].table, asked[i].hash);
+    for (int i = 0; count > 1 && i < count; i++) table_prefetch_entry(lookups[i].table, lookups[i].hash);
 }
 
-/* Ask for the memory of what requests name in big hashes and sets, as for that of their keys. */
-static void ask_for_fields(const Batch *batch) {
-    struct { const Table *table; uint64_t hash; } asked[BATCH];
-    const Slots *fields = NULL;
-    const Request *before = NULL;
+/* Prefetch the fields and members that a batch names in large hashes and sets. */
+static void prefetch_fields(const Batch *batch) {
+    struct { const Table *table; uint64_t hash; } lookups[BATCH_MAX];
+    const SlotTables *fields = NULL;
+    const Request *previous = NULL;
     int count = 0;
     for (const Request *r = batch->requests; r < batch->requests + batch->count; r++) {
         if (!r->command->has_field || !r->table || r->argc < 3) continue;
-        if (!before || before->hash != r->hash || before->table != r->table) {
-            uint64_t *at = table_find(r->table, r->hash, r->argv[1].at, r->argv[1].size);
-            fields = at ? fields_in(word_entry(*at)) : NULL;
+        if (!previous || previous->hash != r->hash || previous->table != r->table) {
+            uint64_t *bucket = table_find(r->table, r->hash, r->argv[1].data, r->argv[1].size);
+            fields = bucket ? entry_field_table(bucket_entry(*bucket)) : NULL;
         }
-        before = r;
+        previous = r;
         if (!fields) continue;
-        asked[count].table = fields->tables;
-        asked[count].hash = hash_of(r->argv[2].at, r->argv[2].size);
-        table_ask_for_word(asked[count].table, asked[count].hash);
+        lookups[count].table = fields->tables;
+        lookups[count].hash = hash_bytes(r->argv[2].data, r->argv[2].size);
+        table_prefetch_bucket(lookups[count].table, lookups[count].hash);
         count++;
     }
-    for (int i = 0; i < count; i++) table_ask_for_entry(asked[i].table, asked[i].hash);
+    for (int i = 0; i < count; i++) table_prefetch_entry(lookups[i].table, lookups[i].hash);
 }
 
-void read_requests(Engine *engine, const char *chunk, size_t size, size_t at) {
+void parse_batch(Engine *engine, const char *chunk, size_t size, size_t offset) {
     Batch *batch = &engine->batch;
-    Text *arguments = batch->arguments;
-    int room = ARGUMENTS, count = 0;
-    batch->next = WHOLE;
-    while (count < BATCH && at < size) {
+    Slice *arguments = batch->arguments;
+    int capacity = BATCH_ARGS_MAX, count = 0;
+    batch->status = COMPLETE;
+    while (count < BATCH_MAX && offset < size) {
         Request *r = &batch->requests[count];
-        batch->next = read_request(engine, r, chunk, chunk + size, at, arguments, room);
-        if (batch->next != WHOLE) break;     /* Where those before have used up the room, the next batch begins with this one. */
-        r->command = command_named(&r->argv[0]);
+        batch->status = parse_request(engine, r, chunk, chunk + size, offset, arguments, capacity);
+        if (batch->status != COMPLETE) break;  /* a request whose arguments do not fit starts the next batch */
+        r->command = lookup_command(&r->argv[0]);
         r->table = NULL;
         if (r->command->has_key && r->argc > 1) {
-            r->table = slots_table(engine->call.slots, r->argv[1].at, r->argv[1].size);
-            r->hash = hash_of(r->argv[1].at, r->argv[1].size);
+            r->table = table_for_key(engine->call.slots, r->argv[1].data, r->argv[1].size);
+            r->hash = hash_bytes(r->argv[1].data, r->argv[1].size);
             __builtin_prefetch(r->table);
         }
-        at = r->end;
+        offset = r->end;
         arguments += r->argc;
-        room -= r->argc;
+        capacity -= r->argc;
         count++;
     }
     batch->count = count;
-    ask_for_keys(batch);
-    if (count > 1) ask_for_fields(batch);
+    prefetch_keys(batch);
+    if (count > 1) prefetch_fields(batch);
 }
 
-void ask_for_first(Engine *engine, Sent *sent, int count) {
-    enum { FEW = 6 };
-    Text arguments[FEW];
+void prefetch_first_requests(Engine *engine, ReceivedChunk *chunks, int count) {
+    enum { ARGS_MAX = 6 };
+    Slice arguments[ARGS_MAX];
     Request r;
-    for (Sent *one = sent; one < sent + count; one++) {
-        one->table = NULL;
-        if (one->size <= 0 || read_request(engine, &r, one->chunk, one->chunk + one->size, 0, arguments, FEW) != WHOLE) continue;
-        if (r.argc < 2 || !command_named(&arguments[0])->has_key) continue;
-        one->table = slots_table(one->slots, arguments[1].at, arguments[1].size);
-        one->hash = hash_of(arguments[1].at, arguments[1].size);
-        __builtin_prefetch(one->table);
+    for (ReceivedChunk *received = chunks; received < chunks + count; received++) {
+        received->table = NULL;
+        if (received->size <= 0 || parse_request(engine, &r, received->chunk, received->chunk + received->size, 0, arguments, ARGS_MAX) != COMPLETE) continue;
+        if (r.argc < 2 || !lookup_command(&arguments[0])->has_key) continue;
+        received->table = table_for_key(received->slots, arguments[1].data, arguments[1].size);
+        received->hash = hash_bytes(arguments[1].data, arguments[1].size);
+        __builtin_prefetch(received->table);
     }
-    for (const Sent *one = sent; one < sent + count; one++)
-        if (one->table) table_ask_for_word(one->table, one->hash);
-    for (const Sent *one = sent; one < sent + count; one++)
-        if (one->table) table_ask_for_entry(one->table, one->hash);
+    for (const ReceivedChunk *received = chunks; received < chunks + count; received++)
+        if (received->table) table_prefetch_bucket(received->table, received->hash);
+    for (const ReceivedChunk *received = chunks; received < chunks + count; received++)
+        if (received->table) table_prefetch_entry(received->table, received->hash);
 }
 
-/* Serving ------------------------------------------------------------------------------------------------------------ */
+/* Executing ------------------------------------------------------------------------------------------------------------- */
 
-/* Whether somebody wants to hear of a change to this key. */
-static int key_is_awaited(const Engine *engine, const char *text, size_t size) {
+/* Return whether an observer in Python, such as WATCH or a blocked client, needs to know about changes to this key. */
+static int is_key_observed(const Engine *engine, const char *text, size_t size) {
     PyObject *key = PyBytes_FromStringAndSize(text, (Py_ssize_t)size);
-    PyObject *place = key ? PyTuple_Pack(2, engine->database, key) : NULL;
-    int found = !place;
-    for (int at = 0; place && at < engine->awaited_count; at++) found |= PyDict_Contains(engine->awaited[at], place) != 0;
-    Py_XDECREF(place);
+    PyObject *db_and_key = key ? PyTuple_Pack(2, engine->database, key) : NULL;
+    int found = !db_and_key;
+    for (int i = 0; db_and_key && i < engine->observer_count; i++) found |= PyDict_Contains(engine->observed_keys[i], db_and_key) != 0;
+    Py_XDECREF(db_and_key);
     Py_XDECREF(key);
     PyErr_Clear();
     return found;
 }
 
-/* The same of one of the keys that a request names. */
-static int is_awaited(const Engine *engine, const Request *r) {
+/* Return whether any key of a request is observed. */
+static int has_observed_key(const Engine *engine, const Request *r) {
     int end = keys_end(r), found = 0;
     for (int i = 1; i < end && !found; i += r->command->keys_step)
-        found = key_is_awaited(engine, r->argv[i].at, r->argv[i].size);
+        found = is_key_observed(engine, r->argv[i].data, r->argv[i].size);
     return found;
 }
 
-/* Whether one of several keys is cached by a client. Which of them a request changes, and so has to be told, Python's handlers say. */
-static int is_one_cached(const Engine *engine, const Request *r) {
+/* Return whether a request has several keys and a client may be caching one of them. Only the Python handlers report
+ * which of several keys they changed. */
+static int is_tracked_multi_key(const Engine *engine, const Request *r) {
     int end = keys_end(r), step = r->command->keys_step;
     if (1 + step >= end) return 0;
     for (int i = 1; i < end; i += step)
-        if (cached_cares(&engine->cached, hash_of(r->argv[i].at, r->argv[i].size), r->argv[i].at, r->argv[i].size)) return 1;
+        if (tracking_may_match(&engine->tracking, hash_bytes(r->argv[i].data, r->argv[i].size), r->argv[i].data, r->argv[i].size)) return 1;
     return 0;
 }
 
-/* This key was changed or removed here: clients that cache it are to be told. */
-static void note_changed(Engine *engine, uint64_t hash, const char *key, size_t size) {
-    if (!cached_cares(&engine->cached, hash, key, size)) return;
-    /* Caches that are out of date for ever would be worse than a node that ends. */
-    if (cached_add(&engine->cached.changed, key, size)) Py_FatalError("no memory for what clients that cache are told");
+/* Queue an invalidation message for a key that was changed or deleted, if a client may be caching it. */
+static void queue_invalidation(Engine *engine, uint64_t hash, const char *key, size_t size) {
+    if (!tracking_may_match(&engine->tracking, hash, key, size)) return;
+    /* Aborting is better than leaving client caches stale forever. */
+    if (tracking_append(&engine->tracking.changed, key, size)) Py_FatalError("out of memory while queuing a client-side caching invalidation");
 }
 
-int is_for_python(const Engine *engine, const Request *r) {
+int needs_slow_path(const Engine *engine, const Request *r) {
     const Command *command = r->command;
-    if (!command->handler || !(command->writes ? engine->writes : engine->reads)) return 1;
+    if (!command->handler || !(command->writes ? engine->writes_allowed : engine->reads_allowed)) return 1;
     if (r->argc < command->args_min || r->argc > command->args_max) return 1;
-    if (engine->granted && !is_granted(engine->granted, (int)(command - commands), r)) return 1;
+    if (engine->acl && !acl_allows(engine->acl, (int)(command - commands), r)) return 1;
     if (r->table) {
         ptrdiff_t slot = r->table - engine->call.slots->tables;
         if (!engine->served[slot] && (!engine->readonly || command->writes || !engine->readable[slot])) return 1;
-        if (engine->watched && engine->watched[slot]) return 1;
+        if (engine->migrating && engine->migrating[slot]) return 1;
     }
     if (!command->writes) return 0;
-    return (engine->awaited_count && is_awaited(engine, r)) || (engine->cached.any && is_one_cached(engine, r));
+    return (engine->observer_count && has_observed_key(engine, r)) || (engine->tracking.active && is_tracked_multi_key(engine, r));
 }
 
-/* Append to the stream what replicas have to be told of a request that was run: its own bytes where they are canonical. */
-static int feed(Engine *engine, const Request *r, const char *chunk) {
+/* Append an executed request, or its rewritten form, to the replication stream. Canonical input is copied as it is.
+ * Return -1 if out of memory. */
+static int propagate_request(Engine *engine, const Request *r, const char *chunk) {
     Call *call = &engine->call;
     Buffer *stream = &engine->stream;
-    if (!call->told.size) {
-        if (r->is_canonical) return buffer_add(stream, chunk + r->start, r->end - r->start);
-        if (told_begin(call, r->argc)) return -1;
+    if (!call->rewritten.size) {
+        if (r->is_canonical) return buffer_append(stream, chunk + r->start, r->end - r->start);
+        if (propagate_begin(call, r->argc)) return -1;
         for (int i = 0; i < r->argc; i++)
-            if (told_text(call, r->argv[i].at, r->argv[i].size)) return -1;
+            if (propagate_arg(call, r->argv[i].data, r->argv[i].size)) return -1;
     }
-    int several = call->told_count > 1;
-    if (several && buffer_add(stream, "*1\r\n$5\r\nMULTI\r\n", 15)) return -1;
-    if (buffer_add(stream, call->told.at, call->told.size)) return -1;
-    return several ? buffer_add(stream, "*1\r\n$4\r\nEXEC\r\n", 14) : 0;
+    int is_transaction = call->rewritten_count > 1;
+    if (is_transaction && buffer_append(stream, "*1\r\n$5\r\nMULTI\r\n", 15)) return -1;
+    if (buffer_append(stream, call->rewritten.data, call->rewritten.size)) return -1;
+    return is_transaction ? buffer_append(stream, "*1\r\n$4\r\nEXEC\r\n", 14) : 0;
 }
 
-/* Tell replicas that a key is gone. */
-static int feed_removal(Engine *engine, const Entry *e) {
+/* Append DEL or UNLINK for an evicted key to the replication stream. Return -1 if out of memory. */
+static int propagate_eviction(Engine *engine, const Entry *e) {
     Call *call = &engine->call;
-    call->told.size = 0;
-    if (told_begin(call, 2) || told_text(call, engine->removes_lazily ? "UNLINK" : "DEL", engine->removes_lazily ? 6 : 3)) return -1;
-    if (told_text(call, entry_key(e), entry_key_size(e))) return -1;
-    return buffer_add(&engine->stream, call->told.at, call->told.size);
+    call->rewritten.size = 0;
+    if (propagate_begin(call, 2) || propagate_arg(call, engine->lazy_eviction ? "UNLINK" : "DEL", engine->lazy_eviction ? 6 : 3)) return -1;
+    if (propagate_arg(call, entry_key(e), entry_key_size(e))) return -1;
+    return buffer_append(&engine->stream, call->rewritten.data, call->rewritten.size);
 }
 
-int make_room(Engine *engine) {
-    if (engine->watched) return 0;  /* The other node is told of what is evicted here. */
-    Slots *slots = engine->call.slots;
+int evict_keys(Engine *engine) {
+    if (engine->migrating) return 0;  /* Python must forward evictions to the migration target */
+    SlotTables *slots = engine->call.slots;
     const unsigned char *served = slots->count > 1 ? engine->served : NULL;
-    uint64_t began = ticks_now();
-    int64_t enough = engine->evict_reached > engine->heap_max ? engine->evict_reached : engine->heap_max;
-    Candidate chosen;
-    for (int count = 1; heap_live > enough; count++) {
-        uint64_t *at = engine->evicts ? choose_to_evict(slots, engine->evicts, engine->samples, served, &chosen) : NULL;
-        if (!at || entry_kind(chosen.entry) == OBJECT || (word_is_awaited(slots, *at) && rdb_write_early(slots, at) <= 0)) return 0;
-        if (engine->awaited_count && key_is_awaited(engine, entry_key(chosen.entry), entry_key_size(chosen.entry))) return 0;
-        if (engine->call.feeds && feed_removal(engine, chosen.entry)) return 0;
-        if (engine->cached.any) {       /* The candidate's hash is not all of it. */
+    uint64_t start_ticks = ticks_now();
+    int64_t target = engine->evict_reached > engine->heap_max ? engine->evict_reached : engine->heap_max;
+    EvictionCandidate chosen;
+    for (int count = 1; heap_live > target; count++) {
+        uint64_t *bucket = engine->evict_policy ? choose_to_evict(slots, engine->evict_policy, engine->samples, served, &chosen) : NULL;
+        if (!bucket || entry_kind(chosen.entry) == OBJECT || (is_snapshot_pending(slots, *bucket) && rdb_save_before_change(slots, bucket) <= 0)) return 0;
+        if (engine->observer_count && is_key_observed(engine, entry_key(chosen.entry), entry_key_size(chosen.entry))) return 0;
+        if (engine->call.propagates && propagate_eviction(engine, chosen.entry)) return 0;
+        if (engine->tracking.active) {  /* the candidate has only part of the hash */
             const char *key = entry_key(chosen.entry);
             size_t size = entry_key_size(chosen.entry);
-            note_changed(engine, hash_of(key, size), key, size);
+            queue_invalidation(engine, hash_bytes(key, size), key, size);
         }
-        table_take(slots, slots->tables + chosen.slot, chosen.hash, at);
+        table_remove(slots, slots->tables + chosen.slot, chosen.hash, bucket);
         entry_free(chosen.entry);
         engine->evicted++;
-        if (count % 16 == 0 && ticks_now() - began > engine->evict_ticks) break;
+        if (count % 16 == 0 && ticks_now() - start_ticks > engine->evict_ticks) break;
     }
     engine->evict_reached = heap_live;
     return 1;
 }
 
-/* A request has changed its keys: they count as used. */
-static void note_changes(const Call *call, const Request *r) {
+/* Update the access clock of the keys of a request that changed data, for the LRM policies. */
+static void touch_modified_keys(const Call *call, const Request *r) {
     const Command *command = r->command;
     int end = keys_end(r);
     for (int i = 1; command->has_key && i < end; i += command->keys_step) {
-        const Text *key = &r->argv[i];
-        uint64_t *at = table_find(slots_table(call->slots, key->at, key->size), hash_of(key->at, key->size), key->at, key->size);
-        if (at) entry_set_clock(word_entry(*at), call->slots->clock);
+        const Slice *key = &r->argv[i];
+        uint64_t *bucket = table_find(table_for_key(call->slots, key->data, key->size), hash_bytes(key->data, key->size), key->data, key->size);
+        if (bucket) entry_set_clock(bucket_entry(*bucket), call->slots->clock);
     }
 }
 
-/* Run one request. False when it is declined: then nothing of it is left. */
-static int serve_request(Engine *engine, Request *r, const char *chunk) {
+/* Execute one request, and propagate and count it. Return false if it is declined, in which case it has had no effect. */
+static int execute_request(Engine *engine, Request *r, const char *chunk) {
     Call *call = &engine->call;
-    size_t before = call->out->size;
-    call->unwritten.at = call->adopted.at = NULL;
-    if (is_for_python(engine, r)) return 0;
+    size_t reply_start = call->out->size;
+    call->unsaved_key.data = call->adopted.data = NULL;
+    if (needs_slow_path(engine, r)) return 0;
     call->hits = call->misses = call->changes = 0;
-    call->told.size = 0;
-    call->told_count = 0;
+    call->rewritten.size = 0;
+    call->rewritten_count = 0;
     if (r->command->handler(call, r) == DECLINED) {
-        call->out->size = before;
+        call->out->size = reply_start;
         return 0;
     }
-    /* Data that replicas never hear of would be worse than a node that ends. */
-    if (call->feeds && (call->changes || call->told_count) && feed(engine, r, chunk)) Py_FatalError("no memory for the replication stream");
-    if (call->adopted.at) cut_adopted(call);
-    if (call->changes && call->slots->by_change) note_changes(call, r);
-    if (engine->cached.any && call->changes && r->command->has_key) note_changed(engine, r->hash, r->argv[1].at, r->argv[1].size);
+    /* Aborting is better than keeping a write that replicas never receive. */
+    if (call->propagates && (call->changes || call->rewritten_count) && propagate_request(engine, r, chunk)) Py_FatalError("out of memory while appending to the replication stream");
+    if (call->adopted.data) trim_adopted_chunk(call);
+    if (call->changes && call->slots->touch_on_write) touch_modified_keys(call, r);
+    if (engine->tracking.active && call->changes && r->command->has_key) queue_invalidation(engine, r->hash, r->argv[1].data, r->argv[1].size);
     engine->hits += call->hits;
     engine->misses += call->misses;
     engine->changes += call->changes;
     return 1;
 }
 
-void count_spans(const Engine *engine, uint64_t *spans, uint64_t ticks, int calls) {
-    enum { FINE = 64, STEP_BITS = 5, LONGEST_BITS = 36 };    /* as node/engine/spans.py has it */
-    if (!spans || !engine->counts_spans) return;
+void record_latency(const Engine *engine, uint64_t *histogram, uint64_t ticks, int calls) {
+    enum { FINE = 64, STEP_BITS = 5, LONGEST_BITS = 36 };  /* must match node/engine/histogram.py */
+    if (!histogram || !engine->tracks_latency) return;
     uint64_t ns = (uint64_t)((double)ticks * engine->ns_per_tick);
     if (ns >> LONGEST_BITS) ns = (1ull << LONGEST_BITS) - 1;
     int shift = 58 - __builtin_clzll(ns | (FINE - 1));
-    spans[((uint64_t)shift << STEP_BITS) + (ns >> shift)] += (uint64_t)calls;
+    histogram[((uint64_t)shift << STEP_BITS) + (ns >> shift)] += (uint64_t)calls;
 }
 
-/* These calls of a command took so long together. */
+/* Add `calls` calls that took `ticks` in total to a command's statistics. */
 static void count_calls(Engine *engine, Command *command, int calls, uint64_t ticks) {
     if (!command->calls) {
-        command->next = engine->touched;
-        engine->touched = command;
+        command->next = engine->unflushed_commands;
+        engine->unflushed_commands = command;
     }
     command->calls += calls;
     command->ticks += (int64_t)ticks;
-    count_spans(engine, command->spans, calls == 1 ? ticks : ticks / (unsigned)calls, calls);
+    record_latency(engine, command->histogram, calls == 1 ? ticks : ticks / (unsigned)calls, calls);
 }
 
-/* The same for the slot of its key. fed: the bytes that it has added to the replication stream. */
-static void count_slot(Engine *engine, const Request *r, Notable took, size_t fed) {
+/* Add a request's cost to the statistics of its slot. `propagated` is the number of bytes that it added to the
+ * replication stream. */
+static void count_slot_cost(Engine *engine, const Request *r, RequestCost cost, size_t propagated) {
     SlotCosts *costs = &engine->costs;
     size_t slot = (size_t)(r->table - engine->call.slots->tables);
-    costs->ns[slot] += (uint64_t)((double)took.ticks * engine->ns_per_tick);
-    costs->received[slot] += took.request;
-    costs->sent[slot] += took.reply + fed * costs->copies;
+    costs->ns[slot] += (uint64_t)((double)cost.ticks * engine->ns_per_tick);
+    costs->received[slot] += cost.request;
+    costs->sent[slot] += cost.reply + propagated * costs->replica_count;
 }
 
-/* Serve a request of the batch, which ends there when much has come together for its client. */
-static int serve_next(Engine *engine, int at, const char *chunk) {
-    Request *r = &engine->batch.requests[at];
-    if (heap_live > engine->heap_max && r->command->writes && (is_for_python(engine, r) || !make_room(engine))) return 0;
-    if (!serve_request(engine, r, chunk)) return 0;
-    if (engine->call.out->size > REPLIES_ENOUGH) engine->batch.count = at + 1;
+/* Execute the request at `index`, evicting first if needed. Truncates the batch if the client's unsent replies have grown
+ * large. Return false if the request is declined. */
+static int execute_at(Engine *engine, int index, const char *chunk) {
+    Request *r = &engine->batch.requests[index];
+    if (heap_live > engine->heap_max && r->command->writes && (needs_slow_path(engine, r) || !evict_keys(engine))) return 0;
+    if (!execute_request(engine, r, chunk)) return 0;
+    if (engine->call.out->size > REPLY_BYTES_MAX) engine->batch.count = index + 1;
     return 1;
 }
 
-/* Serve requests from number `from` on that share two readings of the clock, since reading it takes a thirtieth of a short one:
- * a few of the same quick command, up to a large one. Returns the number of the next. */
-static int serve_together(Engine *engine, int from, const char *chunk, uint64_t *began) {
+/* Execute a few consecutive requests of the same quick command, starting at index `from`, and time them together. A large
+ * request ends the group. Return the index of the next request.
+ *
+ * Reading the clock costs a thirtieth of a short request, so sharing a reading pays off. */
+static int execute_timing_group(Engine *engine, int from, const char *chunk, uint64_t *start_ticks) {
     const Batch *batch = &engine->batch;
     Command *command = batch->requests[from].command;
-    int at = from, last = from + (command->is_quick && !engine->costs.ns ? engine->together : 1);
-    size_t greatest = 0, written = engine->stream.size;
-    while (at < batch->count && at < last && batch->requests[at].command == command) {
-        const Request *r = &batch->requests[at];
-        size_t replied = engine->call.out->size;
-        if (!serve_next(engine, at, chunk)) break;
-        Notable took = {0, r->end - r->start, engine->call.out->size - replied};
-        if (took.request + took.reply > greatest) {
-            greatest = took.request + took.reply;
-            engine->last = took;
-            engine->noted = at;
+    int index = from, last = from + (command->is_quick && !engine->costs.ns ? engine->timing_group : 1);
+    size_t largest = 0, stream_start = engine->stream.size;
+    while (index < batch->count && index < last && batch->requests[index].command == command) {
+        const Request *r = &batch->requests[index];
+        size_t reply_start = engine->call.out->size;
+        if (!execute_at(engine, index, chunk)) break;
+        RequestCost cost = {0, r->end - r->start, engine->call.out->size - reply_start};
+        if (cost.request + cost.reply > largest) {
+            largest = cost.request + cost.reply;
+            engine->last_cost = cost;
+            engine->log_index = index;
         }
-        at++;
-        if (took.request >= engine->notable.request || took.reply >= engine->notable.reply) {
-            engine->last = took;
-            engine->noted = at - 1;
-            engine->is_notable = 1;
+        index++;
+        if (cost.request >= engine->log_threshold.request || cost.reply >= engine->log_threshold.reply) {
+            engine->last_cost = cost;
+            engine->log_index = index - 1;
+            engine->must_log = 1;
             break;
         }
     }
-    if (at == from) return at;
-    uint64_t ended = ticks_now();
-    engine->last.ticks = ended - *began;
-    engine->is_notable |= engine->last.ticks >= engine->notable.ticks;   /* The one that moved most, if there are several. */
-    count_calls(engine, command, at - from, engine->last.ticks);
-    if (engine->costs.ns && command->has_key) count_slot(engine, &batch->requests[from], engine->last, engine->stream.size - written);
-    *began = ended;
-    return at;
+    if (index == from) return index;
+    uint64_t end_ticks = ticks_now();
+    engine->last_cost.ticks = end_ticks - *start_ticks;
+    /* In a group, the largest request is the one logged. */
+    engine->must_log |= engine->last_cost.ticks >= engine->log_threshold.ticks;
+    count_calls(engine, command, index - from, engine->last_cost.ticks);
+    if (engine->costs.ns && command->has_key) count_slot_cost(engine, &batch->requests[from], engine->last_cost, engine->stream.size - stream_start);
+    *start_ticks = end_ticks;
+    return index;
 }
 
-int serve_requests(Engine *engine, int from, const char *chunk) {
-    uint64_t began = ticks_now();
-    engine->is_notable = 0;
-    while (from < engine->batch.count && !engine->is_notable) {
-        int at = serve_together(engine, from, chunk, &began);
-        if (at == from) break;
-        from = at;
+int execute_batch(Engine *engine, int from, const char *chunk) {
+    uint64_t start_ticks = ticks_now();
+    engine->must_log = 0;
+    while (from < engine->batch.count && !engine->must_log) {
+        int index = execute_timing_group(engine, from, chunk, &start_ticks);
+        if (index == from) break;
+        from = index;
     }
     return from;
 }
 
-int serve_one(Engine *engine, Request *r, const Table *table) {
-    uint64_t began = ticks_now();
-    engine->is_notable = 0;
-    r->command = command_named(&r->argv[0]);
+int execute_script_call(Engine *engine, Request *r, const Table *table) {
+    uint64_t start_ticks = ticks_now();
+    engine->must_log = 0;
+    r->command = lookup_command(&r->argv[0]);
     r->start = r->end = 0;
     r->is_canonical = 0;
     if (!r->command->has_key || r->argc < 2) return 0;
-    r->table = slots_table(engine->call.slots, r->argv[1].at, r->argv[1].size);
-    r->hash = hash_of(r->argv[1].at, r->argv[1].size);
-    if ((table && r->table != table) || !serve_request(engine, r, NULL)) return 0;
-    engine->last = (Notable){ticks_now() - began, 0, 0};
-    engine->is_notable = engine->last.ticks >= engine->notable.ticks;
-    count_calls(engine, r->command, 1, engine->last.ticks);
+    r->table = table_for_key(engine->call.slots, r->argv[1].data, r->argv[1].size);
+    r->hash = hash_bytes(r->argv[1].data, r->argv[1].size);
+    if ((table && r->table != table) || !execute_request(engine, r, NULL)) return 0;
+    engine->last_cost = (RequestCost){ticks_now() - start_ticks, 0, 0};
+    engine->must_log = engine->last_cost.ticks >= engine->log_threshold.ticks;
+    count_calls(engine, r->command, 1, engine->last_cost.ticks);
     return 1;
 }

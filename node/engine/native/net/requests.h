@@ -1,121 +1,126 @@
-/* The native way of a request in C: from a client's bytes to the reply in its buffer. No socket and no Python call is in here.
+/* The fast path of a request in C: from a client's bytes to the reply in its buffer. Sockets and the slow path are
+ * handled in Cython (net/service.pxi).
  *
- * Up to BATCH requests are read first, and the memory that they will look at is asked for; then they run. Whatever can not
- * run here ends the run: `serve_requests` says how far it came, and the caller takes that request to Python.
- */
-#ifndef HASHSLOT_REQUESTS_H
-#define HASHSLOT_REQUESTS_H
+ * Up to BATCH_MAX requests are parsed first, and the memory that they will touch is prefetched. Then they are executed. A
+ * request that cannot run here ends the run: execute_batch returns its index, and the caller passes it to Python. */
+#ifndef HASHSLOT_NET_REQUESTS_H
+#define HASHSLOT_NET_REQUESTS_H
 #include "net/tracking.h"
 #include "commands/handler.h"
 #include "net/acl.h"
 
 enum {
-    BATCH = 32, ARGUMENTS = 4096, AWAITED = 4,
-    REPLIES_ENOUGH = 1 << 20    /* a client that has so many bytes to take is served no further in this turn: it may not read them */
+    BATCH_MAX = 32, BATCH_ARGS_MAX = 4096, OBSERVERS_MAX = 4,
+    /* A client with more unsent bytes is not served further in this iteration: it may not be reading. */
+    REPLY_BYTES_MAX = 1 << 20
 };
 
-/* What the native way knows of a command. Those without a handler share one that is called NOT_NATIVE. */
+/* A command's metadata and counters. All commands without a native handler share the instance NOT_NATIVE. */
 struct Command {
     const char *name;            /* in upper case */
     Handler handler;
     int writes, has_key;
-    int has_field;               /* whether it may name a field or a member behind its key */
-    int args_min, args_max;      /* with the name */
-    int keys_end, keys_step;     /* its keys are the arguments from 1 on to this one (0 and below: from the end), so far apart */
-    PyObject *python;            /* its node.engine.registry.Command, of which the command table holds a reference */
-    PyObject *words;             /* [name], what a client's last request is said to be; owned */
-    int64_t calls, ticks;        /* what Python has not been told yet */
-    int is_quick;                /* it does little, however much there is */
-    uint64_t *spans;             /* how many calls took how long: node/engine/spans.py; NULL until Python has made them */
-    Command *next;               /* the next one that has something to tell */
+    int has_field;  /* whether a field or member may follow the key */
+    int args_min, args_max;  /* including the command name */
+    int keys_end, keys_step;  /* keys run from argv[1] to `keys_end` (relative to argc if <= 0), `keys_step` apart */
+    PyObject *python;  /* its Python Command; borrowed from the command table */
+    PyObject *last_request;  /* the list [name], recorded as a client's last request; owned */
+    int64_t calls, ticks;  /* not flushed to Python yet */
+    int is_quick;  /* its cost is small and independent of the size of the data */
+    uint64_t *histogram;  /* latency buckets (node/engine/histogram.py); NULL until Python has created them */
+    Command *next;  /* the next command with unflushed counters */
 };
 extern Command NOT_NATIVE;
 
-/* The number of the argument behind a request's last key. */
+/* Return the index of the argument after a request's last key. */
 static inline int keys_end(const Request *r) { return r->command->keys_end + (r->command->keys_end > 0 ? 0 : r->argc); }
 
-/* A command by its name as sent. Which spelling leads to which command is remembered in a small table, which a new spelling
- * may push out of its place. */
-Command *command_named(const Text *name);
-/* Other commands have native handlers than before (`python` is set for them): look all names up anew. */
-void forget_spellings(void);
-/* All commands that have a native handler; how many there are. Their facts are Python's to fill in: `python` is NULL before. */
-int all_commands(Command **first);
-/* All tables of native handlers, and NULL behind them. */
-extern const Native *const GROUPS[];
+/* Return the command for a name as the client spelled it. Results are kept in a small direct-mapped cache. */
+Command *lookup_command(const Slice *name);
+/* Clear the cache of lookup_command. Call this when the `python` field of any command changes. */
+void clear_command_cache(void);
+/* Set *first to the array of commands with a native handler and return its length. Python fills in their metadata; until
+ * then `python` is NULL. */
+int get_commands(Command **first);
+/* All tables of native handlers, terminated by NULL. */
+extern const HandlerSpec *const HANDLER_GROUPS[];
 
-/* What there is to read: a whole request, the beginning of one, or something that only Python's parser reads. */
-enum Reading { WHOLE, UNFINISHED, ODD };
+/* The result of parsing: a complete request, the start of one, or input that only the Python parser handles. */
+enum ParseStatus { COMPLETE, INCOMPLETE, IRREGULAR };
 
+/* Parsed requests that are waiting to be executed. */
 typedef struct {
-    Request requests[BATCH];
+    Request requests[BATCH_MAX];
     int count;
-    enum Reading next;               /* what comes behind them; said only where `count` is 0 */
-    size_t missing;                  /* where that is UNFINISHED: how much of the argument at hand is still to come, 0 if unknown */
-    Text arguments[ARGUMENTS];
+    enum ParseStatus status;  /* why parsing stopped; meaningful only if `count` is 0 */
+    size_t missing;  /* if INCOMPLETE: the bytes still missing from the current argument, or 0 if unknown */
+    Slice arguments[BATCH_ARGS_MAX];
 } Batch;
 
-/* What a request took, or has to take to be logged: time in ticks, bytes. */
-typedef struct { uint64_t ticks, request, reply; } Notable;
+/* The duration in ticks and the request and reply sizes in bytes: of one request, or the thresholds for logging one. */
+typedef struct { uint64_t ticks, request, reply; } RequestCost;
 
-/* What each slot has cost, of which the numbers are Python's (node/stats/slot_stats.py). ns: NULL when nobody counts. copies: how
- * many replicas get what is written. */
-typedef struct { uint64_t *ns, *received, *sent; size_t copies; } SlotCosts;
+/* The per-slot counters of CLUSTER SLOT-STATS, owned by Python (node/stats/slot_stats.py). `ns` is NULL if they are
+ * disabled. `replica_count` is the number of replicas that receive each write. */
+typedef struct { uint64_t *ns, *received, *sent; size_t replica_count; } SlotCosts;
 
-/* What serving needs and counts. One per node. */
+/* The state and counters of the fast path. One per node. */
 typedef struct {
     Call call;
-    const unsigned char *served;     /* one byte a slot: 1 where this node serves it with nothing more to ask */
-    const unsigned char *readable;   /* the same of a replica, for those who read and have said READONLY */
-    const unsigned char *watched;    /* one byte a slot: 1 where Python has to see what is asked, for the slot is on its way to another node; NULL: nowhere */
-    int readonly;                    /* whether the client has */
-    const Granted *granted;          /* what its user may do; NULL: everything */
-    int reads, writes;               /* whether commands that read, and those that write, may run natively just now */
-    PyObject *awaited[AWAITED];      /* dicts of keys, as (database, key), of whose changes somebody in Python wants to hear */
-    int awaited_count;
-    PyObject *database;              /* the number of the client's */
-    int64_t hits, misses, changes;   /* what Python has not been told yet */
+    const unsigned char *served;  /* one byte per slot: 1 if this node serves it without further checks */
+    const unsigned char *readable;  /* the same on a replica, for reads by READONLY clients */
+    /* One byte per slot: 1 if it is being exported, so Python must see its requests; may be NULL. */
+    const unsigned char *migrating;
+    int readonly;  /* whether the current client has sent READONLY */
+    const AclRules *acl;  /* the permissions of the client's user; NULL if unrestricted */
+    int reads_allowed, writes_allowed;  /* whether read and write commands may take the fast path now */
+    PyObject *observed_keys[OBSERVERS_MAX];  /* dicts keyed by (database, key): keys whose changes Python observes */
+    int observer_count;
+    PyObject *database;  /* the index of the client's database */
+    int64_t hits, misses, changes;  /* not flushed to Python yet */
     int64_t evicted;
-    int64_t heap_max;                /* what tables may take; when they take more, a write has to make room first */
-    int evicts, samples;             /* the policy by which that may be done here (eviction.h), and `maxmemory-samples` */
-    uint64_t evict_ticks;            /* how long one write may be busy with it */
-    int64_t evict_reached;           /* what they took when one had done so: the next one keeps to that, and `Service.evict` goes on */
-    int removes_lazily;              /* whether replicas are told UNLINK */
-    Cached cached;                   /* of which keys clients that cache have to be told */
-    double ns_per_tick;              /* how long the unit of `ticks_now` is */
-    int counts_spans;                /* `latency-tracking` */
-    Notable notable;                 /* from where on Python wants to hear of a request */
-    int together;                    /* so many quick requests may share a reading of the clock: 1 when it is told of short times */
-    int is_notable;                  /* it has to be told of a request that was just run, number `noted`: `last` says more */
-    int noted;
-    Notable last;
+    int64_t heap_max;  /* if the heap is larger than this, a write must evict first */
+    int evict_policy, samples;  /* the policy for native eviction (store/eviction.h), and maxmemory-samples */
+    uint64_t evict_ticks;  /* how long one write may spend evicting */
+    /* Heap size after the last eviction: later writes only hold that level, and `NativeEviction.evict` does the rest. */
+    int64_t evict_reached;
+    int lazy_eviction;  /* whether evictions are propagated as UNLINK instead of DEL */
+    TrackingFilter tracking;  /* keys that need invalidation messages */
+    double ns_per_tick;  /* the unit of ticks_now */
+    int tracks_latency;  /* the latency-tracking setting */
+    RequestCost log_threshold;  /* requests that reach any of these are reported to Python */
+    int timing_group;  /* how many quick requests may share a clock reading; 1 if short durations are logged */
+    int must_log;  /* whether the request at `log_index`, which cost `last_cost`, must be reported */
+    int log_index;
+    RequestCost last_cost;
     SlotCosts costs;
-    Command *touched;                /* the first command that has something to tell */
-    Buffer stream;                   /* what replicas have not been told yet: requests on one database */
+    Command *unflushed_commands;  /* head of the list of commands with unflushed counters */
+    Buffer stream;  /* commands not yet passed to the replication stream, all for one database */
     Batch batch;
 } Engine;
 
-/* Read requests from `chunk`, of which `at` bytes are done, into the batch. */
-void read_requests(Engine *engine, const char *chunk, size_t size, size_t at);
-/* What a client has sent, and where the key of its first request is: `ask_for_first` finds that out. */
-typedef struct { const char *chunk; ptrdiff_t size; const Slots *slots; const Table *table; uint64_t hash; } Sent;
-/* Several clients have sent something: ask for the memory that their first requests will look at, as `read_requests` does for those
- * of one client. */
-void ask_for_first(Engine *engine, Sent *sent, int count);
-/* Run the batch's requests, which lie in `chunk`, from number `from` on. Returns the number of the first that has to go to
- * Python; `count` for none. Behind a notable one it returns as well, with `is_notable` set. */
-int serve_requests(Engine *engine, int from, const char *chunk);
-/* Run one request that lies in no chunk, as a script asks for it: only `argc` and `argv` are set. table: of the only slot that it
- * may touch, NULL for any. False when it is for Python: then nothing has happened. */
-int serve_one(Engine *engine, Request *request, const Table *table);
-/* Count calls that took so many ticks each in a command's `spans`. */
-void count_spans(const Engine *engine, uint64_t *spans, uint64_t ticks, int calls);
-/* Evict keys until tables take no more than they may, or that has taken long. False when it is for Python. */
-int make_room(Engine *engine);
-/* Whether a request is for Python in any case. */
-int is_for_python(const Engine *engine, const Request *request);
+/* Parse requests from `chunk`, starting at `offset`, into the engine's batch, and prefetch their keys. */
+void parse_batch(Engine *engine, const char *chunk, size_t size, size_t offset);
+/* Bytes received from one client. prefetch_first_requests fills in the table and hash of the first request's key. */
+typedef struct { const char *chunk; ptrdiff_t size; const SlotTables *slots; const Table *table; uint64_t hash; } ReceivedChunk;
+/* Prefetch the key of the first request of each of `count` clients, as parse_batch does for one client's pipeline. */
+void prefetch_first_requests(Engine *engine, ReceivedChunk *chunks, int count);
+/* Execute the batch, which was parsed from `chunk`, starting at index `from`. Return the index of the first request that
+ * must go to Python, or the batch's `count`. Also returns early, with `must_log` set, after a request that must be
+ * logged. */
+int execute_batch(Engine *engine, int from, const char *chunk);
+/* Execute one command called by a script. Only `argc` and `argv` of the request must be set. `table` is the only slot
+ * that it may access, or NULL for any. Return false if it must go to Python (nothing is changed). */
+int execute_script_call(Engine *engine, Request *request, const Table *table);
+/* Add `calls` calls of `ticks` each to a command's latency histogram. */
+void record_latency(const Engine *engine, uint64_t *histogram, uint64_t ticks, int calls);
+/* Evict keys until the heap is within its limit or the time budget is used up. Return false if Python must evict instead. */
+int evict_keys(Engine *engine);
+/* Return whether a request must go to Python without trying its native handler. */
+int needs_slow_path(const Engine *engine, const Request *request);
 
-/* Time in units of the processor's own counter, which is read three times as fast as a clock; nanoseconds elsewhere. */
+/* Return the CPU's timestamp counter, which is three times faster to read than a clock. Where there is none, return
+ * nanoseconds. */
 uint64_t ticks_now(void);
 
 #endif

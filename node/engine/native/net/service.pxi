@@ -1,617 +1,679 @@
-# The native way of a request: whatever is usual is served here, everything else goes to the client's Connection in Python.
+# Drives the fast path: executes common requests natively and passes all others to the client's Connection in Python.
 
 cdef enum:
-    SPARE = 64                  # so many buffers for replies are kept for whoever answers next
-    SPARE_SIZE = 1 << 16
+    SPARE_BUFFERS_MAX = 64  # reply buffers retained for reuse
+    SPARE_BUFFER_SIZE_MAX = 1 << 16
 
-cdef int64_t FOREVER = 0x7fffffffffffffff
-cdef int64_t TURN_NS = 4000000      # what clients that have sent much share in a turn
-cdef int64_t SLICE_NS = 1000000     # what one of them gets at the most
-cdef int64_t SLICE_LEAST_NS = 100000
-cdef int64_t LONG_NS = 1 << 40
+cdef int64_t NO_LIMIT = 0x7fffffffffffffff
+cdef int64_t ITERATION_NS = 4000000  # time that all clients with long pipelines share in one iteration
+cdef int64_t SLICE_MAX_NS = 1000000  # the most that one of them gets
+cdef int64_t SLICE_MIN_NS = 100000
+cdef int64_t LEASE_MAX_NS = 1 << 40
 
 
 cdef class NativeService:
-    """Serves the requests of all clients of a node. `Link` is one client."""
+    """Serves the requests of all clients of a node. Each client is a `NativeTransport`.
+
+    Two rules keep native and Python state consistent: call `flush_to_python` before any Python code runs, and `refresh`
+    after.
+    """
 
     cdef Engine *engine
-    cdef Counters counters
-    cdef Stream stream
-    cdef Settings settings
+    cdef NativeCounters counters
+    cdef ReplicationFeed feed
+    cdef NativeSettings settings
     cdef object node, context, observers, loop, guard, send_stream
-    cdef object tail                # of the append-only file: tells whether replies wait for the disk
-    cdef object database            # whose tables `engine` has at hand; None when that has to be looked up
-    cdef object spread              # tells the cluster's other nodes of a message
-    cdef object number              # the number of that database
-    cdef object now                 # the time of the turn, as Python has it
-    cdef object served, readable, watched   # keep the tables of slots where they are
-    cdef public int64_t check_after_bytes      # how much clients may send and be sent before `Memory` looks at them again
-    cdef public int64_t fixed_time_ms      # the time of day where a test sets it; 0: it is the system's
-    cdef public int64_t time_slice_factor    # how many times the usual slice a client gets: 1, unless a test wants more, or 0 for the least
-    cdef int clock                  # by which the guard counts
-    cdef bint usual                 # whether requests may be served natively at all, as far as the node is concerned
-    cdef int64_t readonly           # SlowPathFlags.READONLY
-    cdef int64_t noted              # SlowPathFlags.RECORDING_ACCESS: what does not matter here, since handlers note the keys that they use
-    cdef bint writes                # whether commands that write may be
-    cdef int64_t follows            # SlowPathFlags.REPLICA and OUT_OF_MEMORY: such a node serves those who read
-    cdef int64_t measured           # SlowPathFlags.MEASURED
-    cdef int64_t exporting          # SlowPathFlags.EXPORTING
-    cdef object costs               # the counters of CLUSTER SLOT-STATS that the engine adds to
-    cdef int64_t alone              # the only database with keys, where the native way may evict; -1: Python does
-    cdef int evicts
-    cdef bint in_turn, leaves_soon
-    cdef bint handed                # whether this turn may have left something for the event loop: Python code has run, or is to
-    cdef bint out_of_time           # whether `serve` has ended since the client had had its share of the turn
-    cdef int64_t until_ns, answers_ns   # as the guard says
-    cdef uint64_t until_ticks       # when `until_ns` will be, by the processor's counter
-    cdef int64_t ended_ns           # when all requests of the turn had been served
-    cdef uint64_t began_ticks       # when the turn began
-    cdef uint64_t slice             # how long one client is served in a turn, in ticks
-    cdef Scripting scripting        # runs scripts
-    cdef list leaving               # links with something to send at the end of the turn
-    cdef Uncovered uncovered        # those that have to wait with it
-    cdef Buffer[SPARE] spare
-    cdef int spares
+    cdef object aof_tail  # the end of the AOF; says whether replies must wait for the disk
+    cdef object database  # the database that `engine` points to; None if it must be selected again
+    cdef object broadcast  # sends a pub/sub message to the other cluster nodes
+    cdef object database_index  # the index of `database`, as a Python int
+    cdef object now  # the time of this iteration in Unix ms, as a Python int
+    cdef object served, readable, migrating  # memoryviews that keep the per-slot tables from being reallocated
+    cdef public int64_t check_after_bytes  # bytes that clients may send and receive before memory usage is checked again
+    cdef public int64_t fixed_time_ms  # wall-clock time set by a test; 0 uses the system clock
+    cdef public int64_t time_slice_factor  # multiplies each client's time slice: 1, except in tests (0 gives the minimum)
+    cdef int clock  # ID of the system clock that the guard uses
+    cdef bint fast_path_allowed  # whether the node's state allows the fast path at all
+    cdef int64_t readonly_flag  # SlowPathFlags.READONLY
+    cdef int64_t ignored_flags  # SlowPathFlags.RECORDING_ACCESS: native handlers record key accesses themselves
+    cdef bint writes_allowed  # whether write commands may take the fast path
+    cdef int64_t read_only_flags  # SlowPathFlags.REPLICA and OUT_OF_MEMORY: reads still take the fast path
+    cdef int64_t measured_flag  # SlowPathFlags.MEASURED
+    cdef int64_t exporting_flag  # SlowPathFlags.EXPORTING
+    cdef object slot_counters  # the CLUSTER SLOT-STATS arrays that the engine adds to
+    cdef int64_t only_database  # the only database with keys, where native eviction is allowed; -1 if there are several
+    cdef int evict_policy
+    cdef bint in_iteration, send_scheduled
+    cdef bint needs_event_loop  # whether Python code has run or been scheduled in this iteration
+    cdef bint out_of_time  # whether `serve` stopped because the client used up its time slice
+    cdef int64_t lease_end_ns, write_replies_until_ns  # copied from the guard
+    cdef uint64_t lease_end_ticks  # `lease_end_ns` in ticks
+    cdef int64_t ended_ns  # when all requests of this iteration had been executed
+    cdef uint64_t start_ticks  # when this iteration began
+    cdef uint64_t slice_ticks  # how long one client may be served in an iteration
+    cdef ScriptFastPath scripting
+    cdef list pending_links  # links with output to send at the end of the iteration
+    cdef HeldReplies held_replies  # links whose output waits for write confirmation
+    cdef Buffer[SPARE_BUFFERS_MAX] spare_buffers
+    cdef int spare_count
 
     def __cinit__(self, node, loop, guard, send_stream, served, readable, int clock):
-        """send_stream: gives replicas what they have not been told yet. served: one byte a slot, 1 where this node serves it.
-        readable: the same of a replica, for clients that have said READONLY. clock: the number of the system's clock that `guard` uses."""
+        """Attach the native engine to `node`.
+
+        send_stream: sends the pending replication stream to the replicas.
+        served: one byte per slot, 1 if this node serves it.
+        readable: the same on a replica, for READONLY clients.
+        clock: the ID of the system clock that `guard` uses.
+        """
         self.engine = <Engine *>calloc(1, sizeof(Engine))
         if self.engine == NULL:
             raise MemoryError
         self.node, self.loop, self.guard, self.send_stream, self.clock = node, loop, guard, send_stream, clock
-        self.tail = node.aof.writer
+        self.aof_tail = node.aof.writer
         self.context, self.observers = node.context, node.observers
         self.served, self.readable = memoryview(served), memoryview(readable)
         self.engine.served = <const unsigned char *>PyByteArray_AS_STRING(served)
         self.engine.readable = <const unsigned char *>PyByteArray_AS_STRING(readable)
-        self.counters, self.stream = Counters(node), Stream(node.replication)
+        self.counters, self.feed = NativeCounters(node), ReplicationFeed(node.replication)
         self.engine.ns_per_tick = self.counters.ns_per_tick
-        self.settings = Settings(node.config)
+        self.settings = NativeSettings(node.config)
         self.engine.call.limits = &self.settings.limits
-        self.engine.call.channels = <PyObject *>node.pubsub.channels      # the node keeps both as long as it lives
+        self.engine.call.channels = <PyObject *>node.pubsub.channels  # the node owns both dicts for its lifetime
         self.engine.call.patterns = <PyObject *>node.pubsub.patterns
         if node.cluster is not None:
-            self.spread = node.broadcast_message
-            self.engine.call.spread = <PyObject *>self.spread
-            self.engine.call.members = <PyObject *>node.cluster.gossip.members.all_members
+            self.broadcast = node.broadcast_message
+            self.engine.call.broadcast = <PyObject *>self.broadcast
+            self.engine.call.cluster_nodes = <PyObject *>node.cluster.gossip.members.all_members
         from hashslot.node.engine.client import SlowPathFlags
-        self.readonly = int(SlowPathFlags.READONLY)
-        self.noted, self.follows = int(SlowPathFlags.RECORDING_ACCESS), int(SlowPathFlags.REPLICA | SlowPathFlags.OUT_OF_MEMORY)
-        self.measured, self.exporting = int(SlowPathFlags.MEASURED), int(SlowPathFlags.EXPORTING)
-        self.watched = memoryview(node.migrations.slow_path_slots)
-        self.engine.heap_max = self.check_after_bytes = FOREVER
-        self.leaving, self.uncovered = [], Uncovered(self)
-        self.scripting = Scripting(self, node)
+        self.readonly_flag = int(SlowPathFlags.READONLY)
+        self.ignored_flags = int(SlowPathFlags.RECORDING_ACCESS)
+        self.read_only_flags = int(SlowPathFlags.REPLICA | SlowPathFlags.OUT_OF_MEMORY)
+        self.measured_flag, self.exporting_flag = int(SlowPathFlags.MEASURED), int(SlowPathFlags.EXPORTING)
+        self.migrating = memoryview(node.migrations.slow_path_slots)
+        self.engine.heap_max = self.check_after_bytes = NO_LIMIT
+        self.pending_links, self.held_replies = [], HeldReplies(self)
+        self.scripting = ScriptFastPath(self, node)
         self.time_slice_factor = 1
-        learn_commands(node.commands.by_name)
+        load_command_metadata(node.commands.by_name)
         node.memory.native = node.tracking.native = self
         node.memory.schedule_next_check()
         node.command_log.attach_native(self)
-        node.users.enable_native_grants(Grant)
+        node.users.enable_native_grants(FastPathAcl)
 
     def __dealloc__(self):
-        cdef int at
+        cdef int i
         if self.engine != NULL:
-            free(self.engine.call.told.at)
-            free(self.engine.stream.at)
-            cached_forget(&self.engine.cached)
-            free(self.engine.cached.prefixes.at)
-            free(self.engine.cached.changed.at)
+            free(self.engine.call.rewritten.data)
+            free(self.engine.stream.data)
+            tracking_clear_keys(&self.engine.tracking)
+            free(self.engine.tracking.prefixes.data)
+            free(self.engine.tracking.changed.data)
             free(self.engine)
-        for at in range(self.spares):
-            free(self.spare[at].at)
+        for i in range(self.spare_count):
+            free(self.spare_buffers[i].data)
 
-    # The turn -----------------------------------------------------------------------------------------------------------
+    # Event-loop iterations -------------------------------------------------------------------------------------------------
 
-    cdef int begin(self, int clients) except -1:
-        """So many clients are about to be served: what is the time, and what has become of the node?"""
+    cdef int begin_iteration(self, int clients) except -1:
+        """Prepare to serve `clients` ready clients: set their time slice and refresh the time and the node's state."""
         cdef int64_t now_ms = self.fixed_time_ms or clock_ns(CLOCK_REALTIME) // 1000000
-        cdef int64_t slice_ns = max(SLICE_LEAST_NS, min(SLICE_NS, TURN_NS // max(clients, 1))) * self.time_slice_factor
-        self.slice = <uint64_t>(slice_ns / self.counters.ns_per_tick)
-        if not self.in_turn:
-            self.in_turn, self.handed, self.began_ticks = True, False, ticks_now()
+        cdef int64_t slice_ns = (
+            max(SLICE_MIN_NS, min(SLICE_MAX_NS, ITERATION_NS // max(clients, 1))) * self.time_slice_factor
+        )
+        self.slice_ticks = <uint64_t>(slice_ns / self.counters.ns_per_tick)
+        if not self.in_iteration:
+            self.in_iteration, self.needs_event_loop, self.start_ticks = True, False, ticks_now()
         elif now_ms == self.engine.call.now_ms:
-            return 0            # The same turn goes on, and nothing can have changed.
+            return 0  # the same iteration continues, and nothing can have changed
         self.engine.call.now_ms = now_ms
         self.now = now_ms
         Py_INCREF(self.now)
-        slot_put(self.context, &CONTEXT, NOW, self.now)
+        attr_set(self.context, &CONTEXT, NOW, self.now)
         if now_ms >= <int64_t>self.node.next_field_expiry_ms:
             try:
                 self.node.expire_fields()
             except Exception:
-                log.exception("Internal error while fields expire")
-        self.until_ns = -1
-        return self.look()
+                log.exception("Internal error while expiring hash fields")
+        self.lease_end_ns = -1
+        return self.refresh()
 
-    cdef int look(self) except -1:
-        """Python code has run: see what it has changed about the node."""
+    cdef int refresh(self) except -1:
+        """Reload the node state that the fast path depends on. Call this after Python code has run."""
         self.database = None
-        cdef int64_t unusual = self.node.slow_path_flags, until_ns
-        unusual &= ~self.noted
+        cdef int64_t flags = self.node.slow_path_flags, until_ns
+        flags &= ~self.ignored_flags
         self.engine.costs.ns = NULL
-        if unusual & self.measured and self.counts_slots():
-            unusual &= ~self.measured
-        self.engine.watched = NULL
-        if unusual & self.exporting:
-            unusual &= ~self.exporting
-            self.engine.watched = <const unsigned char *>PyByteArray_AS_STRING(self.node.migrations.slow_path_slots)
-        self.usual = not unusual & ~self.follows
-        self.stream.look()
-        self.engine.call.feeds = self.stream.feeding
-        self.engine.reads = not self.context.notifies_misses
-        self.engine.awaited_count = 0
-        self.writes = not unusual and (not self.observers or self.knows_awaited())
+        if flags & self.measured_flag and self.attach_slot_stats():
+            flags &= ~self.measured_flag
+        self.engine.migrating = NULL
+        if flags & self.exporting_flag:
+            flags &= ~self.exporting_flag
+            self.engine.migrating = <const unsigned char *>PyByteArray_AS_STRING(self.node.migrations.slow_path_slots)
+        self.fast_path_allowed = not flags & ~self.read_only_flags
+        self.feed.refresh()
+        self.engine.call.propagates = self.feed.propagates
+        self.engine.reads_allowed = not self.context.notifies_misses
+        self.engine.observer_count = 0
+        self.writes_allowed = not flags and (not self.observers or self.load_observed_keys())
         if self.guard is not None:
-            until_ns = slot_time(self.guard, &GUARD, UNTIL)
-            if until_ns != self.until_ns:
-                self.note_lease(until_ns)
+            until_ns = attr_get_time_ns(self.guard, &GUARD, LEASE_END)
+            if until_ns != self.lease_end_ns:
+                self.update_lease(until_ns)
         return 0
 
-    cdef bint counts_slots(self) except -1:
-        """Whether CLUSTER SLOT-STATS is all for which requests are measured: the engine does that itself."""
+    cdef bint attach_slot_stats(self) except -1:
+        """Point the engine at the CLUSTER SLOT-STATS counters. Return False if anything else also measures requests."""
         cdef SlotCosts *costs = &self.engine.costs
-        self.costs = self.node.slot_stats.counters
-        if self.costs is None:
+        self.slot_counters = self.node.slot_stats.counters
+        if self.slot_counters is None:
             return False
-        ns, received, sent = self.costs
+        ns, received, sent = self.slot_counters
         costs.ns = <uint64_t *><size_t>ns.buffer_info()[0]
         costs.received = <uint64_t *><size_t>received.buffer_info()[0]
         costs.sent = <uint64_t *><size_t>sent.buffer_info()[0]
-        costs.copies = self.node.replication.replica_count
+        costs.replica_count = self.node.replication.replica_count
         return True
 
-    cdef bint knows_awaited(self) except -1:
-        """Note of which keys observers want to hear. False when one wants to hear of all."""
+    cdef bint load_observed_keys(self) except -1:
+        """Give the engine the keys that observers watch.
+
+        Return False if one observes all keys, or if there are too many observers.
+        """
         cdef int count = 0
         for observer in self.observers:
             keys = getattr(observer, "observed_keys", None)
-            if keys is None or count == AWAITED:
+            if keys is None or count == OBSERVERS_MAX:
                 return False
             if keys:
-                self.engine.awaited[count] = <PyObject *>keys      # The observer keeps it, and no Python code runs meanwhile.
+                self.engine.observed_keys[count] = <PyObject *>keys  # borrowed: no Python code runs while it is used
                 count += 1
-        self.engine.awaited_count = count
+        self.engine.observer_count = count
         return True
 
-    cdef int note_lease(self, int64_t until_ns) except -1:
-        """The guard has set another end to the time in which this node may serve."""
+    cdef int update_lease(self, int64_t until_ns) except -1:
+        """Record a new end of the lease, the time until which this node may serve."""
         cdef int64_t left_ns = until_ns - clock_ns(self.clock)
-        self.until_ns = until_ns
-        self.until_ticks = 0
+        self.lease_end_ns = until_ns
+        self.lease_end_ticks = 0
         if left_ns > 0:
-            self.until_ticks = ticks_now() + <uint64_t>(min(left_ns, LONG_NS) / self.counters.ns_per_tick)
+            self.lease_end_ticks = ticks_now() + <uint64_t>(min(left_ns, LEASE_MAX_NS) / self.counters.ns_per_tick)
         return 0
 
-    cdef int tell(self) except -1:
-        """Python code is about to run, and may look at what was counted and written."""
-        self.stream.tell(self.engine)
-        self.counters.tell(self.engine)
-        return self.tell_changed() if self.engine.cached.changed.size else 0
+    cdef int flush_to_python(self) except -1:
+        """Pass the pending writes, counters and invalidations to Python. Call this before Python code runs."""
+        self.feed.flush_to_python(self.engine)
+        self.counters.flush_to_python(self.engine)
+        return self.flush_invalidations() if self.engine.tracking.changed.size else 0
 
-    cdef bint end(self, bint may_go_on=False) except -1:
-        """All who had sent something have been served: let their replies leave. may_go_on: unless something may be left for the event
-        loop, others are looked for at once. Returns whether to do that; the turn lasts until Python code has to hear of it."""
-        cdef Py_ssize_t others = len(self.leaving)
-        cdef bint told = self.engine.stream.size and self.stream.go_straight(self)
-        if may_go_on and (told or self.stream.is_told()) and self.is_plain():
-            self.send_to(self.taken())
-            if not self.handed:
+    cdef bint end_iteration(self, bint may_continue=False) except -1:
+        """Send the replies after all ready clients have been served. Return whether the caller should poll again at once.
+
+        That is only the case if `may_continue` is set and the event loop has nothing to do. The iteration then stays open
+        for as long as nothing needs to be flushed to Python.
+        """
+        cdef Py_ssize_t earlier_count = len(self.pending_links)
+        cdef bint stream_sent = self.engine.stream.size and self.feed.send_directly(self)
+        if may_continue and (stream_sent or self.feed.is_flushed()) and self.can_defer_flush():
+            self.send_to(self.take_pending_links())
+            if not self.needs_event_loop:
                 return True
-        self.tell()
-        if self.engine.cached.prefixes.size:
+        self.flush_to_python()
+        if self.engine.tracking.prefixes.size:
             self.node.tracking.flush_broadcasts()
-            self.let_go_first(others)
-        self.in_turn = False
+            self.prioritize_invalidations(earlier_count)
+        self.in_iteration = False
         if self.check_after_bytes < 0:
-            self.check_after_bytes, self.handed = FOREVER, True
+            self.check_after_bytes, self.needs_event_loop = NO_LIMIT, True
             self.loop.call_soon(self.node.memory.check_limits)
-        self.send_all(told)
-        self.counters.counted[TURNS] += 1
-        self.counters.counted[TURNS_NS] += self.counters.ns_of(ticks_now() - self.began_ticks)
-        return may_go_on and not self.handed
+        self.send_all(stream_sent)
+        self.counters.pending[ITERATIONS] += 1
+        self.counters.pending[ITERATIONS_NS] += self.counters.ticks_to_ns(ticks_now() - self.start_ticks)
+        return may_continue and not self.needs_event_loop
 
-    cdef bint is_plain(self) except -1:
-        """Whether nothing of the turn so far concerns Python code, but for what was counted; if so `ended_ns` is set."""
-        cdef Cached *cached = &self.engine.cached
-        if self.handed or self.check_after_bytes < 0 or cached.changed.size or cached.prefixes.size:
+    cdef bint can_defer_flush(self) except -1:
+        """Return whether the iteration has nothing for Python except counters, and replies may be sent.
+
+        Updates `ended_ns`.
+        """
+        cdef TrackingFilter *tracking = &self.engine.tracking
+        if self.needs_event_loop or self.check_after_bytes < 0 or tracking.changed.size or tracking.prefixes.size:
             return False
         if self.guard is None:
             return True
-        self.ask_guard()
-        return self.ended_ns < self.answers_ns and self.ended_ns < self.until_ns
+        self.read_guard()
+        return self.ended_ns < self.write_replies_until_ns and self.ended_ns < self.lease_end_ns
 
-    cdef list taken(self):
-        """Those with something to send, who are to get it now."""
-        cdef list leaving
-        leaving, self.leaving = self.leaving, []
-        return leaving
+    cdef list take_pending_links(self):
+        """Return the links with output to send, and clear the list."""
+        cdef list links
+        links, self.pending_links = self.pending_links, []
+        return links
 
-    cdef int send_all(self, bint told=False) except -1:
-        """Send what has been written, replicas first: a node that stops in between has then told nobody what it alone knows.
-        told: they have been, and there is no append-only file."""
-        cdef Link link
-        cdef list leaving
-        if not told:
-            self.stream.look()
-        if self.stream.behind:
+    cdef int send_all(self, bint stream_sent=False) except -1:
+        """Send the replication stream, then the replies.
+
+        With this order, a node that stops in between has acknowledged no write that only it knows. `stream_sent` means
+        that the stream has been sent already and there is no AOF.
+        """
+        cdef NativeTransport link
+        cdef list links
+        if not stream_sent:
+            self.feed.refresh()
+        if self.feed.has_unsent:
             try:
                 self.send_stream()
             except Exception:
-                log.exception("Internal error while replicas are told what was written")
-        leaving = self.taken()
-        if not told and self.stream.feeding and self.tail.is_holding_replies():
-            leaving = self.keep_back(leaving)
-        return self.let_leave(leaving)
+                log.exception("Internal error while sending the replication stream")
+        links = self.take_pending_links()
+        if not stream_sent and self.feed.propagates and self.aof_tail.is_holding_replies():
+            links = self.hold_for_aof(links)
+        return self.send_if_confirmed(links)
 
-    cdef list keep_back(self, list leaving):
-        """Let those wait whose answers rest on what the disk does not have yet. Returns the others."""
-        cdef Link link
-        cdef list held = [link for link in leaving if not link.at_once]      # What replicas get is no answer.
-        if self.tail.error:
-            held = [link for link in held if self.tail.must_hold_client(link.client)]
+    cdef list hold_for_aof(self, list links):
+        """Hold the links whose replies depend on writes that are not on disk yet. Return the other links."""
+        cdef NativeTransport link
+        cdef list held = [link for link in links if not link.unbuffered]  # the replication stream is never held
+        if self.aof_tail.error:
+            held = [link for link in held if self.aof_tail.must_hold_client(link.client)]
         for link in held:
-            link.kept_back = True
+            link.is_held = True
         if held:
-            self.tail.call_when_safe(partial(self._let_go, held))
-        return [link for link in leaving if not link.kept_back]
+            self.aof_tail.call_when_safe(partial(self._on_aof_synced, held))
+        return [link for link in links if not link.is_held]
 
-    def _let_go(self, leaving):
-        """The disk has what these replies rest on."""
-        self.let_leave(leaving)
+    def _on_aof_synced(self, links):
+        """Send replies whose writes have reached the disk."""
+        self.send_if_confirmed(links)
 
-    cdef int let_leave(self, list leaving) except -1:
+    cdef int send_if_confirmed(self, list links) except -1:
+        """Send the output of `links`, except for write replies that must wait for confirmation."""
         if self.guard is not None:
-            self.ask_guard()
-            if self.answers_ns <= self.ended_ns < self.until_ns:
-                leaving = self.uncovered.keep(leaving)
-        return self.send_to(leaving)
+            self.read_guard()
+            if self.write_replies_until_ns <= self.ended_ns < self.lease_end_ns:
+                links = self.held_replies.hold_unconfirmed(links)
+        return self.send_to(links)
 
-    cdef int send_to(self, list leaving) except -1:
-        """Send these links what was written for them."""
-        cdef Link link
-        for link in leaving:
-            link.leaves = link.kept_back = False
+    cdef int send_to(self, list links) except -1:
+        """Send the output of `links`. A link that got more output while it was held is queued again instead."""
+        cdef NativeTransport link
+        for link in links:
+            link.is_queued = link.is_held = False
             try:
-                if link.newer:
-                    link.newer = False
-                    self.leave_later(link)
+                if link.has_newer_output:
+                    link.has_newer_output = False
+                    self.schedule_send(link)
                 else:
-                    link.leave()
-                link.go_on()
+                    link.send_output()
+                link.resume_after_hold()
             except Exception:
-                link.fail()
+                link.handle_internal_error()
         return 0
 
-    cdef int ask_guard(self) except -1:
-        """What is the time, and until when may replies leave?"""
+    cdef int read_guard(self) except -1:
+        """Read the current time, and the times until which the guard lets replies be sent."""
         self.ended_ns = clock_ns(self.clock)
-        self.until_ns, self.answers_ns = slot_time(self.guard, &GUARD, UNTIL), slot_time(self.guard, &GUARD, ANSWERS)
+        self.lease_end_ns = attr_get_time_ns(self.guard, &GUARD, LEASE_END)
+        self.write_replies_until_ns = attr_get_time_ns(self.guard, &GUARD, WRITE_REPLIES_UNTIL)
         return 0
 
-    def _leave(self):
-        """What was written outside of a turn leaves at the end of the loop's."""
-        self.leaves_soon = False
+    def _send_scheduled(self):
+        """Send output that was written outside a native iteration."""
+        self.send_scheduled = False
         self.send_all()
 
-    cdef int leave_later(self, Link link) except -1:
-        """This link has something to send."""
-        link.newer = link.kept_back
-        if not link.leaves:
-            link.leaves = True
-            self.leaving.append(link)
-        if not self.in_turn and not self.leaves_soon:
-            self.leaves_soon = True
-            self.loop.call_soon(self._leave)
+    cdef int schedule_send(self, NativeTransport link) except -1:
+        """Queue a link's output to be sent at the end of the iteration."""
+        link.has_newer_output = link.is_held
+        if not link.is_queued:
+            link.is_queued = True
+            self.pending_links.append(link)
+        if not self.in_iteration and not self.send_scheduled:
+            self.send_scheduled = True
+            self.loop.call_soon(self._send_scheduled)
         return 0
 
-    def set_memory_limit(self, int64_t heap_max, int policy, int samples, int64_t ns, bint lazily, int64_t alone):
-        """What tables may take, and how keys are evicted: `Memory` in node/memory says so. ns: how long a write may do that.
-        alone: the only database with keys, -1 for several."""
-        cdef Engine *engine = self.engine
-        engine.heap_max, engine.samples, engine.removes_lazily = heap_max, samples, lazily
-        engine.evict_ticks = <uint64_t>(ns / self.counters.ns_per_tick)
-        self.evicts, self.alone, self.database = policy, alone, None
+    def set_memory_limit(self, int64_t heap_max, int policy, int samples, int64_t ns, bint lazy, int64_t only_database):
+        """Set the heap limit and the eviction parameters. Called by `MemoryLimiter` in node/memory/limit.py.
 
-    def evict(self, database, int64_t ns, bint all):
-        """Make room in the tables of a database, the only one with keys, for so long at the most: all that is wanted, or as much
-        as was reached before. False when Python has to evict a key first."""
+        `ns` is how long one write may spend evicting. `only_database` is the only database with keys, or -1 if there are
+        several.
+        """
+        cdef Engine *engine = self.engine
+        engine.heap_max, engine.samples, engine.lazy_eviction = heap_max, samples, lazy
+        engine.evict_ticks = <uint64_t>(ns / self.counters.ns_per_tick)
+        self.evict_policy, self.only_database, self.database = policy, only_database, None
+
+    def evict(self, database, int64_t ns, bint to_limit):
+        """Evict keys from `database`, the only one with keys, for at most `ns`.
+
+        Return False if Python must evict a key first. Evicts down to the heap limit if `to_limit`, otherwise only to the
+        level that the previous eviction reached.
+        """
         cdef Engine *engine = self.engine
         cdef uint64_t ticks = engine.evict_ticks
-        self.tell()
-        self.look()
-        self.enter(database)
-        if self.observers and not self.knows_awaited():
+        self.flush_to_python()
+        self.refresh()
+        self.select_database(database)
+        if self.observers and not self.load_observed_keys():
             return False
-        self.stream.database = database
+        self.feed.database = database
         engine.evict_ticks = min(ticks, <uint64_t>(ns / self.counters.ns_per_tick))
-        if all:
+        if to_limit:
             engine.evict_reached = 0
-        done = make_room(engine) != 0
+        succeeded = evict_keys(engine) != 0
         engine.evict_ticks = ticks
-        self.tell()
+        self.flush_to_python()
         self.database = None
-        return done
+        return succeeded
 
-    def set_log_thresholds(self, int64_t slow_ns, int64_t request_bytes, int64_t reply_bytes, bint counts_spans, int together):
-        """From where on Python wants to hear of a request, whether `latency-tracking` is on, and how many quick requests
-        may share a reading of the clock: `CommandLog` says so."""
-        cdef Notable *least = &self.engine.notable
-        least.ticks = <uint64_t>(min(slow_ns, FOREVER >> 3) / self.counters.ns_per_tick)
-        least.request, least.reply = request_bytes, reply_bytes
-        self.engine.counts_spans = counts_spans
-        self.engine.together = together
+    def set_log_thresholds(
+        self, int64_t slow_ns, int64_t request_bytes, int64_t reply_bytes, bint tracks_latency, int timing_group
+    ):
+        """Set the thresholds at which a request is reported to `CommandLog`, and whether latency-tracking is on.
 
-    cdef int tell_notable(self, Link link, const Request *r, Notable took) except -1:
-        """A request was run that Python wants to hear of."""
-        self.tell()
+        `timing_group` is how many quick requests may share one clock reading.
+        """
+        cdef RequestCost *threshold = &self.engine.log_threshold
+        threshold.ticks = <uint64_t>(min(slow_ns, NO_LIMIT >> 3) / self.counters.ns_per_tick)
+        threshold.request, threshold.reply = request_bytes, reply_bytes
+        self.engine.tracks_latency = tracks_latency
+        self.engine.timing_group = timing_group
+
+    cdef int log_request(self, NativeTransport link, const Request *r, RequestCost cost) except -1:
+        """Report a slow or large request to the command log."""
+        self.flush_to_python()
         self.node.command_log.record(
-            link.client, <object>r.command.python, args_shown(r), self.counters.ns_of(took.ticks), took.request, took.reply
+            link.client,
+            <object>r.command.python,
+            request_to_views(r),
+            self.counters.ticks_to_ns(cost.ticks),
+            cost.request,
+            cost.reply,
         )
-        return self.look()
+        return self.refresh()
 
-    cdef int check_room(self) except -1:
-        """Python is about to serve requests: tell it when tables take more than they may."""
+    cdef int check_heap_limit(self) except -1:
+        """Notify Python if the heap is over its limit. Call this before Python executes requests."""
         if heap_live > self.engine.heap_max:
             self.node.memory.on_limit_exceeded()
         return 0
 
-    # Clients that cache -------------------------------------------------------------------------------------------------
+    # Client-side caching ---------------------------------------------------------------------------------------------------
 
-    def adjust_tracked_count(self, bytes key, int by):
-        """Clients have read one key more (by: 1), or one less (-1)."""
-        if cached_count(&self.engine.cached, PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key), by):
+    def adjust_tracked_count(self, bytes key, int delta):
+        """Add a key that clients have read to the tracking filter (`delta` is 1), or remove it (-1)."""
+        if tracking_count_key(&self.engine.tracking, PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key), delta):
             raise MemoryError
 
     def clear_tracked_keys(self):
-        """Nobody has read anything."""
-        cached_forget(&self.engine.cached)
+        """Remove all keys from the tracking filter."""
+        tracking_clear_keys(&self.engine.tracking)
 
     def set_tracked_prefixes(self, list prefixes):
-        """Changes of all keys that begin so are to be told."""
-        cdef Cached *cached = &self.engine.cached
+        """Set the BCAST prefixes: every change to a key that starts with one of them is reported."""
+        cdef TrackingFilter *tracking = &self.engine.tracking
         cdef bytes prefix
-        cached.prefixes.size = 0
+        tracking.prefixes.size = 0
         for prefix in prefixes:
-            if cached_add(&cached.prefixes, PyBytes_AS_STRING(prefix), PyBytes_GET_SIZE(prefix)):
+            if tracking_append(&tracking.prefixes, PyBytes_AS_STRING(prefix), PyBytes_GET_SIZE(prefix)):
                 raise MemoryError
-        cached.any = cached.keys > 0 or cached.prefixes.size > 0
+        tracking.active = tracking.key_count > 0 or tracking.prefixes.size > 0
 
-    cdef int tell_changed(self) except -1:
-        """Tell which keys were changed natively that clients may have cached."""
-        cdef Buffer *changed = &self.engine.cached.changed
-        cdef size_t at = 0
+    cdef int flush_invalidations(self) except -1:
+        """Pass the natively changed keys that clients may have cached to Python, which sends the invalidation messages."""
+        cdef Buffer *changed = &self.engine.tracking.changed
+        cdef size_t pos = 0
         cdef uint32_t size
         cdef list keys = []
-        cdef Py_ssize_t others = len(self.leaving)
-        while at < changed.size:
-            memcpy(&size, changed.at + at, sizeof(size))
-            keys.append(PyBytes_FromStringAndSize(changed.at + at + sizeof(size), size))
-            at += sizeof(size) + size
+        cdef Py_ssize_t earlier_count = len(self.pending_links)
+        while pos < changed.size:
+            memcpy(&size, changed.data + pos, sizeof(size))
+            keys.append(PyBytes_FromStringAndSize(changed.data + pos + sizeof(size), size))
+            pos += sizeof(size) + size
         changed.size = 0
         try:
             self.node.tracking.on_native_changes(keys)
         except Exception:
-            log.exception("Internal error while clients are told what they cache no more")
-        self.let_go_first(others)
+            log.exception("Internal error while sending invalidation messages")
+        self.prioritize_invalidations(earlier_count)
         return 0
 
-    cdef int let_go_first(self, Py_ssize_t others) except -1:
-        """Whoever came behind so many others was told that a cached key has changed: that leaves before its writer is answered, who
-        may then read the key through another client's cache."""
-        if len(self.leaving) > others:
-            self.leaving = self.leaving[others:] + self.leaving[:others]
+    cdef int prioritize_invalidations(self, Py_ssize_t earlier_count) except -1:
+        """Move the links queued after the first `earlier_count`, which have invalidation messages, to the front.
+
+        An invalidation must be sent before the writer's reply, because the writer may then read the key through another
+        client's cache.
+        """
+        if len(self.pending_links) > earlier_count:
+            self.pending_links = self.pending_links[earlier_count:] + self.pending_links[:earlier_count]
         return 0
 
-    # Requests -----------------------------------------------------------------------------------------------------------
+    # Requests --------------------------------------------------------------------------------------------------------------
 
-    cdef int enter(self, database) except -1:
-        """Let the requests that follow be for this database."""
+    cdef int select_database(self, database) except -1:
+        """Point the engine at `database` for the following requests."""
         cdef Call *call = &self.engine.call
-        self.stream.tell(self.engine)   # It is told of one database at a time.
-        call.slots = slots_of(database)
-        self.database, self.number = database, database.index
-        self.engine.database = <PyObject *>self.number
-        # A walk that has no bit of its own wants to hear of new keys as well.
-        self.engine.writes = self.writes and not call.slots.walks & WORD_ADDRESS
-        self.engine.evicts = self.evicts if self.alone == database.index else 0
+        self.feed.flush_to_python(self.engine)  # the pending stream holds commands for one database only
+        call.slots = database_tables(database)
+        self.database, self.database_index = database, database.index
+        self.engine.database = <PyObject *>self.database_index
+        # A snapshot without a bucket bit must see new keys too, so all writes take the slow path.
+        self.engine.writes_allowed = self.writes_allowed and not call.slots.snapshot_bits & BUCKET_ADDRESS
+        self.engine.evict_policy = self.evict_policy if self.only_database == database.index else 0
         return 0
 
-    cdef int point_at(self, Link link) except -1:
-        """Make the client's database and buffer those of the requests that follow."""
+    cdef int select_client(self, NativeTransport link) except -1:
+        """Point the engine at the database, reply buffer, protocol and permissions of a client."""
         if link.database is not self.database:
-            self.enter(link.database)
+            self.select_database(link.database)
         self.engine.call.resp, self.engine.call.out, self.engine.readonly = link.resp, &link.out, link.readonly
-        self.engine.granted = NULL if link.grant is None else &link.grant.plain
-        if link.out.at == NULL and self.spares:
-            self.spares -= 1
-            link.out = self.spare[self.spares]
+        self.engine.acl = NULL if link.acl is None else &link.acl.rules
+        if link.out.data == NULL and self.spare_count:
+            self.spare_count -= 1
+            link.out = self.spare_buffers[self.spare_count]
         return 0
 
-    cdef void give_back(self, Buffer *buffer) noexcept:
-        """A buffer of which everything was sent: the next one who answers gets it."""
-        if self.spares < SPARE and buffer.room <= SPARE_SIZE and buffer.at != NULL:
-            self.spare[self.spares] = buffer[0]
-            self.spare[self.spares].size = 0
-            self.spares += 1
+    cdef void recycle_buffer(self, Buffer *buffer) noexcept:
+        """Retain a fully sent reply buffer for reuse, or free it. Leaves `buffer` empty."""
+        if self.spare_count < SPARE_BUFFERS_MAX and buffer.capacity <= SPARE_BUFFER_SIZE_MAX and buffer.data != NULL:
+            self.spare_buffers[self.spare_count] = buffer[0]
+            self.spare_buffers[self.spare_count].size = 0
+            self.spare_count += 1
         else:
-            free(buffer.at)
-        buffer.at, buffer.size, buffer.room = NULL, 0, 0
+            free(buffer.data)
+        buffer.data, buffer.size, buffer.capacity = NULL, 0, 0
 
-    cdef size_t serve(self, Link link, const char *chunk, size_t size) except? 0:
-        """Serve what a client has sent, as far as it is whole and there is time. Returns how many bytes that was."""
+    cdef size_t serve(self, NativeTransport link, const char *chunk, size_t size) except? 0:
+        """Execute the complete requests in `chunk` until the client's time slice ends.
+
+        Return the number of bytes consumed.
+        """
         cdef Batch *batch = &self.engine.batch
-        cdef size_t done = 0
-        cdef uint64_t now = ticks_now(), until = now + self.slice
-        cdef bint in_time = self.guard is None or now < self.until_ticks
+        cdef size_t consumed = 0
+        cdef uint64_t now = ticks_now(), slice_end = now + self.slice_ticks
+        cdef bint has_lease = self.guard is None or now < self.lease_end_ticks
         self.out_of_time = False
         link.missing = 0
         Py_INCREF(self.now)
-        slot_put(link.client, &CLIENT, LAST_SEEN, self.now)
-        while done < size and not link.closing and not self.out_of_time:
-            if not (in_time and self.usual and link.usual):
-                return done + self.hand_bytes(link, chunk + done, size - done)
-            self.point_at(link)
-            read_requests(self.engine, chunk, size, done)
+        attr_set(link.client, &CLIENT, LAST_SEEN, self.now)
+        while consumed < size and not link.closing and not self.out_of_time:
+            if not (has_lease and self.fast_path_allowed and link.fast_path_allowed):
+                return consumed + self.pass_bytes_to_python(link, chunk + consumed, size - consumed)
+            self.select_client(link)
+            parse_batch(self.engine, chunk, size, consumed)
             if batch.count == 0:
-                if batch.next == UNFINISHED and size - done + batch.missing <= self.settings.query_max:
+                if batch.status == INCOMPLETE and size - consumed + batch.missing <= self.settings.query_max:
                     link.missing = batch.missing
                     break
-                return done + self.hand_bytes(link, chunk + done, size - done)
-            done = self.serve_batch(link, chunk)
-            self.out_of_time = ticks_now() > until or link.out.size > REPLIES_ENOUGH
-        return done
+                return consumed + self.pass_bytes_to_python(link, chunk + consumed, size - consumed)
+            consumed = self.serve_batch(link, chunk)
+            self.out_of_time = ticks_now() > slice_end or link.out.size > REPLY_BYTES_MAX
+        return consumed
 
-    cdef size_t serve_batch(self, Link link, const char *chunk) except 0:
-        """Serve the requests that were read, natively or in Python. Returns where the first one begins that was not served:
-        one may have left the client, or the node, in an unusual state."""
+    cdef size_t serve_batch(self, NativeTransport link, const char *chunk) except 0:
+        """Execute the parsed batch, natively or in Python. Return the offset of the first request that was not executed.
+
+        Stops early if a request takes the client or the node off the fast path.
+        """
         cdef Engine *engine = self.engine
-        cdef size_t replied, written
+        cdef size_t reply_start, stream_start
         cdef Table *tables
-        cdef int at = 0, first
-        while at < engine.batch.count and self.usual and link.usual:
-            first, replied, written = at, link.out.size, engine.stream.size
-            at = serve_requests(engine, at, chunk)
-            if at > first:
-                link.served += at - first
-                if engine.stream.size > written:
-                    self.stream.wrote(engine, link)
-                self.answered(link, replied, engine.batch.requests[at - 1].command)
-                if engine.is_notable:
-                    self.tell_notable(link, &engine.batch.requests[engine.noted], engine.last)
-                    self.point_at(link)
+        cdef int index = 0, first
+        while index < engine.batch.count and self.fast_path_allowed and link.fast_path_allowed:
+            first, reply_start, stream_start = index, link.out.size, engine.stream.size
+            index = execute_batch(engine, index, chunk)
+            if index > first:
+                link.total_requests += index - first
+                if engine.stream.size > stream_start:
+                    self.feed.record_writer(engine, link)
+                self.record_replies(link, reply_start, engine.batch.requests[index - 1].command)
+                if engine.must_log:
+                    self.log_request(link, &engine.batch.requests[engine.log_index], engine.last_cost)
+                    self.select_client(link)
                     continue
-            if at < engine.batch.count:
-                if engine.call.unwritten.at != NULL and self.write_first():
-                    self.point_at(link)
+            if index < engine.batch.count:
+                if engine.call.unsaved_key.data != NULL and self.save_key_for_snapshots():
+                    self.select_client(link)
                     continue
-                if engine.batch.requests[at].argv[0].size == 7 and self.scripting.serve(link, &engine.batch.requests[at]):
-                    at += 1
-                    self.point_at(link)
+                if engine.batch.requests[index].argv[0].size == 7 and self.scripting.try_evalsha(
+                    link, &engine.batch.requests[index]
+                ):
+                    index += 1
+                    self.select_client(link)
                     continue
                 tables = engine.call.slots.tables
-                at = self.hand_requests(link, at)
-                self.point_at(link)
+                index = self.pass_requests_to_python(link, index)
+                self.select_client(link)
                 if engine.call.slots.tables != tables:
-                    break       # What was read is for other tables by now (SELECT, FLUSHALL), and has to be read again.
-        return engine.batch.requests[at - 1].end
+                    break  # SELECT or FLUSHALL changed the tables, so the rest must be parsed again
+        return engine.batch.requests[index - 1].end
 
-    cdef bint write_first(self) except -1:
-        """A snapshot has still to have the key that a request is about to change. Whether it has it now, so that the request can be
-        served natively."""
-        cdef Text *text = &self.engine.call.unwritten
-        cdef Slots *slots = self.engine.call.slots
-        cdef Table *table = slots_table(slots, text.at, text.size)
-        cdef bytes key = PyBytes_FromStringAndSize(text.at, text.size)
-        cdef uint64_t *at
+    cdef bint save_key_for_snapshots(self) except -1:
+        """Let Python save the key that a request is about to change for running snapshots.
+
+        Return whether to retry natively.
+        """
+        cdef Slice *text = &self.engine.call.unsaved_key
+        cdef SlotTables *slots = self.engine.call.slots
+        cdef Table *table = table_for_key(slots, text.data, text.size)
+        cdef bytes key = PyBytes_FromStringAndSize(text.data, text.size)
+        cdef uint64_t *bucket
         database = self.database
-        text.at = NULL
-        self.tell()
-        for walker in list(database.walkers):
-            walker.before_change(database, table - slots.tables, key)
-        at = table_find(table, hash_of(PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key)), PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key))
-        return at == NULL or not word_is_awaited(slots, at[0])
+        text.data = NULL
+        self.flush_to_python()
+        for snapshot in list(database.walkers):
+            snapshot.before_change(database, table - slots.tables, key)
+        bucket = table_find(
+            table, hash_bytes(PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key)), PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key)
+        )
+        return bucket == NULL or not is_snapshot_pending(slots, bucket[0])
 
-    cdef int answered(self, Link link, size_t before, Command *last) except -1:
-        """There are native replies, from this place of the link's buffer on. last: the last command that was run."""
-        if not link.answered:
-            link.answered = True
-            link.fresh = before
-            self.counters.counted[WRITES] += 1
-        link.late = link.late or self.stream.behind
-        self.counters.counted[OUTPUT_BYTES] += link.out.size - before
-        self.check_after_bytes -= link.out.size - before
-        if link.last != last:
-            link.last = last
-            Py_INCREF(<object>last.words)
-            slot_put(link.client, &CLIENT, LAST_REQUEST, <object>last.words)
-        return self.leave_later(link)
+    cdef int record_replies(self, NativeTransport link, size_t reply_start, Command *last) except -1:
+        """Account for the native replies from offset `reply_start` of the link's buffer, and schedule them for sending.
 
-    cdef int hand_requests(self, Link link, int at) except -1:
-        """Take a request that was declined to the client's Connection, with those behind it that would be too. Returns the
-        number of the next."""
+        `last` is the last command that was executed.
+        """
+        if not link.has_new_replies:
+            link.has_new_replies = True
+            link.new_replies_start = reply_start
+            self.counters.pending[WRITES] += 1
+        link.needs_confirmation = link.needs_confirmation or self.feed.has_unsent
+        self.counters.pending[OUTPUT_BYTES] += link.out.size - reply_start
+        self.check_after_bytes -= link.out.size - reply_start
+        if link.last_command != last:
+            link.last_command = last
+            Py_INCREF(<object>last.last_request)
+            attr_set(link.client, &CLIENT, LAST_REQUEST, <object>last.last_request)
+        return self.schedule_send(link)
+
+    cdef int pass_requests_to_python(self, NativeTransport link, int index) except -1:
+        """Execute the declined request at `index` in Python, with those after it that need the slow path.
+
+        Return the next index.
+        """
         cdef Engine *engine = self.engine
-        cdef size_t start = engine.batch.requests[at].start
-        cdef list requests = [args_of(&engine.batch.requests[at])]
-        self.handed = True
-        at += 1
-        while at < engine.batch.count and is_for_python(engine, &engine.batch.requests[at]):
-            requests.append(args_of(&engine.batch.requests[at]))
-            at += 1
-        self.tell()
-        self.check_room()
-        if engine.batch.requests[at - 1].end - start >= engine.notable.request:
+        cdef size_t start = engine.batch.requests[index].start
+        cdef list requests = [request_to_list(&engine.batch.requests[index])]
+        self.needs_event_loop = True
+        index += 1
+        while index < engine.batch.count and needs_slow_path(engine, &engine.batch.requests[index]):
+            requests.append(request_to_list(&engine.batch.requests[index]))
+            index += 1
+        self.flush_to_python()
+        self.check_heap_limit()
+        if engine.batch.requests[index - 1].end - start >= engine.log_threshold.request:
             self.node.command_log.record_large_requests(link.client, requests)
-        link.note(link.connection.serve(requests))
-        self.look()
-        return at
+        link.refresh_client(link.connection.serve(requests))
+        self.refresh()
+        return index
 
-    cdef size_t hand_bytes(self, Link link, const char *at, size_t size) except 0:
-        """Let the protocol read the rest itself: these bytes, or the state of the client or the node, are out of the ordinary."""
+    cdef size_t pass_bytes_to_python(self, NativeTransport link, const char *data, size_t size) except 0:
+        """Pass unparsed bytes to the Python protocol, because they or the client's or node's state need the slow path."""
         if link.client.closing:
-            return size         # It has said QUIT, and waits for its last replies.
-        self.handed = True
-        self.counters.counted[READS] -= 1        # The protocol counts both.
-        self.counters.counted[INPUT_BYTES] -= size
-        self.tell()
-        self.check_room()
-        link.protocol.data_received(PyBytes_FromStringAndSize(at, size))
-        link.note(link.connection is not None and link.connection.can_use_fast_path)
-        self.look()
+            return size  # it has sent QUIT and only waits for its last replies
+        self.needs_event_loop = True
+        self.counters.pending[READS] -= 1  # the protocol counts both again
+        self.counters.pending[INPUT_BYTES] -= size
+        self.flush_to_python()
+        self.check_heap_limit()
+        link.protocol.data_received(PyBytes_FromStringAndSize(data, size))
+        link.refresh_client(link.connection is not None and link.connection.can_use_fast_path)
+        self.refresh()
         return size
 
 
-cdef Slots *slots_of(database) except NULL:
-    """The native tables of a database."""
+cdef SlotTables *database_tables(database) except NULL:
+    """Return the native tables of a database."""
     return &(<Keyspace>database.data).slots
 
 
-cdef list args_of(const Request *request):
-    """A request as Python's handlers get it."""
-    return args_from(request, 0)
+cdef list request_to_list(const Request *request):
+    """Return a request as the list of bytes that Python handlers take."""
+    return args_to_list(request, 0)
 
 
-cdef list args_shown(const Request *request):
-    """The same for one who looks into them at once, and keeps nothing: long ones are not copied."""
-    cdef int at
+cdef list request_to_views(const Request *request):
+    """Like `request_to_list`, but long arguments are memoryviews of the input, which the caller must not retain."""
+    cdef int i
     return [
-        PyBytes_FromStringAndSize(request.argv[at].at, request.argv[at].size) if request.argv[at].size <= TEXT_MAX
-        else PyMemoryView_FromMemory(<char *>request.argv[at].at, request.argv[at].size, PyBUF_READ)
-        for at in range(request.argc)
+        PyBytes_FromStringAndSize(request.argv[i].data, request.argv[i].size) if request.argv[i].size <= INLINE_STRING_MAX
+        else PyMemoryView_FromMemory(<char *>request.argv[i].data, request.argv[i].size, PyBUF_READ)
+        for i in range(request.argc)
     ]
 
 
-cdef list args_from(const Request *request, int first):
-    """Its arguments from this one on."""
-    cdef int at
-    return [PyBytes_FromStringAndSize(request.argv[at].at, request.argv[at].size) for at in range(first, request.argc)]
+cdef list args_to_list(const Request *request, int first):
+    """Return the arguments of a request from index `first` on, as a list of bytes."""
+    cdef int i
+    return [PyBytes_FromStringAndSize(request.argv[i].data, request.argv[i].size) for i in range(first, request.argc)]
 
 
-cdef int learn_commands(dict by_name) except -1:
-    """Complete what is known of the commands with native handlers by what their declarations in Python say. One that clients
-    know by another name, or not at all, is left to Python."""
+cdef int load_command_metadata(dict by_name) except -1:
+    """Copy arity, key positions and flags from the Python declarations in `by_name` to the commands with native handlers.
+
+    A command that has been renamed or disabled is left to Python.
+    """
     cdef Command *command
-    cdef int left = all_commands(&command)
-    forget_spellings()
-    while left:
-        left -= 1
+    cdef int remaining = get_commands(&command)
+    clear_command_cache()
+    while remaining:
+        remaining -= 1
         name = <bytes>command.name
-        declared = by_name.get(name.lower())
-        if declared is None or declared.name.encode() != name.lower():
-            command.python, command.spans = NULL, NULL
+        python_command = by_name.get(name.lower())
+        if python_command is None or python_command.name.encode() != name.lower():
+            command.python, command.histogram = NULL, NULL
             command += 1
             continue
-        if command.words == NULL:
-            words = [name]
-            Py_INCREF(words)
-            command.words = <PyObject *>words
-        command.python, command.spans = <PyObject *>declared, NULL
-        command.args_min, command.args_max = declared.min_args, min(declared.max_args, 1 << 30)
-        command.has_key = declared.key_index != 0
-        command.is_quick = declared.is_constant_time
+        if command.last_request == NULL:
+            last_request = [name]
+            Py_INCREF(last_request)
+            command.last_request = <PyObject *>last_request
+        command.python, command.histogram = <PyObject *>python_command, NULL
+        command.args_min, command.args_max = python_command.min_args, min(python_command.max_args, 1 << 30)
+        command.has_key = python_command.key_index != 0
+        command.is_quick = python_command.is_constant_time
         command.keys_end, command.keys_step = 2, 1
-        if declared.key_slice is not None:
-            command.keys_end, command.keys_step = declared.key_slice.stop or 0, declared.key_slice.step
+        if python_command.key_slice is not None:
+            command.keys_end, command.keys_step = python_command.key_slice.stop or 0, python_command.key_slice.step
         command += 1
     return 0

@@ -1,59 +1,62 @@
-# Clients' sockets on Linux: an epoll of their own, which the event loop watches as one descriptor.
+# Client sockets on Linux. They are in the engine's own epoll instance, which the event loop watches as one descriptor.
 
 cdef enum:
-    IN_SIZE = 1 << 16           # what is received of a client at a time, with what was kept of it
-    EVENTS = 128
-    AHEAD = 16                  # so many clients are read before the first of them is served
-    AHEAD_SIZE = 1 << 12        # unless one has sent so much: then there is enough to do
-    AGAIN_NS = 1000000          # the event loop has its turn after so long, if some clients or other always have sent something
-    TRUSTED = 1 << 20           # more is only made room for when a client has sent as much
+    READ_SIZE = 1 << 16  # bytes received from a client per call
+    EVENTS_MAX = 128
+    READ_AHEAD_CLIENTS = 16  # up to this many clients are read before the first of them is served
+    READ_AHEAD_BYTES = 1 << 12  # reading ahead stops after a client that sent this much
+    POLL_MAX_NS = 1000000  # return to the event loop after this long, even if clients are still ready
+    RESERVE_MAX = 1 << 20  # reserve more than this for an argument only after the client has sent as much
 
 
-cdef class Socket(Link):
-    """A client's socket."""
+cdef class SocketTransport(NativeTransport):
+    """A client connection on a socket that the native engine polls."""
 
     cdef SocketPoller poller
-    cdef object plain               # the Python socket, which owns the descriptor
+    cdef object sock  # the Python socket, which owns the descriptor
     cdef int fd
-    cdef uint32_t watched           # what epoll waits for; 0 when it does not know the socket
-    cdef bint deaf                  # has been woken while it was kept back, and epoll does not wait for it until that is over
-    cdef bint waits                 # has been served as long as it may in a turn, and goes on in the next one
-    cdef int64_t last_read          # its number among the reads of all clients
-    cdef size_t unsent              # bytes that are in `out` no more and have not left: with TLS alone
+    cdef uint32_t epoll_events  # the events registered with epoll; 0 if the socket is not registered
+    cdef bint polling_suspended  # it became ready while it was held, and is not polled until it is released
+    cdef bint is_deferred  # it used up its time slice and continues in the next iteration
+    cdef int64_t last_read  # the sequence number of its last read among the reads of all clients
+    cdef size_t unsent  # TLS only: encrypted bytes that have not been sent
 
-    def __cinit__(self, NativeService service, connection, SocketPoller poller, plain):
-        self.poller, self.plain, self.fd = poller, plain, plain.fileno()
+    def __cinit__(self, NativeService service, connection, SocketPoller poller, sock):
+        self.poller, self.sock, self.fd = poller, sock, sock.fileno()
 
-    cdef int begin(self) except -1:
+    cdef int start(self) except -1:
+        """Announce the connection to its protocol and start polling the socket."""
         self.poller.sockets.add(self)
         try:
             self.connection.connection_made(self)
-            self.note(self.connection.can_use_fast_path)
-            self.watch()
+            self.refresh_client(self.connection.can_use_fast_path)
+            self.update_epoll()
         except Exception:
-            self.fail()
+            self.handle_internal_error()
         return 0
 
-    cdef int watch(self) except -1:
-        """Let epoll wait for what this socket waits for."""
+    cdef int update_epoll(self) except -1:
+        """Register the events that this socket currently needs with epoll."""
         cdef epoll_event event
-        cdef uint32_t wanted = (EPOLLIN if self.reading else 0) | (EPOLLOUT if self.out.size > self.sent or self.unsent else 0)
-        if self.deaf:
+        cdef uint32_t wanted = (
+            (EPOLLIN if self.reading else 0) | (EPOLLOUT if self.out.size > self.sent or self.unsent else 0)
+        )
+        if self.polling_suspended:
             wanted = 0
-        if wanted == self.watched or self.ended:
+        if wanted == self.epoll_events or self.ended:
             return 0
         event.events, event.data.ptr = wanted, <void *>self
-        how = EPOLL_CTL_DEL if not wanted else EPOLL_CTL_MOD if self.watched else EPOLL_CTL_ADD
-        if epoll_ctl(self.poller.epoll, how, self.fd, &event):
+        operation = EPOLL_CTL_DEL if not wanted else EPOLL_CTL_MOD if self.epoll_events else EPOLL_CTL_ADD
+        if epoll_ctl(self.poller.epoll, operation, self.fd, &event):
             raise OSError(errno, "epoll_ctl")
-        self.watched = wanted
+        self.epoll_events = wanted
         return 0
 
-    cdef int go_on(self) except -1:
-        if self.deaf and not self.kept_back:
-            self.deaf = False
-            self.watch()
-            if self.tail.size and self.reading:
+    cdef int resume_after_hold(self) except -1:
+        if self.polling_suspended and not self.is_held:
+            self.polling_suspended = False
+            self.update_epoll()
+            if self.input.size and self.reading:
                 self.serve_later()
         return 0
 
@@ -61,153 +64,158 @@ cdef class Socket(Link):
         cdef ssize_t size
         if self.ended:
             return 0
-        if self.out.size == self.sent:      # The connection has taken back what was to be sent.
-            return self.watch()
-        size = send(self.fd, self.out.at + self.sent, self.out.size - self.sent, MSG_NOSIGNAL)
+        if self.out.size == self.sent:  # the connection has withheld the replies
+            return self.update_epoll()
+        size = send(self.fd, self.out.data + self.sent, self.out.size - self.sent, MSG_NOSIGNAL)
         if size < 0:
             if errno != EAGAIN and errno != EINTR:
-                return self.lose(OSError(errno, "send"))
+                return self.disconnect(OSError(errno, "send"))
             size = 0
-        self.went(size)
+        self.on_sent(size)
         if self.closing and self.out.size == self.sent:
-            return self.lose(None)
-        return self.watch()
+            return self.disconnect(None)
+        return self.update_epoll()
 
-    cdef bint is_clear(self) noexcept:
-        """Whether all that it was to send is out."""
+    cdef bint is_drained(self) noexcept:
+        """Return whether the connection is open and has no unsent output."""
         return not self.closing and self.out.size == self.sent and not self.unsent
 
-    cdef int feed(self, const char *data, size_t size) except -1:
-        """Send a replica, which is clear, what follows in the stream."""
-        cdef ssize_t gone = send(self.fd, data, size, MSG_NOSIGNAL)
-        if gone < 0:
+    cdef int send_stream(self, const char *data, size_t size) except -1:
+        """Send part of the replication stream to a drained replica, buffering what the socket does not accept."""
+        cdef ssize_t written = send(self.fd, data, size, MSG_NOSIGNAL)
+        if written < 0:
             if errno != EAGAIN and errno != EINTR:
-                return self.lose(OSError(errno, "send"))
-            gone = 0
-        self.left += gone
-        if <size_t>gone < size:
-            if buffer_add(&self.out, data + gone, size - gone):
+                return self.disconnect(OSError(errno, "send"))
+            written = 0
+        self.total_sent += written
+        if <size_t>written < size:
+            if buffer_append(&self.out, data + written, size - written):
                 raise MemoryError
-            self.watch()
-            self.watch_level()
+            self.update_epoll()
+            self.check_water_marks()
         return 0
 
-    cdef bint reads_ahead(self) noexcept:
-        """Whether it may be read although its turn is still to come."""
-        return self.reading and not self.tail.size and not self.waits and not self.kept_back
+    cdef bint can_read_ahead(self) noexcept:
+        """Return whether the socket may be read before the clients ahead of it have been served."""
+        return self.reading and not self.input.size and not self.is_deferred and not self.is_held
 
-    cdef int take_ahead(self, char *data, ssize_t size, int error) except -1:
-        """This was received before others were served, who may have changed what this client may do."""
+    cdef int serve_read_ahead(self, char *data, ssize_t size, int error) except -1:
+        """Handle the result of a read-ahead. Clients served since then may have paused or disconnected this one."""
         if self.ended:
             return 0
         if size <= 0:
-            return self.missed(size, error)
-        self.count(size)
+            return self.on_empty_read(size, error)
+        self.count_read(size)
         if self.reading:
             return self.serve(data, size)
-        if buffer_add(&self.tail, data, size):
+        if buffer_append(&self.input, data, size):
             raise MemoryError
         return 0
 
-    cdef int count(self, ssize_t size) except -1:
-        self.service.counters.counted[READS] += 1
-        self.service.counters.counted[INPUT_BYTES] += size
+    cdef int count_read(self, ssize_t size) except -1:
+        """Account for a read of `size` bytes."""
+        self.service.counters.pending[READS] += 1
+        self.service.counters.pending[INPUT_BYTES] += size
         self.service.check_after_bytes -= size
-        self.received += size
-        self.last_read = self.poller.crowd.read(self.last_read)
+        self.total_received += size
+        self.last_read = self.poller.batcher.record_read(self.last_read)
         return 0
 
     cdef int receive(self) except -1:
-        """Read once, to where the beginning of a request is kept if there is one."""
-        cdef size_t room = IN_SIZE
+        """Read from the socket once and execute the requests.
+
+        Reads into the input buffer if that holds a partial request.
+        """
+        cdef size_t capacity = READ_SIZE
         cdef char *to = self.poller.chunk
         cdef ssize_t size
-        if self.tail.size:
-            room = min(self.missing, max(TRUSTED, self.tail.size))
-            if not (self.is_long and self.missing):     # What came behind a long argument would have it copied.
-                room = max(IN_SIZE, room)
-            to = self.room_behind(room)
-        size = recv(self.fd, to, room, 0)
+        if self.input.size:
+            capacity = min(self.missing, max(RESERVE_MAX, self.input.size))
+            if not (self.has_long_input and self.missing):  # bytes after a long argument would force a copy
+                capacity = max(READ_SIZE, capacity)
+            to = self.reserve_input(capacity)
+        size = recv(self.fd, to, capacity, 0)
         if size > 0:
-            self.count(size)
-            return self.serve_tail(size) if self.tail.size else self.serve(to, size)
-        return self.missed(size, errno)
+            self.count_read(size)
+            return self.serve_buffered(size) if self.input.size else self.serve(to, size)
+        return self.on_empty_read(size, errno)
 
-    cdef int missed(self, ssize_t size, int error) except -1:
-        """Nothing was received."""
+    cdef int on_empty_read(self, ssize_t size, int error) except -1:
+        """Handle a read that returned no data: close at EOF, and disconnect on a real error."""
         if size == 0:
             self.close()
         elif error != EAGAIN and error != EINTR:
-            self.lose(OSError(error, "recv"))
+            self.disconnect(OSError(error, "recv"))
         return 0
 
-    cdef int lose(self, error) except -1:
+    cdef int disconnect(self, error) except -1:
         if self.ended:
             return 0
         self.ended = self.closing = True
-        self.usual = self.reading = False
-        if self.watched:
+        self.fast_path_allowed = self.reading = False
+        if self.epoll_events:
             epoll_ctl(self.poller.epoll, EPOLL_CTL_DEL, self.fd, NULL)
         self.fd = -1
-        self.service.loop.call_soon(self._end, error)
+        self.service.loop.call_soon(self._finish_disconnect, error)
         return 0
 
-    def _end(self, error):
-        self.plain.close()
+    def _finish_disconnect(self, error):
+        """Close the socket, notify the protocol and free the buffers."""
+        self.sock.close()
         self.poller.sockets.discard(self)
         self.protocol.connection_lost(error)
-        free(self.out.at)       # Its connection refers to this and is referred to, so it may be around for a while.
-        self.out.at, self.out.size, self.out.room, self.sent = NULL, 0, 0, 0
-        self.drop_tail()
+        free(self.out.data)  # this object is in a reference cycle with its connection, so it may live on for a while
+        self.out.data, self.out.size, self.out.capacity, self.sent = NULL, 0, 0, 0
+        self.clear_input()
 
     cdef int serve_later(self) except -1:
-        if not self.waits:
-            if not self.poller.waiting:
+        if not self.is_deferred:
+            if not self.poller.deferred:
                 self.service.loop.call_soon(self.poller.poll)
-            self.waits = True
-            self.poller.waiting.append(self)
+            self.is_deferred = True
+            self.poller.deferred.append(self)
         return 0
 
     def pause_reading(self):
-        self.reading = self.usual = False
-        self.watch()
+        self.reading = self.fast_path_allowed = False
+        self.update_epoll()
 
     def resume_reading(self):
         if self.closing or self.reading:
             return
         self.reading = True
-        self.watch()
-        if self.tail.size:
+        self.update_epoll()
+        if self.input.size:
             self.serve_later()
 
     def get_extra_info(self, name, default=None):
         if name == "socket":
-            return self.plain
+            return self.sock
         if name == "peername" or name == "sockname":
             try:
-                return self.plain.getpeername() if name == "peername" else self.plain.getsockname()
-            except OSError:     # It has gone already.
+                return self.sock.getpeername() if name == "peername" else self.sock.getsockname()
+            except OSError:  # the peer has disconnected already
                 return default
         return default
 
 
 cdef class SocketPoller:
-    """All sockets of clients, and the one descriptor that is readable when any of them is."""
+    """Polls all client sockets. `fileno()` becomes readable when any of them is ready."""
 
     cdef NativeService service
     cdef int epoll
     cdef set sockets
-    cdef list waiting           # who has been served as long as it may, and has sent more
-    cdef Crowd crowd
+    cdef list deferred  # links that used up their time slice and have buffered requests
+    cdef ReadBatcher batcher
     cdef char *chunk
-    cdef epoll_event[EVENTS] events
-    cdef Sent[AHEAD] sent
-    cdef int[AHEAD] errors
+    cdef epoll_event[EVENTS_MAX] events
+    cdef ReceivedChunk[READ_AHEAD_CLIENTS] received
+    cdef int[READ_AHEAD_CLIENTS] errors
 
     def __cinit__(self, NativeService service):
         self.service = service
-        self.sockets, self.waiting, self.crowd = set(), [], Crowd()
-        self.chunk = <char *>malloc(AHEAD * IN_SIZE)      # What was never used of it takes no memory.
+        self.sockets, self.deferred, self.batcher = set(), [], ReadBatcher()
+        self.chunk = <char *>malloc(READ_AHEAD_CLIENTS * READ_SIZE)  # untouched pages take no memory
         self.epoll = epoll_create1(EPOLL_CLOEXEC)
         if self.chunk == NULL or self.epoll < 0:
             raise OSError(errno, "epoll_create1")
@@ -220,113 +228,125 @@ cdef class SocketPoller:
     def fileno(self):
         return self.epoll
 
-    def add(self, plain, connection):
-        """A client has connected. plain: its socket, which does not block."""
-        cdef Socket link = Socket(self.service, connection, self, plain)
-        link.begin()
+    def add(self, sock, connection):
+        """Start serving a new client on the non-blocking socket `sock`."""
+        cdef SocketTransport link = SocketTransport(self.service, connection, self, sock)
+        link.start()
 
-    def add_tls(self, plain, connection, tls, bytes come, bytes owed):
-        """A client has shaken hands. come: what it has sent since. owed: what it is still to get of the handshake."""
-        cdef Encrypted link = Encrypted(self.service, connection, self, plain)
-        link.equip(tls)
-        link.seal(owed)
-        self.service.begin(1)
-        link.begin()
+    def add_tls(self, sock, connection, tls, bytes received, bytes unsent):
+        """Start serving a client that has completed the TLS handshake.
+
+        `received` is the plaintext that it has sent since. `unsent` is the end of the handshake that it has yet to
+        receive.
+        """
+        cdef TlsTransport link = TlsTransport(self.service, connection, self, sock)
+        link.attach_tls(tls)
+        link.queue_ciphertext(unsent)
+        self.service.begin_iteration(1)
+        link.start()
         try:
             link.flush()
-            if come and link.reading:
-                link.take(come)
+            if received and link.reading:
+                link.serve_plaintext(received)
         except Exception:
-            link.fail()
-        self.service.end()
+            link.handle_internal_error()
+        self.service.end_iteration()
 
     def poll(self):
-        """Some clients have sent something, or can be sent more. While these are served others do: that is looked for here first,
-        unless something may be left for the event loop."""
-        cdef uint64_t until = ticks_now() + <uint64_t>(AGAIN_NS / self.service.counters.ns_per_tick)
+        """Serve the ready clients, and keep polling for up to POLL_MAX_NS unless the event loop has work to do."""
+        cdef uint64_t until = ticks_now() + <uint64_t>(POLL_MAX_NS / self.service.counters.ns_per_tick)
         while self.serve_ready(until):
             pass
 
     cdef bint serve_ready(self, uint64_t until) except -1:
-        """Serve all who are ready, and who have waited. Returns whether to look for others, which is so until that time."""
-        cdef int at = 0, count = self.find_ready()
-        cdef Socket link
-        cdef list waiting = self.waiting
-        if count == 0 and not waiting:
-            return self.service.in_turn and self.service.end()
-        self.waiting = []
-        self.service.begin(count + len(waiting))
-        while at < count and self.service.check_after_bytes >= 0:      # Else the others have their turn when all have been looked at.
-            at += self.serve_some(at, min(count - at, AHEAD))
-        for link in waiting:
-            link.waits = False
-            self.wake(link, 0)
-        return self.service.end(not self.waiting and ticks_now() < until)
+        """Serve all ready and deferred clients.
+
+        Return whether to poll again, which is never the case after the tick count `until`.
+        """
+        cdef int i = 0, count = self.find_ready()
+        cdef SocketTransport link
+        cdef list deferred = self.deferred
+        if count == 0 and not deferred:
+            return self.service.in_iteration and self.service.end_iteration()
+        self.deferred = []
+        self.service.begin_iteration(count + len(deferred))
+        while i < count and self.service.check_after_bytes >= 0:  # else the rest waits for the memory check
+            i += self.serve_group(i, min(count - i, READ_AHEAD_CLIENTS))
+        for link in deferred:
+            link.is_deferred = False
+            self.handle_events(link, 0)
+        return self.service.end_iteration(not self.deferred and ticks_now() < until)
 
     cdef int find_ready(self) noexcept:
-        """Fill `events`, and return how many there are. Within a turn, when all replies have left, a few may wait for more."""
-        cdef int more, count = epoll_wait(self.epoll, self.events, EVENTS, 0)
+        """Fill `events` and return their number.
+
+        If few clients are ready in mid-iteration, this may sleep briefly to batch more.
+        """
+        cdef int new_count, count = epoll_wait(self.epoll, self.events, EVENTS_MAX, 0)
         cdef long wait_ns = self.service.settings.gather_ns
-        cdef uint64_t began
-        if not (self.crowd.is_worth_waiting(count, self.service.engine.call.now_ms) and wait_ns and self.service.in_turn):
+        cdef uint64_t start_ticks
+        if not (self.batcher.should_wait(count, self.service.engine.call.now_ms) and wait_ns and self.service.in_iteration):
             return count
-        began = ticks_now()
+        start_ticks = ticks_now()
         with nogil:
             sleep_ns(wait_ns)
-        self.service.began_ticks += ticks_now() - began     # INFO tells how long turns have worked.
-        more = epoll_wait(self.epoll, self.events, EVENTS, 0)
-        self.crowd.waited(more - count)
-        return more
+        self.service.start_ticks += ticks_now() - start_ticks  # the sleep does not count as busy time in INFO
+        new_count = epoll_wait(self.epoll, self.events, EVENTS_MAX, 0)
+        self.batcher.record_wait(new_count - count)
+        return new_count
 
-    cdef int serve_some(self, int first, int most) except -1:
-        """Serve some of those who are ready, of whom most have sent one request: what all of them need comes from memory while the
-        first ones are served. Returns how many."""
-        cdef int at, count = 0
+    cdef int serve_group(self, int first, int max_count) except -1:
+        """Serve up to `max_count` ready clients, starting at event `first`. Return how many were served.
+
+        Most have sent a single request, so all are read first and their keys are prefetched while the first ones are
+        served.
+        """
+        cdef int i, count = 0
         cdef ssize_t size = 0
-        cdef Sent *sent
-        cdef Socket link
+        cdef ReceivedChunk *received
+        cdef SocketTransport link
         cdef object database = None
-        cdef const Slots *slots = NULL
-        while count < most and size < AHEAD_SIZE:
-            sent, link = &self.sent[count], <Socket>self.events[first + count].data.ptr
-            sent.chunk = NULL
-            if self.events[first + count].events == EPOLLIN and link.reads_ahead():
+        cdef const SlotTables *slots = NULL
+        while count < max_count and size < READ_AHEAD_BYTES:
+            received, link = &self.received[count], <SocketTransport>self.events[first + count].data.ptr
+            received.chunk = NULL
+            if self.events[first + count].events == EPOLLIN and link.can_read_ahead():
                 if link.database is not database:
-                    database, slots = link.database, slots_of(link.database)
-                sent.chunk, sent.slots = self.chunk + count * IN_SIZE, slots
-                size = sent.size = recv(link.fd, self.chunk + count * IN_SIZE, IN_SIZE, 0)
+                    database, slots = link.database, database_tables(link.database)
+                received.chunk, received.slots = self.chunk + count * READ_SIZE, slots
+                size = received.size = recv(link.fd, self.chunk + count * READ_SIZE, READ_SIZE, 0)
                 if size < 0:
                     self.errors[count] = errno
             else:
-                sent.size = 0
+                received.size = 0
             count += 1
         if count > 1:
-            ask_for_first(self.service.engine, self.sent, count)
-        for at in range(count):
-            link = <Socket>self.events[first + at].data.ptr
-            if self.sent[at].chunk == NULL:
-                self.wake(link, self.events[first + at].events)
+            prefetch_first_requests(self.service.engine, self.received, count)
+        for i in range(count):
+            link = <SocketTransport>self.events[first + i].data.ptr
+            if self.received[i].chunk == NULL:
+                self.handle_events(link, self.events[first + i].events)
                 continue
             try:
-                link.take_ahead(<char *>self.sent[at].chunk, self.sent[at].size, self.errors[at])
+                link.serve_read_ahead(<char *>self.received[i].chunk, self.received[i].size, self.errors[i])
             except Exception:
-                link.fail()
+                link.handle_internal_error()
         return count
 
-    cdef int wake(self, Socket link, uint32_t events) except -1:
-        """A socket can be used (or, with no event, it is the client's turn again)."""
+    cdef int handle_events(self, SocketTransport link, uint32_t events) except -1:
+        """Handle the epoll `events` of a socket. With no events, continue a deferred client."""
         try:
-            if link.kept_back:
-                link.deaf = True
-                return link.watch()
+            if link.is_held:
+                link.polling_suspended = True
+                return link.update_epoll()
             if events & EPOLLOUT:
                 link.flush()
-            if not link.reading or link.waits:
+            if not link.reading or link.is_deferred:
                 return 0
             if not events:
-                link.serve_tail(0)
+                link.serve_buffered(0)
             elif events & ~EPOLLOUT:
                 link.receive()
         except Exception:
-            link.fail()
+            link.handle_internal_error()
         return 0

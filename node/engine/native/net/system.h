@@ -1,6 +1,7 @@
-/* What the sockets' code asks of the system. Only Linux has epoll: elsewhere there is none to be had, and `Front` serves. */
-#ifndef HASHSLOT_SYSTEM_H
-#define HASHSLOT_SYSTEM_H
+/* The system calls that the socket code uses. Only Linux has epoll. Elsewhere stubs take its place, and TransportAdapter
+ * serves the clients. */
+#ifndef HASHSLOT_NET_SYSTEM_H
+#define HASHSLOT_NET_SYSTEM_H
 
 #include <errno.h>
 #include <stdint.h>
@@ -12,8 +13,9 @@
 #include <sys/epoll.h>
 #include <sys/ioctl.h>
 
-/* Whether all that a socket was given is on its way: it arrives even if this process is killed. */
-static inline int has_left(int fd) {
+/* Return whether the kernel has transmitted everything written to a socket, so that it arrives even if this process is
+ * killed. */
+static inline int is_send_queue_empty(int fd) {
     int unsent = 0;
     return ioctl(fd, 0x894B /* SIOCOUTQNSD */, &unsent) || !unsent;
 }
@@ -21,7 +23,7 @@ static inline int has_left(int fd) {
 typedef union { void *ptr; } epoll_data_t;
 struct epoll_event { uint32_t events; epoll_data_t data; };
 enum { EPOLLIN = 1, EPOLLOUT = 4, EPOLL_CTL_ADD = 1, EPOLL_CTL_DEL, EPOLL_CTL_MOD, EPOLL_CLOEXEC = 0 };
-static inline int has_left(int fd) { (void)fd; return 1; }
+static inline int is_send_queue_empty(int fd) { (void)fd; return 1; }
 static inline int epoll_create1(int flags) { (void)flags; errno = ENOSYS; return -1; }
 static inline int epoll_ctl(int epoll, int how, int fd, struct epoll_event *event) { (void)epoll; (void)how; (void)fd; (void)event; return -1; }
 static inline int epoll_wait(int epoll, struct epoll_event *events, int count, int ms) { (void)epoll; (void)events; (void)count; (void)ms; return -1; }
@@ -31,8 +33,10 @@ static inline int epoll_wait(int epoll, struct epoll_event *events, int count, i
 #define MSG_NOSIGNAL 0
 #endif
 
+/* Sleep for `ns` nanoseconds, which must be less than a second. */
 static inline void sleep_ns(long ns) { nanosleep(&(struct timespec){0, ns}, NULL); }
 
+/* Return the time of a system clock in nanoseconds. */
 static inline int64_t clock_ns(int clock) {
     struct timespec now;
     clock_gettime(clock, &now);

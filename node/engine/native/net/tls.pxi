@@ -1,129 +1,136 @@
-# Sockets of clients that talk TLS: what they send is opened and served as that of others, and replies are sealed as they leave.
+# TLS client sockets. Input is decrypted and then served like any other; replies are encrypted as they are sent.
 
 cdef enum:
-    RECORD = 1 << 14            # no record of TLS holds more
-    SEALED = 1 << 18            # so much is sealed at a time: the rest stays where limits see it
-    SHORT = 1 << 10
+    TLS_RECORD_MAX = 1 << 14  # maximum plaintext in a TLS record
+    ENCRYPT_MAX = 1 << 18  # bytes encrypted at a time; the rest stays where output buffer limits count it
+    SHORT_READ = 1 << 10
 
 
-cdef class Encrypted(Socket):
-    """A client's socket behind its handshake."""
+cdef class TlsTransport(SocketTransport):
+    """A client socket after its TLS handshake."""
 
-    cdef object tls             # `node/net/encryption.py`; what follows are methods of its parts
-    cdef object put, read, write, get, wants_more
-    cdef bytes sealed           # of it the last `unsent` bytes have still to leave
+    cdef object tls  # see node/net/encryption.py; the attributes below cache its bound methods
+    cdef object write_incoming, read_plaintext, write_plaintext, read_outgoing, want_read_error
+    cdef bytes ciphertext  # its last `unsent` bytes have not been sent yet
 
-    cdef int equip(self, tls) except -1:
+    cdef int attach_tls(self, tls) except -1:
+        """Use the TLS session `tls` for this socket."""
         self.tls = tls
-        self.put, self.read, self.write, self.get = tls.incoming.write, tls.session.read, tls.session.write, tls.outgoing.read
-        self.wants_more = tls.WANT_READ
+        self.write_incoming = tls.incoming.write
+        self.read_plaintext = tls.session.read
+        self.write_plaintext = tls.session.write
+        self.read_outgoing = tls.outgoing.read
+        self.want_read_error = tls.WANT_READ
         return 0
 
-    cdef int seal(self, bytes data) except -1:
-        """Put sealed bytes behind those that have not left."""
+    cdef int queue_ciphertext(self, bytes data) except -1:
+        """Append encrypted bytes to those that have not been sent yet."""
         if self.unsent:
-            data = self.sealed[len(self.sealed) - self.unsent :] + data
-        self.sealed, self.unsent = data, len(data)
+            data = self.ciphertext[len(self.ciphertext) - self.unsent :] + data
+        self.ciphertext, self.unsent = data, len(data)
         return 0
 
-    cdef int feed(self, const char *data, size_t size) except -1:
-        if buffer_add(&self.out, data, size):
+    cdef int send_stream(self, const char *data, size_t size) except -1:
+        if buffer_append(&self.out, data, size):
             raise MemoryError
         return self.flush()
 
     cdef int receive(self) except -1:
-        cdef ssize_t size = recv(self.fd, self.poller.chunk, IN_SIZE, 0)
+        cdef ssize_t size = recv(self.fd, self.poller.chunk, READ_SIZE, 0)
         if size > 0:
-            self.service.counters.counted[READS] += 1
-            return self.open(PyBytes_FromStringAndSize(self.poller.chunk, size))
-        return self.missed(size, errno)
+            self.service.counters.pending[READS] += 1
+            return self.decrypt_and_serve(PyBytes_FromStringAndSize(self.poller.chunk, size))
+        return self.on_empty_read(size, errno)
 
-    cdef bint reads_ahead(self) noexcept:
+    cdef bint can_read_ahead(self) noexcept:
         return False
 
-    cdef int open(self, bytes data) except -1:
-        """Mostly it is one record, and a short one."""
-        cdef Py_ssize_t room = SHORT if len(data) < SHORT else RECORD
-        cdef bytes plain
-        cdef bint ends = False
-        self.put(data)
+    cdef int decrypt_and_serve(self, bytes data) except -1:
+        """Decrypt received bytes and execute the requests. Optimized for a single short record."""
+        cdef Py_ssize_t read_size = SHORT_READ if len(data) < SHORT_READ else TLS_RECORD_MAX
+        cdef bytes plaintext
+        cdef bint at_eof = False
+        self.write_incoming(data)
         try:
-            plain = self.read(room)
-        except self.wants_more:
+            plaintext = self.read_plaintext(read_size)
+        except self.want_read_error:
             return 0
-        except Exception as error:      # It was no TLS.
-            return self.lose(error)
-        if not plain:
+        except Exception as error:  # invalid TLS data
+            return self.disconnect(error)
+        if not plaintext:
             self.close()
             return 0
-        if len(plain) == room or self.tls.incoming.pending:
-            plain += self.tls.decrypt(b"")
-            ends = self.tls.ended or self.tls.error is not None
-        self.take(plain)
-        if ends:
+        if len(plaintext) == read_size or self.tls.incoming.pending:
+            plaintext += self.tls.decrypt(b"")
+            at_eof = self.tls.ended or self.tls.error is not None
+        self.serve_plaintext(plaintext)
+        if at_eof:
             self.close()
         return 0
 
-    cdef int take(self, bytes plain) except -1:
-        """Serve what the client has sent."""
-        cdef Py_ssize_t size = len(plain)
-        self.service.counters.counted[INPUT_BYTES] += size
+    cdef int serve_plaintext(self, bytes plaintext) except -1:
+        """Execute the requests in decrypted input."""
+        cdef Py_ssize_t size = len(plaintext)
+        self.service.counters.pending[INPUT_BYTES] += size
         self.service.check_after_bytes -= size
-        self.received += size
-        if not self.tail.size:
-            return self.serve(PyBytes_AS_STRING(plain), size)
-        memcpy(self.room_behind(size), PyBytes_AS_STRING(plain), size)
-        return self.serve_tail(size)
+        self.total_received += size
+        if not self.input.size:
+            return self.serve(PyBytes_AS_STRING(plaintext), size)
+        memcpy(self.reserve_input(size), PyBytes_AS_STRING(plaintext), size)
+        return self.serve_buffered(size)
 
     cdef int flush(self) except -1:
         cdef ssize_t size
         cdef size_t ready
         while not self.ended:
             if not self.unsent:
-                ready = min(self.out.size - self.sent, SEALED)
+                ready = min(self.out.size - self.sent, ENCRYPT_MAX)
                 if not ready:
                     break
-                plain = PyBytes_FromStringAndSize(self.out.at + self.sent, ready)
+                plaintext = PyBytes_FromStringAndSize(self.out.data + self.sent, ready)
                 try:
-                    if ready > RECORD:
-                        self.seal(self.tls.encrypt(plain))
+                    if ready > TLS_RECORD_MAX:
+                        self.queue_ciphertext(self.tls.encrypt(plaintext))
                     else:
-                        self.write(plain)
-                        self.seal(self.get())
-                except Exception as error:      # What has come was no TLS any more.
-                    return self.lose(error)
-                self.went(ready)
+                        self.write_plaintext(plaintext)
+                        self.queue_ciphertext(self.read_outgoing())
+                except Exception as error:  # the session has failed on invalid input
+                    return self.disconnect(error)
+                self.on_sent(ready)
                 continue
-            size = send(self.fd, PyBytes_AS_STRING(self.sealed) + len(self.sealed) - self.unsent, self.unsent, MSG_NOSIGNAL)
+            size = send(
+                self.fd, PyBytes_AS_STRING(self.ciphertext) + len(self.ciphertext) - self.unsent, self.unsent, MSG_NOSIGNAL
+            )
             if size < 0:
                 if errno != EAGAIN and errno != EINTR:
-                    return self.lose(OSError(errno, "send"))
+                    return self.disconnect(OSError(errno, "send"))
                 break
             self.unsent -= size
         if self.ended:
             return 0
         if self.closing and not self.unsent:
-            return self.lose(None)
-        return self.watch()
+            return self.disconnect(None)
+        return self.update_epoll()
 
-    cdef int leave(self) except -1:
+    cdef int send_output(self) except -1:
         if self.unsent and self.out.size == self.sent:
             return self.flush()
-        return Socket.leave(self)
+        return SocketTransport.send_output(self)
 
-    cdef int lose(self, error) except -1:
-        cdef bytes last
+    cdef int disconnect(self, error) except -1:
+        cdef bytes close_notify
         if error is None and not self.ended and not self.unsent:
-            last = self.tls.create_close_notify()      # Who does not get it might think that something was cut off.
-            send(self.fd, PyBytes_AS_STRING(last), len(last), MSG_NOSIGNAL)
-        return Socket.lose(self, error)
+            close_notify = self.tls.create_close_notify()  # without it, the peer may suspect truncation
+            send(self.fd, PyBytes_AS_STRING(close_notify), len(close_notify), MSG_NOSIGNAL)
+        return SocketTransport.disconnect(self, error)
 
-    def _end(self, error):
-        Socket._end(self, error)
-        self.tls = self.put = self.read = self.write = self.get = None      # Much memory, and nobody else looks for it soon.
+    def _finish_disconnect(self, error):
+        SocketTransport._finish_disconnect(self, error)
+        # Frees a lot of memory before the cycle collector would.
+        self.tls = self.write_incoming = self.read_plaintext = self.write_plaintext = self.read_outgoing = None
 
     def get_write_buffer_size(self):
         return self.out.size - self.sent + self.unsent
 
     def get_extra_info(self, name, default=None):
-        return self.tls if name == "encryption" else Socket.get_extra_info(self, name, default)
+        return self.tls if name == "encryption" else SocketTransport.get_extra_info(self, name, default)

@@ -1,40 +1,42 @@
-/* What clients cache: cached.h says what each of these does. */
+/* The filter for client-side caching. net/tracking.h documents the public functions. */
 #include "net/tracking.h"
 
-enum { COUNTS = 1 << 20, MANY = 255 };       /* a place that has counted so many is never sure to be empty again */
+enum { COUNTERS = 1 << 20, SATURATED = 255 };  /* a saturated counter is never decremented */
 
-static uint8_t *count_of(const Cached *cached, uint64_t hash) { return cached->counts + (hash & (COUNTS - 1)); }
+/* Return the counter for a key's hash. */
+static uint8_t *counter_for(const TrackingFilter *filter, uint64_t hash) { return filter->counts + (hash & (COUNTERS - 1)); }
 
-int cached_count(Cached *cached, const char *key, size_t size, int by) {
-    if (!cached->counts && !(cached->counts = calloc(COUNTS, 1))) return -1;
-    uint8_t *count = count_of(cached, hash_of(key, size));
-    if (*count != MANY) *count = (uint8_t)(*count + by);
-    cached->keys += by;
-    cached->any = cached->keys || cached->prefixes.size;
+int tracking_count_key(TrackingFilter *filter, const char *key, size_t size, int delta) {
+    if (!filter->counts && !(filter->counts = calloc(COUNTERS, 1))) return -1;
+    uint8_t *count = counter_for(filter, hash_bytes(key, size));
+    if (*count != SATURATED) *count = (uint8_t)(*count + delta);
+    filter->key_count += delta;
+    filter->active = filter->key_count || filter->prefixes.size;
     return 0;
 }
 
-void cached_forget(Cached *cached) {
-    free(cached->counts);
-    cached->counts = NULL;
-    cached->keys = 0;
-    cached->any = cached->prefixes.size > 0;
+void tracking_clear_keys(TrackingFilter *filter) {
+    free(filter->counts);
+    filter->counts = NULL;
+    filter->key_count = 0;
+    filter->active = filter->prefixes.size > 0;
 }
 
+/* Return whether `key` starts with one of the prefixes. */
 static int has_prefix(const Buffer *prefixes, const char *key, size_t size) {
     uint32_t length;
-    for (const char *at = prefixes->at, *end = at + prefixes->size; at < end; at += sizeof length + length) {
-        memcpy(&length, at, sizeof length);
-        if (length <= size && !memcmp(at + sizeof length, key, length)) return 1;
+    for (const char *ptr = prefixes->data, *end = ptr + prefixes->size; ptr < end; ptr += sizeof length + length) {
+        memcpy(&length, ptr, sizeof length);
+        if (length <= size && !memcmp(ptr + sizeof length, key, length)) return 1;
     }
     return 0;
 }
 
-int cached_cares(const Cached *cached, uint64_t hash, const char *key, size_t size) {
-    return (cached->counts && *count_of(cached, hash)) || (cached->prefixes.size && has_prefix(&cached->prefixes, key, size));
+int tracking_may_match(const TrackingFilter *filter, uint64_t hash, const char *key, size_t size) {
+    return (filter->counts && *counter_for(filter, hash)) || (filter->prefixes.size && has_prefix(&filter->prefixes, key, size));
 }
 
-int cached_add(Buffer *buffer, const char *text, size_t size) {
+int tracking_append(Buffer *buffer, const char *text, size_t size) {
     uint32_t length = (uint32_t)size;
-    return buffer_add(buffer, (const char *)&length, sizeof length) || buffer_add(buffer, text, size) ? -1 : 0;
+    return buffer_append(buffer, (const char *)&length, sizeof length) || buffer_append(buffer, text, size) ? -1 : 0;
 }

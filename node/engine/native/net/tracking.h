@@ -1,27 +1,27 @@
-/* What clients cache: of which keys a change has to be told to them, and which were changed (node/clients/tracking.py).
+/* Client-side caching: a filter for the keys whose changes need invalidation messages, and a list of those that have
+ * changed.
  *
- * Which client has read which key is Python's to know. Here a small table says of any key whether somebody may have: it counts
- * the keys that were read by some bits of their hashes. So a write to any other key costs one look into it.
- */
-#ifndef HASHSLOT_CACHED_H
-#define HASHSLOT_CACHED_H
+ * Only Python knows which client has read which key (node/clients/tracking.py). A counting filter here, indexed by some
+ * bits of the key's hash, says whether any client may have read a key. A write to any other key costs one lookup. */
+#ifndef HASHSLOT_NET_TRACKING_H
+#define HASHSLOT_NET_TRACKING_H
 #include "commands/handler.h"
 
 typedef struct {
-    int any;                 /* whether anything has to be told at all */
-    uint8_t *counts;         /* by the hash of a key; NULL until one was read */
-    int64_t keys;            /* how many were counted */
-    Buffer prefixes;         /* with one of these a key begins whose changes are told, whoever has read it */
-    Buffer changed;          /* keys that were changed and not told yet */
-} Cached;                    /* both are texts, each behind its size in 4 bytes */
+    int active;  /* whether any key or prefix is tracked */
+    uint8_t *counts;  /* tracked keys per hash value; NULL until the first one */
+    int64_t key_count;  /* total number of tracked keys */
+    Buffer prefixes;  /* BCAST prefixes: every change to a matching key is reported */
+    Buffer changed;  /* changed keys that Python has not been notified of yet */
+} TrackingFilter;  /* both buffers hold strings, each preceded by its 4-byte length */
 
-/* One key more that clients have read (by: 1), or one less (-1). -1 without memory. */
-int cached_count(Cached *cached, const char *key, size_t size, int by);
-/* Nobody has read anything. */
-void cached_forget(Cached *cached);
-/* Whether a change of this key may have to be told. */
-int cached_cares(const Cached *cached, uint64_t hash, const char *key, size_t size);
-/* Add a text to one of the buffers. -1 without memory. */
-int cached_add(Buffer *buffer, const char *text, size_t size);
+/* Add a tracked key (`delta` is 1) or remove one (-1). Return -1 if out of memory. */
+int tracking_count_key(TrackingFilter *filter, const char *key, size_t size, int delta);
+/* Remove all tracked keys. The prefixes stay. */
+void tracking_clear_keys(TrackingFilter *filter);
+/* Return whether a change of this key may need an invalidation message. False positives are possible. */
+int tracking_may_match(const TrackingFilter *filter, uint64_t hash, const char *key, size_t size);
+/* Append a length-prefixed string to `prefixes` or `changed`. Return -1 if out of memory. */
+int tracking_append(Buffer *buffer, const char *text, size_t size);
 
 #endif

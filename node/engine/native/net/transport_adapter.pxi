@@ -1,20 +1,20 @@
-# The native way in front of a Connection whose socket the event loop has: other systems than Linux, unix sockets.
+# The fast path for connections whose socket the event loop owns: Unix sockets, and all clients on systems other than Linux.
 
 
-cdef class TransportAdapter(Link):
-    """For the loop a protocol, for the client's Connection the transport."""
+cdef class TransportAdapter(NativeTransport):
+    """Sits between the event loop and a Connection: it is a protocol for the loop and the transport for the connection."""
 
     cdef object transport
-    cdef bint waits             # has been served as long as it may in a turn, and goes on in the next one
+    cdef bint is_deferred  # it used up its time slice and continues in the next iteration
 
     def connection_made(self, transport):
         self.transport = transport
         self.connection.connection_made(self)
-        self.note(self.connection.can_use_fast_path)
+        self.refresh_client(self.connection.can_use_fast_path)
 
     def connection_lost(self, error):
         self.ended = self.closing = True
-        self.usual = self.reading = False
+        self.fast_path_allowed = self.reading = False
         self.protocol.connection_lost(error)
 
     def eof_received(self):
@@ -27,44 +27,45 @@ cdef class TransportAdapter(Link):
         self.protocol.resume_writing()
 
     def data_received(self, data):
-        self.service.counters.counted[READS] += 1
-        self.service.counters.counted[INPUT_BYTES] += len(data)
-        self.received += len(data)
-        self.service.begin(1)
-        if not self.tail.size:
+        self.service.counters.pending[READS] += 1
+        self.service.counters.pending[INPUT_BYTES] += len(data)
+        self.total_received += len(data)
+        self.service.begin_iteration(1)
+        if not self.input.size:
             self.serve(PyBytes_AS_STRING(data), PyBytes_GET_SIZE(data))
         else:
-            memcpy(self.room_behind(PyBytes_GET_SIZE(data)), PyBytes_AS_STRING(data), PyBytes_GET_SIZE(data))
-            self.serve_tail(PyBytes_GET_SIZE(data))
-        self.service.end()
+            memcpy(self.reserve_input(PyBytes_GET_SIZE(data)), PyBytes_AS_STRING(data), PyBytes_GET_SIZE(data))
+            self.serve_buffered(PyBytes_GET_SIZE(data))
+        self.service.end_iteration()
 
     cdef int serve_later(self) except -1:
-        """Meanwhile nothing more comes in."""
-        if not self.waits:
-            self.waits = True
+        """Schedule the buffered requests for the next iteration, and pause reading until then."""
+        if not self.is_deferred:
+            self.is_deferred = True
             self.transport.pause_reading()
-            self.service.loop.call_soon(self._go_on)
+            self.service.loop.call_soon(self._serve_deferred)
         return 0
 
-    def _go_on(self):
-        self.waits = False
+    def _serve_deferred(self):
+        """Resume reading and execute the buffered requests."""
+        self.is_deferred = False
         if self.reading:
             self.transport.resume_reading()
-            self.service.begin(1)
-            self.serve_tail(0)
-            self.service.end()
+            self.service.begin_iteration(1)
+            self.serve_buffered(0)
+            self.service.end_iteration()
 
     cdef int flush(self) except -1:
         if self.out.size > self.sent:
-            self.left += self.out.size - self.sent
-            self.transport.write(PyBytes_FromStringAndSize(self.out.at + self.sent, self.out.size - self.sent))
-            self.service.give_back(&self.out)
-            self.sent = self.fresh = 0
+            self.total_sent += self.out.size - self.sent
+            self.transport.write(PyBytes_FromStringAndSize(self.out.data + self.sent, self.out.size - self.sent))
+            self.service.recycle_buffer(&self.out)
+            self.sent = self.new_replies_start = 0
         if self.closing:
             self.transport.close()
         return 0
 
-    cdef int lose(self, error) except -1:
+    cdef int disconnect(self, error) except -1:
         if not self.ended:
             self.ended = self.closing = True
             self.transport.close()
@@ -75,14 +76,14 @@ cdef class TransportAdapter(Link):
         self.transport.abort()
 
     def pause_reading(self):
-        self.reading = self.usual = False
+        self.reading = self.fast_path_allowed = False
         self.transport.pause_reading()
 
     def resume_reading(self):
         if self.closing or self.reading:
             return
         self.reading = True
-        if self.tail.size:
+        if self.input.size:
             self.serve_later()
         else:
             self.transport.resume_reading()
@@ -92,7 +93,7 @@ cdef class TransportAdapter(Link):
 
     def set_write_buffer_limits(self, high=None, low=None):
         self.transport.set_write_buffer_limits(high, low)
-        self.at_once = high == 0
+        self.unbuffered = high == 0
 
     def get_extra_info(self, name, default=None):
         return self.transport.get_extra_info(name, default)

@@ -1,13 +1,14 @@
-/* CRC-64 "Jones", reflected, sixteen bytes a step: tables[k] is what a byte does to the sum when k more follow it. */
+/* Reflected CRC-64 "Jones" by slicing-by-16: tables[k] is the contribution of a byte that is followed by k more bytes. */
 #include "rdb/crc64.h"
 #include <string.h>
 
-#define POLYNOMIAL 0x95ac9329ac4bc9b5ull      /* 0xad93d23594c935a9, its bits the other way round */
+#define POLYNOMIAL 0x95ac9329ac4bc9b5ull  /* 0xad93d23594c935a9 with its bits reversed */
 enum { STEP = 16 };
 
 static uint64_t tables[STEP][256];
 
-__attribute__((constructor)) static void fill_tables(void) {
+/* Compute the tables when the module is loaded. */
+__attribute__((constructor)) static void init_tables(void) {
     for (int i = 0; i < 256; i++) {
         uint64_t crc = (uint64_t)i;
         for (int bit = 0; bit < 8; bit++) crc = crc & 1 ? crc >> 1 ^ POLYNOMIAL : crc >> 1;

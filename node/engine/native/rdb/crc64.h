@@ -1,10 +1,10 @@
-/* The checksum of RDB: node/persistence/crc64.py says which one it is. */
-#ifndef HASHSLOT_CRC64_H
-#define HASHSLOT_CRC64_H
+/* The checksum of RDB files. node/persistence/crc64.py specifies it. */
+#ifndef HASHSLOT_RDB_CRC64_H
+#define HASHSLOT_RDB_CRC64_H
 #include <stddef.h>
 #include <stdint.h>
 
-/* That of `size` more bytes, behind those that gave `crc`. */
+/* Return the checksum `crc` extended by `size` more bytes. */
 uint64_t crc64(uint64_t crc, const char *data, size_t size);
 
 #endif

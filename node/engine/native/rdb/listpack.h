@@ -1,42 +1,47 @@
-/* Redis's compact form of lists, as far as sizes and single elements go. node/persistence/listpack.py tells of the whole. */
-#ifndef HASHSLOT_LISTPACK_H
-#define HASHSLOT_LISTPACK_H
+/* Redis's listpack format: element sizes, encoding and sequential reading. node/persistence/listpack.py describes the
+ * format. */
+#ifndef HASHSLOT_RDB_LISTPACK_H
+#define HASHSLOT_RDB_LISTPACK_H
 #include "commands/handler.h"
 
-#define LISTPACK_AROUND 7           /* bytes beside the elements */
+#define LISTPACK_OVERHEAD 7  /* bytes of the header and the terminator */
 
-/* How many bytes an element takes. */
-size_t listpack_number_size(int64_t number);
-size_t listpack_text_size(const char *text, size_t size);
+/* Return the encoded size of an integer or string element. */
+size_t listpack_int_size(int64_t number);
+size_t listpack_string_size(const char *text, size_t size);
 
-/* Write an element, in the smallest form that Redis would give it; where the next one begins. A text that is the canonical form of a
- * number is written as one. */
-char *listpack_number(char *to, int64_t number);
-char *listpack_text(char *to, const char *text, size_t size);
-#define LISTPACK_NUMBER_MAX 10
-#define LISTPACK_TEXT_AROUND 10     /* bytes beside a text, at most */
-/* The length of an element of `size` bytes behind it, in seven bits each, to be read backwards. */
-char *listpack_tail(char *to, size_t size);
+/* Write an element in the smallest encoding, as Redis would, and return the address after it. A string that is the
+ * canonical form of an integer is written as that integer. */
+char *listpack_write_int(char *to, int64_t number);
+char *listpack_write_string(char *to, const char *text, size_t size);
+#define LISTPACK_INT_MAX 10
+#define LISTPACK_STRING_OVERHEAD 10  /* maximum bytes that the encoding adds to a string */
+/* Write the backward length that follows an element of `size` bytes, in seven bits per byte. Return the address after it. */
+char *listpack_write_backlen(char *to, size_t size);
 
-/* Reading one: open it, take elements until there is none, and ask whether it ended as it should. Whoever finds something odd lets
- * Python say what it is. */
+/* Reads a listpack: open it, read elements until there are none, then check listpack_is_complete. On invalid input the
+ * caller declines, and Python reports the error. */
 typedef struct {
-    const uint8_t *at, *end;            /* what comes next, and the end mark */
-    int64_t count, announced;
-    int is_number;                      /* of the element that was read last */
+    const uint8_t *pos, *end;  /* the next element, and the terminator */
+    int64_t count, header_count;
+    int is_integer;  /* describes the element that was read last */
     int64_t number;
-    Text text;                          /* of one that is no number */
+    Slice text;  /* set if that element is not an integer */
     char digits[24];
-} Pack;
-int pack_open(Pack *pack, const Text *listpack);
-int pack_item(Pack *pack);                              /* as it stands */
-int pack_next(Pack *pack, Text *element);               /* as a text, good until the next one */
-int pack_is_read(const Pack *pack);
+} ListpackReader;
+/* Start reading a listpack. Return false if its size or terminator is wrong. */
+int listpack_open(ListpackReader *reader, const Slice *listpack);
+/* Read the next element into the reader's fields. Return false at the end or if it is invalid. */
+int listpack_next(ListpackReader *reader);
+/* Like listpack_next, but return the element as a string, which is valid until the next call. */
+int listpack_next_string(ListpackReader *reader, Slice *element);
+/* Return whether the listpack has been read to its end, is not empty and has as many elements as its header says. */
+int listpack_is_complete(const ListpackReader *reader);
 
-/* The bytes and the elements that a node of a list may have by the setting list-max-listpack-size. */
+/* Convert a value of list-max-listpack-size to the maximum bytes and elements of a list node. */
 void listpack_limits(int64_t setting, int64_t *size, int64_t *count);
-/* Those beyond which nothing is added to one: a number of elements means 8 KiB at the most. */
-void listpack_room(int64_t setting, int64_t *size, int64_t *count);
+/* Like listpack_limits, but for adding elements: a limit by count also implies at most 8 KiB. */
+void listpack_insert_limits(int64_t setting, int64_t *size, int64_t *count);
 #define LISTPACK_NO_LIMIT (1ll << 62)
 
 #endif

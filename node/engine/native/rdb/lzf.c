@@ -1,42 +1,47 @@
-/* LZF: lzf.h says what these do.
+/* LZF compression. rdb/lzf.h documents the public functions.
  *
- * Packed bytes are runs of literals (a byte from 0 to 31, one less than their number, before them) and references: three bits of
- * length, thirteen of distance, and a byte more of length where seven says so. What a match is looked up by, which places are
- * noted, and when there is no room decides over the bytes; all three are as in the servers. */
+ * Compressed data consists of literal runs and back references. A run starts with a byte from 0 to 31: its length minus
+ * one. A reference has 3 bits of length and 13 bits of distance, plus one more length byte if the 3 bits are 7. The
+ * output depends on the hash function, on which positions are recorded and on when the output counts as full; all three
+ * are the same as in Redis. */
 #include <stdint.h>
 #include <string.h>
 #include "rdb/lzf.h"
 
-enum { PLACES = 1 << 16, FARTHEST = 1 << 13, LONGEST = 264, RUN_MAX = 32 };
+enum { HASH_SIZE = 1 << 16, DISTANCE_MAX = 1 << 13, MATCH_MAX = 264, RUN_MAX = 32 };
 
-/* Where each hash of three bytes was seen last, counted on from text to text: what lies before `begun` belongs to another one. */
-static uint32_t places[PLACES], begun = 1;
+/* The last position of each hash of three bytes. Positions keep counting across calls, so the table needs no clearing:
+ * those below a call's base belong to earlier inputs. */
+static uint32_t positions[HASH_SIZE], next_base = 1;
 
+/* Return the hash of the three bytes at `p`. */
 static inline uint32_t hash_at(const uint8_t *p) {
     uint32_t three = (uint32_t)p[0] << 16 | (uint32_t)p[1] << 8 | p[2];
-    return ((three >> 8) - three * 5) & (PLACES - 1);
+    return ((three >> 8) - three * 5) & (HASH_SIZE - 1);
 }
 
-size_t lzf_compress(const char *text, size_t size, char *packed, size_t room) {
-    if (!size || !room || size > 1u << 30) return 0;
-    if (size > UINT32_MAX - begun) {
-        memset(places, 0, sizeof places);
-        begun = 1;
+size_t lzf_compress(const char *text, size_t size, char *packed, size_t capacity) {
+    if (!size || !capacity || size > 1u << 30) return 0;
+    if (size > UINT32_MAX - next_base) {
+        memset(positions, 0, sizeof positions);
+        next_base = 1;
     }
     const uint8_t *from = (const uint8_t *)text, *p = from, *end = from + size;
-    uint8_t *to = (uint8_t *)packed, *last = to + room, *run = to++;      /* a run's number stands before it */
-    uint32_t base = begun;
-    begun += (uint32_t)size;
+    /* `run` is the length byte of the current literal run. */
+    uint8_t *to = (uint8_t *)packed, *last = to + capacity, *run = to++;
+    uint32_t base = next_base;
+    next_base += (uint32_t)size;
     while (end - p > 2) {
-        uint32_t *place = &places[hash_at(p)], here = base + (uint32_t)(p - from), before = *place;
-        *place = here;
-        const uint8_t *match = p - (here - before);
-        if (before > base && here - before <= FARTHEST && !memcmp(match, p, 3)) {
+        uint32_t *slot = &positions[hash_at(p)], here = base + (uint32_t)(p - from), previous = *slot;
+        *slot = here;
+        const uint8_t *match = p - (here - previous);
+        if (previous > base && here - previous <= DISTANCE_MAX && !memcmp(match, p, 3)) {
             if (to - (to == run + 1) + 4 >= last) return 0;
-            size_t length = 3, most = (size_t)(end - p) - 2, distance = here - before - 1;
-            if (most > LONGEST) most = LONGEST;
-            if (most > 16 && most < 19) most = 19;          /* they look at sixteen more at once */
-            while (length < most && match[length] == p[length]) length++;
+            size_t length = 3, max_length = (size_t)(end - p) - 2, distance = here - previous - 1;
+            if (max_length > MATCH_MAX) max_length = MATCH_MAX;
+            /* Redis's unrolled loop compares 16 more bytes at once. */
+            if (max_length > 16 && max_length < 19) max_length = 19;
+            while (length < max_length && match[length] == p[length]) length++;
             if (to == run + 1) to--;
             else *run = (uint8_t)(to - run - 2);
             if (length < 9) *to++ = (uint8_t)(distance >> 8 | (length - 2) << 5);
@@ -48,7 +53,7 @@ size_t lzf_compress(const char *text, size_t size, char *packed, size_t room) {
             run = to++;
             p += length;
             if (end - p <= 2) break;
-            for (const uint8_t *passed = p - 2; passed < p; passed++) places[hash_at(passed)] = base + (uint32_t)(passed - from);
+            for (const uint8_t *passed = p - 2; passed < p; passed++) positions[hash_at(passed)] = base + (uint32_t)(passed - from);
         } else {
             if (to >= last) return 0;
             *to++ = *p++;

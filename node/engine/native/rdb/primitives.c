@@ -1,115 +1,119 @@
-/* The atoms of RDB, lengths, numbers and strings: rdb.h. node/persistence/wire.py defines them. */
+/* The primitives of RDB: lengths, integers and strings. rdb/rdb.h declares them, and node/persistence/primitives.py
+ * defines the format. */
 #include "rdb/rdb.h"
 #include "rdb/lzf.h"
 
-enum { COMPRESSED_FROM = 21, INT_TEXT_MAX = 11, LENGTH_MAX = 9 };
+enum { COMPRESS_MIN = 21, INT_TEXT_MAX = 11, LENGTH_MAX = 9 };
 
-/* Writing ------------------------------------------------------------------------------------------------------------ */
+/* Writing --------------------------------------------------------------------------------------------------------------- */
 
-static char *big_endian(char *to, uint64_t number, int bytes) {
+/* Write the low `bytes` bytes of a number, most significant first. Return the address after them. */
+static char *write_big_endian(char *to, uint64_t number, int bytes) {
     while (bytes--) *to++ = (char)(number >> 8 * bytes);
     return to;
 }
 
-static char *write_length(char *to, uint64_t length) {
+/* Write a length in RDB's variable-size encoding. Return the address after it. */
+static char *encode_length(char *to, uint64_t length) {
     if (length < 64) *to++ = (char)length;
-    else if (length < 16384) to = big_endian(to, 0x4000 | length, 2);
+    else if (length < 16384) to = write_big_endian(to, 0x4000 | length, 2);
     else {
         *to++ = (char)(length <= UINT32_MAX ? 0x80 : 0x81);
-        to = big_endian(to, length, length <= UINT32_MAX ? 4 : 8);
+        to = write_big_endian(to, length, length <= UINT32_MAX ? 4 : 8);
     }
     return to;
 }
 
-int rdb_add_length(Buffer *out, uint64_t length) {
-    char *to = buffer_room(out, LENGTH_MAX);
+int rdb_write_length(Buffer *out, uint64_t length) {
+    char *to = buffer_reserve(out, LENGTH_MAX);
     if (!to) return -1;
-    out->size += (size_t)(write_length(to, length) - to);
+    out->size += (size_t)(encode_length(to, length) - to);
     return 0;
 }
 
-int rdb_add_number(Buffer *out, int64_t number) {
-    char *to = buffer_room(out, 24);
+int rdb_write_integer(Buffer *out, int64_t number) {
+    char *to = buffer_reserve(out, 24);
     if (!to) return -1;
     int bytes = number == (int8_t)number ? 1 : number == (int16_t)number ? 2 : number == (int32_t)number ? 4 : 0;
     if (bytes) {
         *to = (char)(bytes == 4 ? 0xc2 : 0xbf + bytes);
-        memcpy(to + 1, &number, (size_t)bytes);         /* its lowest ones, which come first */
+        memcpy(to + 1, &number, (size_t)bytes);  /* little-endian: the low bytes come first */
         out->size += 1 + (size_t)bytes;
     } else {
-        *to = (char)write_number(to + 1, number);
+        *to = (char)format_int64(to + 1, number);
         out->size += 1 + (size_t)*to;
     }
     return 0;
 }
 
-int rdb_add_string(Buffer *out, const char *text, size_t size, size_t compress) {
+int rdb_write_string(Buffer *out, const char *text, size_t size, size_t compress_max) {
     int64_t number;
-    if (size <= INT_TEXT_MAX && read_number(text, size, &number) && number == (int32_t)number) return rdb_add_number(out, number);
-    char *to = buffer_room(out, size + 2 * LENGTH_MAX + 1);
+    if (size <= INT_TEXT_MAX && parse_int64(text, size, &number) && number == (int32_t)number) return rdb_write_integer(out, number);
+    char *to = buffer_reserve(out, size + 2 * LENGTH_MAX + 1);
     if (!to) return -1;
-    if (size >= COMPRESSED_FROM && size <= compress) {
-        /* The packed bytes stand behind both lengths, which take as much room as lengths of `size` at the most. */
-        char head[2 * LENGTH_MAX + 1], *behind = head;
-        size_t room = (size_t)(write_length(head, size) - head), packed = lzf_compress(text, size, to + 1 + 2 * room, size - 4);
-        if (packed) {
-            *behind++ = (char)RDB_LZF;
-            behind = write_length(write_length(behind, packed), size);
-            size_t before = (size_t)(behind - head);
-            memmove(to + before, to + 1 + 2 * room, packed);
-            memcpy(to, head, before);
-            out->size += before + packed;
+    if (size >= COMPRESS_MIN && size <= compress_max) {
+        /* The compressed bytes follow two lengths, neither of which takes more space than the length `size`. */
+        char head[2 * LENGTH_MAX + 1], *head_end = head;
+        size_t length_size = (size_t)(encode_length(head, size) - head), compressed_size = lzf_compress(text, size, to + 1 + 2 * length_size, size - 4);
+        if (compressed_size) {
+            *head_end++ = (char)RDB_LZF;
+            head_end = encode_length(encode_length(head_end, compressed_size), size);
+            size_t head_size = (size_t)(head_end - head);
+            memmove(to + head_size, to + 1 + 2 * length_size, compressed_size);
+            memcpy(to, head, head_size);
+            out->size += head_size + compressed_size;
             return 0;
         }
     }
     char *from = to;
-    to = write_length(to, size);
+    to = encode_length(to, size);
     memcpy(to, text, size);
     out->size += (size_t)(to - from) + size;
     return 0;
 }
 
-/* Reading ------------------------------------------------------------------------------------------------------------ */
+/* Reading --------------------------------------------------------------------------------------------------------------- */
 
-int rdb_read_length(Input *in, uint64_t *length) {
+int rdb_read_length(RdbInput *in, uint64_t *length) {
     if (!input_has(in, 1)) return 0;
-    unsigned first = *in->at++, more = first < 64 ? 0 : first < 128 ? 1 : first == 0x80 ? 4 : first == 0x81 ? 8 : 9;
+    unsigned first = *in->pos++, more = first < 64 ? 0 : first < 128 ? 1 : first == 0x80 ? 4 : first == 0x81 ? 8 : 9;
     if (more == 9 || !input_has(in, more)) return 0;
-    for (*length = first < 128 ? first & 63 : 0; more; more--) *length = *length << 8 | *in->at++;
+    for (*length = first < 128 ? first & 63 : 0; more; more--) *length = *length << 8 | *in->pos++;
     return 1;
 }
 
-int rdb_read_number(Input *in, int64_t *number) {
-    if (!input_has(in, 1) || *in->at < 0xc0 || *in->at > 0xc2) return 0;
-    size_t bytes = 1u << (*in->at & 3);
+int rdb_read_integer(RdbInput *in, int64_t *number) {
+    if (!input_has(in, 1) || *in->pos < 0xc0 || *in->pos > 0xc2) return 0;
+    size_t bytes = 1u << (*in->pos & 3);
     if (!input_has(in, 1 + bytes)) return 0;
     int32_t value = 0;
-    memcpy((char *)&value + 4 - bytes, in->at + 1, bytes);          /* its highest bytes, so that the sign is right */
+    memcpy((char *)&value + 4 - bytes, in->pos + 1, bytes);  /* into the high bytes, so that the shift extends the sign */
     *number = value >> 8 * (4 - bytes);
-    in->at += 1 + bytes;
+    in->pos += 1 + bytes;
     return 1;
 }
 
-int rdb_read_string(Input *in, Text *text, Buffer *made) {
+int rdb_read_string(RdbInput *in, Slice *text, Buffer *scratch) {
     int64_t number;
-    uint64_t size, packed;
+    uint64_t size, compressed_size;
     if (!input_has(in, 1)) return 0;
-    made->size = 0;
-    if (*in->at < 0xc0) {
+    scratch->size = 0;
+    if (*in->pos < 0xc0) {
         if (!rdb_read_length(in, &size) || !input_has(in, size)) return 0;
-        *text = (Text){(const char *)in->at, size};
-        in->at += size;
+        *text = (Slice){(const char *)in->pos, size};
+        in->pos += size;
         return 1;
     }
-    if (rdb_read_number(in, &number)) {
-        if (!buffer_room(made, 24)) return 0;
-        *text = (Text){made->at, (size_t)write_number(made->at, number)};
+    if (rdb_read_integer(in, &number)) {
+        if (!buffer_reserve(scratch, 24)) return 0;
+        *text = (Slice){scratch->data, (size_t)format_int64(scratch->data, number)};
         return 1;
     }
-    if (*in->at++ != RDB_LZF || !rdb_read_length(in, &packed) || !rdb_read_length(in, &size) || !input_has(in, packed)) return 0;
-    if (!size || size / 88 > packed || !buffer_room(made, size)) return 0;       /* more than it can be: a lie */
-    if (!lzf_expand((const char *)in->at, packed, made->at, size)) return 0;
-    in->at += packed;
-    *text = (Text){made->at, size};
+    if (*in->pos++ != RDB_LZF || !rdb_read_length(in, &compressed_size) || !rdb_read_length(in, &size) || !input_has(in, compressed_size)) return 0;
+    /* Beyond LZF's maximum ratio: corrupt. */
+    if (!size || size / 88 > compressed_size || !buffer_reserve(scratch, size)) return 0;
+    if (!lzf_expand((const char *)in->pos, compressed_size, scratch->data, size)) return 0;
+    in->pos += compressed_size;
+    *text = (Slice){scratch->data, size};
     return 1;
 }

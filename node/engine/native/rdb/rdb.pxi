@@ -1,63 +1,64 @@
-# Snapshots and their files: what of RDB is done without Python objects.
+# The Python interface of the native RDB code: checksums, compression and loading keys.
 
 cdef extern from "rdb/rdb.h":
-    ctypedef struct RdbForm:
-        size_t compress
+    ctypedef struct RdbOptions:
+        size_t compress_max
         int version
         int64_t hash_entries, hash_value
-        const Slots *noted
-    int rdb_write(Buffer *out, const Entry *e, const RdbForm *form)
-    ctypedef struct Early:
+        const SlotTables *access_source
+    int rdb_write_key(Buffer *out, const Entry *e, const RdbOptions *options)
+    ctypedef struct EarlyWrites:
         Buffer out
-        int64_t keys
-    int rdb_keep_early(Slots *slots, uint64_t walk, const RdbForm *form)
-    Early *rdb_early(const Slots *slots, uint64_t walk)
-    void rdb_drop_early(Slots *slots, uint64_t walk)
-    const char *rdb_read(
-        Slots *slots, const Limits *limits, const char *at, const char *end, int64_t now_ms, int64_t *keys
+        int64_t key_count
+    int early_writes_enable(SlotTables *slots, uint64_t snapshot_bit, const RdbOptions *options)
+    EarlyWrites *early_writes_get(const SlotTables *slots, uint64_t snapshot_bit)
+    void early_writes_free(SlotTables *slots, uint64_t snapshot_bit)
+    const char *rdb_load_keys(
+        SlotTables *slots, const Limits *limits, const char *ptr, const char *end, int64_t now_ms, int64_t *key_count
     )
 
 cdef extern from "rdb/crc64.h":
     uint64_t c_crc64 "crc64"(uint64_t crc, const char *data, size_t size)
 
 cdef extern from "rdb/lzf.h":
-    size_t c_lzf_compress "lzf_compress"(const char *text, size_t size, char *to, size_t room)
+    size_t c_lzf_compress "lzf_compress"(const char *text, size_t size, char *to, size_t capacity)
     bint lzf_expand(const char *packed, size_t packed_size, char *to, size_t size)
 
 
 def crc64(bytes data not None, uint64_t crc=0):
-    """The checksum of persistence/crc64.py."""
+    """Return the checksum `crc` extended by `data`. Same as in node/persistence/crc64.py."""
     return c_crc64(crc, PyBytes_AS_STRING(data), PyBytes_GET_SIZE(data))
 
 
-cdef Buffer packed          # what is compressed or written, before it is a bytes object
+cdef Buffer rdb_scratch  # holds compressed or encoded bytes until they are copied to a bytes object
 
 
 def lzf_compress(bytes text not None, Py_ssize_t limit):
-    """`text` compressed by LZF; None when that takes more than `limit` bytes."""
-    packed.size = 0
-    if limit <= 0 or buffer_room(&packed, limit) == NULL:
+    """Return `text` compressed with LZF, or None if that takes more than `limit` bytes."""
+    rdb_scratch.size = 0
+    if limit <= 0 or buffer_reserve(&rdb_scratch, limit) == NULL:
         return None
-    cdef size_t size = c_lzf_compress(PyBytes_AS_STRING(text), PyBytes_GET_SIZE(text), packed.at, limit)
-    return PyBytes_FromStringAndSize(packed.at, size) if size else None
+    cdef size_t size = c_lzf_compress(PyBytes_AS_STRING(text), PyBytes_GET_SIZE(text), rdb_scratch.data, limit)
+    return PyBytes_FromStringAndSize(rdb_scratch.data, size) if size else None
 
 
 def lzf_decompress(bytes data not None, Py_ssize_t size):
-    """What was compressed to `data`, of so many bytes; None when it is damaged."""
+    """Return the `size` bytes that were compressed to `data`, or None if `data` is corrupt."""
     cdef bytes text = PyBytes_FromStringAndSize(NULL, size)
     return text if lzf_expand(PyBytes_AS_STRING(data), PyBytes_GET_SIZE(data), PyBytes_AS_STRING(text), size) else None
 
 
-def load_rdb_keys(Keyspace keyspace not None, bytes data not None, Py_ssize_t at, Py_ssize_t end, now_ms):
-    """Put keys into a keyspace as they stand in an RDB from `at` on, while each is whole, usual, new and not expired.
+def load_rdb_keys(Keyspace keyspace not None, bytes data not None, Py_ssize_t start, Py_ssize_t end, now_ms):
+    """Load the RDB records in `data[start:end]` into `keyspace`. Return the offset reached and the number of keys loaded.
 
-    now_ms: None when none expires. Returns where it stopped, and how many keys there were.
+    Stops at the first record that is incomplete, unsupported, a duplicate or expired. If `now_ms` is None, no key counts
+    as expired.
     """
     cdef Limits limits
-    cdef int64_t keys = 0, now = -1 if now_ms is None else now_ms
+    cdef int64_t key_count = 0, now = -1 if now_ms is None else now_ms
     if keyspace.limits is None:
-        return at, 0
-    read_limits(&limits, keyspace.limits)
+        return start, 0
+    load_limits(&limits, keyspace.limits)
     cdef const char *begin = PyBytes_AS_STRING(data)
-    cdef const char *stopped = rdb_read(&keyspace.slots, &limits, begin + at, begin + end, now, &keys)
-    return stopped - begin, keys
+    cdef const char *stopped = rdb_load_keys(&keyspace.slots, &limits, begin + start, begin + end, now, &key_count)
+    return stopped - begin, key_count

@@ -1,4 +1,5 @@
-/* Keys out of an RDB into their tables: rdb.h. Whatever is odd, wrong or cut short is left to Python, which says what it is. */
+/* Loads RDB records into tables: see rdb/rdb.h. Anything unsupported, invalid or truncated is left to Python, which
+ * reports errors. */
 #include "rdb/rdb.h"
 #include "commands/doubles.h"
 #include "rdb/listpack.h"
@@ -6,210 +7,222 @@
 
 enum { HASH_FIELDS_MAX = 512, ZSET_MEMBERS_MAX = 256, ZSET_NAMES_MAX = 16384, LIST_BYTES_MAX = 8192, HASH_BYTES_MAX = 32768 };
 
-/* Names that may not come twice: their hashes. Two that are the same are for Python to look at. */
-static uint64_t names[HASH_FIELDS_MAX], seen[2 * HASH_FIELDS_MAX];
+/* The hashes of a collection's fields or members, for detecting duplicates. Python examines any collision. */
+static uint64_t name_hashes[HASH_FIELDS_MAX], seen[2 * HASH_FIELDS_MAX];
 
-static int all_differ(size_t count) {
+/* Return whether the first `count` name hashes are all different. */
+static int are_hashes_unique(size_t count) {
     if (count <= 8) {
         for (size_t i = 1; i < count; i++)
-            for (size_t j = 0; j < i; j++) if (names[i] == names[j]) return 0;
+            for (size_t j = 0; j < i; j++) if (name_hashes[i] == name_hashes[j]) return 0;
         return 1;
     }
-    size_t room = 32;
-    while (room < 2 * count) room *= 2;
-    memset(seen, 0, room * sizeof *seen);
+    size_t capacity = 32;
+    while (capacity < 2 * count) capacity *= 2;
+    memset(seen, 0, capacity * sizeof *seen);
     for (size_t i = 0; i < count; i++) {
-        uint64_t name = names[i] | 1;
-        size_t at = (name >> 8) & (room - 1);
-        for (; seen[at]; at = (at + 1) & (room - 1)) if (seen[at] == name) return 0;
-        seen[at] = name;
+        uint64_t name = name_hashes[i] | 1;
+        size_t pos = (name >> 8) & (capacity - 1);
+        for (; seen[pos]; pos = (pos + 1) & (capacity - 1)) if (seen[pos] == name) return 0;
+        seen[pos] = name;
     }
     return 1;
 }
 
-/* Collections, as their entries hold them (packed.h), in `value`. False when Python has to do it ------------------------- */
+/* Collections: each loader builds the packed form (store/packed.h) in `value`, or returns false ------------------------- */
 
 static Buffer value;
 
-static int add_marked(char mark, const Text *text) {
-    char *to = buffer_room(&value, text->size + 2);
+/* Append a delimiter and a string to `value`, reserving one more byte for the final delimiter. Return false if out of
+ * memory. */
+static int append_delimited(char mark, const Slice *text) {
+    char *to = buffer_reserve(&value, text->size + 2);
     if (!to) return 0;
     *to = mark;
-    memcpy(to + 1, text->at, text->size);
+    memcpy(to + 1, text->data, text->size);
     value.size += text->size + 1;
     return 1;
 }
 
-static int take_hash(const Text *packed, const Limits *limits) {
-    Pack pack;
-    Text text;
-    if (!pack_open(&pack, packed)) return 0;
-    while (pack_next(&pack, &text)) {
-        size_t place = (size_t)pack.count - 1;
-        if ((int64_t)text.size > limits->hash_value || place >= 2 * HASH_FIELDS_MAX) return 0;
+/* Convert the listpack of a hash. */
+static int load_hash(const Slice *packed, const Limits *limits) {
+    ListpackReader reader;
+    Slice text;
+    if (!listpack_open(&reader, packed)) return 0;
+    while (listpack_next_string(&reader, &text)) {
+        size_t index = (size_t)reader.count - 1;
+        if ((int64_t)text.size > limits->hash_value || index >= 2 * HASH_FIELDS_MAX) return 0;
         for (size_t i = 0; i < text.size; i++) {
-            uint8_t byte = (uint8_t)text.at[i];
-            if (byte >= 0xc0 && (byte < 0xc2 || byte == 0xff)) return 0;        /* it would be escaped */
+            uint8_t byte = (uint8_t)text.data[i];
+            if (byte >= 0xc0 && (byte < 0xc2 || byte == 0xff)) return 0;  /* it would need escaping */
         }
-        if (!(place & 1)) names[place / 2] = hash_of(text.at, text.size);
-        if (!add_marked(place & 1 ? (char)0xc0 : (char)0xc1, &text)) return 0;
+        if (!(index & 1)) name_hashes[index / 2] = hash_bytes(text.data, text.size);
+        if (!append_delimited(index & 1 ? (char)0xc0 : (char)0xc1, &text)) return 0;
     }
-    if (!pack_is_read(&pack) || pack.count & 1 || pack.count / 2 > limits->hash_entries) return 0;
-    value.at[value.size++] = (char)0xc1;
-    return value.size <= HASH_BYTES_MAX && all_differ((size_t)pack.count / 2);
+    if (!listpack_is_complete(&reader) || reader.count & 1 || reader.count / 2 > limits->hash_entries) return 0;
+    value.data[value.size++] = (char)0xc1;
+    return value.size <= HASH_BYTES_MAX && are_hashes_unique((size_t)reader.count / 2);
 }
 
-static int take_set(const Text *packed, const Limits *limits) {
-    Pack pack;
-    Text text;
-    if (!pack_open(&pack, packed)) return 0;
-    while (pack_next(&pack, &text)) {
-        if (pack.count > HASH_FIELDS_MAX || memchr(text.at, 0, text.size)) return 0;
-        names[pack.count - 1] = hash_of(text.at, text.size);
-        if (!add_marked(0, &text)) return 0;
+/* Convert the listpack of a set. */
+static int load_set(const Slice *packed, const Limits *limits) {
+    ListpackReader reader;
+    Slice text;
+    if (!listpack_open(&reader, packed)) return 0;
+    while (listpack_next_string(&reader, &text)) {
+        if (reader.count > HASH_FIELDS_MAX || memchr(text.data, 0, text.size)) return 0;
+        name_hashes[reader.count - 1] = hash_bytes(text.data, text.size);
+        if (!append_delimited(0, &text)) return 0;
     }
-    if (!pack_is_read(&pack) || pack.count > limits->set_entries) return 0;
-    value.at[value.size++] = 0;
-    return all_differ((size_t)pack.count);
+    if (!listpack_is_complete(&reader) || reader.count > limits->set_entries) return 0;
+    value.data[value.size++] = 0;
+    return are_hashes_unique((size_t)reader.count);
 }
 
-static int take_intset(const Text *data, const Limits *limits) {
+/* Convert an intset. */
+static int load_intset(const Slice *data, const Limits *limits) {
     uint32_t head[2];
     if (data->size < sizeof head) return 0;
-    memcpy(head, data->at, sizeof head);
+    memcpy(head, data->data, sizeof head);
     uint32_t width = head[0], count = head[1];
     if ((width != 2 && width != 4 && width != 8) || !count || count > limits->set_intset) return 0;
-    if (data->size != sizeof head + (size_t)width * count || !buffer_room(&value, data->size)) return 0;
-    int64_t before = 0;
-    for (const char *at = data->at + sizeof head, *end = data->at + data->size; at < end; at += width) {
+    if (data->size != sizeof head + (size_t)width * count || !buffer_reserve(&value, data->size)) return 0;
+    int64_t previous = 0;
+    for (const char *ptr = data->data + sizeof head, *end = data->data + data->size; ptr < end; ptr += width) {
         int64_t number = 0;
-        memcpy((char *)&number + 8 - width, at, width);
+        memcpy((char *)&number + 8 - width, ptr, width);
         number >>= 8 * (8 - width);
-        if (at > data->at + sizeof head && number <= before) return 0;
-        before = number;
+        if (ptr > data->data + sizeof head && number <= previous) return 0;
+        previous = number;
     }
-    value.at[0] = width == 2 ? 'h' : width == 4 ? 'i' : 'q';
-    memcpy(value.at + 1, data->at + sizeof head, data->size - sizeof head);
+    value.data[0] = width == 2 ? 'h' : width == 4 ? 'i' : 'q';
+    memcpy(value.data + 1, data->data + sizeof head, data->size - sizeof head);
     value.size = 1 + data->size - sizeof head;
     return 1;
 }
 
-static int take_list(const Text *packed, const Limits *limits) {
-    Pack pack;
-    Text text;
-    int64_t size = LISTPACK_AROUND, size_max, count_max;
-    if (!pack_open(&pack, packed) || !buffer_room(&value, 8)) return 0;
+/* Convert the listpack of a list that has a single node. */
+static int load_list(const Slice *packed, const Limits *limits) {
+    ListpackReader reader;
+    Slice text;
+    int64_t size = LISTPACK_OVERHEAD, size_max, count_max;
+    if (!listpack_open(&reader, packed) || !buffer_reserve(&value, 8)) return 0;
     value.size = 8;
-    while (pack_next(&pack, &text)) {
-        if (memchr(text.at, 0, text.size) || value.size + text.size > LIST_BYTES_MAX + 8 || !add_marked(0, &text)) return 0;
-        size += (int64_t)listpack_text_size(text.at, text.size);
+    while (listpack_next_string(&reader, &text)) {
+        if (memchr(text.data, 0, text.size) || value.size + text.size > LIST_BYTES_MAX + 8 || !append_delimited(0, &text)) return 0;
+        size += (int64_t)listpack_string_size(text.data, text.size);
     }
-    listpack_room(limits->list_size, &size_max, &count_max);
-    if (!pack_is_read(&pack) || size > size_max || pack.count > count_max) return 0;
-    value.at[value.size++] = 0;
-    uint32_t numbers[2] = {(uint32_t)pack.count, (uint32_t)size};
-    memcpy(value.at, numbers, sizeof numbers);
+    listpack_insert_limits(limits->list_size, &size_max, &count_max);
+    if (!listpack_is_complete(&reader) || size > size_max || reader.count > count_max) return 0;
+    value.data[value.size++] = 0;
+    uint32_t numbers[2] = {(uint32_t)reader.count, (uint32_t)size};
+    memcpy(value.data, numbers, sizeof numbers);
     return value.size <= LIST_BYTES_MAX + 8;
 }
 
-static int comes_before(const char *one, size_t one_size, const char *other, size_t other_size) {
-    int order = memcmp(one, other, one_size < other_size ? one_size : other_size);
-    return order ? order < 0 : one_size < other_size;
+/* Return whether `first` sorts before `second`. */
+static int is_member_less(const char *first, size_t first_size, const char *second, size_t second_size) {
+    int order = memcmp(first, second, first_size < second_size ? first_size : second_size);
+    return order ? order < 0 : first_size < second_size;
 }
 
-static int take_zset(const Text *packed, const Limits *limits) {
+/* Convert the listpack of a sorted set, checking that it is in order. */
+static int load_zset(const Slice *packed, const Limits *limits) {
     static double scores[ZSET_MEMBERS_MAX];
     static Buffer members;
-    Pack pack;
-    Text member;
-    const char *before = NULL;              /* the member before this one */
-    size_t before_size = 0;
+    ListpackReader reader;
+    Slice member;
+    const char *previous = NULL;  /* the previous member */
+    size_t previous_size = 0;
     uint32_t count = 0;
-    int narrow = 1;
+    int use_floats = 1;
     members.size = 0;
-    if (!pack_open(&pack, packed) || !buffer_room(&members, 3 * packed->size)) return 0;     /* No text is three times its element. */
-    char *names_to = members.at;
-    while (pack_next(&pack, &member)) {
-        if (count == ZSET_MEMBERS_MAX || memchr(member.at, 0, member.size)) return 0;
-        names[count] = hash_of(member.at, member.size);
+    /* No string is over three times its encoded size. */
+    if (!listpack_open(&reader, packed) || !buffer_reserve(&members, 3 * packed->size)) return 0;
+    char *names_to = members.data;
+    while (listpack_next_string(&reader, &member)) {
+        if (count == ZSET_MEMBERS_MAX || memchr(member.data, 0, member.size)) return 0;
+        name_hashes[count] = hash_bytes(member.data, member.size);
         *names_to++ = 0;
-        memcpy(names_to, member.at, member.size);
+        memcpy(names_to, member.data, member.size);
         double *number = scores + count;
-        if (!pack_item(&pack)) return 0;
-        if (pack.is_number) *number = (double)pack.number;
-        else if (!read_double(pack.text.at, pack.text.size, number) || *number != *number) return 0;
-        if (!*number) *number = 0;                                          /* a listpack holds no -0 */
-        narrow &= (double)(float)*number == *number;
+        if (!listpack_next(&reader)) return 0;
+        if (reader.is_integer) *number = (double)reader.number;
+        else if (!parse_double(reader.text.data, reader.text.size, number) || *number != *number) return 0;
+        if (!*number) *number = 0;  /* a listpack cannot hold -0 */
+        use_floats &= (double)(float)*number == *number;
         if (count && (number[-1] > *number || (number[-1] == *number
-            && !comes_before(before, before_size, names_to, member.size)))) return 0;
-        before = names_to;
-        before_size = member.size;
+            && !is_member_less(previous, previous_size, names_to, member.size)))) return 0;
+        previous = names_to;
+        previous_size = member.size;
         names_to += member.size;
         count++;
     }
-    members.size = (size_t)(names_to - members.at);
-    if (!pack_is_read(&pack) || count > limits->zset_entries || members.size + 1 > ZSET_NAMES_MAX || !all_differ(count)) return 0;
-    uint32_t head = narrow ? count | NARROW : count;
-    if (!buffer_room(&value, 4 + 8 * (size_t)count + members.size + 1)) return 0;
-    memcpy(value.at, &head, 4);
-    char *to = value.at + 4;
-    for (uint32_t i = 0; i < count; i++, to += narrow ? 4 : 8) {
+    members.size = (size_t)(names_to - members.data);
+    if (!listpack_is_complete(&reader) || count > limits->zset_entries || members.size + 1 > ZSET_NAMES_MAX || !are_hashes_unique(count)) return 0;
+    uint32_t head = use_floats ? count | FLOAT_SCORES : count;
+    if (!buffer_reserve(&value, 4 + 8 * (size_t)count + members.size + 1)) return 0;
+    memcpy(value.data, &head, 4);
+    char *to = value.data + 4;
+    for (uint32_t i = 0; i < count; i++, to += use_floats ? 4 : 8) {
         float number = (float)scores[i];
-        if (narrow) memcpy(to, &number, 4);
+        if (use_floats) memcpy(to, &number, 4);
         else memcpy(to, scores + i, 8);
     }
-    memcpy(to, members.at, members.size);
+    memcpy(to, members.data, members.size);
     to[members.size] = 0;
-    value.size = (size_t)(to - value.at) + members.size + 1;
+    value.size = (size_t)(to - value.data) + members.size + 1;
     return 1;
 }
 
-/* Keys --------------------------------------------------------------------------------------------------------------- */
+/* Keys ------------------------------------------------------------------------------------------------------------------ */
 
-/* The value behind its tag: what its entry holds, and of which kind that is. -1 when Python has to read it. */
-static int take_value(unsigned tag, Input *in, const Limits *limits, Text *data) {
-    static Buffer made;
+/* Read a value of RDB type `tag` and set *data to the bytes for its entry. Return the entry kind, or -1 if Python must
+ * read it. */
+static int load_value(unsigned tag, RdbInput *in, const Limits *limits, Slice *data) {
+    static Buffer scratch;
     static int64_t number;
     value.size = 0;
     if (tag == RDB_STRING) {
-        int is_number = rdb_read_number(in, &number);
-        if (!is_number && (!rdb_read_string(in, data, &made) || data->size > TEXT_MAX)) return -1;
-        if (!is_number && !read_number(data->at, data->size, &number)) return TEXT;
-        *data = (Text){(const char *)&number, sizeof number};
-        return NUMBER;
+        int is_number = rdb_read_integer(in, &number);
+        if (!is_number && (!rdb_read_string(in, data, &scratch) || data->size > INLINE_STRING_MAX)) return -1;
+        if (!is_number && !parse_int64(data->data, data->size, &number)) return STRING;
+        *data = (Slice){(const char *)&number, sizeof number};
+        return INTEGER;
     }
     if (tag == RDB_STREAM) {
         if (!rdb_read_stream(in, &value)) return -1;
-        *data = (Text){value.at, value.size};
+        *data = (Slice){value.data, value.size};
         return STREAM;
     }
-    if (tag == RDB_LIST && !(input_has(in, 2) && *in->at++ == 1 && *in->at++ == 2)) return -1;       /* one node, a listpack */
-    if (tag < RDB_INTSET || (tag > RDB_INTSET && tag < RDB_HASH) || tag > RDB_SET || !rdb_read_string(in, data, &made)) return -1;
-    int kind = tag == RDB_HASH && take_hash(data, limits) ? HASH
-        : tag == RDB_SET && take_set(data, limits) ? SET
-        : tag == RDB_INTSET && take_intset(data, limits) ? INTSET
-        : tag == RDB_LIST && take_list(data, limits) ? LIST
-        : tag == RDB_ZSET && take_zset(data, limits) ? ZSET : -1;
-    *data = (Text){value.at, value.size};
+    /* One node, which is a listpack. */
+    if (tag == RDB_LIST && !(input_has(in, 2) && *in->pos++ == 1 && *in->pos++ == 2)) return -1;
+    if (tag < RDB_INTSET || (tag > RDB_INTSET && tag < RDB_HASH) || tag > RDB_SET || !rdb_read_string(in, data, &scratch)) return -1;
+    int kind = tag == RDB_HASH && load_hash(data, limits) ? HASH
+        : tag == RDB_SET && load_set(data, limits) ? SET
+        : tag == RDB_INTSET && load_intset(data, limits) ? INTSET
+        : tag == RDB_LIST && load_list(data, limits) ? LIST
+        : tag == RDB_ZSET && load_zset(data, limits) ? ZSET : -1;
+    *data = (Slice){value.data, value.size};
     return kind;
 }
 
-/* What stands before a key: its deadline, and when it was used or how often, of which the policy in force takes its part. Whether
- * the key itself follows. */
-static int read_facts(Input *in, const Slots *slots, int64_t *deadline, uint32_t *clock) {
+/* Read the opcodes before a key: its expiry time, and its idle time or frequency if the current policy uses that. Return
+ * whether the key itself follows. */
+static int read_key_metadata(RdbInput *in, const SlotTables *slots, int64_t *expire_at, uint32_t *clock) {
     for (; input_has(in, 10); ) {
         uint64_t idle;
-        if (*in->at == RDB_EXPIRES) {
-            memcpy(deadline, in->at + 1, 8);
-            if (*deadline < 0) return 0;
-            in->at += 9;
-        } else if (*in->at == RDB_FREQUENCY) {
-            if (slots->growth) *clock = (slots->clock & 0xffff00) | in->at[1];
-            in->at += 2;
-        } else if (*in->at == RDB_IDLE) {
-            in->at++;
+        if (*in->pos == RDB_EXPIRES) {
+            memcpy(expire_at, in->pos + 1, 8);
+            if (*expire_at < 0) return 0;
+            in->pos += 9;
+        } else if (*in->pos == RDB_FREQUENCY) {
+            if (slots->lfu_factor) *clock = (slots->clock & 0xffff00) | in->pos[1];
+            in->pos += 2;
+        } else if (*in->pos == RDB_IDLE) {
+            in->pos++;
             if (!rdb_read_length(in, &idle)) return 0;
-            if (slots->growth || !slots->clock) continue;
+            if (slots->lfu_factor || !slots->clock) continue;
             *clock = (slots->clock - (uint32_t)(idle < 0xffffff ? idle : 0xffffff)) & 0xffffff;
             if (!*clock) *clock = 1;
         } else return 1;
@@ -217,28 +230,28 @@ static int read_facts(Input *in, const Slots *slots, int64_t *deadline, uint32_t
     return input_has(in, 1);
 }
 
-const char *rdb_read(Slots *slots, const Limits *limits, const char *at, const char *end, int64_t now_ms, int64_t *keys) {
-    static Buffer made;
-    Input in = {(const uint8_t *)at, (const uint8_t *)end};
-    for (;; ++*keys) {
-        const char *start = (const char *)in.at;
-        int64_t deadline = -1;
+const char *rdb_load_keys(SlotTables *slots, const Limits *limits, const char *ptr, const char *end, int64_t now_ms, int64_t *key_count) {
+    static Buffer scratch;
+    RdbInput in = {(const uint8_t *)ptr, (const uint8_t *)end};
+    for (;; ++*key_count) {
+        const char *start = (const char *)in.pos;
+        int64_t expire_at = -1;
         uint32_t clock = 0;
-        Text key, data;
-        if (!read_facts(&in, slots, &deadline, &clock) || (deadline >= 0 && now_ms >= 0 && deadline <= now_ms)) return start;
-        unsigned tag = *in.at++;
-        if (tag > RDB_SET || !rdb_read_string(&in, &key, &made)) return start;
-        int kind = take_value(tag, &in, limits, &data);
+        Slice key, data;
+        if (!read_key_metadata(&in, slots, &expire_at, &clock) || (expire_at >= 0 && now_ms >= 0 && expire_at <= now_ms)) return start;
+        unsigned tag = *in.pos++;
+        if (tag > RDB_SET || !rdb_read_string(&in, &key, &scratch)) return start;
+        int kind = load_value(tag, &in, limits, &data);
         if (kind < 0) return start;
-        Table *table = slots_table(slots, key.at, key.size);
-        uint64_t hash = hash_of(key.at, key.size);
-        if (table_find(table, hash, key.at, key.size)) return start;
-        Entry *e = entry_make(key.at, key.size, (unsigned)kind, data.size, deadline);
+        Table *table = table_for_key(slots, key.data, key.size);
+        uint64_t hash = hash_bytes(key.data, key.size);
+        if (table_find(table, hash, key.data, key.size)) return start;
+        Entry *e = entry_new(key.data, key.size, (unsigned)kind, data.size, expire_at);
         if (!e) return start;
-        memcpy(entry_value(e), data.at, data.size);
+        memcpy(entry_value(e), data.data, data.size);
         entry_set_clock(e, clock);
-        if (table_put(slots, table, hash, e)) {
-            entry_release(e);
+        if (table_insert(slots, table, hash, e)) {
+            entry_free_memory(e);
             return start;
         }
     }

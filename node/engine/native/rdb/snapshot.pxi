@@ -1,261 +1,281 @@
-# A snapshot without fork: every key as it was when the walk began, written in slices while commands go on.
+# Incremental snapshots without fork: every key as it was when the snapshot began, written in time slices while commands run.
 #
-# One bit in the word of each key says whether the walk has dealt with it. Keys that are made meanwhile are born dealt with; at
-# the end all are, and the next walk with this bit begins by turning its meaning round. So nothing is noted anywhere else, and
-# a change costs one look at a word that is at hand anyway.
+# One bit in each key's bucket says whether the snapshot has visited it. Keys that are created meanwhile start as visited. At
+# the end all keys are visited, so the next snapshot with this bit begins by inverting its meaning. No other state is needed,
+# and a write costs one test of a bucket that it has loaded anyway.
 
 
 cdef class KeyspaceSnapshot:
-    """One walk over a keyspace. Three can be under way at a time."""
+    """One incremental snapshot of a keyspace. Up to three can run at a time."""
 
     cdef Keyspace keyspace
     cdef uint64_t bit
-    cdef uint32_t slot              # where it stands
+    cdef uint32_t slot  # the current position, together with `hash`
     cdef uint64_t hash
-    cdef bint over                  # whether it gives no more keys
+    cdef bint finished  # whether it returns no more keys
 
     @staticmethod
     def begin(Keyspace keyspace not None):
-        """A walk that begins now; None when there is no bit for it."""
-        cdef uint64_t used = keyspace.slots.walks | keyspace.uneven
-        cdef uint64_t bit = WORD_WALKS & ~used
+        """Start a snapshot of `keyspace`. Return None if no bucket bit is free."""
+        cdef uint64_t used = keyspace.slots.snapshot_bits | keyspace.dirty_bits
+        cdef uint64_t bit = BUCKET_SNAPSHOT_BITS & ~used
         if not bit:
             return None
-        cdef KeyspaceSnapshot walk = KeyspaceSnapshot.__new__(KeyspaceSnapshot)
+        cdef KeyspaceSnapshot snapshot = KeyspaceSnapshot.__new__(KeyspaceSnapshot)
         bit &= -bit
-        walk.keyspace, walk.bit = keyspace, bit
-        keyspace.readers += 1
-        keyspace.slots.walks |= bit
-        keyspace.slots.walked ^= bit
-        return walk
+        snapshot.keyspace, snapshot.bit = keyspace, bit
+        keyspace.marked_snapshots += 1
+        keyspace.slots.snapshot_bits |= bit
+        keyspace.slots.visited_bits ^= bit
+        return snapshot
 
-    cdef Reader awaited(self):
-        """What is still to be dealt with, from here on."""
-        cdef Reader r = reader_from(&self.keyspace.slots, self.slot, self.keyspace.slots.count, self.hash)
-        r.asked, r.same = self.bit, ~self.keyspace.slots.walked & self.bit
-        return r
+    cdef TableIterator pending_iterator(self):
+        """Return an iterator over the unvisited keys from the current position on."""
+        cdef TableIterator it = iterator_at(&self.keyspace.slots, self.slot, self.keyspace.slots.count, self.hash)
+        it.mask, it.match = self.bit, ~self.keyspace.slots.visited_bits & self.bit
+        return it
 
     def claim(self, int slot, bytes key not None):
-        """A key is about to change: whether it is the caller's to write now. The walk will leave it out."""
+        """Mark a key that is about to change as visited.
+
+        Return whether it was pending, in which case the caller must write it now.
+        """
         cdef const char *text = PyBytes_AS_STRING(key)
         cdef size_t size = PyBytes_GET_SIZE(key)
-        cdef uint64_t *at = table_find(self.keyspace.slots.tables + slot, hash_of(text, size), text, size)
-        if self.over or at == NULL or not (at[0] ^ self.keyspace.slots.walked) & self.bit:
+        cdef uint64_t *bucket = table_find(self.keyspace.slots.tables + slot, hash_bytes(text, size), text, size)
+        if self.finished or bucket == NULL or not (bucket[0] ^ self.keyspace.slots.visited_bits) & self.bit:
             return False
-        at[0] ^= self.bit
+        bucket[0] ^= self.bit
         return True
 
     def mark_pending(self, bytes key not None):
-        """The key that was given last is still being written: who changes it has to tell Python. Returns its slot, for `claim`."""
+        """Mark the key that was returned last as pending again, and return its slot.
+
+        Use this while its value is still being written, so that a command that changes it notifies Python first.
+        """
         cdef const char *text = PyBytes_AS_STRING(key)
         cdef size_t size = PyBytes_GET_SIZE(key)
-        cdef uint64_t *at = table_find(self.keyspace.slots.tables + self.slot, hash_of(text, size), text, size)
-        if at == NULL:
+        cdef uint64_t *bucket = table_find(self.keyspace.slots.tables + self.slot, hash_bytes(text, size), text, size)
+        if bucket == NULL:
             raise KeyError(key)
-        at[0] ^= self.bit
+        bucket[0] ^= self.bit
         return self.slot
 
     def next_key(self):
-        """The next key, which counts as written, its value and its deadline; None at the end, and () after many empty slots.
+        """Mark the next key as visited and return it with its value and expiry time.
 
-        Of a small collection it is a copy: who wants to change it gets another.
+        Return None at the end, or () if the search budget ran out first. A small collection is returned as a copy.
         """
-        cdef Reader r = self.awaited()
-        r.left = WALK_WORDS_MAX
-        cdef uint64_t *at = reader_next(&r)
-        self.slot, self.hash = r.slot, r.hash
-        if at == NULL:
-            if r.slot < r.end:
+        cdef TableIterator it = self.pending_iterator()
+        it.budget = SNAPSHOT_BUCKETS_MAX
+        cdef uint64_t *bucket = iterator_next(&it)
+        self.slot, self.hash = it.slot, it.hash
+        if bucket == NULL:
+            if it.slot < it.end:
                 return ()
             self.stop()
             return None
-        at[0] ^= self.bit
-        cdef Entry *e = word_entry(at[0])
-        return key_in(e), value_in(e), entry_deadline(e) if e.meta & HAS_DEADLINE else None
+        bucket[0] ^= self.bit
+        cdef Entry *e = bucket_entry(bucket[0])
+        return entry_to_key(e), entry_to_value(e), entry_expiry(e) if e.meta & HAS_EXPIRY else None
 
     def pending_keys_in_slot(self, uint32_t slot, Py_ssize_t count):
-        """So many keys of a slot that are still to be dealt with, behind those of the call before; [] when there are none."""
+        """Return up to `count` unvisited keys of `slot`, continuing after the previous call. Return [] if there are none."""
         cdef list found = []
-        cdef uint64_t *at
+        cdef uint64_t *bucket
         if slot != self.slot:
             self.slot, self.hash = slot, 0
-        cdef Reader r = self.awaited()
-        r.end = slot + 1
+        cdef TableIterator it = self.pending_iterator()
+        it.end = slot + 1
         while len(found) < count:
-            at = reader_next(&r)
-            if at == NULL:
+            bucket = iterator_next(&it)
+            if bucket == NULL:
                 break
-            self.hash = r.hash
-            found.append(key_in(word_entry(at[0])))
+            self.hash = it.hash
+            found.append(entry_to_key(bucket_entry(bucket[0])))
         return found
 
-    cdef RdbForm form_of(self, tuple form, bint noted):
-        cdef RdbForm how
-        compress, how.version, how.hash_entries, how.hash_value = form
-        how.compress = SIZE_MAX if compress else 0
-        how.noted = &self.keyspace.slots if noted else NULL
-        return how
+    cdef RdbOptions make_options(self, tuple save_options, bint with_access_info):
+        """Convert the arguments of `encode_keys` to C options."""
+        cdef RdbOptions options
+        compress, options.version, options.hash_entries, options.hash_value = save_options
+        options.compress_max = SIZE_MAX if compress else 0
+        options.access_source = &self.keyspace.slots if with_access_info else NULL
+        return options
 
-    def enable_early_writes(self, tuple form not None, bint noted):
-        """From here on native handlers write keys of this walk by themselves before they change them. form, noted: see `write`."""
-        cdef RdbForm how = self.form_of(form, noted)
-        if rdb_keep_early(&self.keyspace.slots, self.bit, &how):
+    def enable_early_writes(self, tuple save_options not None, bint with_access_info):
+        """Make native handlers encode pending keys themselves before changing them.
+
+        The arguments are as for `encode_keys`.
+        """
+        cdef RdbOptions options = self.make_options(save_options, with_access_info)
+        if early_writes_enable(&self.keyspace.slots, self.bit, &options):
             raise MemoryError
 
     def take_early_writes(self):
-        """What they have written since the last time, and how many keys that are; None for nothing."""
-        cdef Early *early = NULL if self.over else rdb_early(&self.keyspace.slots, self.bit)
-        if early == NULL or not early.keys:
+        """Return the RDB bytes that native handlers have encoded since the last call and their number of keys, or None."""
+        cdef EarlyWrites *early = NULL if self.finished else early_writes_get(&self.keyspace.slots, self.bit)
+        if early == NULL or not early.key_count:
             return None
-        taken = PyBytes_FromStringAndSize(early.out.at, early.out.size), early.keys
-        early.out.size = early.keys = 0
+        taken = PyBytes_FromStringAndSize(early.out.data, early.out.size), early.key_count
+        early.out.size = early.key_count = 0
         return taken
 
-    def encode_keys(self, tuple form not None, int count, size_t bytes_max, bint noted=False):
-        """The next keys as they stand in an RDB: about so many, or bytes. They count as written.
+    def encode_keys(self, tuple save_options not None, int count, size_t bytes_max, bint with_access_info=False):
+        """Encode up to `count` keys, or about `bytes_max` bytes, as RDB records and mark them as visited.
 
-        form: of `SaveOptions`, whether to compress, the version and the limits of hashes. noted: whether to write when keys were
-        used, or how often. Returns the bytes, how many keys they are, and what `next` returns for the key behind them if Python
-        has to write that; True when there is none such.
+        save_options: from `SaveOptions`: whether to compress, the RDB version, and the two limits of listpack hashes.
+        with_access_info: whether to write each key's idle time or frequency.
+
+        Return the bytes, the number of keys, and a third value. That is True if a limit was reached. Otherwise it is what
+        `next_key` would return: a key that Python must encode, () or None.
         """
-        cdef RdbForm how = self.form_of(form, noted)
+        cdef RdbOptions options = self.make_options(save_options, with_access_info)
         cdef Entry *e = NULL
-        cdef int written = 0, done = 1
-        cdef uint64_t *at = NULL
-        packed.size = 0
-        cdef Reader r = self.awaited()
-        r.left = WALK_WORDS_MAX
-        while written < count and packed.size < bytes_max:
-            at = reader_next(&r)
-            if at == NULL:
+        cdef int written = 0, status = 1
+        cdef uint64_t *bucket = NULL
+        rdb_scratch.size = 0
+        cdef TableIterator it = self.pending_iterator()
+        it.budget = SNAPSHOT_BUCKETS_MAX
+        while written < count and rdb_scratch.size < bytes_max:
+            bucket = iterator_next(&it)
+            if bucket == NULL:
                 break
-            at[0] ^= self.bit
-            e = word_entry(at[0])
-            done = rdb_write(&packed, e, &how)
-            if done <= 0:
+            bucket[0] ^= self.bit
+            e = bucket_entry(bucket[0])
+            status = rdb_write_key(&rdb_scratch, e, &options)
+            if status <= 0:
                 break
             written += 1
-        self.slot, self.hash = r.slot, r.hash
-        data = PyBytes_FromStringAndSize(packed.at, packed.size)    # before any Python code runs, which may need the room
-        if at == NULL and r.slot >= r.end:
+        self.slot, self.hash = it.slot, it.hash
+        data = PyBytes_FromStringAndSize(rdb_scratch.data, rdb_scratch.size)  # copy now: Python code may reuse the buffer
+        if bucket == NULL and it.slot >= it.end:
             self.stop()
             rest = None
-        elif at == NULL:
+        elif bucket == NULL:
             rest = ()
-        elif done < 0:
+        elif status < 0:
             raise MemoryError
-        elif done:
+        elif status:
             rest = True
         else:
-            rest = key_in(e), value_in(e), entry_deadline(e) if e.meta & HAS_DEADLINE else None
+            rest = entry_to_key(e), entry_to_value(e), entry_expiry(e) if e.meta & HAS_EXPIRY else None
         return data, written, rest
 
     cdef void stop(self) noexcept:
-        if not self.over:
-            self.over = True
-            self.keyspace.readers -= 1
-            self.keyspace.slots.walks &= ~self.bit
-            rdb_drop_early(&self.keyspace.slots, self.bit)
+        """Mark the snapshot as finished and stop saving keys for it."""
+        if not self.finished:
+            self.finished = True
+            self.keyspace.marked_snapshots -= 1
+            self.keyspace.slots.snapshot_bits &= ~self.bit
+            early_writes_free(&self.keyspace.slots, self.bit)
 
     def end(self):
-        """Give no more keys. Whether all had been given: else bits are uneven, and `free` puts them in order."""
-        if self.over:
+        """End the snapshot. Return whether it was complete; if not, call `free` until its bit can be reused."""
+        if self.finished:
             return True
         self.stop()
-        self.keyspace.uneven |= self.bit
-        self.slot = self.hash = 0       # `keys_of` has left out some.
+        self.keyspace.dirty_bits |= self.bit
+        self.slot = self.hash = 0  # `pending_keys_in_slot` may have skipped keys
         return False
 
     def free(self, int count):
-        """Make the bits of about so many more keys even, so that another walk can have this one. None when all is done."""
-        if not self.keyspace.uneven & self.bit:
+        """Mark about `count` more keys as visited after an aborted snapshot, so that its bit can be reused.
+
+        Return None when done.
+        """
+        if not self.keyspace.dirty_bits & self.bit:
             return None
-        cdef Reader r = self.awaited()
-        r.left = count
-        cdef uint64_t *at = reader_next(&r)
-        while at != NULL:
-            at[0] ^= self.bit
-            at = reader_next(&r)
-        self.slot, self.hash = r.slot, r.hash
-        if r.slot < r.end:
+        cdef TableIterator it = self.pending_iterator()
+        it.budget = count
+        cdef uint64_t *bucket = iterator_next(&it)
+        while bucket != NULL:
+            bucket[0] ^= self.bit
+            bucket = iterator_next(&it)
+        self.slot, self.hash = it.slot, it.hash
+        if it.slot < it.end:
             return []
-        self.keyspace.uneven &= ~self.bit
+        self.keyspace.dirty_bits &= ~self.bit
         return None
 
 
 @no_gc_clear
 cdef class FieldTableSnapshot:
-    """A big hash or set as it is now, for one who takes it piece by piece while it changes: of a field that does its table keeps how
-    it was. pairs: whether to give values with the names."""
+    """A point-in-time view of a large hash or set that is read incrementally while the collection changes.
+
+    The table saves the old state of each unvisited field before changing it.
+    """
 
     cdef FieldTable fields
     cdef uint64_t bit, hash
     cdef uint32_t slot
-    cdef size_t read            # of what the table has kept
-    cdef bint pairs, over
+    cdef size_t early_offset  # how much of the saved fields has been returned
+    cdef bint pairs, finished
 
     @staticmethod
     def begin(FieldTable fields not None, bint pairs):
-        """A walk that begins now; None when there are three already."""
-        cdef uint64_t bit = WORD_WALKS & ~(fields.slots.walks | fields.uneven)
-        cdef FieldTableSnapshot walk = FieldTableSnapshot.__new__(FieldTableSnapshot)
-        cdef RdbForm form
-        memset(&form, 0, sizeof(form))
+        """Start a snapshot that returns names, or (name, value) tuples if `pairs`. Return None if no bucket bit is free."""
+        cdef uint64_t bit = BUCKET_SNAPSHOT_BITS & ~(fields.slots.snapshot_bits | fields.dirty_bits)
+        cdef FieldTableSnapshot snapshot = FieldTableSnapshot.__new__(FieldTableSnapshot)
+        cdef RdbOptions options
+        memset(&options, 0, sizeof(options))
         bit &= -bit
         if not bit:
             return None
-        if rdb_keep_early(&fields.slots, bit, &form):
+        if early_writes_enable(&fields.slots, bit, &options):
             raise MemoryError
-        walk.fields, walk.bit, walk.pairs = fields, bit, pairs
-        fields.slots.walks |= bit
-        fields.slots.walked ^= bit
-        return walk
+        snapshot.fields, snapshot.bit, snapshot.pairs = fields, bit, pairs
+        fields.slots.snapshot_bits |= bit
+        fields.slots.visited_bits ^= bit
+        return snapshot
 
-    cdef object piece(self, const char *name, size_t name_size, const char *value, size_t size):
+    cdef object make_item(self, const char *name, size_t name_size, const char *value, size_t size):
+        """Return a field's name, or its name and value if `pairs` is set."""
         text = PyBytes_FromStringAndSize(name, name_size)
         return (text, PyBytes_FromStringAndSize(value, size)) if self.pairs else text
 
     def take(self, Py_ssize_t count):
-        """The next ones; [] at the end."""
+        """Return up to `count` more items, or [] at the end."""
         cdef list found = []
-        cdef Early *early = NULL if self.over else rdb_early(&self.fields.slots, self.bit)
+        cdef EarlyWrites *early = NULL if self.finished else early_writes_get(&self.fields.slots, self.bit)
         cdef size_t[2] sizes
-        cdef const char *at
-        cdef Reader r
-        cdef uint64_t *word
+        cdef const char *ptr
+        cdef TableIterator it
+        cdef uint64_t *bucket
         cdef Entry *e
         if early == NULL:
             return found
-        if early.keys < 0:
+        if early.key_count < 0:
             raise MemoryError
-        while self.read < early.out.size and len(found) < count:
-            at = early.out.at + self.read
-            memcpy(sizes, at, sizeof(sizes))
-            at += sizeof(sizes)
-            found.append(self.piece(at, sizes[0], at + sizes[0], sizes[1]))
-            self.read += sizeof(sizes) + sizes[0] + sizes[1]
-        if self.read == early.out.size:
-            self.read = early.out.size = 0
-        r = reader_from(&self.fields.slots, self.slot, 1, self.hash)
-        r.asked, r.same = self.bit, ~self.fields.slots.walked & self.bit
+        while self.early_offset < early.out.size and len(found) < count:
+            ptr = early.out.data + self.early_offset
+            memcpy(sizes, ptr, sizeof(sizes))
+            ptr += sizeof(sizes)
+            found.append(self.make_item(ptr, sizes[0], ptr + sizes[0], sizes[1]))
+            self.early_offset += sizeof(sizes) + sizes[0] + sizes[1]
+        if self.early_offset == early.out.size:
+            self.early_offset = early.out.size = 0
+        it = iterator_at(&self.fields.slots, self.slot, 1, self.hash)
+        it.mask, it.match = self.bit, ~self.fields.slots.visited_bits & self.bit
         while len(found) < count:
-            word = reader_next(&r)
-            if word == NULL:
+            bucket = iterator_next(&it)
+            if bucket == NULL:
                 break
-            word[0] ^= self.bit
-            e = word_entry(word[0])
-            found.append(self.piece(entry_key(e), entry_key_size(e), entry_value(e), entry_size(e)))
-        self.slot, self.hash = r.slot, r.hash
+            bucket[0] ^= self.bit
+            e = bucket_entry(bucket[0])
+            found.append(self.make_item(entry_key(e), entry_key_size(e), entry_value(e), entry_value_size(e)))
+        self.slot, self.hash = it.slot, it.hash
         if len(found) < count:
             self.stop()
         return found
 
     cdef void stop(self) noexcept:
-        self.over = True
-        self.fields.slots.walks &= ~self.bit
-        rdb_drop_early(&self.fields.slots, self.bit)
+        """Mark the snapshot as finished and stop saving fields for it."""
+        self.finished = True
+        self.fields.slots.snapshot_bits &= ~self.bit
+        early_writes_free(&self.fields.slots, self.bit)
 
     def __dealloc__(self):
-        if self.fields is not None and not self.over:
+        if self.fields is not None and not self.finished:
             self.stop()
-            self.fields.uneven |= self.bit
+            self.fields.dirty_bits |= self.bit

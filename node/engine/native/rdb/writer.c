@@ -1,4 +1,4 @@
-/* Keys on their way into an RDB: rdb.h. */
+/* Writes entries as RDB records. rdb/rdb.h documents the public functions. */
 #include <stdlib.h>
 #include "rdb/rdb.h"
 #include "commands/doubles.h"
@@ -6,56 +6,60 @@
 #include "store/packed.h"
 #include "store/packed_sequence.h"
 
-/* Listpacks ---------------------------------------------------------------------------------------------------------- */
+/* Listpacks ------------------------------------------------------------------------------------------------------------- */
 
-enum { LISTPACK_HEAD = 6, LISTPACK_MANY = 0xffff };
+enum { LISTPACK_HEAD = 6, LISTPACK_COUNT_UNKNOWN = 0xffff };
 
-static Buffer listpack;         /* the one that is being made; its room stays */
+static Buffer listpack;  /* the listpack that is being built; its memory is reused */
 
+/* Start a new listpack. Return -1 if out of memory. */
 static int begin_listpack(void) {
     listpack.size = 0;
-    if (!buffer_room(&listpack, LISTPACK_HEAD)) return -1;
+    if (!buffer_reserve(&listpack, LISTPACK_HEAD)) return -1;
     listpack.size = LISTPACK_HEAD;
     return 0;
 }
 
+/* Append an element to the listpack. Return -1 if out of memory. */
 static int add_element(const char *text, size_t size) {
-    char *to = buffer_room(&listpack, size + LISTPACK_TEXT_AROUND);
+    char *to = buffer_reserve(&listpack, size + LISTPACK_STRING_OVERHEAD);
     if (!to) return -1;
-    listpack.size += (size_t)(listpack_text(to, text, size) - to);
+    listpack.size += (size_t)(listpack_write_string(to, text, size) - to);
     return 0;
 }
 
-static int add_listpack(Buffer *out, int64_t count, size_t compress) {
-    if (!buffer_room(&listpack, 1)) return -1;
-    listpack.at[listpack.size++] = (char)0xff;
+/* Finish the listpack of `count` elements and append it to `out` as an RDB string. Return -1 if out of memory. */
+static int write_listpack(Buffer *out, int64_t count, size_t compress_max) {
+    if (!buffer_reserve(&listpack, 1)) return -1;
+    listpack.data[listpack.size++] = (char)0xff;
     uint32_t size = (uint32_t)listpack.size;
-    uint16_t shown = (uint16_t)(count < LISTPACK_MANY ? count : LISTPACK_MANY);
-    memcpy(listpack.at, &size, 4);
-    memcpy(listpack.at + 4, &shown, 2);
-    return rdb_add_string(out, listpack.at, listpack.size, compress);
+    uint16_t header_count = (uint16_t)(count < LISTPACK_COUNT_UNKNOWN ? count : LISTPACK_COUNT_UNKNOWN);
+    memcpy(listpack.data, &size, 4);
+    memcpy(listpack.data + 4, &header_count, 2);
+    return rdb_write_string(out, listpack.data, listpack.size, compress_max);
 }
 
-/* Elements with a zero byte before, between and behind them. How many; -1 without memory. */
-static int64_t add_elements(const char *at, const char *end) {
+/* Append elements that are delimited by zero bytes to the listpack. Return their number, or -1 if out of memory. */
+static int64_t add_elements(const char *ptr, const char *end) {
     int64_t count = 0;
-    for (const char *next; at + 1 < end; at = next, count++) {
-        next = element_end(at, end);
-        if (add_element(at + 1, (size_t)(next - at - 1))) return -1;
+    for (const char *next; ptr + 1 < end; ptr = next, count++) {
+        next = element_end(ptr, end);
+        if (add_element(ptr + 1, (size_t)(next - ptr - 1))) return -1;
     }
     return count;
 }
 
-/* Values: 1 when it is written, 0 when Python has to do it, -1 without memory ------------------------------------------ */
+/* Values: each writer returns 1 on success, 0 if Python must write the value, or -1 if out of memory -------------------- */
 
-static int written(int failed) { return failed ? -1 : 1; }
+/* Convert a failure flag to the return value of a writer. */
+static int write_status(int failed) { return failed ? -1 : 1; }
 
-/* A text of a packed hash, its three special bytes as they were. */
-static int add_field(const char *text, size_t size) {
+/* Append a field or value of a packed hash to the listpack, undoing its escaping. Return -1 if out of memory. */
+static int add_unescaped(const char *text, size_t size) {
     static Buffer plain;
     if (!memchr(text, 0xff, size)) return add_element(text, size);
     plain.size = 0;
-    char *to = buffer_room(&plain, size), *from = to;
+    char *to = buffer_reserve(&plain, size), *from = to;
     if (!to) return -1;
     for (const char *end = text + size; text < end; text++)
         if (*text != (char)0xff) *to++ = *text;
@@ -63,157 +67,165 @@ static int add_field(const char *text, size_t size) {
     return add_element(from, (size_t)(to - from));
 }
 
-static int write_hash(Buffer *out, const char *at, size_t size, const RdbForm *form) {
-    const char *end = at + size;
+/* Write a packed hash as a listpack, unless it exceeds the limits in `options`. */
+static int write_hash(Buffer *out, const char *ptr, size_t size, const RdbOptions *options) {
+    const char *end = ptr + size;
     int64_t count = 0;
-    for (char mark = (char)0xc0; at + 1 < end; mark ^= 1, count++) {
-        const char *next = memchr(at + 1, mark & 255, (size_t)(end - at - 1));
-        if (next - at - 1 > form->hash_value || add_field(at + 1, (size_t)(next - at - 1))) return next - at - 1 > form->hash_value ? 0 : -1;
-        at = next;
+    for (char mark = (char)0xc0; ptr + 1 < end; mark ^= 1, count++) {
+        const char *next = memchr(ptr + 1, mark & 255, (size_t)(end - ptr - 1));
+        if (next - ptr - 1 > options->hash_value || add_unescaped(ptr + 1, (size_t)(next - ptr - 1))) return next - ptr - 1 > options->hash_value ? 0 : -1;
+        ptr = next;
     }
-    return count / 2 > form->hash_entries ? 0 : written(add_listpack(out, count, form->compress));
+    return count / 2 > options->hash_entries ? 0 : write_status(write_listpack(out, count, options->compress_max));
 }
 
-/* Redis 7.0 knows no sets as listpacks. */
-static inline int has_set_listpacks(const RdbForm *form) { return form->version >= 11; }
+/* Return whether the RDB version can store sets as listpacks. That of Redis 7.0 cannot. */
+static inline int has_set_listpacks(const RdbOptions *options) { return options->version >= 11; }
 
-static int write_table(Buffer *out, const char *at, const char *end, size_t compress) {
-    if (rdb_add_length(out, count_byte(at, (size_t)(end - at), 0) - 1)) return -1;
-    for (const char *next; at + 1 < end; at = next) {
-        next = element_end(at, end);
-        if (rdb_add_string(out, at + 1, (size_t)(next - at - 1), compress)) return -1;
+/* Write a packed set as a count followed by one string per member. */
+static int write_plain_set(Buffer *out, const char *ptr, const char *end, size_t compress_max) {
+    if (rdb_write_length(out, count_byte(ptr, (size_t)(end - ptr), 0) - 1)) return -1;
+    for (const char *next; ptr + 1 < end; ptr = next) {
+        next = element_end(ptr, end);
+        if (rdb_write_string(out, ptr + 1, (size_t)(next - ptr - 1), compress_max)) return -1;
     }
     return 1;
 }
 
-static int write_set(Buffer *out, const char *at, size_t size, const RdbForm *form) {
-    if (!has_set_listpacks(form)) return write_table(out, at, at + size, form->compress);
-    int64_t count = add_elements(at, at + size);
-    return count < 0 ? -1 : written(add_listpack(out, count, form->compress));
+/* Write a packed set in the best encoding that the RDB version has. */
+static int write_set(Buffer *out, const char *ptr, size_t size, const RdbOptions *options) {
+    if (!has_set_listpacks(options)) return write_plain_set(out, ptr, ptr + size, options->compress_max);
+    int64_t count = add_elements(ptr, ptr + size);
+    return count < 0 ? -1 : write_status(write_listpack(out, count, options->compress_max));
 }
 
-static int write_intset(Buffer *out, const char *at, size_t size, const RdbForm *form) {
-    uint32_t width = *at == 'h' ? 2 : *at == 'i' ? 4 : 8, head[2] = {width, (uint32_t)((size - 1) / width)};
-    char *to = buffer_room(&listpack, size + sizeof head);
+/* Write an intset. */
+static int write_intset(Buffer *out, const char *ptr, size_t size, const RdbOptions *options) {
+    uint32_t width = *ptr == 'h' ? 2 : *ptr == 'i' ? 4 : 8, head[2] = {width, (uint32_t)((size - 1) / width)};
+    char *to = buffer_reserve(&listpack, size + sizeof head);
     if (!to) return -1;
     memcpy(to, head, sizeof head);
-    memcpy(to + sizeof head, at + 1, size - 1);
-    return written(rdb_add_string(out, to, sizeof head + size - 1, form->compress));
+    memcpy(to + sizeof head, ptr + 1, size - 1);
+    return write_status(rdb_write_string(out, to, sizeof head + size - 1, options->compress_max));
 }
 
-static int write_list(Buffer *out, const char *at, size_t size, const RdbForm *form) {
-    int64_t count = add_elements(at + 8, at + size);
-    if (count < 0 || buffer_add(out, "\1\2", 2)) return -1;       /* one node, a listpack */
-    return written(add_listpack(out, count, form->compress));
+/* Write a packed list as a quicklist with one node. */
+static int write_list(Buffer *out, const char *ptr, size_t size, const RdbOptions *options) {
+    int64_t count = add_elements(ptr + 8, ptr + size);
+    if (count < 0 || buffer_append(out, "\1\2", 2)) return -1;  /* one node, which is a listpack */
+    return write_status(write_listpack(out, count, options->compress_max));
 }
 
-static int write_zset(Buffer *out, const char *at, size_t size, const RdbForm *form) {
+/* Write a packed sorted set as a listpack of members and scores. */
+static int write_zset(Buffer *out, const char *ptr, size_t size, const RdbOptions *options) {
     uint32_t count;
-    memcpy(&count, at, 4);
-    size_t each = count & NARROW ? 4 : 8;
-    count &= ~NARROW;
-    const char *score = at + 4, *member = score + count * each, *end = at + size;
-    for (; member + 1 < end; score += each) {
+    memcpy(&count, ptr, 4);
+    size_t score_size = count & FLOAT_SCORES ? 4 : 8;
+    count &= ~FLOAT_SCORES;
+    const char *score = ptr + 4, *member = score + count * score_size, *end = ptr + size;
+    for (; member + 1 < end; score += score_size) {
         const char *next = element_end(member, end);
         if (add_element(member + 1, (size_t)(next - member - 1))) return -1;
         member = next;
         double number;
-        float narrow;
-        if (each == 8) memcpy(&number, score, 8);
+        float float_score;
+        if (score_size == 8) memcpy(&number, score, 8);
         else {
-            memcpy(&narrow, score, 4);
-            number = (double)narrow;
+            memcpy(&float_score, score, 4);
+            number = (double)float_score;
         }
         char text[DOUBLE_TEXT_MAX];
-        int length = write_double(text, number);
+        int length = format_double(text, number);
         if (!length) return 0;
         if (add_element(text, (size_t)length)) return -1;
     }
-    return written(add_listpack(out, 2 * (int64_t)count, form->compress));
+    return write_status(write_listpack(out, 2 * (int64_t)count, options->compress_max));
 }
 
-static int write_value(Buffer *out, const Entry *e, const RdbForm *form) {
-    const char *at = entry_value(e);
-    size_t size = entry_size(e);
+/* Write the value of an entry. */
+static int write_value(Buffer *out, const Entry *e, const RdbOptions *options) {
+    const char *ptr = entry_value(e);
+    size_t size = entry_value_size(e);
     switch (entry_kind(e)) {
-        case TEXT: return written(rdb_add_string(out, at, size, form->compress));
-        case NUMBER: return written(rdb_add_number(out, (int64_t)load8(at)));
-        case HASH: return write_hash(out, at, size, form);
-        case SET: return write_set(out, at, size, form);
-        case INTSET: return write_intset(out, at, size, form);
-        case LIST: return write_list(out, at, size, form);
-        case ZSET: return write_zset(out, at, size, form);
-        case STREAM: return rdb_write_stream(out, at, form);
+        case STRING: return write_status(rdb_write_string(out, ptr, size, options->compress_max));
+        case INTEGER: return write_status(rdb_write_integer(out, (int64_t)load8(ptr)));
+        case HASH: return write_hash(out, ptr, size, options);
+        case SET: return write_set(out, ptr, size, options);
+        case INTSET: return write_intset(out, ptr, size, options);
+        case LIST: return write_list(out, ptr, size, options);
+        case ZSET: return write_zset(out, ptr, size, options);
+        case STREAM: return rdb_write_stream(out, ptr, options);
         default: return 0;
     }
 }
 
-/* For how many seconds a key was not used, or how often it is. */
-static int add_note(Buffer *out, const Entry *e, const Slots *slots) {
+/* Append a key's LFU frequency or idle time in seconds, depending on the policy. Return nonzero if out of memory. */
+static int write_access_info(Buffer *out, const Entry *e, const SlotTables *slots) {
     uint32_t clock = entry_clock(e);
-    char mark[2] = {(char)RDB_FREQUENCY, (char)frequency_of(slots, clock)};
-    if (slots->growth) return buffer_add(out, mark, 2);
+    char mark[2] = {(char)RDB_FREQUENCY, (char)decayed_frequency(slots, clock)};
+    if (slots->lfu_factor) return buffer_append(out, mark, 2);
     mark[0] = (char)RDB_IDLE;
-    return buffer_add(out, mark, 1) || rdb_add_length(out, clock ? (slots->clock - clock) & 0xffffff : 0);
+    return buffer_append(out, mark, 1) || rdb_write_length(out, clock ? (slots->clock - clock) & 0xffffff : 0);
 }
 
-int rdb_write(Buffer *out, const Entry *e, const RdbForm *form) {
+int rdb_write_key(Buffer *out, const Entry *e, const RdbOptions *options) {
     static const char tags[] = {
-        [TEXT] = RDB_STRING, [NUMBER] = RDB_STRING, [HASH] = RDB_HASH, [SET] = RDB_SET, [INTSET] = RDB_INTSET, [LIST] = RDB_LIST,
+        [STRING] = RDB_STRING, [INTEGER] = RDB_STRING, [HASH] = RDB_HASH, [SET] = RDB_SET, [INTSET] = RDB_INTSET, [LIST] = RDB_LIST,
         [ZSET] = RDB_ZSET, [STREAM] = RDB_STREAM,
     };
     unsigned kind = entry_kind(e);
     if (kind == OBJECT) return 0;
-    size_t before = out->size;
-    if (form->noted && add_note(out, e, form->noted)) return -1;
-    char *to = buffer_room(out, 10), *from = to;
+    size_t start = out->size;
+    if (options->access_source && write_access_info(out, e, options->access_source)) return -1;
+    char *to = buffer_reserve(out, 10), *from = to;
     if (!to || begin_listpack()) return -1;
-    if (e->meta & HAS_DEADLINE) {
-        int64_t deadline = entry_deadline(e);
+    if (e->meta & HAS_EXPIRY) {
+        int64_t expire_at = entry_expiry(e);
         *to++ = (char)RDB_EXPIRES;
-        memcpy(to, &deadline, 8);
+        memcpy(to, &expire_at, 8);
         to += 8;
     }
-    *to++ = kind == SET && !has_set_listpacks(form) ? RDB_SET_TABLE : tags[kind];
+    *to++ = kind == SET && !has_set_listpacks(options) ? RDB_SET_TABLE : tags[kind];
     out->size += (size_t)(to - from);
-    int result = rdb_add_string(out, entry_key(e), entry_key_size(e), form->compress) ? -1 : write_value(out, e, form);
-    if (result < 1) out->size = before;
+    int result = rdb_write_string(out, entry_key(e), entry_key_size(e), options->compress_max) ? -1 : write_value(out, e, options);
+    if (result < 1) out->size = start;
     return result;
 }
 
-/* Before a change ---------------------------------------------------------------------------------------------------- */
+/* Early writes ---------------------------------------------------------------------------------------------------------- */
 
-enum { EARLY_COMPRESSED_MAX = 1 << 15 };     /* A command waits for that, and may be about many keys. */
+enum { EARLY_COMPRESS_MAX = 1 << 15 };  /* a command waits for the compression, and may have many keys */
 
-static int place_of(uint64_t walk) { return __builtin_ctzll(walk) - 1; }
+/* Return the index in `early_writes` of the lowest bit set in `snapshot_bit`. */
+static int snapshot_index(uint64_t snapshot_bit) { return __builtin_ctzll(snapshot_bit) - 1; }
 
-Early *rdb_early(const Slots *slots, uint64_t walk) { return slots->early[place_of(walk)]; }
+EarlyWrites *early_writes_get(const SlotTables *slots, uint64_t snapshot_bit) { return slots->early_writes[snapshot_index(snapshot_bit)]; }
 
-int rdb_keep_early(Slots *slots, uint64_t walk, const RdbForm *form) {
-    Early *early = calloc(1, sizeof *early);
+int early_writes_enable(SlotTables *slots, uint64_t snapshot_bit, const RdbOptions *options) {
+    EarlyWrites *early = calloc(1, sizeof *early);
     if (!early) return -1;
-    early->form = *form;
-    if (early->form.compress > EARLY_COMPRESSED_MAX) early->form.compress = EARLY_COMPRESSED_MAX;
-    slots->early[place_of(walk)] = early;
+    early->options = *options;
+    if (early->options.compress_max > EARLY_COMPRESS_MAX) early->options.compress_max = EARLY_COMPRESS_MAX;
+    slots->early_writes[snapshot_index(snapshot_bit)] = early;
     return 0;
 }
 
-void rdb_drop_early(Slots *slots, uint64_t walk) {
-    Early *early = rdb_early(slots, walk);
+void early_writes_free(SlotTables *slots, uint64_t snapshot_bit) {
+    EarlyWrites *early = early_writes_get(slots, snapshot_bit);
     if (!early) return;
-    free(early->out.at);
+    free(early->out.data);
     free(early);
-    slots->early[place_of(walk)] = NULL;
+    slots->early_writes[snapshot_index(snapshot_bit)] = NULL;
 }
 
-int rdb_write_early(Slots *slots, uint64_t *at) {
-    if (slots->walks & WORD_ADDRESS) return 0;
-    for (uint64_t bits = (*at ^ slots->walked) & slots->walks; bits; bits &= bits - 1) {
-        Early *early = rdb_early(slots, bits);
+int rdb_save_before_change(SlotTables *slots, uint64_t *bucket) {
+    if (slots->snapshot_bits & BUCKET_ADDRESS) return 0;
+    for (uint64_t bits = (*bucket ^ slots->visited_bits) & slots->snapshot_bits; bits; bits &= bits - 1) {
+        EarlyWrites *early = early_writes_get(slots, bits);
         if (!early) return 0;
-        if (rdb_write(&early->out, word_entry(*at), &early->form) <= 0) return -1;
-        early->keys++;
-        *at ^= bits & -bits;
+        if (rdb_write_key(&early->out, bucket_entry(*bucket), &early->options) <= 0) return -1;
+        early->key_count++;
+        *bucket ^= bits & -bits;
     }
     return 1;
 }

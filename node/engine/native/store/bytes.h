@@ -1,32 +1,37 @@
-/* Comparing and copying a few bytes. Most keys, names and values are so short that a call of the C library costs more than the
- * work: they are taken as two numbers, one from each end, which overlap in the middle. */
-#ifndef HASHSLOT_BYTES_H
-#define HASHSLOT_BYTES_H
+/* Inline comparison and copying of short byte strings. Most keys, names and values are so short that calling memcmp or
+ * memcpy costs more than the work itself, so they are handled as two integers, loaded from each end, that overlap in the
+ * middle. */
+#ifndef HASHSLOT_STORE_BYTES_H
+#define HASHSLOT_STORE_BYTES_H
 
 #include <stddef.h>
 #include <stdint.h>
 #include <string.h>
 
-static inline uint64_t load8(const void *at) { uint64_t v; memcpy(&v, at, 8); return v; }
-static inline uint64_t load4(const void *at) { uint32_t v; memcpy(&v, at, 4); return v; }
+/* Unaligned loads of 8 and 4 bytes. */
+static inline uint64_t load8(const void *ptr) { uint64_t v; memcpy(&v, ptr, 8); return v; }
+static inline uint64_t load4(const void *ptr) { uint32_t v; memcpy(&v, ptr, 4); return v; }
 
-/* A text of up to SHORT_MAX bytes. Two of one size are the same when their numbers are. */
+/* A string of up to SHORT_MAX bytes. Two strings of the same length are equal if both of their integers are equal. */
 enum { SHORT_MAX = 16 };
-typedef struct { uint64_t front, back; } Short;
+typedef struct { uint64_t front, back; } ShortString;
 
-static inline Short short_of(const char *text, size_t size) {
-    const uint8_t *at = (const uint8_t *)text;
-    if (size >= 8) return (Short){load8(at), load8(at + size - 8)};
-    if (size >= 4) return (Short){load4(at), load4(at + size - 4)};
-    return (Short){size ? (uint64_t)(at[0] << 16 | at[size >> 1] << 8 | at[size - 1]) : 0, 0};
+/* Load a string of at most SHORT_MAX bytes. */
+static inline ShortString load_short_string(const char *text, size_t size) {
+    const uint8_t *ptr = (const uint8_t *)text;
+    if (size >= 8) return (ShortString){load8(ptr), load8(ptr + size - 8)};
+    if (size >= 4) return (ShortString){load4(ptr), load4(ptr + size - 4)};
+    return (ShortString){size ? (uint64_t)(ptr[0] << 16 | ptr[size >> 1] << 8 | ptr[size - 1]) : 0, 0};
 }
 
-static inline int are_same(const char *one, const char *other, size_t size) {
-    if (size > SHORT_MAX) return !memcmp(one, other, size);
-    Short a = short_of(one, size), b = short_of(other, size);
+/* Return whether two strings of `size` bytes are equal. */
+static inline int bytes_equal(const char *first, const char *second, size_t size) {
+    if (size > SHORT_MAX) return !memcmp(first, second, size);
+    ShortString a = load_short_string(first, size), b = load_short_string(second, size);
     return a.front == b.front && a.back == b.back;
 }
 
+/* Copy `size` bytes like memcpy, without a library call for short strings. */
 static inline void copy_bytes(char *to, const char *from, size_t size) {
     if (size > SHORT_MAX) memcpy(to, from, size);
     else if (size >= 8) { memcpy(to, from, 8); memcpy(to + size - 8, from + size - 8, 8); }

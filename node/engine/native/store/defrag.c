@@ -1,77 +1,83 @@
-/* Moving what is left of many keys together, so that the memory of the others goes back to the system. An entry has one address
- * that leads to it, the word in its table, and nobody keeps it from one turn to the next: between turns it can be moved. */
+/* Defragmentation: compacts the entries that remain after many deletions, so that freed memory returns to the operating
+ * system. An entry can be moved between event-loop iterations, because its bucket then holds the only pointer to it. */
 #include "store/heap.h"
 #include "store/table.h"
 
-static Slots *first;        /* all there are */
-static Reader at;           /* how far a pass has come; at.slots NULL while there is none */
+static SlotTables *first;  /* head of the list of all registered tables */
+static TableIterator progress;  /* position of the current pass; progress.slots is NULL between passes */
 
-void slots_enter(Slots *s) {
-    s->before = NULL;
+void defrag_register(SlotTables *s) {
+    s->prev = NULL;
     s->next = first;
-    if (first) first->before = s;
+    if (first) first->prev = s;
     first = s;
-    s->entered = 1;
+    s->registered = 1;
 }
 
-static void go_on_with(Slots *s) { at = s ? reader_from(s, 0, s->count, 0) : (Reader){0}; }
+/* Continue the pass at the start of `s`, or end it if `s` is NULL. */
+static void continue_pass_at(SlotTables *s) { progress = s ? iterator_at(s, 0, s->count, 0) : (TableIterator){0}; }
 
-void slots_leave(Slots *s) {
-    if (!s->entered) return;
-    s->entered = 0;
-    if (s->before) s->before->next = s->next;
+void defrag_unregister(SlotTables *s) {
+    if (!s->registered) return;
+    s->registered = 0;
+    if (s->prev) s->prev->next = s->next;
     else first = s->next;
-    if (s->next) s->next->before = s->before;
-    if (at.slots == s) {
-        go_on_with(s->next);
-        if (!at.slots) heap_stay();
+    if (s->next) s->next->prev = s->prev;
+    if (progress.slots == s) {
+        continue_pass_at(s->next);
+        if (!progress.slots) heap_end_defrag();
     }
 }
 
-static void *moved(void *from, size_t size) {
-    void *to = heap_take(size);
+/* Move a block to a new allocation and return its address. Return the old address if out of memory. */
+static void *move_block(void *from, size_t size) {
+    void *to = heap_alloc(size);
     if (!to) return from;
     memcpy(to, from, size);
-    heap_give(from, size);
+    heap_free(from, size);
     return to;
 }
 
-/* Move the words of the leaf that a reader has just opened, and itself with them. Returns where `word` is then. */
-static uint64_t *move_words(Reader *r, uint64_t *word) {
-    uint64_t *before = r->leaf->words;
-    size_t size = r->leaf->size * sizeof *before;
-    if (!heap_is_leaving(before, size)) return word;
-    r->leaf->words = moved(before, size);
-    r->at = r->leaf->words + (r->at - before);
-    return r->leaf->words + (word - before);
+/* Move the bucket array of the leaf that the iterator has just opened, if it is being evacuated. Return the new address
+ * of `bucket`. */
+static uint64_t *move_buckets(TableIterator *it, uint64_t *bucket) {
+    uint64_t *old_buckets = it->leaf->buckets;
+    size_t size = it->leaf->size * sizeof *old_buckets;
+    if (!heap_should_move(old_buckets, size)) return bucket;
+    it->leaf->buckets = move_block(old_buckets, size);
+    it->next_bucket = it->leaf->buckets + (it->next_bucket - old_buckets);
+    return it->leaf->buckets + (bucket - old_buckets);
 }
 
-static void move_some(Reader *r) {
+/* Move the bucket arrays and entries that are being evacuated, until the iterator ends or uses up its budget. */
+static void move_entries(TableIterator *it) {
     const Table *leaf = NULL;
-    uint64_t *word;
-    while ((word = reader_next(r))) {
-        if (r->leaf != leaf) {
-            word = move_words(r, word);
-            leaf = r->leaf;
+    uint64_t *bucket;
+    while ((bucket = iterator_next(it))) {
+        if (it->leaf != leaf) {
+            bucket = move_buckets(it, bucket);
+            leaf = it->leaf;
         }
-        Entry *e = word_entry(*word);
-        if (((uintptr_t)e & 4095) == 16 && entry_bytes(e) > BLOCK_MAX) continue;      /* It is in no chunk, perhaps: heap.c. */
-        if (heap_is_leaving(e, 0)) *word = (*word & ~WORD_ADDRESS) | (uint64_t)(uintptr_t)moved(e, entry_bytes(e));
+        Entry *e = bucket_entry(*bucket);
+        /* A large block is not in a chunk: see store/heap.c. */
+        if (((uintptr_t)e & 4095) == 16 && entry_alloc_size(e) > BLOCK_MAX) continue;
+        if (heap_should_move(e, 0)) *bucket = (*bucket & ~BUCKET_ADDRESS) | (uint64_t)(uintptr_t)move_block(e, entry_alloc_size(e));
     }
 }
 
-int slots_gather(int64_t words) {
-    if (!at.slots) {
-        int64_t idle = heap_held - heap_live;
-        if (idle < LOOSE_LEAST || idle < heap_live / LOOSE_SHARE || !heap_choose()) return 0;
-        go_on_with(first);
+int defrag_tables(int64_t max_buckets) {
+    if (!progress.slots) {
+        int64_t wasted = heap_resident - heap_live;
+        if (wasted < DEFRAG_MIN_BYTES || wasted < heap_live / DEFRAG_MIN_DIVISOR || !heap_begin_defrag()) return 0;
+        continue_pass_at(first);
     }
-    if (at.slots) {
-        at = reader_from(at.slots, at.slot, at.end, at.hash);     /* Tables have changed since the last time. */
-        at.left = words;
-        move_some(&at);
-        if (at.slot >= at.end) go_on_with(at.slots->next);
+    if (progress.slots) {
+        /* The tables may have changed since the last step. */
+        progress = iterator_at(progress.slots, progress.slot, progress.end, progress.hash);
+        progress.budget = max_buckets;
+        move_entries(&progress);
+        if (progress.slot >= progress.end) continue_pass_at(progress.slots->next);
     }
-    if (!at.slots) heap_stay();
-    return at.slots != NULL;
+    if (!progress.slots) heap_end_defrag();
+    return progress.slots != NULL;
 }

@@ -1,107 +1,110 @@
-/* Choosing keys that go when memory is full: eviction.h says how. */
+/* Selection of keys to evict. store/eviction.h describes the method. */
 #include <stdlib.h>
 #include "store/eviction.h"
 
-enum { REMEMBERED = 16, WORDS_MAX = 1 << 15 };     /* so many words are looked at, at most, where few keys have a deadline */
+enum { POOL_SIZE = 16, SCAN_BUCKETS_MAX = 1 << 15 };  /* the second limits the search when few keys have an expiry time */
 
-/* What is remembered from one choice to the next. */
-struct Choice {
+/* The state that is retained between calls. */
+struct EvictionPool {
     int policy, count;
-    uint32_t slot;          /* where to go on */
+    uint32_t slot;  /* where sampling resumes, together with `hash` */
     uint64_t hash;
-    Candidate best[REMEMBERED];
+    EvictionCandidate candidates[POOL_SIZE];
 };
 
-static uint64_t worth_of(const Slots *s, const Entry *e, int policy) {
+/* Return the score of a key under `policy`. Keys with higher scores are evicted first. */
+static uint64_t eviction_score(const SlotTables *s, const Entry *e, int policy) {
     uint32_t clock = entry_clock(e);
-    switch (policy & ~ONLY_DUE) {
-    case LEAST_RECENT: return clock ? (s->clock - clock) & 0xffffff : 0xffffff;
-    case LEAST_FREQUENT: return 255 - frequency_of(s, clock);
-    default: return UINT64_MAX - (uint64_t)entry_deadline(e);
+    switch (policy & ~EVICT_VOLATILE) {
+    case EVICT_LRU: return clock ? (s->clock - clock) & 0xffffff : 0xffffff;
+    case EVICT_LFU: return 255 - decayed_frequency(s, clock);
+    default: return UINT64_MAX - (uint64_t)entry_expiry(e);
     }
 }
 
-/* Where the word of a candidate stands; NULL when its key has gone, or was used since. */
-static uint64_t *find_again(Slots *s, const Candidate *one, int policy) {
-    uint64_t hash = one->hash;
-    const Table *t = table_leaf(s->tables + one->slot, &hash);
+/* Return the bucket of a candidate, or NULL if its key has been deleted or accessed since it was sampled. */
+static uint64_t *find_candidate(SlotTables *s, const EvictionCandidate *candidate, int policy) {
+    uint64_t hash = candidate->hash;
+    const Table *t = table_leaf(s->tables + candidate->slot, &hash);
     if (!t->size) return NULL;
-    for (uint64_t *at = t->words + table_home(hash >> 48, t->size); *at && *at >> 48 <= hash >> 48; at++)
-        if (word_entry(*at) == one->entry) {
-            if (policy & ONLY_DUE && !(*at & WORD_DUE)) return NULL;
-            return worth_of(s, one->entry, policy) >= one->worth ? at : NULL;
+    for (uint64_t *bucket = t->buckets + table_home(hash >> 48, t->size); *bucket && *bucket >> 48 <= hash >> 48; bucket++)
+        if (bucket_entry(*bucket) == candidate->entry) {
+            if (policy & EVICT_VOLATILE && !(*bucket & BUCKET_HAS_EXPIRY)) return NULL;
+            return eviction_score(s, candidate->entry, policy) >= candidate->score ? bucket : NULL;
         }
     return NULL;
 }
 
-/* Remember a candidate if it is better than one of those that are, or there is room. */
-static void offer(struct Choice *choice, Candidate one) {
-    int least = 0;
-    for (int i = 0; i < choice->count; i++) {
-        if (choice->best[i].entry == one.entry) { choice->best[i] = one; return; }
-        if (choice->best[i].worth < choice->best[least].worth) least = i;
+/* Add a candidate to the pool if there is space or it scores higher than the worst one. */
+static void pool_add(struct EvictionPool *pool, EvictionCandidate candidate) {
+    int worst = 0;
+    for (int i = 0; i < pool->count; i++) {
+        if (pool->candidates[i].entry == candidate.entry) { pool->candidates[i] = candidate; return; }
+        if (pool->candidates[i].score < pool->candidates[worst].score) worst = i;
     }
-    if (choice->count < REMEMBERED) choice->best[choice->count++] = one;
-    else if (choice->best[least].worth < one.worth) choice->best[least] = one;
+    if (pool->count < POOL_SIZE) pool->candidates[pool->count++] = candidate;
+    else if (pool->candidates[worst].score < candidate.score) pool->candidates[worst] = candidate;
 }
 
-/* Go on behind the word that a reader gave last. Others of which as much of the hash is the same are left out this time. */
-static void step_over(struct Choice *choice, const Reader *r) {
-    uint64_t next = r->hash + (1ull << (48 - r->used));
-    choice->slot = r->slot + (next < r->hash);
-    choice->hash = next < r->hash ? 0 : next;
+/* Make sampling resume after the iterator's last bucket. Other keys with the same known hash bits are skipped in this
+ * round. */
+static void resume_after(struct EvictionPool *pool, const TableIterator *it) {
+    uint64_t next = it->hash + (1ull << (48 - it->hash_bits_used));
+    pool->slot = it->slot + (next < it->hash);
+    pool->hash = next < it->hash ? 0 : next;
 }
 
-/* The next key that may go, in a round without end; NULL when none is found. */
-static uint64_t *next_key(Slots *s, struct Choice *choice, const unsigned char *served, Reader *r) {
-    int64_t left = WORDS_MAX;
-    for (int rounds = 0; rounds < 2 && left > 0;) {
-        *r = reader_from(s, choice->slot, s->count, choice->hash);
-        r->asked = r->same = choice->policy & ONLY_DUE ? WORD_DUE : 0;
-        r->left = left;
-        uint64_t *at = reader_next(r);
-        while (at && served && !served[r->slot]) {
-            r->slot++;
-            r->hash = 0;
-            r->leaf = NULL;
-            at = reader_next(r);
+/* Return the bucket of the next evictable key, wrapping around at the end. Return NULL if none is found within the
+ * budget. */
+static uint64_t *sample_next_key(SlotTables *s, struct EvictionPool *pool, const unsigned char *served, TableIterator *it) {
+    int64_t budget = SCAN_BUCKETS_MAX;
+    for (int rounds = 0; rounds < 2 && budget > 0;) {
+        *it = iterator_at(s, pool->slot, s->count, pool->hash);
+        it->mask = it->match = pool->policy & EVICT_VOLATILE ? BUCKET_HAS_EXPIRY : 0;
+        it->budget = budget;
+        uint64_t *bucket = iterator_next(it);
+        while (bucket && served && !served[it->slot]) {
+            it->slot++;
+            it->hash = 0;
+            it->leaf = NULL;
+            bucket = iterator_next(it);
         }
-        left = r->left;
-        if (at) {
-            step_over(choice, r);
-            return at;
+        budget = it->budget;
+        if (bucket) {
+            resume_after(pool, it);
+            return bucket;
         }
-        choice->slot = r->slot;
-        choice->hash = r->hash;
-        if (r->slot < r->end) break;
-        choice->slot = 0;
-        choice->hash = 0;
+        pool->slot = it->slot;
+        pool->hash = it->hash;
+        if (it->slot < it->end) break;
+        pool->slot = 0;
+        pool->hash = 0;
         rounds++;
     }
     return NULL;
 }
 
-uint64_t *choose_to_evict(Slots *s, int policy, int samples, const unsigned char *served, Candidate *chosen) {
-    if (!s->choice && !(s->choice = calloc(1, sizeof *s->choice))) return NULL;
-    struct Choice *choice = s->choice;
-    if (choice->policy != policy) {
-        choice->policy = policy;
-        choice->count = 0;
+uint64_t *choose_to_evict(SlotTables *s, int policy, int samples, const unsigned char *served, EvictionCandidate *chosen) {
+    if (!s->eviction_pool && !(s->eviction_pool = calloc(1, sizeof *s->eviction_pool))) return NULL;
+    struct EvictionPool *pool = s->eviction_pool;
+    if (pool->policy != policy) {
+        pool->policy = policy;
+        pool->count = 0;
     }
-    Reader r;
-    uint64_t *at = NULL;
-    if ((policy & ~ONLY_DUE) == AT_RANDOM) {
-        if ((at = next_key(s, choice, served, &r))) *chosen = (Candidate){0, r.hash, word_entry(*at), r.slot};
-        return at;
+    TableIterator it;
+    uint64_t *bucket = NULL;
+    if ((policy & ~EVICT_VOLATILE) == EVICT_RANDOM) {
+        if ((bucket = sample_next_key(s, pool, served, &it))) *chosen = (EvictionCandidate){0, it.hash, bucket_entry(*bucket), it.slot};
+        return bucket;
     }
-    while (samples-- && (at = next_key(s, choice, served, &r)))
-        offer(choice, (Candidate){worth_of(s, word_entry(*at), policy), r.hash, word_entry(*at), r.slot});
-    while (choice->count) {
+    while (samples-- && (bucket = sample_next_key(s, pool, served, &it)))
+        pool_add(pool, (EvictionCandidate){eviction_score(s, bucket_entry(*bucket), policy), it.hash, bucket_entry(*bucket), it.slot});
+    while (pool->count) {
         int best = 0;
-        for (int i = 1; i < choice->count; i++) if (choice->best[i].worth > choice->best[best].worth) best = i;
-        *chosen = choice->best[best];
-        if ((at = find_again(s, chosen, policy)) && (!served || served[chosen->slot])) return at;
-        choice->best[best] = choice->best[--choice->count];
+        for (int i = 1; i < pool->count; i++) if (pool->candidates[i].score > pool->candidates[best].score) best = i;
+        *chosen = pool->candidates[best];
+        if ((bucket = find_candidate(s, chosen, policy)) && (!served || served[chosen->slot])) return bucket;
+        pool->candidates[best] = pool->candidates[--pool->count];
     }
     return NULL;
 }

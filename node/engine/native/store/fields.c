@@ -1,68 +1,68 @@
-/* Fields of big hashes and members of big sets: fields.h says what each of these does. */
+/* Fields of large hashes and members of large sets. store/fields.h documents the public functions. */
 #include "bridge/pyclass.h"
 #include "store/fields.h"
 #include "rdb/rdb.h"
 
-PyTypeObject *fields_class;
-Py_ssize_t fields_at;
+PyTypeObject *field_table_type;
+Py_ssize_t field_table_offset;
 
-static Class HOLDERS[] = {
+static ClassLayout OWNER_CLASSES[] = {
     {.module = "hashslot.node.types.hash", .name = "Hash", .slots = {"store"}},
     {.module = "hashslot.node.types.set", .name = "Set", .slots = {"store"}},
 };
 
-Slots *fields_in(const Entry *e) {
+SlotTables *entry_field_table(const Entry *e) {
     for (int i = 0; i < 2; i++) {
-        PyObject *holder = entry_instance(e, &HOLDERS[i]);
-        if (holder) return fields_of(slot_get(holder, &HOLDERS[i], 0));
+        PyObject *owner = entry_instance(e, &OWNER_CLASSES[i]);
+        if (owner) return as_field_table(attr_get(owner, &OWNER_CLASSES[i], 0));
     }
     return NULL;
 }
 
-Entry *field_find(const Slots *fields, const Text *name) {
-    uint64_t *at = table_find(fields->tables, hash_of(name->at, name->size), name->at, name->size);
-    return at ? word_entry(*at) : NULL;
+Entry *field_find(const SlotTables *fields, const Slice *name) {
+    uint64_t *bucket = table_find(fields->tables, hash_bytes(name->data, name->size), name->data, name->size);
+    return bucket ? bucket_entry(*bucket) : NULL;
 }
 
-/* A field is about to change: whoever reads all of them as they were (FieldsWalk in walks.pxi) has it from here on. */
-static void keep_for_walks(Slots *fields, uint64_t *at) {
-    const Entry *e = word_entry(*at);
-    size_t sizes[2] = {entry_key_size(e), entry_size(e)};
-    for (uint64_t bits = (*at ^ fields->walked) & fields->walks; bits; bits &= bits - 1) {
-        Early *early = rdb_early(fields, bits);
-        if (buffer_add(&early->out, (const char *)sizes, sizeof sizes) || buffer_add(&early->out, entry_key(e), sizes[0] + sizes[1]))
-            early->keys = -1;           /* What is left can not be read any more, and the walk will say so. */
-        *at ^= bits & -bits;
+/* Copy a field that is about to change for each FieldTableSnapshot (rdb/snapshot.pxi) that has not visited it yet. */
+static void save_for_snapshots(SlotTables *fields, uint64_t *bucket) {
+    const Entry *e = bucket_entry(*bucket);
+    size_t sizes[2] = {entry_key_size(e), entry_value_size(e)};
+    for (uint64_t bits = (*bucket ^ fields->visited_bits) & fields->snapshot_bits; bits; bits &= bits - 1) {
+        EarlyWrites *early = early_writes_get(fields, bits);
+        if (buffer_append(&early->out, (const char *)sizes, sizeof sizes) || buffer_append(&early->out, entry_key(e), sizes[0] + sizes[1]))
+            early->key_count = -1;  /* the snapshot is incomplete, and raises MemoryError when it is read */
+        *bucket ^= bits & -bits;
     }
 }
 
-int field_put(Slots *fields, const Text *name, const Text *value) {
-    uint64_t hash = hash_of(name->at, name->size), *at = table_find(fields->tables, hash, name->at, name->size);
-    if (at && fields->walks) keep_for_walks(fields, at);
-    if (at && entry_size(word_entry(*at)) == value->size) {
-        memcpy(entry_value(word_entry(*at)), value->at, value->size);
+int field_set(SlotTables *fields, const Slice *name, const Slice *value) {
+    uint64_t hash = hash_bytes(name->data, name->size), *pos = table_find(fields->tables, hash, name->data, name->size);
+    if (pos && fields->snapshot_bits) save_for_snapshots(fields, pos);
+    if (pos && entry_value_size(bucket_entry(*pos)) == value->size) {
+        memcpy(entry_value(bucket_entry(*pos)), value->data, value->size);
         return 0;
     }
-    Entry *made = entry_make(name->at, name->size, TEXT, value->size, -1);
-    if (!made) return -1;
-    memcpy(entry_value(made), value->at, value->size);
-    if (at) {
-        Entry *before = word_entry(*at);
-        table_replace(fields, at, made);
-        entry_release(before);
+    Entry *new_entry = entry_new(name->data, name->size, STRING, value->size, -1);
+    if (!new_entry) return -1;
+    memcpy(entry_value(new_entry), value->data, value->size);
+    if (pos) {
+        Entry *old = bucket_entry(*pos);
+        table_replace(fields, pos, new_entry);
+        entry_free_memory(old);
         return 0;
     }
-    if (!table_put(fields, fields->tables, hash, made)) return 1;
-    entry_release(made);
+    if (!table_insert(fields, fields->tables, hash, new_entry)) return 1;
+    entry_free_memory(new_entry);
     return -1;
 }
 
-int field_remove(Slots *fields, const Text *name) {
-    uint64_t hash = hash_of(name->at, name->size), *at = table_find(fields->tables, hash, name->at, name->size);
-    if (!at) return 0;
-    if (fields->walks) keep_for_walks(fields, at);
-    Entry *gone = word_entry(*at);
-    table_take(fields, fields->tables, hash, at);
-    entry_release(gone);
+int field_remove(SlotTables *fields, const Slice *name) {
+    uint64_t hash = hash_bytes(name->data, name->size), *pos = table_find(fields->tables, hash, name->data, name->size);
+    if (!pos) return 0;
+    if (fields->snapshot_bits) save_for_snapshots(fields, pos);
+    Entry *removed = bucket_entry(*pos);
+    table_remove(fields, fields->tables, hash, pos);
+    entry_free_memory(removed);
     return 1;
 }

@@ -1,29 +1,31 @@
-/* Big hashes and sets: a Python object of node/types/ whose `store` is a Fields (fields.pxi), a table like that of the keys.
- * Fields are its keys, their values are texts; a set's members are fields with empty ones. */
-#ifndef HASHSLOT_FIELDS_H
-#define HASHSLOT_FIELDS_H
+/* Large hashes and sets. Their Python object (node/types/) has a FieldTable (store/fields.pxi) as its store: the same
+ * kind of table as the keyspace, with fields as keys and strings as values. The members of a set are fields with empty
+ * values. */
+#ifndef HASHSLOT_STORE_FIELDS_H
+#define HASHSLOT_STORE_FIELDS_H
 #include "commands/handler.h"
 
-/* The class Fields, and where its Slots lie in an object of it: core.pyx says so at import. */
-extern PyTypeObject *fields_class;
-extern Py_ssize_t fields_at;
+/* The FieldTable type and the offset of SlotTables in its instances. store/fields.pxi sets both at import. */
+extern PyTypeObject *field_table_type;
+extern Py_ssize_t field_table_offset;
 
-/* The table of a big collection; NULL when its store is something else. */
-static inline Slots *fields_of(PyObject *store) {
-    return Py_TYPE(store) == fields_class ? (Slots *)(void *)((char *)store + fields_at) : NULL;
+/* Return the table in `store`, or NULL if `store` is not a FieldTable. */
+static inline SlotTables *as_field_table(PyObject *store) {
+    return Py_TYPE(store) == field_table_type ? (SlotTables *)(void *)((char *)store + field_table_offset) : NULL;
 }
 
-/* The table of what a key has; NULL when that is no big hash or set. */
-Slots *fields_in(const Entry *e);
+/* Return the table of the large hash or set in an entry, or NULL if the entry holds anything else. */
+SlotTables *entry_field_table(const Entry *e);
 
-/* The entry of a field; NULL when it is not there. */
-Entry *field_find(const Slots *fields, const Text *name);
-/* Set a field. How many are new, 0 or 1; -1 without memory, and nothing has changed. */
-int field_put(Slots *fields, const Text *name, const Text *value);
-/* Remove a field. How many were there, 0 or 1. */
-int field_remove(Slots *fields, const Text *name);
+/* Return the entry of a field, or NULL if the field does not exist. */
+Entry *field_find(const SlotTables *fields, const Slice *name);
+/* Set a field. Return 1 if it is new, 0 if it existed, or -1 if out of memory (nothing is changed). */
+int field_set(SlotTables *fields, const Slice *name, const Slice *value);
+/* Remove a field. Return 1 if it existed, otherwise 0. */
+int field_remove(SlotTables *fields, const Slice *name);
 
-static inline Text field_name(const Entry *e) { return (Text){entry_key(e), entry_key_size(e)}; }
-static inline Text field_value(const Entry *e) { return (Text){entry_value(e), entry_size(e)}; }
+/* The name and the value in a field's entry. */
+static inline Slice field_name(const Entry *e) { return (Slice){entry_key(e), entry_key_size(e)}; }
+static inline Slice field_value(const Entry *e) { return (Slice){entry_value(e), entry_value_size(e)}; }
 
 #endif

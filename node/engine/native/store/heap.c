@@ -1,10 +1,10 @@
-/* Memory for tables and their entries: heap.h says what each of these does. */
+/* The allocator for tables and entries. store/heap.h documents the public functions. */
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
 #include "store/heap.h"
 
-int64_t heap_live, heap_held;
+int64_t heap_live, heap_resident;
 
 #ifndef MAP_ANONYMOUS
 #define MAP_ANONYMOUS MAP_ANON
@@ -13,246 +13,264 @@ int64_t heap_live, heap_held;
 #define MAP_POPULATE 0
 #endif
 
-/* Sizes --------------------------------------------------------------------------------------------------------------- */
+/* Size classes ---------------------------------------------------------------------------------------------------------- */
 
-enum { FINE = 64, CLASSES = FINE + 6 * 8 };     /* steps of 16 bytes up to 1 KB, then eight for each doubling */
+/* Steps of 16 bytes up to 1 KB, then eight classes per doubling. */
+enum { FINE_CLASSES = 64, CLASSES = FINE_CLASSES + 6 * 8 };
 
-static inline unsigned class_of(size_t size) {
-    if (size <= FINE * 16) return size ? (unsigned)((size - 1) >> 4) : 0;
+/* Return the size class for a request of `size` bytes. */
+static inline unsigned size_class(size_t size) {
+    if (size <= FINE_CLASSES * 16) return size ? (unsigned)((size - 1) >> 4) : 0;
     unsigned top = 63 - (unsigned)__builtin_clzll(size - 1);
-    return FINE + (top - 10) * 8 + (unsigned)((size - 1) >> (top - 3)) - 8;
+    return FINE_CLASSES + (top - 10) * 8 + (unsigned)((size - 1) >> (top - 3)) - 8;
 }
 
-static inline size_t size_of(unsigned class) {
-    if (class < FINE) return (class + 1) * 16;
-    return (size_t)((class - FINE) % 8 + 9) << ((class - FINE) / 8 + 7);
+/* Return the block size of a size class. */
+static inline size_t class_size(unsigned class) {
+    if (class < FINE_CLASSES) return (class + 1) * 16;
+    return (size_t)((class - FINE_CLASSES) % 8 + 9) << ((class - FINE_CLASSES) / 8 + 7);
 }
 
-/* Mappings ------------------------------------------------------------------------------------------------------------ */
+/* Large blocks ---------------------------------------------------------------------------------------------------------- */
 
-enum { PAGE = 4096, HEAD = 16 };    /* What is mapped begins with how it was got: MAPPED, or ALIGNED when there are no more maps. */
+/* The header records the origin: MAPPED, or ALIGNED (posix_memalign) if mmap failed. */
+enum { PAGE = 4096, MAPPING_HEADER = 16 };
 enum { MAPPED = 1, ALIGNED = 2 };
 
-static size_t mapped_size(size_t size) { return (size + HEAD + PAGE - 1) & ~(size_t)(PAGE - 1); }
+/* Return the size of the mapping for a large block: its header plus `size`, in whole pages. */
+static size_t mapped_size(size_t size) { return (size + MAPPING_HEADER + PAGE - 1) & ~(size_t)(PAGE - 1); }
 
-static void *map(size_t size, int flags) {
-    void *at = mmap(NULL, size, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS | flags, -1, 0);
-    return at == MAP_FAILED ? NULL : at;
+/* Map anonymous memory. Return NULL on failure. */
+static void *map_pages(size_t size, int flags) {
+    void *ptr = mmap(NULL, size, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS | flags, -1, 0);
+    return ptr == MAP_FAILED ? NULL : ptr;
 }
 
-static void unmap(void *at, size_t size) {
-    if (munmap(at, size)) madvise(at, size, MADV_DONTNEED);     /* The system has no room to note one more gap. */
+/* Return memory to the operating system. */
+static void unmap_pages(void *ptr, size_t size) {
+    if (munmap(ptr, size)) madvise(ptr, size, MADV_DONTNEED);  /* munmap fails at the limit on the number of mappings */
 }
 
-static void *take_mapping(size_t size) {
-    size_t whole = mapped_size(size);
-    uint64_t how = MAPPED;
-    void *at = map(whole, MAP_POPULATE);
-    if (!at) {
-        how = ALIGNED;
-        if (posix_memalign(&at, PAGE, whole)) return NULL;
+/* Allocate a block larger than BLOCK_MAX. Return NULL if out of memory. */
+static void *alloc_large(size_t size) {
+    size_t total = mapped_size(size);
+    uint64_t origin = MAPPED;
+    void *ptr = map_pages(total, MAP_POPULATE);
+    if (!ptr) {
+        origin = ALIGNED;
+        if (posix_memalign(&ptr, PAGE, total)) return NULL;
     }
-    memcpy(at, &how, sizeof how);
-    heap_live += (int64_t)whole;
-    heap_held += (int64_t)whole;
-    return (char *)at + HEAD;
+    memcpy(ptr, &origin, sizeof origin);
+    heap_live += (int64_t)total;
+    heap_resident += (int64_t)total;
+    return (char *)ptr + MAPPING_HEADER;
 }
 
-static void give_mapping(void *block, size_t size) {
-    uint64_t how;
-    void *at = (char *)block - HEAD;
-    memcpy(&how, at, sizeof how);
+/* Free a block from alloc_large. */
+static void free_large(void *block, size_t size) {
+    uint64_t origin;
+    void *ptr = (char *)block - MAPPING_HEADER;
+    memcpy(&origin, ptr, sizeof origin);
     heap_live -= (int64_t)mapped_size(size);
-    heap_held -= (int64_t)mapped_size(size);
-    if (how == MAPPED) unmap(at, mapped_size(size));
-    else free(at);
+    heap_resident -= (int64_t)mapped_size(size);
+    if (origin == MAPPED) unmap_pages(ptr, mapped_size(size));
+    else free(ptr);
 }
 
-size_t heap_room(size_t size) { return size > BLOCK_MAX ? mapped_size(size) : size_of(class_of(size)); }
+size_t heap_block_size(size_t size) { return size > BLOCK_MAX ? mapped_size(size) : class_size(size_class(size)); }
 
-static int64_t lent;
+static int64_t external_bytes;
 
-void heap_lend(size_t size) {
-    lent += (int64_t)size;
+void heap_add_external(size_t size) {
+    external_bytes += (int64_t)size;
     heap_live += (int64_t)size;
-    heap_held += (int64_t)size;
+    heap_resident += (int64_t)size;
 }
 
-void heap_settle(void) {
-    heap_live -= lent;
-    heap_held -= lent;
-    lent = 0;
+void heap_reset_external(void) {
+    heap_live -= external_bytes;
+    heap_resident -= external_bytes;
+    external_bytes = 0;
 }
 
-void *heap_take_zeros(size_t size) {
-    void *block = heap_take(size);
+void *heap_alloc_zeroed(size_t size) {
+    void *block = heap_alloc(size);
     return block ? memset(block, 0, size) : NULL;
 }
 
 #ifdef __SANITIZE_ADDRESS__
-/* Every block for itself, so that whoever reads behind one is caught; all of them leave whenever some are asked to. */
+/* Under AddressSanitizer every block comes from malloc, so that overruns are caught, and defragmentation moves all
+ * blocks. */
 
-static int leaving;
+static int evacuating;
 
-void *heap_take(size_t size) {
-    if (size > BLOCK_MAX) return take_mapping(size);
+void *heap_alloc(size_t size) {
+    if (size > BLOCK_MAX) return alloc_large(size);
     void *block = malloc(size);
-    if (block) heap_live += (int64_t)heap_room(size), heap_held += (int64_t)heap_room(size);
+    if (block) heap_live += (int64_t)heap_block_size(size), heap_resident += (int64_t)heap_block_size(size);
     return block;
 }
 
-void heap_give(void *block, size_t size) {
+void heap_free(void *block, size_t size) {
     if (!block) return;
-    if (size > BLOCK_MAX) { give_mapping(block, size); return; }
-    heap_live -= (int64_t)heap_room(size), heap_held -= (int64_t)heap_room(size);
+    if (size > BLOCK_MAX) { free_large(block, size); return; }
+    heap_live -= (int64_t)heap_block_size(size), heap_resident -= (int64_t)heap_block_size(size);
     free(block);
 }
 
-int heap_choose(void) { return leaving = 1; }
-int heap_is_leaving(const void *block, size_t size) { return leaving && size <= BLOCK_MAX; }
-void heap_stay(void) { leaving = 0; }
+int heap_begin_defrag(void) { return evacuating = 1; }
+int heap_should_move(const void *block, size_t size) { return evacuating && size <= BLOCK_MAX; }
+void heap_end_defrag(void) { evacuating = 0; }
 
 #else
 
-/* Chunks -------------------------------------------------------------------------------------------------------------- */
+/* Chunks ---------------------------------------------------------------------------------------------------------------- */
 
-/* Its blocks stand behind it. freed: those that were given back, each with the address of the next in it. touched: up to where
- * there were blocks yet; what is behind has cost nothing so far. */
+/* The header of a chunk, followed by its blocks.
+ *
+ * free_list: freed blocks, each of which stores the address of the next.
+ * touched: the offset up to which blocks have ever been allocated. Memory after it is not resident yet. */
 typedef struct Chunk {
-    struct Chunk *next, *before;
-    void *freed;
-    uint32_t touched, size, live, room, class;
-    int leaves;
+    struct Chunk *next, *prev;
+    void *free_list;
+    uint32_t unflushed_commands, size, live, capacity, class;
+    int is_evacuating;
 } Chunk;
 
-enum { FIRST = 64, LITTLE = 65536 };
+enum { CHUNK_HEADER = 64, RETAIN_MAX = 65536 };
 
-typedef char the_head_has_room[sizeof(Chunk) <= FIRST ? 1 : -1];
+typedef char chunk_header_fits[sizeof(Chunk) <= CHUNK_HEADER ? 1 : -1];
 
-static Chunk *open_chunks[CLASSES];     /* those with a free block */
-static Chunk *leaving;                  /* those that are to become free */
+static Chunk *open_chunks[CLASSES];  /* per size class, the chunks that have a free block */
+static Chunk *evacuating;  /* the chunks that defragmentation is emptying */
 
-static inline Chunk *chunk_of(const void *block) { return (Chunk *)((uintptr_t)block & ~(uintptr_t)(CHUNK_SIZE - 1)); }
+/* Return the chunk that contains a block. */
+static inline Chunk *containing_chunk(const void *block) { return (Chunk *)((uintptr_t)block & ~(uintptr_t)(CHUNK_SIZE - 1)); }
 
-static void link_to(Chunk **list, Chunk *chunk) {
-    chunk->before = NULL;
+/* Insert a chunk at the head of a doubly linked list. */
+static void chunk_list_add(Chunk **list, Chunk *chunk) {
+    chunk->prev = NULL;
     chunk->next = *list;
-    if (chunk->next) chunk->next->before = chunk;
+    if (chunk->next) chunk->next->prev = chunk;
     *list = chunk;
 }
 
-static void unlink_from(Chunk **list, Chunk *chunk) {
-    if (chunk->before) chunk->before->next = chunk->next;
+/* Remove a chunk from a doubly linked list. */
+static void chunk_list_remove(Chunk **list, Chunk *chunk) {
+    if (chunk->prev) chunk->prev->next = chunk->next;
     else *list = chunk->next;
-    if (chunk->next) chunk->next->before = chunk->before;
+    if (chunk->next) chunk->next->prev = chunk->prev;
 }
 
-/* A new chunk, at an address that is a multiple of its size. */
+/* Map memory for a chunk, aligned to CHUNK_SIZE. Return NULL on failure. */
 static Chunk *map_chunk(void) {
-    char *at = map(CHUNK_SIZE, 0);
-    if (at && chunk_of(at) != (Chunk *)at) {
-        unmap(at, CHUNK_SIZE);
-        at = map(2 * CHUNK_SIZE, 0);
-        if (!at) return NULL;
-        char *aligned = (char *)chunk_of(at + CHUNK_SIZE - 1);
-        if (aligned > at) unmap(at, (size_t)(aligned - at));
-        unmap(aligned + CHUNK_SIZE, (size_t)(at + CHUNK_SIZE - aligned));
-        at = aligned;
+    char *ptr = map_pages(CHUNK_SIZE, 0);
+    if (ptr && containing_chunk(ptr) != (Chunk *)ptr) {
+        unmap_pages(ptr, CHUNK_SIZE);
+        ptr = map_pages(2 * CHUNK_SIZE, 0);
+        if (!ptr) return NULL;
+        char *aligned = (char *)containing_chunk(ptr + CHUNK_SIZE - 1);
+        if (aligned > ptr) unmap_pages(ptr, (size_t)(aligned - ptr));
+        unmap_pages(aligned + CHUNK_SIZE, (size_t)(ptr + CHUNK_SIZE - aligned));
+        ptr = aligned;
     }
 #ifdef MADV_NOHUGEPAGE
-    if (at) madvise(at, CHUNK_SIZE, MADV_NOHUGEPAGE);   /* Of most chunks only the beginning is used at first. */
+    if (ptr) madvise(ptr, CHUNK_SIZE, MADV_NOHUGEPAGE);  /* most chunks start out mostly unused */
 #endif
-    return (Chunk *)at;
+    return (Chunk *)ptr;
 }
 
-static Chunk *open_chunk(unsigned class) {
+/* Create an empty chunk for a size class and add it to `open_chunks`. Return NULL if out of memory. */
+static Chunk *new_chunk(unsigned class) {
     Chunk *chunk = map_chunk();
     if (!chunk) return NULL;
-    uint32_t size = (uint32_t)size_of(class);
-    *chunk = (Chunk){.touched = FIRST, .size = size, .room = (CHUNK_SIZE - FIRST) / size, .class = class};
-    link_to(&open_chunks[class], chunk);
+    uint32_t size = (uint32_t)class_size(class);
+    *chunk = (Chunk){.unflushed_commands = CHUNK_HEADER, .size = size, .capacity = (CHUNK_SIZE - CHUNK_HEADER) / size, .class = class};
+    chunk_list_add(&open_chunks[class], chunk);
     return chunk;
 }
 
-void *heap_take(size_t size) {
-    if (size > BLOCK_MAX) return take_mapping(size);
-    unsigned class = class_of(size);
+void *heap_alloc(size_t size) {
+    if (size > BLOCK_MAX) return alloc_large(size);
+    unsigned class = size_class(size);
     Chunk *chunk = open_chunks[class];
-    if (!chunk && !(chunk = open_chunk(class))) return NULL;
-    void *block = chunk->freed;
-    if (block) memcpy(&chunk->freed, block, sizeof block);
+    if (!chunk && !(chunk = new_chunk(class))) return NULL;
+    void *block = chunk->free_list;
+    if (block) memcpy(&chunk->free_list, block, sizeof block);
     else {
-        block = (char *)chunk + chunk->touched;
-        chunk->touched += chunk->size;
-        heap_held += chunk->size;
+        block = (char *)chunk + chunk->unflushed_commands;
+        chunk->unflushed_commands += chunk->size;
+        heap_resident += chunk->size;
     }
     heap_live += chunk->size;
-    if (++chunk->live == chunk->room) unlink_from(&open_chunks[class], chunk);
+    if (++chunk->live == chunk->capacity) chunk_list_remove(&open_chunks[class], chunk);
     return block;
 }
 
-/* Nobody has a block of this chunk any more. One of its kind is kept while it is small: the next block will come. */
-static void leave_chunk(Chunk *chunk) {
-    Chunk **list = chunk->leaves ? &leaving : &open_chunks[chunk->class];
-    heap_held -= chunk->touched - FIRST;
-    if (!chunk->leaves && chunk->touched <= LITTLE && *list == chunk && !chunk->next) {
-        chunk->freed = NULL;
-        chunk->touched = FIRST;
+/* Unmap an empty chunk. The only open chunk of a size class is retained if little of it was touched, as it will be needed
+ * again. */
+static void release_chunk(Chunk *chunk) {
+    Chunk **list = chunk->is_evacuating ? &evacuating : &open_chunks[chunk->class];
+    heap_resident -= chunk->unflushed_commands - CHUNK_HEADER;
+    if (!chunk->is_evacuating && chunk->unflushed_commands <= RETAIN_MAX && *list == chunk && !chunk->next) {
+        chunk->free_list = NULL;
+        chunk->unflushed_commands = CHUNK_HEADER;
         return;
     }
-    unlink_from(list, chunk);
-    unmap(chunk, CHUNK_SIZE);
+    chunk_list_remove(list, chunk);
+    unmap_pages(chunk, CHUNK_SIZE);
 }
 
-void heap_give(void *block, size_t size) {
+void heap_free(void *block, size_t size) {
     if (!block) return;
-    if (size > BLOCK_MAX) { give_mapping(block, size); return; }
-    Chunk *chunk = chunk_of(block);
-    memcpy(block, &chunk->freed, sizeof block);
-    chunk->freed = block;
+    if (size > BLOCK_MAX) { free_large(block, size); return; }
+    Chunk *chunk = containing_chunk(block);
+    memcpy(block, &chunk->free_list, sizeof block);
+    chunk->free_list = block;
     heap_live -= chunk->size;
-    if (chunk->live-- == chunk->room) link_to(&open_chunks[chunk->class], chunk);
-    if (!chunk->live) leave_chunk(chunk);
+    if (chunk->live-- == chunk->capacity) chunk_list_add(&open_chunks[chunk->class], chunk);
+    if (!chunk->live) release_chunk(chunk);
 }
 
-/* Moving together ------------------------------------------------------------------------------------------------------ */
+/* Defragmentation ------------------------------------------------------------------------------------------------------- */
 
-enum { FILLS = 16 };
+enum { FILL_LEVELS = 16 };
 
-static unsigned fill_of(const Chunk *one) { return (unsigned)((uint64_t)one->live * FILLS / one->room); }
+/* Return how full a chunk is, in sixteenths. */
+static unsigned fill_level(const Chunk *chunk) { return (unsigned)((uint64_t)chunk->live * FILL_LEVELS / chunk->capacity); }
 
-/* Of one size: as many chunks leave as the free blocks would fill, the emptiest ones. */
-static void choose_of(unsigned class) {
-    uint64_t with[FILLS] = {0}, idle = 0;
-    for (Chunk *one = open_chunks[class]; one; one = one->next) {
-        with[fill_of(one)]++;
-        idle += one->room - one->live;
+/* Mark the emptiest chunks of a size class for evacuation: as many as its free blocks add up to. */
+static void select_for_evacuation(unsigned class) {
+    uint64_t chunks_by_fill[FILL_LEVELS] = {0}, free_blocks = 0;
+    for (Chunk *chunk = open_chunks[class]; chunk; chunk = chunk->next) {
+        chunks_by_fill[fill_level(chunk)]++;
+        free_blocks += chunk->capacity - chunk->live;
     }
-    uint64_t left = idle / ((CHUNK_SIZE - FIRST) / size_of(class));
-    for (unsigned fill = 0; left; fill++)
-        for (Chunk *one = with[fill] ? open_chunks[class] : NULL, *next; one && left; one = next) {
-            next = one->next;
-            if (fill_of(one) != fill) continue;
-            unlink_from(&open_chunks[class], one);
-            link_to(&leaving, one);
-            one->leaves = 1;
-            left--;
+    uint64_t remaining = free_blocks / ((CHUNK_SIZE - CHUNK_HEADER) / class_size(class));
+    for (unsigned fill = 0; remaining; fill++)
+        for (Chunk *chunk = chunks_by_fill[fill] ? open_chunks[class] : NULL, *next; chunk && remaining; chunk = next) {
+            next = chunk->next;
+            if (fill_level(chunk) != fill) continue;
+            chunk_list_remove(&open_chunks[class], chunk);
+            chunk_list_add(&evacuating, chunk);
+            chunk->is_evacuating = 1;
+            remaining--;
         }
 }
 
-int heap_choose(void) {
-    for (unsigned class = 0; class < CLASSES; class++) choose_of(class);
-    return leaving != NULL;
+int heap_begin_defrag(void) {
+    for (unsigned class = 0; class < CLASSES; class++) select_for_evacuation(class);
+    return evacuating != NULL;
 }
 
-int heap_is_leaving(const void *block, size_t size) { return size <= BLOCK_MAX && chunk_of(block)->leaves; }
+int heap_should_move(const void *block, size_t size) { return size <= BLOCK_MAX && containing_chunk(block)->is_evacuating; }
 
-void heap_stay(void) {
-    while (leaving) {
-        Chunk *chunk = leaving;
-        unlink_from(&leaving, chunk);
-        chunk->leaves = 0;
-        link_to(&open_chunks[chunk->class], chunk);
+void heap_end_defrag(void) {
+    while (evacuating) {
+        Chunk *chunk = evacuating;
+        chunk_list_remove(&evacuating, chunk);
+        chunk->is_evacuating = 0;
+        chunk_list_add(&open_chunks[chunk->class], chunk);
     }
 }
 #endif

@@ -1,12 +1,10 @@
-/* Memory for tables and their entries, of which it is always known how much there is.
+/* The allocator for tables and entries. It always knows exactly how much memory is in use.
  *
- * Blocks of about one size stand together in chunks of 256 KB, as many as are needed: nothing is written in front of a
- * block, and whoever gives one back says how large it is. Where many were given back, those that are left can be moved
- * together (moving.c), so that whole chunks become free and return to the system. A block above BLOCK_MAX is a mapping of its
- * own. All of this is called by one thread at a time: the one that holds Python's lock.
- */
-#ifndef HASHSLOT_HEAP_H
-#define HASHSLOT_HEAP_H
+ * Blocks of one size class share chunks of 256 KB. A block has no header, so the caller passes its size when freeing it.
+ * After many blocks have been freed, the remaining ones can be compacted (store/defrag.c), so that whole chunks return to
+ * the operating system. A block larger than BLOCK_MAX gets its own mapping. Not thread-safe: callers hold the GIL. */
+#ifndef HASHSLOT_STORE_HEAP_H
+#define HASHSLOT_STORE_HEAP_H
 
 #include <stddef.h>
 #include <stdint.h>
@@ -14,25 +12,28 @@
 #define BLOCK_MAX 65536u
 #define CHUNK_SIZE (1u << 18)
 
-extern int64_t heap_live;    /* bytes in blocks that somebody has, as large as they really are */
-extern int64_t heap_held;    /* the same with the free ones in between: what the system has given */
+extern int64_t heap_live;  /* bytes in allocated blocks, rounded up to their size class */
+extern int64_t heap_resident;  /* heap_live plus the free blocks in between: what the operating system has provided */
 
-/* A block whose address ends in four zero bits; NULL without memory. */
-void *heap_take(size_t size);
-/* The same, filled with zeros. */
-void *heap_take_zeros(size_t size);
-/* Give a block back, of the size that was asked for. NULL is none. */
-void heap_give(void *block, size_t size);
-/* So many bytes were taken elsewhere for a value. They count as ours until `heap_settle`, when the process is measured. */
-void heap_lend(size_t size);
-void heap_settle(void);
-/* How many bytes a block of this size takes. */
-size_t heap_room(size_t size);
+/* Allocate a 16-byte aligned block. Return NULL if out of memory. */
+void *heap_alloc(size_t size);
+/* Like heap_alloc, but fill the block with zeros. */
+void *heap_alloc_zeroed(size_t size);
+/* Free a block. `size` is the size that was requested for it. Does nothing for NULL. */
+void heap_free(void *block, size_t size);
+/* Count `size` bytes that were allocated elsewhere for a value as heap usage, until the process is next measured. */
+void heap_add_external(size_t size);
+/* Stop counting the bytes from heap_add_external. Called when the process's memory is measured. */
+void heap_reset_external(void);
+/* Return how many bytes a block of the requested `size` really takes. */
+size_t heap_block_size(size_t size);
 
-/* Choose chunks that are to become free, as far as the other ones have room for what is in them. Returns whether there are any:
- * then whoever has blocks moves those that `heap_is_leaving` names, and says `heap_stay` at the end. */
-int heap_choose(void);
-int heap_is_leaving(const void *block, size_t size);
-void heap_stay(void);
+/* Select chunks to evacuate, as many as the other chunks can absorb. Return whether there are any. If so, the caller
+ * moves each block for which heap_should_move is true and then calls heap_end_defrag. */
+int heap_begin_defrag(void);
+/* Return whether a block is in a chunk that is being evacuated. */
+int heap_should_move(const void *block, size_t size);
+/* Make the selected chunks that are not empty yet available for allocation again. */
+void heap_end_defrag(void);
 
 #endif

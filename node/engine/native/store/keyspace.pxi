@@ -1,4 +1,5 @@
-# The keyspace as Python's handlers see it: mappings over the native tables, which behave as dicts.
+# The keyspace as Python handlers see it: the native tables of one database, with the same interface as
+# node/engine/dict_keyspace.py.
 
 from libc.stdlib cimport calloc, free, realloc
 from libc.string cimport memcpy
@@ -21,125 +22,128 @@ cdef extern from *:
 cdef extern from "Python.h":
     Py_ssize_t Py_REFCNT(object value)
 
-# As secret as the hashes of Python's own dicts, and as repeatable: PYTHONHASHSEED says.
+# Derived from Python's own hash, so the seed is equally secret and PYTHONHASHSEED makes it reproducible.
 hash_seed[0], hash_seed[1] = [hash(name) & 0xffffffffffffffff | 1 for name in (b"one seed", b"another seed")]
 
-# What packs small collections -------------------------------------------------------------------------------------------
+# Conversion between entries and Python values ------------------------------------------------------------------------------
 
 KIND_HASH, KIND_SET, KIND_LIST, KIND_ZSET, KIND_STREAM = HASH, SET, LIST, ZSET, STREAM
 
-cdef dict packers = {}              # by class: (its kind, the function that packs it)
-cdef list unpackers = [None] * 16   # by kind: the function that makes an object of its bytes
+cdef dict packers = {}  # class -> (entry kind, function that packs a value)
+cdef list unpackers = [None] * 16  # entry kind -> function that unpacks bytes into a value
 
 
-def register_packed_type(int kind, type of, pack, unpack):
-    """Let small values of a class lie packed in their entries.
+def register_packed_type(int kind, type cls, reader, unpack):
+    """Let small values of class `cls` be stored packed in their entries, with entry kind `kind`.
 
-    pack(value, limits): all of it as bytes, or None while there is more to it. unpack(data): the value. An array of numbers is
-    a set's second form, which its first byte tells.
+    `pack(value, limits)` returns the packed bytes, or None if the value cannot be packed. `unpack(data)` returns the
+    value. Registering sets also covers intsets, which are recognized by their first byte.
     """
-    packers[of] = kind, pack
+    packers[cls] = kind, reader
     unpackers[kind] = unpack
     if kind == SET:
         unpackers[INTSET] = unpack
 
 
-cdef inline object object_in(const Entry *e):
-    """The Python object that an entry of kind OBJECT refers to."""
-    cdef PyObject *held
-    memcpy(&held, entry_value(e), sizeof(held))
-    return <object>held
+cdef inline object entry_to_object(const Entry *e):
+    """Return the Python object in an entry of kind OBJECT."""
+    cdef PyObject *reference
+    memcpy(&reference, entry_value(e), sizeof(reference))
+    return <object>reference
 
 
-cdef inline object value_in(const Entry *e):
-    """The value of an entry, for one who will not change it in place."""
+cdef inline object entry_to_value(const Entry *e):
+    """Return the value of an entry. A packed collection is returned as a copy, so changes to it are not stored."""
     cdef int64_t number
     cdef unsigned kind = entry_kind(e)
-    if kind == TEXT:
-        return PyBytes_FromStringAndSize(entry_value(e), entry_size(e))
+    if kind == STRING:
+        return PyBytes_FromStringAndSize(entry_value(e), entry_value_size(e))
     if kind == OBJECT:
-        return object_in(e)
-    if kind == NUMBER:
+        return entry_to_object(e)
+    if kind == INTEGER:
         memcpy(&number, entry_value(e), 8)
         return number
-    return unpackers[kind](PyBytes_FromStringAndSize(entry_value(e), entry_size(e)))
+    return unpackers[kind](PyBytes_FromStringAndSize(entry_value(e), entry_value_size(e)))
 
 
-cdef inline bytes key_in(const Entry *e):
+cdef inline bytes entry_to_key(const Entry *e):
+    """Return the key of an entry."""
     return PyBytes_FromStringAndSize(entry_key(e), entry_key_size(e))
 
 
-cdef Entry *same_key(const Entry *e, unsigned kind, size_t size, int64_t deadline) except NULL:
-    """Another entry for the key of this one, as often used as it was, for a value that the caller fills in."""
-    cdef Entry *made = entry_make(entry_key(e), entry_key_size(e), kind, size, deadline)
-    if made == NULL:
+cdef Entry *new_entry_like(const Entry *e, unsigned kind, size_t size, int64_t expire_at) except NULL:
+    """Allocate an entry with the key and access clock of `e`, and space for a value that the caller fills in."""
+    cdef Entry *new_entry = entry_new(entry_key(e), entry_key_size(e), kind, size, expire_at)
+    if new_entry == NULL:
         raise MemoryError
-    made.meta |= e.meta >> CLOCK_SHIFT << CLOCK_SHIFT
-    return made
+    new_entry.meta |= e.meta >> CLOCK_SHIFT << CLOCK_SHIFT
+    return new_entry
 
 
-# Tables -----------------------------------------------------------------------------------------------------------------
+# Tables --------------------------------------------------------------------------------------------------------------------
 
 def heap_usage():
-    """Bytes of all tables and what is in them, and what the system has given for that."""
-    return heap_live, heap_held
+    """Return the bytes allocated for all tables and entries, and the bytes of resident memory that this takes."""
+    return heap_live, heap_resident
 
 
 def reset_external_usage():
-    """The process is about to be measured: what was taken elsewhere for values is no more part of `heap`."""
-    heap_settle()
+    """Stop counting values allocated outside the native heap in its usage. Call this before measuring the process."""
+    heap_reset_external()
 
 
-def defrag_step(int64_t words):
-    """Go on moving keys together where many have gone: see table.h. Returns whether there is more to do."""
-    return slots_gather(words)
+def defrag_step(int64_t max_buckets):
+    """Run one defragmentation step over about `max_buckets` buckets. Return whether there is more to do."""
+    return defrag_tables(max_buckets)
 
 
 cdef enum:
-    CURSOR_SHIFT = 25           # SCAN's cursor holds the other bits of a hash
+    CURSOR_SHIFT = 25  # a SCAN cursor holds the hash bits above this
     FREE_NS_MAX = 300_000
 
 
-cdef class Tables:
-    """What a database and a big collection have in common: keys in tables, to be gone through, drawn from and freed in pieces."""
+cdef class KeyTables:
+    """Base of a database and a large collection: keys in tables that can be scanned, sampled and freed incrementally."""
 
-    cdef Slots slots
-    cdef Reader remains         # how far it has been freed
+    cdef SlotTables slots
+    cdef TableIterator free_iterator  # progress of incremental freeing
 
     def __dealloc__(self):
-        if self.slots.keys:
+        if self.slots.key_count:
             while self.free_some(1 << 62) is not None:
                 pass
         slots_free(&self.slots)
 
     def __len__(self):
-        return self.slots.keys
+        return self.slots.key_count
 
-    cdef list page(self, Reader *r, Py_ssize_t count, hidden):
-        """The next `count` keys or some more, never ending among keys whose hashes a cursor could not tell apart.
+    cdef list read_page(self, TableIterator *it, Py_ssize_t count, hidden):
+        """Return the next `count` keys, or a few more, so as not to stop between keys that a cursor cannot distinguish.
 
-        r.slot and r.hash then say where to go on; r.slot is r.end at the end. hidden: slots to pass over.
+        Afterwards `it.slot` and `it.hash` are the position at which to resume; `it.slot` equals `it.end` at the end.
+        Slots in `hidden` are skipped.
         """
         cdef list found = []
         cdef uint64_t last = 0
         cdef uint32_t slot = 0
-        cdef uint64_t *at = reader_next(r)
-        while at != NULL:
-            if hidden and r.slot in hidden:
-                r.slot, r.hash, r.leaf = r.slot + 1, 0, NULL
+        cdef uint64_t *bucket = iterator_next(it)
+        while bucket != NULL:
+            if hidden and it.slot in hidden:
+                it.slot, it.hash, it.leaf = it.slot + 1, 0, NULL
             else:
-                if len(found) >= count and (r.hash >> CURSOR_SHIFT != last or r.slot != slot):
+                if len(found) >= count and (it.hash >> CURSOR_SHIFT != last or it.slot != slot):
                     break
-                last, slot = r.hash >> CURSOR_SHIFT, r.slot
-                found.append(key_in(word_entry(at[0])))
-            at = reader_next(r)
+                last, slot = it.hash >> CURSOR_SHIFT, it.slot
+                found.append(entry_to_key(bucket_entry(bucket[0])))
+            bucket = iterator_next(it)
         return found
 
     def scan(self, uint64_t cursor, Py_ssize_t count, only_slot=None, hidden=()):
-        """About `count` keys from `cursor` on, and the next cursor, 0 at the end.
+        """Return the next cursor (0 at the end) and about `count` keys, starting at `cursor`.
 
-        What is there from the first call to the last is returned at least once, whatever else changes: keys come in order of
-        their hashes, and the cursor is a hash (its first 39 bits, and the slot in 14; such numbers fit a double).
+        A key that exists from the first call to the last is returned at least once, whatever else changes. Keys are
+        returned in hash order, and the cursor is the top 39 bits of a hash plus 14 bits for the slot, so it fits in a
+        double.
         """
         cdef uint32_t slot = cursor & 16383, end = self.slots.count
         if only_slot is not None:
@@ -147,46 +151,48 @@ cdef class Tables:
             end = slot + 1
         if slot >= end:
             return 0, []
-        cdef Reader r = reader_from(&self.slots, slot, end, cursor >> 14 << CURSOR_SHIFT)
-        found = self.page(&r, count, hidden)
-        if r.slot >= end:
+        cdef TableIterator it = iterator_at(&self.slots, slot, end, cursor >> 14 << CURSOR_SHIFT)
+        found = self.read_page(&it, count, hidden)
+        if it.slot >= end:
             return 0, found
-        return r.hash >> CURSOR_SHIFT << 14 | r.slot, found
+        return it.hash >> CURSOR_SHIFT << 14 | it.slot, found
 
-    def get_key_at(self, uint64_t place, hidden=()):
-        """One of the keys, each at a place of its own from 0 on; those of hidden slots do not count."""
+    def get_key_at(self, uint64_t index, hidden=()):
+        """Return the key at position `index`, counting from 0 and skipping the slots in `hidden`."""
         cdef uint32_t slot = 0
-        if not hidden and place < self.slots.keys and self.remains.slots == NULL:
-            return key_in(slots_nth(&self.slots, place))
+        if not hidden and index < self.slots.key_count and self.free_iterator.slots == NULL:
+            return entry_to_key(slots_nth(&self.slots, index))
         for slot in range(self.slots.count if hidden else 0):
             if self.slots.tables[slot].count and slot not in hidden:
-                if place < self.slots.tables[slot].count:
-                    return key_in(table_nth(self.slots.tables + slot, place))
-                place -= self.slots.tables[slot].count
-        raise IndexError(place)
+                if index < self.slots.tables[slot].count:
+                    return entry_to_key(table_nth(self.slots.tables + slot, index))
+                index -= self.slots.tables[slot].count
+        raise IndexError(index)
 
     cdef list free_some(self, int64_t count):
-        """Free so many keys of tables that nobody needs any more, or fewer when that takes long: the last ones give whole
-        megabytes back to the system. Returns the objects among their values; None when all is done."""
+        """Free up to `count` keys of dropped tables. Return the Python objects among their values, or None when done.
+
+        Stops early after FREE_NS_MAX, because freeing the last keys of a chunk returns megabytes to the operating system.
+        """
         cdef list objects = []
         cdef int64_t until = ticks_ns() + FREE_NS_MAX
-        cdef uint64_t *at
+        cdef uint64_t *bucket
         cdef Entry *e
-        if not self.slots.keys:
+        if not self.slots.key_count:
             return None
-        if self.remains.slots == NULL:
-            slots_leave(&self.slots)
-            self.remains = reader_from(&self.slots, 0, self.slots.count, 0)
-            self.remains.takes = 1
+        if self.free_iterator.slots == NULL:
+            defrag_unregister(&self.slots)
+            self.free_iterator = iterator_at(&self.slots, 0, self.slots.count, 0)
+            self.free_iterator.frees_tables = 1
         while count > 0:
-            at = reader_next(&self.remains)
-            if at == NULL:
+            bucket = iterator_next(&self.free_iterator)
+            if bucket == NULL:
                 break
-            e = word_entry(at[0])
-            at[0] = 0
-            self.slots.keys -= 1
+            e = bucket_entry(bucket[0])
+            bucket[0] = 0
+            self.slots.key_count -= 1
             if entry_kind(e) == OBJECT:
-                objects.append(object_in(e))
+                objects.append(entry_to_object(e))
             entry_free(e)
             count -= 1
             if not count & 3 and ticks_ns() > until:
@@ -194,58 +200,68 @@ cdef class Tables:
         return objects
 
 
-# All keys of a database -------------------------------------------------------------------------------------------------
+# All keys of a database ----------------------------------------------------------------------------------------------------
 
 cdef enum:
-    OPEN_MAX = 64               # so many small collections may be Python objects without need
-    WALK_WORDS_MAX = 1 << 15
-    WORD_BYTES = 10             # of a key's place in a table, with its share of the gaps
-    DUE_WORDS_MAX = 1 << 15     # so many words active expiry looks at in one call: some tenths of a millisecond
+    UNPACKED_MAX = 64  # this many small collections may stay unpacked as Python objects
+    SNAPSHOT_BUCKETS_MAX = 1 << 15
+    BUCKET_BYTES = 10  # memory per key in a table, including its share of the gaps
+    EXPIRE_BUCKETS_MAX = 1 << 15  # buckets examined per active expiry call: a few tenths of a millisecond
 
 
-cdef class Keyspace(Tables):
-    """All slots of a database.
+cdef class Keyspace(KeyTables):
+    """All keys of one database.
 
-    by_slot: one mapping a slot, from keys to values. deadlines: from keys to unix times in ms, for those that expire. limits: the
-    settings that small collections go by; without them none is packed.
+    `by_slot` has one mapping from keys to values per slot. `expiry_times` maps keys that expire
+    to Unix times in ms. `limits` is the configuration with the size limits of small collections; without it nothing is
+    packed.
 
-    A value that was opened or put here as a Python object is remembered in a ring. When others come, the oldest ones are
-    packed again, unless somebody refers to them: so whoever got an object may change it for as long as he holds it.
+    The keys of values that were unpacked or stored as Python objects are queued in a ring buffer. When more arrive, the
+    oldest are packed again unless they are still referenced. A caller may therefore modify an object for as long as it
+    holds it.
     """
 
-    cdef PyObject **ring        # keys (a reference each) of values that may be packed again
-    cdef uint32_t ring_room, ring_at, ring_count
-    cdef uint32_t due_slot      # where active expiry goes on
-    cdef uint64_t due_hash
+    cdef PyObject **ring  # keys (owned references) whose values may be packed again
+    cdef uint32_t ring_capacity, ring_start, ring_count
+    cdef uint32_t expire_slot  # where active expiry resumes, together with `expire_hash`
+    cdef uint64_t expire_hash
     cdef readonly object limits
-    cdef int plain_walks, readers       # walks without a bit of their own, and with one
-    cdef uint64_t uneven                # bits of walks that broke off: some words have them, others not
+    cdef int unmarked_snapshots, marked_snapshots  # running snapshots without and with a bucket bit
+    cdef uint64_t dirty_bits  # bits of aborted snapshots, which differ between buckets
 
     def __cinit__(self, uint32_t count=16384, limits=None, Keyspace before=None):
-        """before: one whose place it takes, so that keys are noted as there."""
-        if slots_make(&self.slots, count):
+        """Create `count` empty slots.
+
+        `before` is the keyspace that this one replaces; its access clock settings are copied.
+        """
+        if slots_init(&self.slots, count):
             raise MemoryError
         if before is not None:
-            self.configure_access_clock(before.slots.clock, before.slots.growth, before.slots.decay, before.slots.by_change)
+            self.configure_access_clock(
+                before.slots.clock, before.slots.lfu_factor, before.slots.lfu_decay, before.slots.touch_on_write
+            )
         self.limits = limits
         if not packers:
-            from hashslot.node.types.native_entries import register as tell_how_to_pack
-            tell_how_to_pack()
+            from hashslot.node.types.native_entries import register as register_packers
+            register_packers()
 
     def __dealloc__(self):
         while self.ring_count:
-            Py_DECREF(self.ring_take())
+            Py_DECREF(self.ring_pop())
         free(self.ring)
 
     @property
     def snapshot_count(self):
-        """How many walks without a bit read it, even after it was dropped. Meanwhile Python makes all changes."""
-        return self.plain_walks
+        """The number of snapshots that read this keyspace without a bucket bit, even after it was dropped.
+
+        While there is one, all writes take the slow path.
+        """
+        return self.unmarked_snapshots
 
     @snapshot_count.setter
     def snapshot_count(self, int count):
-        self.plain_walks = count
-        self.slots.walks = self.slots.walks & ~WORD_ADDRESS | (WORD_ADDRESS if count else 0)
+        self.unmarked_snapshots = count
+        self.slots.snapshot_bits = self.slots.snapshot_bits & ~BUCKET_ADDRESS | (BUCKET_ADDRESS if count else 0)
 
     @property
     def by_slot(self):
@@ -253,62 +269,62 @@ cdef class Keyspace(Tables):
 
     @property
     def expiry_times(self):
-        return Deadlines(self)
+        return ExpiryMap(self)
 
-    # Small collections --------------------------------------------------------------------------------------------------
+    # Small collections -----------------------------------------------------------------------------------------------------
 
-    cdef object open(self, uint64_t *at, bytes key):
-        """Make a Python object of a packed value, which its key has from here on."""
-        cdef Entry *e = word_entry(at[0])
-        value = value_in(e)
-        cdef PyObject *held = <PyObject *>value
-        cdef Entry *made = same_key(e, OBJECT, sizeof(held), entry_deadline(e))
-        memcpy(entry_value(made), &held, sizeof(held))
+    cdef object unpack_value(self, uint64_t *bucket, bytes key):
+        """Replace a packed value with a Python object and return that object."""
+        cdef Entry *e = bucket_entry(bucket[0])
+        value = entry_to_value(e)
+        cdef PyObject *reference = <PyObject *>value
+        cdef Entry *new_entry = new_entry_like(e, OBJECT, sizeof(reference), entry_expiry(e))
+        memcpy(entry_value(new_entry), &reference, sizeof(reference))
         Py_INCREF(value)
-        table_replace(&self.slots, at, made)
+        table_replace(&self.slots, bucket, new_entry)
         entry_free(e)
-        self.remember(key)
+        self.queue_for_packing(key)
         return value
 
-    cdef int remember(self, bytes key) except -1:
-        """The value of this key is an object that may be packed again, when others have come."""
-        cdef uint32_t room, i
+    cdef int queue_for_packing(self, bytes key) except -1:
+        """Queue a key whose value is an object, so that it is packed again after other values have been unpacked."""
+        cdef uint32_t capacity, i
         cdef PyObject **ring
-        if self.ring_count >= OPEN_MAX:
+        if self.ring_count >= UNPACKED_MAX:
             self.pack_oldest()
             self.pack_oldest()
-        if self.ring_count == self.ring_room:
-            room = 2 * self.ring_room if self.ring_room else OPEN_MAX
-            ring = <PyObject **>realloc(self.ring, room * sizeof(PyObject *))
+        if self.ring_count == self.ring_capacity:
+            capacity = 2 * self.ring_capacity if self.ring_capacity else UNPACKED_MAX
+            ring = <PyObject **>realloc(self.ring, capacity * sizeof(PyObject *))
             if ring == NULL:
                 raise MemoryError
-            for i in range(self.ring_at):       # what stands before the oldest has its place behind the newest
-                ring[self.ring_room + i] = ring[i]
-            self.ring, self.ring_room = ring, room
+            for i in range(self.ring_start):  # unwrap the ring: move the wrapped part after the rest
+                ring[self.ring_capacity + i] = ring[i]
+            self.ring, self.ring_capacity = ring, capacity
         Py_INCREF(key)
-        self.ring[(self.ring_at + self.ring_count) % self.ring_room] = <PyObject *>key
+        self.ring[(self.ring_start + self.ring_count) % self.ring_capacity] = <PyObject *>key
         self.ring_count += 1
         return 0
 
-    cdef bytes ring_take(self):
-        """The oldest key in the ring. It bears one reference too many, which is the ring's."""
-        cdef bytes key = <bytes>self.ring[self.ring_at]
-        self.ring_at = (self.ring_at + 1) % self.ring_room
+    cdef bytes ring_pop(self):
+        """Remove and return the oldest key in the ring. The caller must release the ring's reference to it."""
+        cdef bytes key = <bytes>self.ring[self.ring_start]
+        self.ring_start = (self.ring_start + 1) % self.ring_capacity
         self.ring_count -= 1
         return key
 
     cdef int pack_oldest(self) except -1:
-        """Pack the value that was remembered first, or remember it again while somebody refers to it."""
-        cdef bytes key = self.ring_take()
+        """Pack the value that was queued first, or queue it again if it is still referenced."""
+        cdef bytes key = self.ring_pop()
         cdef bytes data
         cdef unsigned kind
         Py_DECREF(key)
-        cdef uint64_t *at = self.find(key)
-        if at == NULL or entry_kind(word_entry(at[0])) != OBJECT:
+        cdef uint64_t *bucket = self.find(key)
+        if bucket == NULL or entry_kind(bucket_entry(bucket[0])) != OBJECT:
             return 0
-        value = object_in(word_entry(at[0]))
-        if Py_REFCNT(value) > 2:                # the entry's and the one here
-            return self.remember_again(key)
+        value = entry_to_object(bucket_entry(bucket[0]))
+        if Py_REFCNT(value) > 2:  # the entry and `value` hold one reference each
+            return self.requeue(key)
         found = packers.get(type(value))
         if found is None or self.limits is None:
             return 0
@@ -318,144 +334,152 @@ cdef class Keyspace(Tables):
         kind = found[0]
         if kind == SET and data[0]:
             kind = INTSET
-        cdef Entry *e = word_entry(at[0])
-        cdef Entry *made = same_key(e, kind, len(data), entry_deadline(e))
-        memcpy(entry_value(made), PyBytes_AS_STRING(data), len(data))
-        table_replace(&self.slots, at, made)
+        cdef Entry *e = bucket_entry(bucket[0])
+        cdef Entry *new_entry = new_entry_like(e, kind, len(data), entry_expiry(e))
+        memcpy(entry_value(new_entry), PyBytes_AS_STRING(data), len(data))
+        table_replace(&self.slots, bucket, new_entry)
         entry_free(e)
         return 0
 
-    cdef int remember_again(self, bytes key) except -1:
-        Py_INCREF(key)                          # there is room: it was just taken out
-        self.ring[(self.ring_at + self.ring_count) % self.ring_room] = <PyObject *>key
+    cdef int requeue(self, bytes key) except -1:
+        """Append a key that was just popped to the ring again."""
+        Py_INCREF(key)  # the pop has made space
+        self.ring[(self.ring_start + self.ring_count) % self.ring_capacity] = <PyObject *>key
         self.ring_count += 1
         return 0
 
     def pack_all(self):
-        """Pack whatever may be packed, for tests and figures of memory."""
+        """Pack every value that can be packed. For tests and memory measurements."""
         for _ in range(self.ring_count):
             self.pack_oldest()
 
-    # One key ------------------------------------------------------------------------------------------------------------
+    # Single keys -----------------------------------------------------------------------------------------------------------
 
     cdef inline uint64_t *find(self, bytes key) noexcept:
+        """Return the bucket of `key`, or NULL if it does not exist."""
         cdef const char *text = PyBytes_AS_STRING(key)
         cdef size_t size = PyBytes_GET_SIZE(key)
-        return table_find(slots_table(&self.slots, text, size), hash_of(text, size), text, size)
+        return table_find(table_for_key(&self.slots, text, size), hash_bytes(text, size), text, size)
 
-    cdef int put(self, Table *table, bytes key, value, int64_t deadline, bint keeps) except -1:
-        """Give a key a value. keeps: whether it keeps the deadline that it has; else it gets this one, -1 for none."""
+    cdef int put(self, Table *table, bytes key, value, int64_t expire_at, bint keep_ttl) except -1:
+        """Set `key` to `value`.
+
+        An existing key keeps its expiry time if `keep_ttl`; otherwise it gets `expire_at` (-1: none).
+        """
         cdef const char *text = PyBytes_AS_STRING(key)
         cdef size_t size = PyBytes_GET_SIZE(key), length = 8
         cdef int64_t number
         cdef int overflow = 0
-        if type(value) is bytes and PyBytes_GET_SIZE(value) > TEXT_MAX:
+        if type(value) is bytes and PyBytes_GET_SIZE(value) > INLINE_STRING_MAX:
             value = bytearray(value)
-            heap_lend(PyByteArray_GET_SIZE(value))
-        cdef PyObject *held = <PyObject *>value
-        cdef const char *data = <const char *>&held
+            heap_add_external(PyByteArray_GET_SIZE(value))
+        cdef PyObject *reference = <PyObject *>value
+        cdef const char *data = <const char *>&reference
         cdef unsigned kind = OBJECT
         if type(value) is bytes:
-            kind, data, length = TEXT, PyBytes_AS_STRING(value), PyBytes_GET_SIZE(value)
+            kind, data, length = STRING, PyBytes_AS_STRING(value), PyBytes_GET_SIZE(value)
         elif type(value) is int:
             number = PyLong_AsLongLongAndOverflow(value, &overflow)
             if not overflow:
-                kind, data = NUMBER, <const char *>&number
-        cdef uint64_t hash = hash_of(text, size)
-        cdef uint64_t *at = table_find(table, hash, text, size)
+                kind, data = INTEGER, <const char *>&number
+        cdef uint64_t hash = hash_bytes(text, size)
+        cdef uint64_t *bucket = table_find(table, hash, text, size)
         cdef Entry *old
-        cdef Entry *made
-        if at != NULL:
-            old = word_entry(at[0])
-            if keeps:
-                deadline = entry_deadline(old)
-            if entry_kind(old) == kind and entry_size(old) == length and entry_deadline(old) == deadline:
+        cdef Entry *new_entry
+        if bucket != NULL:
+            old = bucket_entry(bucket[0])
+            if keep_ttl:
+                expire_at = entry_expiry(old)
+            if entry_kind(old) == kind and entry_value_size(old) == length and entry_expiry(old) == expire_at:
                 if kind == OBJECT:
-                    before = object_in(old)     # so that it is freed when all is done
-                    Py_DECREF(before)
+                    old_value = entry_to_object(old)  # delays freeing the old value until the entry is consistent
+                    Py_DECREF(old_value)
                     Py_INCREF(value)
                 memcpy(entry_value(old), data, length)
-                return self.remember(key) if kind == OBJECT and type(value) in packers else 0
-            made = same_key(old, kind, length, deadline)
+                return self.queue_for_packing(key) if kind == OBJECT and type(value) in packers else 0
+            new_entry = new_entry_like(old, kind, length, expire_at)
         else:
-            made = entry_make(text, size, kind, length, deadline)
-            if made == NULL:
+            new_entry = entry_new(text, size, kind, length, expire_at)
+            if new_entry == NULL:
                 raise MemoryError
-        memcpy(entry_value(made), data, length)
-        if at != NULL:
-            table_replace(&self.slots, at, made)
-        elif table_put(&self.slots, table, hash, made):
-            entry_release(made)
+        memcpy(entry_value(new_entry), data, length)
+        if bucket != NULL:
+            table_replace(&self.slots, bucket, new_entry)
+        elif table_insert(&self.slots, table, hash, new_entry):
+            entry_free_memory(new_entry)
             raise MemoryError
         if kind == OBJECT:
             Py_INCREF(value)
             if type(value) in packers:
-                self.remember(key)
-        if at != NULL:
+                self.queue_for_packing(key)
+        if bucket != NULL:
             entry_free(old)
         return 0
 
     def store(self, bytes key not None, uint32_t slot, value, deadline_ms):
-        """Put a key with its value and its deadline, None for none."""
-        cdef int64_t deadline = -1
+        """Set `key` in `slot` to `value`, with an expiry time in Unix ms or None."""
+        cdef int64_t expire_at = -1
         if slot >= self.slots.count:
             raise IndexError(slot)
         if deadline_ms is not None:
-            deadline = max(0, deadline_ms)
-        self.put(self.slots.tables + slot, key, value, deadline, False)
+            expire_at = max(0, deadline_ms)
+        self.put(self.slots.tables + slot, key, value, expire_at, False)
 
-    cdef object take(self, Table *table, bytes key, default):
-        """Remove a key; its value, or `default` when it is not there."""
+    cdef object pop_key(self, Table *table, bytes key, default):
+        """Remove `key` and return its value, or `default` if it does not exist."""
         cdef const char *text = PyBytes_AS_STRING(key)
         cdef size_t size = PyBytes_GET_SIZE(key)
-        cdef uint64_t hash = hash_of(text, size)
-        cdef uint64_t *at = table_find(table, hash, text, size)
-        if at == NULL:
+        cdef uint64_t hash = hash_bytes(text, size)
+        cdef uint64_t *bucket = table_find(table, hash, text, size)
+        if bucket == NULL:
             return default
-        cdef Entry *e = word_entry(at[0])
-        value = value_in(e)
-        table_take(&self.slots, table, hash, at)
+        cdef Entry *e = bucket_entry(bucket[0])
+        value = entry_to_value(e)
+        table_remove(&self.slots, table, hash, bucket)
         entry_free(e)
         return value
 
-    cdef int set_deadline(self, uint64_t *at, int64_t deadline) except -1:
-        """Let a key expire at this time, -1 for never."""
-        cdef Entry *e = word_entry(at[0])
-        if deadline >= 0 and e.meta & HAS_DEADLINE:
-            memcpy(entry_deadline_at(e), &deadline, 8)
+    cdef int set_expiry(self, uint64_t *bucket, int64_t expire_at) except -1:
+        """Set the expiry time of the key in `bucket`, in Unix ms. -1 removes it."""
+        cdef Entry *e = bucket_entry(bucket[0])
+        if expire_at >= 0 and e.meta & HAS_EXPIRY:
+            memcpy(entry_expiry_ptr(e), &expire_at, 8)
             return 0
-        cdef Entry *made = same_key(e, entry_kind(e), entry_size(e), deadline)
-        memcpy(entry_value(made), entry_value(e), entry_size(e))
-        table_replace(&self.slots, at, made)
-        entry_release(e)        # not entry_free: what it referred to belongs to the new one
+        cdef Entry *new_entry = new_entry_like(e, entry_kind(e), entry_value_size(e), expire_at)
+        memcpy(entry_value(new_entry), entry_value(e), entry_value_size(e))
+        table_replace(&self.slots, bucket, new_entry)
+        entry_free_memory(e)  # not entry_free: a Python reference has moved to the new entry
         return 0
 
     def get_access_clock(self, bytes key not None):
-        """When a key was used last or how often, as table.h tells; 0 for one that is not there or was not noted."""
-        cdef uint64_t *at = self.find(key)
-        return 0 if at == NULL else entry_clock(word_entry(at[0]))
+        """Return the access clock of `key` (see store/table.h), or 0 if the key does not exist or has none."""
+        cdef uint64_t *bucket = self.find(key)
+        return 0 if bucket == NULL else entry_clock(bucket_entry(bucket[0]))
 
     def set_access_clock(self, bytes key not None, uint32_t clock):
-        """Note it, if the key is there."""
-        cdef uint64_t *at = self.find(key)
-        if at != NULL:
-            entry_set_clock(word_entry(at[0]), clock & 0xffffff)
+        """Set the access clock of `key`, if the key exists."""
+        cdef uint64_t *bucket = self.find(key)
+        if bucket != NULL:
+            entry_set_clock(bucket_entry(bucket[0]), clock & 0xffffff)
 
-    def configure_access_clock(self, uint32_t clock, uint32_t growth, uint32_t decay, bint by_change):
-        """What native handlers note for the keys that they use, and what new keys begin with."""
-        self.slots.clock, self.slots.growth, self.slots.decay = clock & 0xffffff, growth, decay
-        self.slots.by_change = by_change
+    def configure_access_clock(self, uint32_t clock, uint32_t lfu_factor, uint32_t lfu_decay, bint touch_on_write):
+        """Set the clock that new and natively accessed keys get, and the LFU and LRM parameters (see SlotTables)."""
+        self.slots.clock, self.slots.lfu_factor, self.slots.lfu_decay = clock & 0xffffff, lfu_factor, lfu_decay
+        self.slots.touch_on_write = touch_on_write
 
     def measure_key(self, bytes key not None):
-        """Bytes that a key takes here, with its value where that is no object, and that object else; 0 for one that is not there."""
-        cdef uint64_t *at = self.find(key)
-        if at == NULL:
+        """Return the bytes that `key` takes in the native heap, and its value if that is a Python object (else None).
+
+        The size includes the value unless it is a Python object. It is 0 if the key does not exist.
+        """
+        cdef uint64_t *bucket = self.find(key)
+        if bucket == NULL:
             return 0, None
-        cdef Entry *e = word_entry(at[0])
-        return heap_room(entry_bytes(e)) + WORD_BYTES, object_in(e) if entry_kind(e) == OBJECT else None
+        cdef Entry *e = bucket_entry(bucket[0])
+        return heap_block_size(entry_alloc_size(e)) + BUCKET_BYTES, entry_to_object(e) if entry_kind(e) == OBJECT else None
 
     def __sizeof__(self):
-        """The tables alone, without what is in them."""
+        """Return the size of the tables, not counting the entries."""
         cdef size_t size = object.__sizeof__(self) + self.slots.count * sizeof(Table)
         cdef uint32_t slot
         for slot in range(self.slots.count):
@@ -463,45 +487,54 @@ cdef class Keyspace(Tables):
         return size
 
     def choose_eviction_candidate(self, int policy, int samples, bytes served):
-        """The key that goes next when memory is full, behind its worth in that, by the numbers of eviction.h; None without any.
+        """Return the score and key of the best eviction candidate, or None if there is none. See store/eviction.h.
 
-        served: one byte a slot, 0 where keys stay; None: all may go.
+        `served` has one byte per slot, 0 for slots whose keys must not be evicted. None allows all slots.
         """
-        cdef Candidate chosen
-        if choose_to_evict(&self.slots, policy, samples, <const unsigned char *>PyBytes_AS_STRING(served) if served is not None else NULL, &chosen) == NULL:
+        cdef EvictionCandidate chosen
+        if choose_to_evict(
+            &self.slots,
+            policy,
+            samples,
+            <const unsigned char *>PyBytes_AS_STRING(served) if served is not None else NULL,
+            &chosen,
+        ) == NULL:
             return None
-        return chosen.worth, key_in(chosen.entry)
+        return chosen.score, entry_to_key(chosen.entry)
 
-    # Many keys ----------------------------------------------------------------------------------------------------------
+    # Iteration -------------------------------------------------------------------------------------------------------------
 
     def keys(self, hidden=()):
-        """All keys, but for those of hidden slots."""
-        return Listing(self, 0, self.slots.count, hidden, 0)
+        """Iterate over all keys except those in the slots in `hidden`."""
+        return KeyIterator(self, 0, self.slots.count, hidden, 0)
 
     def find_expired(self, int64_t now_ms, int visits_max):
-        """Keys that are past their deadline among the next `visits_max` that have one: each call goes on behind the last."""
+        """Return the expired keys among the next `visits_max` keys with an expiry time, resuming after the previous call."""
         cdef list found = []
-        cdef Reader r = reader_from(&self.slots, self.due_slot, self.slots.count, self.due_hash)
-        cdef uint64_t *at
-        r.asked = r.same = WORD_DUE
-        r.left = DUE_WORDS_MAX
+        cdef TableIterator it = iterator_at(&self.slots, self.expire_slot, self.slots.count, self.expire_hash)
+        cdef uint64_t *bucket
+        it.mask = it.match = BUCKET_HAS_EXPIRY
+        it.budget = EXPIRE_BUCKETS_MAX
         while visits_max > 0:
-            at = reader_next(&r)
-            if at == NULL:
+            bucket = iterator_next(&it)
+            if bucket == NULL:
                 break
-            if entry_deadline(word_entry(at[0])) <= now_ms:
-                found.append(key_in(word_entry(at[0])))
+            if entry_expiry(bucket_entry(bucket[0])) <= now_ms:
+                found.append(entry_to_key(bucket_entry(bucket[0])))
             visits_max -= 1
-        self.due_slot, self.due_hash = r.slot, r.hash
-        if r.slot >= self.slots.count:
-            self.due_slot = self.due_hash = 0
+        self.expire_slot, self.expire_hash = it.slot, it.hash
+        if it.slot >= self.slots.count:
+            self.expire_slot = self.expire_hash = 0
         return found
 
-    # The end ------------------------------------------------------------------------------------------------------------
+    # Freeing ---------------------------------------------------------------------------------------------------------------
 
     def free(self, int64_t count):
-        """See `free_some`. None too while a walk reads it, which brings it back at its end."""
-        if self.plain_walks or self.readers:
+        """Free up to `count` keys: see `free_some`.
+
+        Also return None while a snapshot is reading; it requeues the keyspace when it ends.
+        """
+        if self.unmarked_snapshots or self.marked_snapshots:
             return None
-        self.uneven = 0     # No walk will put it in order any more.
+        self.dirty_bits = 0  # the snapshot bits need no more cleaning
         return self.free_some(count)

@@ -1,84 +1,84 @@
-/* Small lists and sorted sets: small.h says what each of these does. */
+/* Small lists and sorted sets. store/packed_sequence.h documents the public functions. */
 #include "store/packed_sequence.h"
 
-int small_read(const Entry *entry, const Form *form, Small *small) {
-    small->form = form;
-    small->unsettled = 0;
-    small->listpack = 0;
-    small->narrow = 0;
-    small->before = NULL;
-    if (entry_kind(entry) == form->kind) {
-        uint32_t numbers[2];
-        size_t head = form->listpack < 0 ? 4 : 8;
-        memcpy(numbers, entry_value(entry), head);
-        small->object = NULL;
-        small->count = numbers[0] & ~NARROW;
-        small->narrow = (numbers[0] & NARROW) != 0;
-        if (head == 8) small->listpack = numbers[1];
-        small->text = entry_value(entry) + head;
-        small->size = entry_size(entry) - head;
+int packed_seq_open(const Entry *entry, const SeqLayout *layout, PackedSeq *seq) {
+    seq->layout = layout;
+    seq->needs_encoding = 0;
+    seq->listpack = 0;
+    seq->has_float_scores = 0;
+    seq->old_value = NULL;
+    if (entry_kind(entry) == layout->kind) {
+        uint32_t header[2];
+        size_t header_size = layout->listpack < 0 ? 4 : 8;
+        memcpy(header, entry_value(entry), header_size);
+        seq->object = NULL;
+        seq->count = header[0] & ~FLOAT_SCORES;
+        seq->has_float_scores = (header[0] & FLOAT_SCORES) != 0;
+        if (header_size == 8) seq->listpack = header[1];
+        seq->text = entry_value(entry) + header_size;
+        seq->size = entry_value_size(entry) - header_size;
         return 1;
     }
-    PyObject *object = entry_instance(entry, form->class), *packed;
-    if (!object || !PyBytes_Check(packed = slot_get(object, form->class, form->packed))) return 0;
-    small->object = object;
-    small->unsettled = slot_get(object, form->class, form->unsettled) != Py_False;
-    small->count = slot_number(object, form->class, form->count);
-    if (form->listpack >= 0) small->listpack = slot_number(object, form->class, form->listpack);
-    small->text = PyBytes_AS_STRING(packed);
-    small->size = (size_t)PyBytes_GET_SIZE(packed);
+    PyObject *object = entry_instance(entry, layout->class), *packed;
+    if (!object || !PyBytes_Check(packed = attr_get(object, layout->class, layout->packed))) return 0;
+    seq->object = object;
+    seq->needs_encoding = attr_get(object, layout->class, layout->needs_encoding) != Py_False;
+    seq->count = attr_get_int(object, layout->class, layout->count);
+    if (layout->listpack >= 0) seq->listpack = attr_get_int(object, layout->class, layout->listpack);
+    seq->text = PyBytes_AS_STRING(packed);
+    seq->size = (size_t)PyBytes_GET_SIZE(packed);
     return 1;
 }
 
-/* The same in a Python object. */
-static char *change_object(Small *small, size_t size, int64_t count, int64_t listpack) {
-    const Form *form = small->form;
-    PyObject *made[] = {PyBytes_FromStringAndSize(NULL, (Py_ssize_t)size), PyLong_FromLongLong(count), PyLong_FromLongLong(listpack)};
-    if (!all_made(made, 3)) return NULL;
-    small->before = Py_NewRef(slot_get(small->object, form->class, form->packed));
-    slot_put(small->object, form->class, form->packed, made[0]);
-    slot_put(small->object, form->class, form->count, made[1]);
-    if (form->listpack < 0) Py_DECREF(made[2]);
-    else slot_put(small->object, form->class, form->listpack, made[2]);
-    return PyBytes_AS_STRING(made[0]);
+/* Implement packed_seq_begin_write for a value that is a Python object. */
+static char *begin_write_in_object(PackedSeq *seq, size_t size, int64_t count, int64_t listpack) {
+    const SeqLayout *layout = seq->layout;
+    PyObject *objects[] = {PyBytes_FromStringAndSize(NULL, (Py_ssize_t)size), PyLong_FromLongLong(count), PyLong_FromLongLong(listpack)};
+    if (!check_all_created(objects, 3)) return NULL;
+    seq->old_value = Py_NewRef(attr_get(seq->object, layout->class, layout->packed));
+    attr_set(seq->object, layout->class, layout->packed, objects[0]);
+    attr_set(seq->object, layout->class, layout->count, objects[1]);
+    if (layout->listpack < 0) Py_DECREF(objects[2]);
+    else attr_set(seq->object, layout->class, layout->listpack, objects[2]);
+    return PyBytes_AS_STRING(objects[0]);
 }
 
-char *small_change(Call *call, Request *r, uint64_t *at, Small *small, size_t size, int64_t count, int64_t listpack) {
-    if (small->object) return change_object(small, size, count, listpack);
-    uint32_t numbers[2] = {(uint32_t)count, (uint32_t)listpack};
-    size_t head = small->form->listpack < 0 ? 4 : 8;
-    Entry *before;
-    char *to = store_value(call, r->table, r->hash, &r->argv[1], at, small->form->kind, head + size,
-                           at ? entry_deadline(word_entry(*at)) : -1, &before);
+char *packed_seq_begin_write(Call *call, Request *r, uint64_t *bucket, PackedSeq *seq, size_t size, int64_t count, int64_t listpack) {
+    if (seq->object) return begin_write_in_object(seq, size, count, listpack);
+    uint32_t header[2] = {(uint32_t)count, (uint32_t)listpack};
+    size_t header_size = seq->layout->listpack < 0 ? 4 : 8;
+    Entry *old;
+    char *to = store_value(call, r->table, r->hash, &r->argv[1], bucket, seq->layout->kind, header_size + size,
+                           bucket ? entry_expiry(bucket_entry(*bucket)) : -1, &old);
     if (!to) return NULL;
-    small->before = before;
-    memcpy(to, numbers, head);
-    return to + head;
+    seq->old_value = old;
+    memcpy(to, header, header_size);
+    return to + header_size;
 }
 
-void small_changed(Small *small) {
-    if (small->object) Py_DECREF((PyObject *)small->before);
-    else if (small->before) entry_free(small->before);
+void packed_seq_end_write(PackedSeq *seq) {
+    if (seq->object) Py_DECREF((PyObject *)seq->old_value);
+    else if (seq->old_value) entry_free(seq->old_value);
 }
 
-/* How many of eight bytes are zero: each of those gets a one in its highest bit, and the product adds them up. */
-static inline int64_t zeros(uint64_t bytes) {
+/* Return how many of eight bytes are zero. Each zero byte sets its highest bit, and the multiplication sums those bits. */
+static inline int64_t count_zero_bytes(uint64_t bytes) {
     const uint64_t low = 0x7f7f7f7f7f7f7f7full;
     return (int64_t)((~(((bytes & low) + low) | bytes | low) >> 7) * 0x0101010101010101ull >> 56);
 }
 
-const char *elements_skip(const char *at, int64_t count) {
-    if (!count) return at;
-    at++;
-    /* More than eight zero bytes are still to come, so eight bytes are there to be read. */
-    for (; count > 8; at += 8) count -= zeros(load8(at));
-    for (at += strlen(at); --count; at += strlen(at)) at++;
-    return at;
+const char *elements_skip(const char *ptr, int64_t count) {
+    if (!count) return ptr;
+    ptr++;
+    /* While more than eight zero bytes remain, it is safe to load eight bytes. */
+    for (; count > 8; ptr += 8) count -= count_zero_bytes(load8(ptr));
+    for (ptr += strlen(ptr); --count; ptr += strlen(ptr)) ptr++;
+    return ptr;
 }
 
-const char *elements_back(const char *at, int64_t count) {
-    for (; count > 8; at -= 8) count -= zeros(load8(at - 8));
+const char *elements_back(const char *ptr, int64_t count) {
+    for (; count > 8; ptr -= 8) count -= count_zero_bytes(load8(ptr - 8));
     for (; count; count--)
-        for (at--; *at; at--);
-    return at;
+        for (ptr--; *ptr; ptr--);
+    return ptr;
 }

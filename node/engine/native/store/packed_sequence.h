@@ -1,53 +1,59 @@
-/* Small lists and sorted sets: one text that holds everything, either in the entry itself (kinds LIST and ZSET) or, after
- * Python had to do with it, in the bytes object of a Python object. Both look the same from here.
+/* Small lists and sorted sets. Each is one packed string, stored either in the entry (kinds LIST and ZSET) or, after a
+ * Python handler has used it, in a bytes attribute of a Python object. PackedSeq hides the difference:
  *
- *     Small list;
- *     if (!small_read(entry, &LIST_FORM, &list) || list.unsettled) return DECLINED;
- *     char *to = small_change(call, request, at, &list, size, count, listpack);     // new room; the old text is still there
- *     ...                                                                           // fill it, out of the old one
- *     small_changed(&list);                                                         // the old text is freed
- */
-#ifndef HASHSLOT_SMALL_H
-#define HASHSLOT_SMALL_H
+ *      PackedSeq list;
+ *      if (!packed_seq_open(entry, &LIST_LAYOUT, &list) || list.needs_encoding) return DECLINED;
+ *      char *to = packed_seq_begin_write(call, request, bucket, &list, size, count, listpack);  // old bytes stay valid
+ *      ...                                                                                      // fill `to` from them
+ *      packed_seq_end_write(&list);                                                             // frees the old bytes */
+#ifndef HASHSLOT_STORE_PACKED_SEQUENCE_H
+#define HASHSLOT_STORE_PACKED_SEQUENCE_H
 #include "bridge/pyclass.h"
 #include "store/packed.h"
 
-/* How one kind of collection is held. The slots of its class: that of the packed text (None while it is not packed), of the
- * number of elements, of what is False once its form is settled, and for lists of the size as a listpack. */
+/* Describes how one type is stored: its entry kind, its Python class, and the indexes of these attributes of the class:
+ * - packed: the packed bytes, or None while the value is not packed
+ * - count: the number of elements
+ * - needs_encoding: False once the encoding has been chosen
+ * - listpack: a list's size as a listpack */
 typedef struct {
     unsigned kind;
-    Class *class;
-    int packed, count, unsettled, listpack;     /* listpack: -1 where there is none */
-} Form;
+    ClassLayout *class;
+    int packed, count, needs_encoding, listpack;  /* listpack is -1 for sorted sets */
+} SeqLayout;
 
-#define NARROW 0x80000000u          /* in the count that an entry begins with */
+#define FLOAT_SCORES 0x80000000u  /* flag in the count at the start of a ZSET entry */
 
 typedef struct {
-    const Form *form;
-    PyObject *object;               /* NULL when it lies in the entry */
-    int unsettled;                  /* it comes from a file, and Python has to choose its form before it changes */
+    const SeqLayout *layout;
+    PyObject *object;  /* NULL if the bytes are in the entry */
+    int needs_encoding;  /* loaded from a file: Python must choose its encoding before it is modified */
     const char *text;
     size_t size;
     int64_t count, listpack;
-    int narrow;                     /* the scores of a sorted set have four bytes each, not eight */
-    void *before;                   /* the entry or the bytes object that is to be freed */
-} Small;
+    int has_float_scores;  /* a sorted set's scores take four bytes each instead of eight */
+    void *old_value;  /* the entry or bytes object that packed_seq_end_write frees */
+} PackedSeq;
 
-/* What is in an entry. False when it is something else, or a collection that is not packed. */
-int small_read(const Entry *entry, const Form *form, Small *small);
-/* Room for another text of `size` bytes, and its numbers. at: of the key, NULL for one that is made now. NULL without memory, and
- * nothing has changed. */
-char *small_change(Call *call, Request *r, uint64_t *at, Small *small, size_t size, int64_t count, int64_t listpack);
-void small_changed(Small *small);
+/* Fill *seq from an entry. Return false if the entry holds another type or a collection that is not packed. */
+int packed_seq_open(const Entry *entry, const SeqLayout *layout, PackedSeq *seq);
+/* Replace the value with `size` new bytes, which the caller fills in, and record its `count` and `listpack` size.
+ * `bucket` is NULL for a new key. Return NULL if out of memory (nothing is changed). */
+char *packed_seq_begin_write(Call *call, Request *r, uint64_t *bucket, PackedSeq *seq, size_t size, int64_t count, int64_t listpack);
+/* Free the old bytes after packed_seq_begin_write. */
+void packed_seq_end_write(PackedSeq *seq);
 
-/* Texts of elements with a zero byte before, between and behind them: `at` is the zero byte before some element. */
-static inline const char *element_end(const char *at, const char *end) { return memchr(at + 1, 0, (size_t)(end - at - 1)); }
-const char *elements_skip(const char *at, int64_t count);       /* the zero byte before the element that is `count` further on */
-const char *elements_back(const char *at, int64_t count);       /* the same backwards */
+/* Return the zero byte that ends an element. Here and below, elements have a zero byte before, between and after them,
+ * and `ptr` points to the zero byte before an element. */
+static inline const char *element_end(const char *ptr, const char *end) { return memchr(ptr + 1, 0, (size_t)(end - ptr - 1)); }
+/* Return the zero byte before the element that is `count` elements after `ptr`. */
+const char *elements_skip(const char *ptr, int64_t count);
+/* Return the zero byte before the element that is `count` elements before `ptr`. */
+const char *elements_back(const char *ptr, int64_t count);
 
-/* One of many elements of a reply. */
+/* An inline version of reply_bulk for the elements of a long reply. */
 static inline int reply_element(Call *call, const char *text, size_t size) {
-    char *to = buffer_room(call->out, size + 26);
+    char *to = buffer_reserve(call->out, size + 26);
     if (!to) return DECLINED;
     char *from = to;
     *to++ = '$';
@@ -55,7 +61,7 @@ static inline int reply_element(Call *call, const char *text, size_t size) {
     else if (size < 100) {
         *to++ = (char)('0' + size / 10);
         *to++ = (char)('0' + size % 10);
-    } else to += write_number(to, (int64_t)size);
+    } else to += format_int64(to, (int64_t)size);
     memcpy(to, "\r\n", 2);
     memcpy(to + 2, text, size);
     memcpy(to + 2 + size, "\r\n", 2);

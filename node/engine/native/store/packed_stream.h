@@ -1,16 +1,16 @@
-/* How a small stream lies in its entry, one node without groups: this, the node's head, its body, and where each entry begins in
- * the body, 4 bytes each. node/types/stream_node.py says what these are. */
-#ifndef HASHSLOT_STREAMS_H
-#define HASHSLOT_STREAMS_H
+/* The layout of a small stream (one node, no consumer groups) in its entry: a PackedStream, the node's head, the node's
+ * body, and the 4-byte offset of each stream entry in the body. node/types/stream_node.py defines head and body. */
+#ifndef HASHSLOT_STORE_PACKED_STREAM_H
+#define HASHSLOT_STORE_PACKED_STREAM_H
 #include <stdint.h>
 
-#define PACKED_MAX 8192             /* bytes; the same in node/types/entries.py */
+#define PACKED_MAX 8192  /* in bytes; must match node/types/native_entries.py */
 
 typedef struct {
-    uint64_t node_first[2], last[2], first[2], deleted_max[2], added;       /* ids: sequence, ms */
-    uint32_t count, deleted, start, entries, head, body;                    /* the last two: bytes */
-} Packed;
+    uint64_t node_first[2], last[2], first[2], deleted_max[2], added;  /* IDs are {sequence, ms} */
+    uint32_t count, deleted, start, entries, head, body;  /* `head` and `body` are sizes in bytes */
+} PackedStream;
 
-enum { ENTRY_DELETED = 1, ENTRY_SAME_FIELDS = 2 };      /* flags of an entry */
+enum { STREAM_ENTRY_DELETED = 1, STREAM_ENTRY_SAME_FIELDS = 2 };  /* flags of a stream entry */
 
 #endif

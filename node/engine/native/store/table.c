@@ -1,66 +1,68 @@
-/* Tables, hashes and entries: table.h says what they are. */
+/* Entries, hashing and hash tables. store/table.h documents the public functions. */
 #include <Python.h>
 #include <stdlib.h>
 #include "store/heap.h"
 #include "store/table.h"
 
-/* Entries ------------------------------------------------------------------------------------------------------------ */
+/* Entries --------------------------------------------------------------------------------------------------------------- */
 
-Entry *entry_make(const char *key, size_t key_size, unsigned kind, size_t size, int64_t deadline) {
-    unsigned big = key_size > 255 || size >= 1u << 24, due = deadline >= 0;
-    Entry *e = heap_take(sizeof(Entry) + big * 16 + due * 8 + key_size + size);
+Entry *entry_new(const char *key, size_t key_size, unsigned kind, size_t size, int64_t expire_at) {
+    unsigned wide = key_size > 255 || size >= 1u << 24, has_expiry = expire_at >= 0;
+    Entry *e = heap_alloc(sizeof(Entry) + wide * 16 + has_expiry * 8 + key_size + size);
     if (!e) return NULL;
-    e->meta = kind | (due ? HAS_DEADLINE : 0) | (big ? IS_BIG : 0);
+    e->meta = kind | (has_expiry ? HAS_EXPIRY : 0) | (wide ? HAS_WIDE_LENGTHS : 0);
     e->lens = 0;
-    if (big) {
+    if (wide) {
         uint64_t sizes[2] = {key_size, size};
         memcpy(e + 1, sizes, 16);
     } else e->lens = (uint32_t)key_size | (uint32_t)size << 8;
-    if (due) memcpy(entry_deadline_at(e), &deadline, 8);
+    if (has_expiry) memcpy(entry_expiry_ptr(e), &expire_at, 8);
     memcpy(entry_key(e), key, key_size);
     return e;
 }
 
-void entry_release(Entry *e) { heap_give(e, entry_bytes(e)); }
+void entry_free_memory(Entry *e) { heap_free(e, entry_alloc_size(e)); }
 
 void entry_free(Entry *e) {
     if (entry_kind(e) == OBJECT) {
-        PyObject *held;
-        memcpy(&held, entry_value(e), sizeof held);
-        Py_DECREF(held);
+        PyObject *object;
+        memcpy(&object, entry_value(e), sizeof object);
+        Py_DECREF(object);
     }
-    entry_release(e);
+    entry_free_memory(e);
 }
 
-/* Hashing ------------------------------------------------------------------------------------------------------------ */
+/* Hashing --------------------------------------------------------------------------------------------------------------- */
 
 uint64_t hash_seed[2] = {0x9e3779b97f4a7c15ull, 0xe7037ed1a0b428dbull};
 
+/* Multiply to 128 bits and XOR the two halves. */
 static inline uint64_t fold(uint64_t a, uint64_t b) {
     __uint128_t r = (__uint128_t)a * b;
     return (uint64_t)r ^ (uint64_t)(r >> 64);
 }
 
-/* Sixteen bytes a step, each folded with a wide multiplication. */
-uint64_t hash_of(const char *p, size_t n) {
+/* Consumes 16 bytes per step, each mixed in with a wide multiplication. */
+uint64_t hash_bytes(const char *p, size_t n) {
     uint64_t a, b, state = hash_seed[0] ^ n;
     if (n <= SHORT_MAX) {
-        Short text = short_of(p, n);
-        a = text.front;
-        b = text.back;
+        ShortString parts = load_short_string(p, n);
+        a = parts.front;
+        b = parts.back;
     } else {
-        size_t left = n;
-        for (; left > 16; left -= 16, p += 16) state = fold(load8(p) ^ hash_seed[1], load8(p + 8) ^ state);
-        a = load8(p + left - 16);
-        b = load8(p + left - 8);
+        size_t remaining = n;
+        for (; remaining > 16; remaining -= 16, p += 16) state = fold(load8(p) ^ hash_seed[1], load8(p + 8) ^ state);
+        a = load8(p + remaining - 16);
+        b = load8(p + remaining - 8);
     }
     return fold(fold(a ^ hash_seed[1], b ^ state), hash_seed[0] ^ n);
 }
 
-/* CRC16 (XMODEM), eight bytes at a time: crc[k] is what a byte does to the sum when k more follow it. */
+/* Tables for CRC16 (XMODEM) by slicing-by-8: crc[k] is the contribution of a byte that is followed by k more bytes. */
 static uint16_t crc[8][256];
 
-__attribute__((constructor)) static void fill_crc(void) {
+/* Compute the CRC16 tables when the module is loaded. */
+__attribute__((constructor)) static void init_crc16_tables(void) {
     for (int i = 0; i < 256; i++) {
         uint16_t c = (uint16_t)(i << 8);
         for (int bit = 0; bit < 8; bit++) c = (uint16_t)(c & 0x8000 ? c << 1 ^ 0x1021 : c << 1);
@@ -70,6 +72,7 @@ __attribute__((constructor)) static void fill_crc(void) {
         for (int i = 0; i < 256; i++) crc[k][i] = (uint16_t)(crc[k - 1][i] << 8 ^ crc[0][crc[k - 1][i] >> 8]);
 }
 
+/* Return the CRC16 of `n` bytes. */
 static uint16_t crc16(const char *text, size_t n) {
     const uint8_t *p = (const uint8_t *)text;
     uint16_t c = 0;
@@ -80,70 +83,73 @@ static uint16_t crc16(const char *text, size_t n) {
     return c;
 }
 
-const char *hash_tag(const char *key, size_t size, size_t *tag_size) {
+const char *find_hash_tag(const char *key, size_t size, size_t *tag_size) {
     const char *open = memchr(key, '{', size);
     const char *close = open ? memchr(open + 1, '}', (size_t)(key + size - open - 1)) : NULL;
     *tag_size = close ? (size_t)(close - open - 1) : 0;
     return *tag_size ? open + 1 : NULL;
 }
 
-uint16_t slot_of(const char *key, size_t size) {
+uint16_t key_hash_slot(const char *key, size_t size) {
     size_t tag_size;
-    const char *tag = hash_tag(key, size, &tag_size);
+    const char *tag = find_hash_tag(key, size, &tag_size);
     return (tag ? crc16(tag, tag_size) : crc16(key, size)) & 16383;
 }
 
-/* Tables ------------------------------------------------------------------------------------------------------------- */
+/* Tables ---------------------------------------------------------------------------------------------------------------- */
 
 uint64_t *table_find(Table *t, uint64_t hash, const char *key, size_t size) {
     t = table_leaf(t, &hash);
     if (!t->size) return NULL;
-    uint64_t tag = hash >> 48, word;
-    for (uint64_t *at = table_seek(t->words + table_home(tag, t->size), tag); (word = *at) && word >> 48 == tag; at++) {
-        Entry *e = word_entry(word);
-        if (entry_key_size(e) == size && are_same(entry_key(e), key, size)) return at;
+    uint64_t tag = hash >> 48, bits;
+    for (uint64_t *bucket = table_seek(t->buckets + table_home(tag, t->size), tag); (bits = *bucket) && bits >> 48 == tag; bucket++) {
+        Entry *e = bucket_entry(bits);
+        if (entry_key_size(e) == size && bytes_equal(entry_key(e), key, size)) return bucket;
     }
     return NULL;
 }
 
-static void free_words(const Table *t) { heap_give(t->words, t->size * sizeof *t->words); }
+/* Free the bucket array of a leaf table. */
+static void free_buckets(const Table *t) { heap_free(t->buckets, t->size * sizeof *t->buckets); }
 
-/* Give a table other room. Words keep their order, so each goes to its home or right behind the one before it. */
+/* Reallocate a leaf table with at least `size` buckets. Return -1 if out of memory.
+ *
+ * Buckets keep their order, so each goes to its home position or directly after its predecessor. */
 static int resize(Table *t, uint32_t size) {
     for (;; size += size / 16 + 2) {
-        uint64_t *words = heap_take_zeros(size * sizeof *words);
-        if (!words) return -1;
+        uint64_t *buckets = heap_alloc_zeroed(size * sizeof *buckets);
+        if (!buckets) return -1;
         uint32_t next = 0, i;
         for (i = 0; i < t->size; i++) {
-            if (!t->words[i]) continue;
-            uint32_t at = table_home(t->words[i] >> 48, size);
-            if (at < next) at = next;
-            if (at + 1 >= size) break;          /* they crowd at the end: more room */
-            words[at] = t->words[i];
-            next = at + 1;
+            if (!t->buckets[i]) continue;
+            uint32_t pos = table_home(t->buckets[i] >> 48, size);
+            if (pos < next) pos = next;
+            if (pos + 1 >= size) break;  /* too many collide at the end: retry with a larger size */
+            buckets[pos] = t->buckets[i];
+            next = pos + 1;
         }
-        if (i < t->size) { heap_give(words, size * sizeof *words); continue; }
-        free_words(t);
-        t->words = words;
+        if (i < t->size) { heap_free(buckets, size * sizeof *buckets); continue; }
+        free_buckets(t);
+        t->buckets = buckets;
         t->size = size;
         return 0;
     }
 }
 
-/* Room for so many keys, and a quarter more. */
-static uint32_t room_for(uint32_t count) { return count + count / 4 + 3 + TABLE_TAIL; }
+/* Return the table size for `count` keys plus a quarter of free space. */
+static uint32_t size_for_count(uint32_t count) { return count + count / 4 + 3 + TABLE_TAIL; }
 
-/* Put a word that bears its hash bits into a table that is no directory. */
-static int insert(Table *t, uint64_t word) {
-    uint32_t room = t->size ? t->size - TABLE_TAIL : 0;
-    if ((t->count + 1) * 8 > room * 7 && resize(t, t->size ? t->size + t->size / 8 + 3 : room_for(1))) return -1;
+/* Insert the tagged bucket value `bits` into a leaf table, growing it if needed. Return -1 if out of memory. */
+static int leaf_insert(Table *t, uint64_t bits) {
+    uint32_t capacity = t->size ? t->size - TABLE_TAIL : 0;
+    if ((t->count + 1) * 8 > capacity * 7 && resize(t, t->size ? t->size + t->size / 8 + 3 : size_for_count(1))) return -1;
     for (;;) {
-        uint64_t tag = word >> 48, *at = t->words + table_home(tag, t->size), *end;
-        while (*at && *at >> 48 <= tag) at++;
-        for (end = at; *end; end++);
-        if (end + 1 < t->words + t->size) {
-            memmove(at + 1, at, (size_t)((char *)end - (char *)at));
-            *at = word;
+        uint64_t tag = bits >> 48, *bucket = t->buckets + table_home(tag, t->size), *end;
+        while (*bucket && *bucket >> 48 <= tag) bucket++;
+        for (end = bucket; *end; end++);
+        if (end + 1 < t->buckets + t->size) {
+            memmove(bucket + 1, bucket, (size_t)((char *)end - (char *)bucket));
+            *bucket = bits;
             t->count++;
             return 0;
         }
@@ -151,165 +157,170 @@ static int insert(Table *t, uint64_t word) {
     }
 }
 
-static uint64_t tagged(uint64_t word, uint64_t hash) { return (word & 0xffffffffffffull) | hash >> 48 << 48; }
+/* Return the bucket value `bits` with its tag replaced by the top 16 bits of `hash`. */
+static uint64_t with_tag(uint64_t bits, uint64_t hash) { return (bits & 0xffffffffffffull) | hash >> 48 << 48; }
 
-static void free_tables(Table *parts) {
-    for (int i = 0; i < 16; i++) free_words(parts + i);
-    heap_give(parts, 16 * sizeof *parts);
+/* Free the 16 leaf tables of a directory, but not their entries. */
+static void free_subtables(Table *subtables) {
+    for (int i = 0; i < 16; i++) free_buckets(subtables + i);
+    heap_free(subtables, 16 * sizeof *subtables);
 }
 
-/* Make a directory of a table that is full. `used`: how many bits of the hash led to it. */
-static int split(Table *t, int used) {
-    Table *parts = heap_take_zeros(16 * sizeof *parts);
-    if (!parts) return -1;
+/* Turn a full leaf table into a directory. `used` is the number of hash bits consumed above it. Return -1 if out of
+ * memory. */
+static int split_table(Table *t, int used) {
+    Table *subtables = heap_alloc_zeroed(16 * sizeof *subtables);
+    if (!subtables) return -1;
     for (int i = 0; i < 16; i++)
-        if (resize(parts + i, room_for(t->count / 16))) { free_tables(parts); return -1; }
+        if (resize(subtables + i, size_for_count(t->count / 16))) { free_subtables(subtables); return -1; }
     for (uint32_t i = 0; i < t->size; i++) {
-        if (i + 16 < t->size) __builtin_prefetch(word_entry(t->words[i + 16]));
-        if (!t->words[i]) continue;
-        Entry *e = word_entry(t->words[i]);
-        uint64_t hash = hash_of(entry_key(e), entry_key_size(e)) << used;
-        if (insert(parts + (hash >> 60), tagged(t->words[i], hash << 4))) { free_tables(parts); return -1; }
+        if (i + 16 < t->size) __builtin_prefetch(bucket_entry(t->buckets[i + 16]));
+        if (!t->buckets[i]) continue;
+        Entry *e = bucket_entry(t->buckets[i]);
+        uint64_t hash = hash_bytes(entry_key(e), entry_key_size(e)) << used;
+        if (leaf_insert(subtables + (hash >> 60), with_tag(t->buckets[i], hash << 4))) { free_subtables(subtables); return -1; }
     }
-    free_words(t);
-    t->words = (uint64_t *)parts;
+    free_buckets(t);
+    t->buckets = (uint64_t *)subtables;
     t->size = TABLE_DIRECTORY;
     return 0;
 }
 
-/* Make one table of a directory that has few keys left. The order of its words is that of their hashes already. Without
- * memory, or while a part is a directory itself, it stays as it is. */
-static void join(Table *t) {
-    Table *parts = (Table *)t->words, whole = {0};
-    for (int i = 0; i < 16; i++) if (parts[i].size == TABLE_DIRECTORY) return;
-    if (resize(&whole, room_for(t->count))) return;
+/* Merge a directory with few keys into one leaf table. Its buckets are in hash order already. Does nothing if out of
+ * memory or if a subtable is itself a directory. */
+static void merge_directory(Table *t) {
+    Table *subtables = (Table *)t->buckets, merged = {0};
+    for (int i = 0; i < 16; i++) if (subtables[i].size == TABLE_DIRECTORY) return;
+    if (resize(&merged, size_for_count(t->count))) return;
     for (uint64_t part = 0; part < 16; part++)
-        for (uint32_t i = 0; i < parts[part].size; i++) {
-            uint64_t word = parts[part].words[i];
-            if (word && insert(&whole, tagged(word, part << 60 | word >> 52 << 48))) { free_words(&whole); return; }
+        for (uint32_t i = 0; i < subtables[part].size; i++) {
+            uint64_t bits = subtables[part].buckets[i];
+            if (bits && leaf_insert(&merged, with_tag(bits, part << 60 | bits >> 52 << 48))) { free_buckets(&merged); return; }
         }
-    free_tables(parts);
-    *t = whole;
+    free_subtables(subtables);
+    *t = merged;
 }
 
-/* The table below a directory that holds a hash, which loses the bits that led there. */
-static inline Table *below(Table *t, uint64_t *hash) {
-    t = (Table *)t->words + (*hash >> 60);
+/* Return the subtable of directory `t` for *hash, shifting the four consumed bits out of *hash. */
+static inline Table *subtable_for(Table *t, uint64_t *hash) {
+    t = (Table *)t->buckets + (*hash >> 60);
     *hash <<= 4;
     return t;
 }
 
-int table_put(Slots *s, Table *t, uint64_t hash, Entry *e) {
-    uint64_t due = e->meta & HAS_DEADLINE ? WORD_DUE : 0, left = hash;
-    Table *leaf = table_leaf(t, &left);
+int table_insert(SlotTables *s, Table *t, uint64_t hash, Entry *e) {
+    uint64_t has_expiry = e->meta & HAS_EXPIRY ? BUCKET_HAS_EXPIRY : 0, leaf_hash = hash;
+    Table *leaf = table_leaf(t, &leaf_hash);
     if (leaf->count >= TABLE_SPLIT) {
         int used = 0;
         uint64_t rest = hash;
-        for (Table *at = t; at != leaf; at = below(at, &rest)) used += 4;
-        if (used < 48) {      /* 16 bits have to be left: what still stands together then stays together */
-            if (split(leaf, used)) return -1;
-            leaf = below(leaf, &left);
+        for (Table *ptr = t; ptr != leaf; ptr = subtable_for(ptr, &rest)) used += 4;
+        if (used < 48) {  /* a tag needs 16 bits, so a table at this depth is never split */
+            if (split_table(leaf, used)) return -1;
+            leaf = subtable_for(leaf, &leaf_hash);
         }
     }
     if (!entry_clock(e)) entry_set_clock(e, s->clock);
-    if (insert(leaf, tagged((uint64_t)e | due | (s->walked & WORD_WALKS), left))) return -1;
-    s->keys++;
-    s->due += due;
-    if (s->groups) s->groups[(t - s->tables) >> 7]++;
-    for (; t != leaf; t = below(t, &hash)) t->count++;
+    if (leaf_insert(leaf, with_tag((uint64_t)e | has_expiry | (s->visited_bits & BUCKET_SNAPSHOT_BITS), leaf_hash))) return -1;
+    s->key_count++;
+    s->expiring_count += has_expiry;
+    if (s->group_counts) s->group_counts[(t - s->tables) >> 7]++;
+    for (; t != leaf; t = subtable_for(t, &hash)) t->count++;
     return 0;
 }
 
-uint32_t frequency_of(const Slots *s, uint32_t clock) {
+uint32_t decayed_frequency(const SlotTables *s, uint32_t clock) {
     if (!clock) return 5;
     uint32_t frequency = clock & 255, minutes = ((s->clock >> 8) - (clock >> 8)) & 0xffff;
-    if (!s->decay) return frequency;
-    return frequency - (minutes / s->decay < frequency ? minutes / s->decay : frequency);
+    if (!s->lfu_decay) return frequency;
+    return frequency - (minutes / s->lfu_decay < frequency ? minutes / s->lfu_decay : frequency);
 }
 
-uint32_t slots_used(const Slots *s, uint32_t clock) {
+uint32_t next_access_clock(const SlotTables *s, uint32_t clock) {
     static uint32_t random = 2463534242u;
-    if (!s->growth) return s->clock;
-    uint32_t frequency = frequency_of(s, clock);
+    if (!s->lfu_factor) return s->clock;
+    uint32_t frequency = decayed_frequency(s, clock);
     random ^= random << 13;
     random ^= random >> 17;
     random ^= random << 5;
-    uint64_t odds = (frequency > 5 ? frequency - 5 : 0) * (s->growth - 1ull) + 1;
+    uint64_t odds = (frequency > 5 ? frequency - 5 : 0) * (s->lfu_factor - 1ull) + 1;
     if (frequency < 255 && random % odds == 0) frequency++;
     return (s->clock >> 8) << 8 | frequency;
 }
 
-void table_replace(Slots *s, uint64_t *at, Entry *e) {
-    uint64_t due = e->meta & HAS_DEADLINE ? WORD_DUE : 0;
-    s->due += due - (*at & WORD_DUE);
-    *at = (*at & ~(WORD_ADDRESS | WORD_DUE)) | (uint64_t)e | due;
+void table_replace(SlotTables *s, uint64_t *bucket, Entry *e) {
+    uint64_t has_expiry = e->meta & HAS_EXPIRY ? BUCKET_HAS_EXPIRY : 0;
+    s->expiring_count += has_expiry - (*bucket & BUCKET_HAS_EXPIRY);
+    *bucket = (*bucket & ~(BUCKET_ADDRESS | BUCKET_HAS_EXPIRY)) | (uint64_t)e | has_expiry;
 }
 
-void table_take(Slots *s, Table *t, uint64_t hash, uint64_t *at) {
-    Table *few = NULL;
-    s->keys--;
-    s->due -= *at & WORD_DUE;
-    if (s->groups) s->groups[(t - s->tables) >> 7]--;
-    for (; t->size == TABLE_DIRECTORY; t = below(t, &hash))
-        if (--t->count < TABLE_JOIN) few = t;
+void table_remove(SlotTables *s, Table *t, uint64_t hash, uint64_t *bucket) {
+    Table *to_merge = NULL;
+    s->key_count--;
+    s->expiring_count -= *bucket & BUCKET_HAS_EXPIRY;
+    if (s->group_counts) s->group_counts[(t - s->tables) >> 7]--;
+    for (; t->size == TABLE_DIRECTORY; t = subtable_for(t, &hash))
+        if (--t->count < TABLE_MERGE) to_merge = t;
     t->count--;
-    /* Those behind it that are not at home move up. */
-    for (; at[1] && t->words + table_home(at[1] >> 48, t->size) <= at; at++) at[0] = at[1];
-    *at = 0;
+    /* Shift the following buckets back unless they are at their home position. */
+    for (; bucket[1] && t->buckets + table_home(bucket[1] >> 48, t->size) <= bucket; bucket++) bucket[0] = bucket[1];
+    *bucket = 0;
     if (!t->count) {
-        free_words(t);
-        t->words = NULL;
+        free_buckets(t);
+        t->buckets = NULL;
         t->size = 0;
     } else if (!(t->count & (t->count - 1)) && t->count * 2 + 2 * TABLE_TAIL < t->size) {
-        /* Not at every count: keys that go in order of their hashes leave a crowd at the end, which no smaller size may hold. */
-        resize(t, room_for(t->count));
+        /* Shrink only at powers of two. Deleting keys in hash order leaves a cluster at the end that may fit no smaller
+         * size, so trying on every deletion would waste time. */
+        resize(t, size_for_count(t->count));
     }
-    if (few) join(few);
+    if (to_merge) merge_directory(to_merge);
 }
 
 size_t table_bytes(const Table *t) {
-    if (t->size != TABLE_DIRECTORY) return t->size * sizeof *t->words;
+    if (t->size != TABLE_DIRECTORY) return t->size * sizeof *t->buckets;
     size_t bytes = 16 * sizeof *t;
-    for (int i = 0; i < 16; i++) bytes += table_bytes((const Table *)t->words + i);
+    for (int i = 0; i < 16; i++) bytes += table_bytes((const Table *)t->buckets + i);
     return bytes;
 }
 
+/* Free a table and its subtables, but not the entries. */
 static void table_free(Table *t) {
-    if (t->size != TABLE_DIRECTORY) { free_words(t); return; }
-    for (int i = 0; i < 16; i++) table_free((Table *)t->words + i);
-    heap_give(t->words, 16 * sizeof *t);
+    if (t->size != TABLE_DIRECTORY) { free_buckets(t); return; }
+    for (int i = 0; i < 16; i++) table_free((Table *)t->buckets + i);
+    heap_free(t->buckets, 16 * sizeof *t);
 }
 
-int slots_make(Slots *s, uint32_t count) {
+int slots_init(SlotTables *s, uint32_t count) {
     s->tables = PyObject_Calloc(count, sizeof *s->tables);
-    s->groups = count > 1 ? PyObject_Calloc((count + 127) / 128, sizeof *s->groups) : NULL;
+    s->group_counts = count > 1 ? PyObject_Calloc((count + 127) / 128, sizeof *s->group_counts) : NULL;
     s->count = count;
-    slots_enter(s);
-    return s->tables && (s->groups || count == 1) ? 0 : -1;
+    defrag_register(s);
+    return s->tables && (s->group_counts || count == 1) ? 0 : -1;
 }
 
-void slots_free(Slots *s) {
-    slots_leave(s);
-    for (uint32_t slot = 0; s->tables && slot < s->count; slot++) if (s->tables[slot].words) table_free(s->tables + slot);
+void slots_free(SlotTables *s) {
+    defrag_unregister(s);
+    for (uint32_t slot = 0; s->tables && slot < s->count; slot++) if (s->tables[slot].buckets) table_free(s->tables + slot);
     PyObject_Free(s->tables);
-    PyObject_Free(s->groups);
-    free(s->choice);
-    s->choice = NULL;
+    PyObject_Free(s->group_counts);
+    free(s->eviction_pool);
+    s->eviction_pool = NULL;
     s->tables = NULL;
-    s->groups = NULL;
+    s->group_counts = NULL;
 }
 
 Entry *table_nth(const Table *t, uint64_t n) {
     while (t->size == TABLE_DIRECTORY)
-        for (t = (const Table *)t->words; n >= t->count; t++) n -= t->count;
-    const uint64_t *at = t->words;
-    while (!*at || n--) at++;
-    return word_entry(*at);
+        for (t = (const Table *)t->buckets; n >= t->count; t++) n -= t->count;
+    const uint64_t *bucket = t->buckets;
+    while (!*bucket || n--) bucket++;
+    return bucket_entry(*bucket);
 }
 
-Entry *slots_nth(const Slots *s, uint64_t n) {
+Entry *slots_nth(const SlotTables *s, uint64_t n) {
     uint32_t group = 0;
-    while (s->groups && n >= s->groups[group]) n -= s->groups[group++];
+    while (s->group_counts && n >= s->group_counts[group]) n -= s->group_counts[group++];
     const Table *t = s->tables + group * 128;
     while (n >= t->count) n -= t++->count;
     return table_nth(t, n);
@@ -317,7 +328,7 @@ Entry *slots_nth(const Slots *s, uint64_t n) {
 
 uint64_t random_below(uint64_t count) {
     static uint64_t state;
-    if (!state) state = hash_seed[0];   /* which nobody outside can know */
+    if (!state) state = hash_seed[0];  /* a secret, so clients cannot predict the sequence */
     uint64_t mixed = state += 0x9e3779b97f4a7c15ull;
     mixed = (mixed ^ mixed >> 30) * 0xbf58476d1ce4e5b9ull;
     mixed = (mixed ^ mixed >> 27) * 0x94d049bb133111ebull;
@@ -327,66 +338,66 @@ uint64_t random_below(uint64_t count) {
 Entry *table_random(const Table *t) {
     while (t->size == TABLE_DIRECTORY) {
         uint64_t n = random_below(t->count);
-        for (t = (const Table *)t->words; n >= t->count; t++) n -= t->count;
+        for (t = (const Table *)t->buckets; n >= t->count; t++) n -= t->count;
     }
-    for (;;) {      /* a table is never less than half full, so two tries do on average */
-        uint64_t word = t->words[random_below(t->size)];
-        if (word) return word_entry(word);
+    for (;;) {  /* a table is never less than half full, so this takes two attempts on average */
+        uint64_t bits = t->buckets[random_below(t->size)];
+        if (bits) return bucket_entry(bits);
     }
 }
 
-/* Reading in order --------------------------------------------------------------------------------------------------- */
+/* Iteration ------------------------------------------------------------------------------------------------------------- */
 
-Reader reader_from(Slots *s, uint32_t slot, uint32_t end, uint64_t hash) {
-    return (Reader){.slots = s, .slot = slot, .end = end, .hash = hash, .left = INT64_MAX};
+TableIterator iterator_at(SlotTables *s, uint32_t slot, uint32_t end, uint64_t hash) {
+    return (TableIterator){.slots = s, .slot = slot, .end = end, .hash = hash, .budget = INT64_MAX};
 }
 
-/* Begin with the leaf that holds `hash`. False when there is none left, or `left` is used up. */
-static int open_leaf(Reader *r) {
-    while (r->slot < r->end && !r->slots->tables[r->slot].count && r->left > 0) {
-        r->slot++;
-        r->hash = 0;
-        r->left--;
+/* Position the iterator in the leaf that holds its `hash`. Return false at the end or when the budget is used up. */
+static int open_leaf(TableIterator *it) {
+    while (it->slot < it->end && !it->slots->tables[it->slot].count && it->budget > 0) {
+        it->slot++;
+        it->hash = 0;
+        it->budget--;
     }
-    if (r->slot == r->end || r->left <= 0) return 0;
-    Table *leaf = r->slots->tables + r->slot;
-    uint64_t hash = r->hash;
-    for (r->used = 0; leaf->size == TABLE_DIRECTORY; r->used += 4) leaf = below(leaf, &hash);
-    r->leaf = leaf;
-    r->at = leaf->words;
-    r->left -= leaf->size;
+    if (it->slot == it->end || it->budget <= 0) return 0;
+    Table *leaf = it->slots->tables + it->slot;
+    uint64_t hash = it->hash;
+    for (it->hash_bits_used = 0; leaf->size == TABLE_DIRECTORY; it->hash_bits_used += 4) leaf = subtable_for(leaf, &hash);
+    it->leaf = leaf;
+    it->next_bucket = leaf->buckets;
+    it->budget -= leaf->size;
     if (leaf->size) {
-        r->at += table_home(hash >> 48, leaf->size);
-        while (*r->at && *r->at >> 48 < hash >> 48) r->at++;
+        it->next_bucket += table_home(hash >> 48, leaf->size);
+        while (*it->next_bucket && *it->next_bucket >> 48 < hash >> 48) it->next_bucket++;
     }
     return 1;
 }
 
-/* Stand at the beginning of the leaf that follows. */
-static void leave_leaf(Reader *r) {
-    if (r->takes) {
-        free_words(r->leaf);
-        r->leaf->words = NULL;
-        r->leaf->size = 0;
+/* Advance the iterator's position to the start of the next leaf. */
+static void close_leaf(TableIterator *it) {
+    if (it->frees_tables) {
+        free_buckets(it->leaf);
+        it->leaf->buckets = NULL;
+        it->leaf->size = 0;
     }
-    r->leaf = NULL;
-    uint64_t next = r->used ? ((r->hash >> (64 - r->used)) + 1) << (64 - r->used) : 0;
-    if (!next) r->slot++;
-    r->hash = next;
+    it->leaf = NULL;
+    uint64_t next = it->hash_bits_used ? ((it->hash >> (64 - it->hash_bits_used)) + 1) << (64 - it->hash_bits_used) : 0;
+    if (!next) it->slot++;
+    it->hash = next;
 }
 
-uint64_t *reader_next(Reader *r) {
-    while (r->leaf || open_leaf(r)) {
-        uint64_t *at = r->at, *end = r->leaf->words + r->leaf->size;
-        while (at < end && (!*at || (*at & r->asked) != r->same)) at++;
-        if (at < end) {
-            r->at = at + 1;
-            if (at + 8 < end) __builtin_prefetch(word_entry(at[8]));
-            uint64_t above = r->used ? r->hash >> (64 - r->used) << (64 - r->used) : 0;
-            r->hash = above | *at >> 48 << (48 - r->used);
-            return at;
+uint64_t *iterator_next(TableIterator *it) {
+    while (it->leaf || open_leaf(it)) {
+        uint64_t *bucket = it->next_bucket, *end = it->leaf->buckets + it->leaf->size;
+        while (bucket < end && (!*bucket || (*bucket & it->mask) != it->match)) bucket++;
+        if (bucket < end) {
+            it->next_bucket = bucket + 1;
+            if (bucket + 8 < end) __builtin_prefetch(bucket_entry(bucket[8]));
+            uint64_t prefix = it->hash_bits_used ? it->hash >> (64 - it->hash_bits_used) << (64 - it->hash_bits_used) : 0;
+            it->hash = prefix | *bucket >> 48 << (48 - it->hash_bits_used);
+            return bucket;
         }
-        leave_leaf(r);
+        close_leaf(it);
     }
     return NULL;
 }

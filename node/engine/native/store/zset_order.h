@@ -1,26 +1,30 @@
-/* The order of a big sorted set: an object of node/types/order.py, searched and changed in C.
+/* Searches and modifies the ordered index of a large sorted set, which is a Python object (SortedIndex in
+ * node/types/sorted_index.py).
  *
- * Its blocks are two containers side by side, an array of scores and a list of members. What happens once in a hundred changes,
- * splitting a block and joining two, Python's methods do. */
-#ifndef HASHSLOT_ORDER_H
-#define HASHSLOT_ORDER_H
+ * Each of its blocks is an array of scores and a parallel list of members. Splitting and merging blocks happens about
+ * once in a hundred changes, and is left to the Python methods. */
+#ifndef HASHSLOT_STORE_ZSET_ORDER_H
+#define HASHSLOT_STORE_ZSET_ORDER_H
 #include "bridge/pyclass.h"
 
-/* Whether this is an order as C knows it. */
-int order_known(PyObject *order);
-/* Put in a member that is not there, an object of which the order takes a reference of its own. -1 without memory: then the order
- * is not to be used any more. */
+/* Return whether `order` has the class and memory layout that these functions expect. */
+int order_is_supported(PyObject *order);
+/* Insert a member that is not present; the index takes its own reference. Return -1 if out of memory, after which the
+ * index must be discarded. */
 int order_add(PyObject *order, double score, PyObject *member);
-/* Take out a member that is there with this score. -1 when it is not there, or without memory: the same holds. */
-int order_remove(PyObject *order, double score, const Text *member);
-/* Both in one, for a member that gets another score. */
-int order_move(PyObject *order, double before, double score, const Text *member);
-/* How many members stand before one that is there with this score; -1 when it is not there. */
-int64_t order_rank(PyObject *order, double score, const Text *member);
+/* Remove a member that has this score. Return -1 if it is missing or if out of memory, after which the index must be
+ * discarded. */
+int order_remove(PyObject *order, double score, const Slice *member);
+/* Change a member's score from `old_score` to `score`. Fails like order_remove and order_add. */
+int order_move(PyObject *order, double old_score, double score, const Slice *member);
+/* Return the rank of a member that has this score, or -1 if it is missing or if out of memory. */
+int64_t order_rank(PyObject *order, double score, const Slice *member);
 
-/* One member after the other, from a rank on. */
-typedef struct { PyObject *order; Py_ssize_t block, place; } Place;
-int order_at(PyObject *order, int64_t rank, Place *place);      /* false when only Python can find it */
-void order_next(Place *place, int step, Text *member, double *score);      /* the one here; then go on by `step`, 1 or -1 */
+/* A position in the index, for iterating from a rank. */
+typedef struct { PyObject *order; Py_ssize_t block, index; } OrderCursor;
+/* Position *cursor at `rank`. Return false if out of memory. */
+int order_seek(PyObject *order, int64_t rank, OrderCursor *cursor);
+/* Return the member and score at the cursor, then advance it by `step`, which is 1 or -1. */
+void order_next(OrderCursor *cursor, int step, Slice *member, double *score);
 
 #endif
