@@ -28,13 +28,16 @@ static int neighbors_append(NeighborList *list, Neighbor candidate) {
 
 /* Return whether `a` belongs above `b` in a heap. The frontier has the nearest on top; results have the `farthest` on
  * top. */
-static inline int has_heap_priority(Neighbor a, Neighbor b, int farthest) { return farthest ? is_nearer(b, a) : is_nearer(a, b); }
+static inline int has_heap_priority(Neighbor a, Neighbor b, int farthest) {
+    return farthest ? is_nearer(b, a) : is_nearer(a, b);
+}
 
 /* Push onto a heap. Return -1 if out of memory. */
 static int heap_push(NeighborList *list, Neighbor candidate, int farthest) {
     if (neighbors_append(list, candidate)) return -1;
     size_t i = list->count - 1;
-    for (size_t parent; i && has_heap_priority(candidate, list->items[parent = (i - 1) / 2], farthest); i = parent) list->items[i] = list->items[parent];
+    for (size_t parent; i && has_heap_priority(candidate, list->items[parent = (i - 1) / 2], farthest); i = parent)
+        list->items[i] = list->items[parent];
     list->items[i] = candidate;
     return 0;
 }
@@ -89,6 +92,7 @@ static void prefetch_vector(const Graph *g, const Point *p) {
 
 int graph_nearest(Graph *g, const char *vector, size_t count, uint32_t level, NeighborList *found) {
     enum { AHEAD = 8 };
+
     found->count = 0;
     for (size_t i = 0; i < g->count; i++) {
         Point *p = g->points[i];
@@ -101,7 +105,8 @@ int graph_nearest(Graph *g, const char *vector, size_t count, uint32_t level, Ne
 
 /* Search one layer, starting from the points in `found`, and replace them with up to `effort` nearest. Return -1 on
  * failure. */
-static int search_layer(Graph *g, const char *vector, NeighborList *found, uint32_t level, size_t effort, PointFilter accepts, void *context, size_t tries) {
+static int search_layer(Graph *g, const char *vector, NeighborList *found, uint32_t level, size_t effort,
+                        PointFilter accepts, void *context, size_t tries) {
     static NeighborList frontier;
     static Point **unvisited;
     static size_t unvisited_capacity;
@@ -124,7 +129,10 @@ static int search_layer(Graph *g, const char *vector, NeighborList *found, uint3
         if (!links) continue;
         if (unvisited_capacity < links->count) {
             Point **grown = realloc(unvisited, links->capacity * sizeof *grown);
-            if (!grown) { failed = 1; break; }
+            if (!grown) {
+                failed = 1;
+                break;
+            }
             unvisited = grown;
             unvisited_capacity = links->capacity;
         }
@@ -164,7 +172,8 @@ static int descend(Graph *g, const char *vector, uint32_t level, NeighborList *f
     return 0;
 }
 
-int graph_search(Graph *g, const char *vector, size_t effort, PointFilter accepts, void *context, size_t tries, NeighborList *found) {
+int graph_search(Graph *g, const char *vector, size_t effort, PointFilter accepts, void *context, size_t tries,
+                 NeighborList *found) {
     return descend(g, vector, 0, found) || search_layer(g, vector, found, 0, effort, accepts, context, tries) ? -1 : 0;
 }
 
@@ -172,10 +181,13 @@ int graph_search(Graph *g, const char *vector, size_t effort, PointFilter accept
 
 /* Return the allocation size for `capacity` links. */
 static size_t links_bytes(size_t capacity) { return sizeof(Links) + capacity * sizeof(Point *); }
+
 /* Return the allocation size of a point with its vector. */
 static size_t point_bytes(const Graph *g, uint32_t layers) { return sizeof(Point) + layers * sizeof(Links *) + g->size; }
+
 /* Return the maximum number of links per point in a layer. The lowest layer allows twice as many. */
 static size_t max_links(const Graph *g, uint32_t level) { return level ? g->width : 2 * g->width; }
+
 /* Return the number of links of a point in a layer. */
 static uint32_t links_count(const Point *p, uint32_t level) { return p->links[level] ? p->links[level]->count : 0; }
 
@@ -302,7 +314,8 @@ static int relink(Graph *g, Point *p, uint32_t level, const Links *around) {
     p->last_search = g->searches;
     for (uint32_t i = 0; i < links_count(p, level); i++) p->links[level]->to[i]->last_search = g->searches;
     for (uint32_t i = 0; i < around->count; i++)
-        if (around->to[i]->last_search != g->searches && links_count(around->to[i], level) < max_links(g, level)) others[count++] = around->to[i];
+        if (around->to[i]->last_search != g->searches && links_count(around->to[i], level) < max_links(g, level))
+            others[count++] = around->to[i];
     return count ? link_both_ways(g, p, find_extreme(g, p, others, count, 1).point, level) : 0;
 }
 
@@ -333,13 +346,14 @@ Point *graph_add(Graph *g, uint64_t id, const char *vector, uint32_t layers, siz
     NeighborList found[LAYERS_MAX] = {0}, next = {0};
     uint32_t common = !g->entry ? 0 : g->entry->layers < layers ? g->entry->layers : layers;
     int failed = common && !exhaustive && descend(g, vector, common - 1, &next);
-    for (uint32_t level = common; level-- && !failed; ) {
+    for (uint32_t level = common; level-- && !failed;) {
         if (exhaustive) failed = graph_nearest(g, vector, CONSIDERED * g->width, level, &found[level]);
         else if (!(failed = search_layer(g, vector, &next, level, effort, NULL, NULL, 0)))
-            for (size_t i = 0; i < next.count && i < CONSIDERED * g->width && !failed; i++) failed = neighbors_append(&found[level], next.items[i]);
+            for (size_t i = 0; i < next.count && i < CONSIDERED * g->width && !failed; i++)
+                failed = neighbors_append(&found[level], next.items[i]);
     }
     Point *p = failed ? NULL : graph_add_unlinked(g, id, vector, layers);
-    for (uint32_t level = common; level-- && p; )
+    for (uint32_t level = common; level-- && p;)
         if (link_new_point(g, p, level, &found[level])) {
             graph_remove(g, p);
             p = NULL;

@@ -9,27 +9,42 @@
 #define LAYERS_MAX 256
 
 typedef struct Point Point;
+
 /* A point's links in one layer. */
-typedef struct { uint32_t count, capacity; Point *to[]; } Links;
+typedef struct {
+    uint32_t count, capacity;
+    Point *to[];
+} Links;
 
 /* A node of the graph. Its vector is stored after `links`. `index` is its position in the graph's `points`, and
  * `last_search` is the last search that visited it. */
-struct Point { uint64_t id, last_search; uint32_t index, layers; Links *links[]; };
+struct Point {
+    uint64_t id, last_search;
+    uint32_t index, layers;
+    Links *links[];
+};
 
-typedef struct { float distance; Point *point; } Neighbor;
+typedef struct {
+    float distance;
+    Point *point;
+} Neighbor;
+
 /* A growable list of neighbors. Results are sorted by distance, then by ID. */
-typedef struct { Neighbor *items; size_t count, capacity; } NeighborList;
+typedef struct {
+    Neighbor *items;
+    size_t count, capacity;
+} NeighborList;
 
 typedef struct {
     int kind;
-    size_t dimensions, size;  /* size: bytes per vector */
+    size_t dimensions, size; /* size: bytes per vector */
     size_t width;
     Point **points;
     size_t count, capacity;
     Point *entry;
     uint64_t searches;
-    size_t bytes;  /* memory of all points and their links */
-    size_t top_layer_counts[LAYERS_MAX];  /* the number of points whose top layer is this one */
+    size_t bytes;                        /* memory of all points and their links */
+    size_t top_layer_counts[LAYERS_MAX]; /* the number of points whose top layer is this one */
 } Graph;
 
 /* Return whether a search may return a point, or -1 on an error, which ends the search. */
@@ -41,25 +56,34 @@ static inline char *point_vector(const Point *p) { return (char *)(p->links + p-
 /* Find the `count` nearest points in a layer by comparing with all of them. Return 0, or -1 if out of memory. The caller
  * frees `found->items`. */
 int graph_nearest(Graph *g, const char *vector, size_t count, uint32_t level, NeighborList *found);
+
 /* Find up to `effort` near points by following links. With the filter `accepts`, give up after about `tries` points.
  * Return 0, or -1 if out of memory or the filter failed. The caller frees `found->items`. */
-int graph_search(Graph *g, const char *vector, size_t effort, PointFilter accepts, void *context, size_t tries, NeighborList *found);
+int graph_search(Graph *g, const char *vector, size_t effort, PointFilter accepts, void *context, size_t tries,
+                 NeighborList *found);
 
 /* Add a point without links. Return NULL if out of memory. */
 Point *graph_add_unlinked(Graph *g, uint64_t id, const char *vector, uint32_t layers);
+
 /* Add a point and link it to near points, which are found by comparing with all if `exhaustive`. Return NULL if out of
  * memory. */
 Point *graph_add(Graph *g, uint64_t id, const char *vector, uint32_t layers, size_t effort, int exhaustive);
+
 /* Add a one-way link. Return -1 if out of memory. */
 int graph_add_link(Graph *g, Point *from, Point *to, uint32_t level);
+
 /* Return whether every link exists exactly once in each direction, which the other functions rely on. */
 int graph_is_consistent(const Graph *g);
+
 /* Remove and free a point, and link its former neighbors to each other. Return nonzero if out of memory. */
 int graph_remove(Graph *g, Point *p);
+
 /* Copy a graph into the empty graph `copy`. Return -1 if out of memory. */
 int graph_copy(const Graph *g, Graph *copy);
+
 /* Free the last `count` points without unlinking them. After that, the graph can only be freed further. */
 void graph_free_some(Graph *g, size_t count);
+
 /* Free all points. */
 void graph_free(Graph *g);
 

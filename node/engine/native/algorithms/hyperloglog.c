@@ -4,6 +4,7 @@
 #include "algorithms/hyperloglog.h"
 
 enum { REGISTERS = 16384, HEADER = 16, ENCODING = 4, STALE = 15, DENSE = 0, SPARSE_VALUE_MAX = 32, MERGES = 5 };
+
 #define SEED 0xadc83b19ull
 
 /* Raise a register of a dense HyperLogLog to `value`. Return whether it changed. */
@@ -18,7 +19,9 @@ static int raise_dense(uint8_t *hll, unsigned index, unsigned value) {
 }
 
 /* One opcode of the sparse encoding: the number of registers that it covers, their value, and its own size in bytes. */
-typedef struct { unsigned span, value, size; } Run;
+typedef struct {
+    unsigned span, value, size;
+} Run;
 
 /* Decode the opcode at `ptr`. */
 static Run decode_run(const uint8_t *ptr, const uint8_t *end) {
@@ -63,7 +66,10 @@ static int promote(uint8_t *hll, size_t *size, unsigned index, unsigned value) {
 /* Merge adjacent runs of the same value within a few opcodes from `ptr`. */
 static void merge_runs(uint8_t *ptr, uint8_t *hll, size_t *size) {
     for (int steps = MERGES; steps && ptr < hll + *size; steps--) {
-        if (*ptr < 0x80) { ptr += *ptr >= 0x40 ? 2 : 1; continue; }
+        if (*ptr < 0x80) {
+            ptr += *ptr >= 0x40 ? 2 : 1;
+            continue;
+        }
         if (ptr + 1 < hll + *size && ptr[1] >= 0x80 && ptr[0] >> 2 == ptr[1] >> 2 && (ptr[0] & 3) + (ptr[1] & 3) + 2 <= 4) {
             ptr[1] = (uint8_t)((ptr[0] & 0xfc) | ((ptr[0] & 3) + (ptr[1] & 3) + 1));
             memmove(ptr, ptr + 1, (size_t)(hll + *size - ptr - 1));

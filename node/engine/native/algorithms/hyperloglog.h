@@ -5,7 +5,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
-enum { HLL_DENSE_SIZE = 16 + 16384 * 6 / 8, HLL_GROWTH = 4  /* maximum growth of a sparse one per element */ };
+enum { HLL_DENSE_SIZE = 16 + 16384 * 6 / 8, HLL_GROWTH = 4 /* maximum growth of a sparse one per element */ };
 
 /* Add an element to the valid HyperLogLog of *size bytes at `hll`. The buffer must have space for HLL_GROWTH more bytes,
  * and for HLL_DENSE_SIZE in total. A sparse one that would exceed `sparse_max` bytes becomes dense.

@@ -9,13 +9,14 @@ int array_layout_matches(void) {
     Py_buffer view;
     if (array && !PyObject_GetBuffer(array, &view, PyBUF_SIMPLE)) {
         const ArrayObject *a = (ArrayObject *)array;
-        known = Py_TYPE(array)->tp_basicsize == sizeof(ArrayObject) && Py_SIZE(a) == 3 && a->items == view.buf && a->capacity >= 3 && a->exports == 1;
+        known = Py_TYPE(array)->tp_basicsize == sizeof(ArrayObject) && Py_SIZE(a) == 3 && a->items == view.buf
+                && a->capacity >= 3 && a->exports == 1;
         PyBuffer_Release(&view);
     }
     PyErr_Clear();
     Py_XDECREF(array);
     Py_XDECREF(module);
-    return known > 0;  /* after an allocation failure, the next call checks again */
+    return known > 0; /* after an allocation failure, the next call checks again */
 }
 
 PyObject *array_new_int64(Py_ssize_t size) {

@@ -8,7 +8,8 @@ int class_resolve(ClassLayout *class) {
     int missing = !type || !PyType_Check(type);
     for (int attr = 0; !missing && attr < CLASS_ATTRS_MAX && class->slots[attr]; attr++) {
         PyObject *member = PyObject_GetAttrString(type, class->slots[attr]);
-        if (member && Py_TYPE(member) == &PyMemberDescr_Type) class->offsets[attr] = ((PyMemberDescrObject *)member)->d_member->offset;
+        if (member && Py_TYPE(member) == &PyMemberDescr_Type)
+            class->offsets[attr] = ((PyMemberDescrObject *)member)->d_member->offset;
         else missing = 1;
         Py_XDECREF(member);
     }
@@ -18,7 +19,7 @@ int class_resolve(ClassLayout *class) {
         Py_XDECREF(type);
         return -1;
     }
-    class->type = (PyTypeObject *)type;  /* never released, so that no other type can reuse its address */
+    class->type = (PyTypeObject *)type; /* never released, so that no other type can reuse its address */
     return 0;
 }
 

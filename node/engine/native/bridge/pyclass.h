@@ -12,8 +12,8 @@
 /* Names a Python class and some of its __slots__. An attribute is identified by its index in `slots`. */
 typedef struct {
     const char *module, *name, *slots[CLASS_ATTRS_MAX];
-    PyTypeObject *type;  /* NULL until class_resolve has succeeded */
-    Py_ssize_t offsets[CLASS_ATTRS_MAX];  /* the offset of each of `slots` */
+    PyTypeObject *type;                  /* NULL until class_resolve has succeeded */
+    Py_ssize_t offsets[CLASS_ATTRS_MAX]; /* the offset of each of `slots` */
 } ClassLayout;
 
 /* Import the class and look up the offsets. Return 0, or -1 if the class or an attribute does not exist. */
@@ -36,16 +36,19 @@ static inline PyObject *entry_instance(const Entry *e, ClassLayout *class) {
 static inline PyObject *attr_get(PyObject *object, const ClassLayout *class, int attr) {
     return *(PyObject **)((char *)object + class->offsets[attr]);
 }
+
 /* Set an attribute, stealing the reference to `value`. */
 static inline void attr_set(PyObject *object, const ClassLayout *class, int attr, PyObject *value) {
     PyObject **ptr = (PyObject **)((char *)object + class->offsets[attr]), *old = *ptr;
     *ptr = value;
     Py_XDECREF(old);
 }
+
 /* Set an attribute to None. */
 static inline void attr_set_none(PyObject *object, const ClassLayout *class, int attr) {
     if (attr_get(object, class, attr) != Py_None) attr_set(object, class, attr, Py_NewRef(Py_None));
 }
+
 /* Return an attribute whose value is an int that fits in 64 bits. */
 static inline int64_t attr_get_int(PyObject *object, const ClassLayout *class, int attr) {
     return PyLong_AsLongLong(attr_get(object, class, attr));
@@ -59,10 +62,14 @@ int check_all_created(PyObject **objects, int count);
 int call_method(PyObject *object, const char *name, PyObject *argument);
 
 /* Return a slice that borrows the contents of a bytes object. */
-static inline Slice bytes_as_slice(PyObject *bytes) { return (Slice){PyBytes_AS_STRING(bytes), (size_t)PyBytes_GET_SIZE(bytes)}; }
+static inline Slice bytes_as_slice(PyObject *bytes) {
+    return (Slice){PyBytes_AS_STRING(bytes), (size_t)PyBytes_GET_SIZE(bytes)};
+}
+
 /* Insert `element` at `index`, stealing the reference on success. One memmove takes half the time of list.insert. Return
  * -1 if out of memory (nothing is changed). */
 int list_insert(PyObject *list, Py_ssize_t index, PyObject *element);
+
 /* Remove the element at `index` and return it. The caller owns the reference. */
 PyObject *list_pop(PyObject *list, Py_ssize_t index);
 

@@ -4,8 +4,8 @@
 
 /* Parsing --------------------------------------------------------------------------------------------------------------- */
 
-#define PLAIN_MAX 32  /* longer strings are left to Python */
-#define EXACT_MAX (1ull << 53)  /* integers up to this are exact as doubles */
+#define PLAIN_MAX 32           /* longer strings are left to Python */
+#define EXACT_MAX (1ull << 53) /* integers up to this are exact as doubles */
 
 /* Parse `inf` with an optional sign, ignoring case. Return false for anything else. */
 static int parse_infinity(const char *text, size_t size, double *number) {
@@ -19,7 +19,7 @@ int parse_double(const char *text, size_t size, double *number) {
     static const double tens[] = {1, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10, 1e11, 1e12, 1e13, 1e14, 1e15};
     if (!size || size > PLAIN_MAX) return 0;
     uint64_t value = 0;
-    int minus = *text == '-', digits = 0, decimals = -1;  /* decimals: digits after the point, or -1 before the point */
+    int minus = *text == '-', digits = 0, decimals = -1; /* decimals: digits after the point, or -1 before the point */
     for (size_t pos = (size_t)minus; pos < size; pos++) {
         unsigned digit = (unsigned)(text[pos] - '0');
         if (text[pos] == '.' && decimals < 0) decimals = 0;
@@ -32,7 +32,7 @@ int parse_double(const char *text, size_t size, double *number) {
     if (!digits) return 0;
     if (decimals < 0) decimals = 0;
     if (digits <= 18 && value <= EXACT_MAX && decimals < 16) {
-        *number = (double)value / tens[decimals];  /* both operands are exact, so the result is correctly rounded */
+        *number = (double)value / tens[decimals]; /* both operands are exact, so the result is correctly rounded */
         if (minus) *number = -*number;
         return 1;
     }
@@ -50,7 +50,11 @@ int parse_double(const char *text, size_t size, double *number) {
 /* node/text/double_digits.py describes the algorithm and computes these powers of ten, from 10^-348 in steps of 10^8. */
 #define POWERS 87
 #define FIRST_POWER (-348)
-static struct { uint64_t mantissa; int exponent; } powers[POWERS];
+
+static struct {
+    uint64_t mantissa;
+    int exponent;
+} powers[POWERS];
 
 int init_double_formatting(void) {
     if (powers[0].mantissa) return 1;
@@ -114,12 +118,13 @@ static int double_to_digits(double number, char *digits, int *exponent) {
     uint64_t bits = load8(&number), fraction = bits & ((1ull << 52) - 1);
     int biased = (int)(bits >> 52), binary = biased ? biased - 1075 : -1074;
     uint64_t mantissa = biased ? fraction | 1ull << 52 : fraction;
-    int shift = __builtin_clzll(mantissa);  /* binary - shift is the exponent of the three values below */
+    int shift = __builtin_clzll(mantissa); /* binary - shift is the exponent of the three values below */
     uint64_t exact = mantissa << shift, upper = (2 * mantissa + 1) << (shift - 1);
     uint64_t lower = fraction ? (2 * mantissa - 1) << (shift - 1) : (4 * mantissa - 1) << (shift - 2);
     int index = ((int)(-(binary - shift + 87) * 0.30102999566398114) - FIRST_POWER) / 8, scaled;
     while ((scaled = binary - shift + powers[index].exponent + 64) < -60 || scaled > -32) index += scaled < -60 ? 1 : -1;
-    uint64_t factor = powers[index].mantissa, high = multiply_high(upper, factor) - 1, low = multiply_high(lower, factor) + 1;
+    uint64_t factor = powers[index].mantissa, high = multiply_high(upper, factor) - 1,
+             low = multiply_high(lower, factor) + 1;
     int count = generate_digits(digits, high, high - low, high - multiply_high(exact, factor), -scaled, exponent);
     *exponent -= FIRST_POWER + index * 8;
     return count;

@@ -33,7 +33,8 @@ int find_key(Call *call, Table *table, uint64_t hash, const Slice *key, int writ
             if (written < 0) call->unsaved_key = *key;
             if (written <= 0) return 0;
         }
-        if (call->slots->clock && !call->slots->touch_on_write) entry_set_clock(bucket_entry(*found), next_access_clock(call->slots, entry_clock(bucket_entry(*found))));
+        if (call->slots->clock && !call->slots->touch_on_write)
+            entry_set_clock(bucket_entry(*found), next_access_clock(call->slots, entry_clock(bucket_entry(*found))));
     }
     if (!writes) {
         if (found) call->hits++;
@@ -70,7 +71,8 @@ char *store_value(Call *call, Table *table, uint64_t hash, const Slice *key, uin
     if (old_entry) *old_entry = NULL;
     if (bucket) {
         Entry *old = bucket_entry(*bucket);
-        if (!old_entry && entry_kind(old) == kind && entry_value_size(old) == size && entry_expiry(old) == expire_at) return entry_value(old);
+        if (!old_entry && entry_kind(old) == kind && entry_value_size(old) == size && entry_expiry(old) == expire_at)
+            return entry_value(old);
         Entry *new_entry = entry_new(key->data, key->size, kind, size, expire_at);
         if (!new_entry) return NULL;
         new_entry->meta |= old->meta >> CLOCK_SHIFT << CLOCK_SHIFT;
@@ -81,7 +83,10 @@ char *store_value(Call *call, Table *table, uint64_t hash, const Slice *key, uin
     }
     Entry *new_entry = entry_new(key->data, key->size, kind, size, expire_at);
     if (!new_entry) return NULL;
-    if (table_insert(call->slots, table, hash, new_entry)) { entry_free_memory(new_entry); return NULL; }
+    if (table_insert(call->slots, table, hash, new_entry)) {
+        entry_free_memory(new_entry);
+        return NULL;
+    }
     return entry_value(new_entry);
 }
 
@@ -165,10 +170,17 @@ static int append_bulk(Buffer *out, const char *text, size_t size) {
 }
 
 int reply_integer(Call *call, int64_t number) { return append_header(call->out, ':', number) ? DECLINED : DONE; }
+
 int reply_bulk(Call *call, const char *text, size_t size) { return append_bulk(call->out, text, size) ? DECLINED : DONE; }
+
 int reply_nil(Call *call) { return call->resp == 3 ? reply_raw(call, "_\r\n", 3) : reply_raw(call, "$-1\r\n", 5); }
+
 int reply_array(Call *call, int64_t count) { return append_header(call->out, '*', count) ? DECLINED : DONE; }
-int reply_set(Call *call, int64_t count) { return append_header(call->out, call->resp == 3 ? '~' : '*', count) ? DECLINED : DONE; }
+
+int reply_set(Call *call, int64_t count) {
+    return append_header(call->out, call->resp == 3 ? '~' : '*', count) ? DECLINED : DONE;
+}
+
 int reply_map(Call *call, int64_t pairs) {
     return append_header(call->out, call->resp == 3 ? '%' : '*', call->resp == 3 ? pairs : 2 * pairs) ? DECLINED : DONE;
 }
@@ -179,4 +191,5 @@ int propagate_begin(Call *call, int count) {
     call->rewritten_count++;
     return append_header(&call->rewritten, '*', count);
 }
+
 int propagate_arg(Call *call, const char *text, size_t size) { return append_bulk(&call->rewritten, text, size); }

@@ -10,13 +10,19 @@
 #define FIELD_MARK '\xc1'
 #define VALUE_MARK '\xc0'
 #define ESCAPE '\xff'
+
 enum { PACKED_FIELDS_MAX = 512, PACKED_BYTES_MAX = 32 * 1024 };
 
-static ClassLayout HASH_CLASS = {.module = "hashslot.node.types.hash", .name = "Hash", .slots = {"store", "table", "expiries"}};
+static ClassLayout HASH_CLASS = {
+    .module = "hashslot.node.types.hash", .name = "Hash", .slots = {"store", "table", "expiries"}};
+
 enum { STORE, TABLE, FIELD_EXPIRIES };
 
 /* A hash that was looked up: either packed in its entry or in a table. Both are NULL if the key does not exist. */
-typedef struct { Slice packed; SlotTables *fields; } HashView;
+typedef struct {
+    Slice packed;
+    SlotTables *fields;
+} HashView;
 
 /* Escaping -------------------------------------------------------------------------------------------------------------- */
 
@@ -28,7 +34,7 @@ static inline int needs_escape(char byte) { return byte == FIELD_MARK || byte ==
 static int escape(const Slice *plain, Buffer *scratch, Slice *escaped) {
     *escaped = *plain;
     size_t pos = 0;
-    while (pos + 8 <= plain->size && !(load8(plain->data + pos) & 0x8080808080808080ull)) pos += 8;  /* skip ASCII */
+    while (pos + 8 <= plain->size && !(load8(plain->data + pos) & 0x8080808080808080ull)) pos += 8; /* skip ASCII */
     while (pos < plain->size && !needs_escape(plain->data[pos])) pos++;
     if (pos == plain->size) return DONE;
     scratch->size = 0;
@@ -109,7 +115,8 @@ static int get_field(const HashView *hash, const Slice *field, Slice *value) {
 
 /* Return the number of fields. */
 static int64_t count_fields(const HashView *hash) {
-    return hash->fields ? (int64_t)hash->fields->key_count : (int64_t)count_byte(hash->packed.data, hash->packed.size, VALUE_MARK);
+    return hash->fields ? (int64_t)hash->fields->key_count
+                        : (int64_t)count_byte(hash->packed.data, hash->packed.size, VALUE_MARK);
 }
 
 /* Reading --------------------------------------------------------------------------------------------------------------- */
@@ -174,14 +181,17 @@ static int hgetall_generic(Call *call, Request *r, int parts) {
     for (int64_t i = 0; i < 2 * count; i++) {
         const char *mark = memchr(text, i & 1 ? FIELD_MARK : VALUE_MARK, (size_t)(end - text));
         Slice item = {text, (size_t)(mark - text)};
-        if (parts & (i & 1 ? VALUES : NAMES) && (!unescape(&item) || !reply_bulk(call, item.data, item.size))) return DECLINED;
+        if (parts & (i & 1 ? VALUES : NAMES) && (!unescape(&item) || !reply_bulk(call, item.data, item.size)))
+            return DECLINED;
         text = mark + 1;
     }
     return DONE;
 }
 
 static int hgetall_command(Call *call, Request *r) { return hgetall_generic(call, r, NAMES | VALUES); }
+
 static int hkeys_command(Call *call, Request *r) { return hgetall_generic(call, r, NAMES); }
+
 static int hvals_command(Call *call, Request *r) { return hgetall_generic(call, r, VALUES); }
 
 /* Writing --------------------------------------------------------------------------------------------------------------- */
@@ -196,7 +206,7 @@ static int fits_packed(const Limits *limits, const Slice *packed) {
 /* Set `count` field-value pairs in a packed or new hash, and add the new fields to *created. Declines if the hash would
  * become a table. */
 static int set_packed_fields(Call *call, Request *r, uint64_t *bucket, const HashView *hash, const Slice *pairs, int count,
-                      int64_t *created) {
+                             int64_t *created) {
     static Buffer name_scratch, value_scratch;
     const Limits *limits = call->limits;
     Slice packed = bucket ? hash->packed : (Slice){(char[]){FIELD_MARK}, 1}, name, value;
@@ -206,14 +216,15 @@ static int set_packed_fields(Call *call, Request *r, uint64_t *bucket, const Has
         if (!escape(&pair[0], &name_scratch, &name) || !escape(&pair[1], &value_scratch, &value)) return DECLINED;
         Slice old_value = find_packed_value(&packed, &name);
         if (count == 1 && old_value.data && old_value.size == value.size && fits_packed(limits, &packed)) {
-            memcpy((char *)old_value.data, value.data, value.size);  /* overwrite in place */
+            memcpy((char *)old_value.data, value.data, value.size); /* overwrite in place */
             return DONE;
         }
         size_t offset = old_value.data ? (size_t)(old_value.data - packed.data) : packed.size;
         if (pair == pairs && draft_begin(packed.data, packed.size)) return DECLINED;
         if (!old_value.data) {
             ++*created;
-            if (buffer_append(&draft, name.data, name.size) || buffer_append(&draft, (char[]){VALUE_MARK, FIELD_MARK}, 2)) return DECLINED;
+            if (buffer_append(&draft, name.data, name.size) || buffer_append(&draft, (char[]){VALUE_MARK, FIELD_MARK}, 2))
+                return DECLINED;
             offset = draft.size - 1;
         }
         if (draft_splice(offset, old_value.size, value.data, value.size)) return DECLINED;
@@ -225,7 +236,8 @@ static int set_packed_fields(Call *call, Request *r, uint64_t *bucket, const Has
 
 /* Set `count` field-value pairs and store the number of new fields in *created. The caller has reserved space for its
  * reply. */
-static int set_fields(Call *call, Request *r, uint64_t *bucket, const HashView *hash, const Slice *pairs, int count, int64_t *created) {
+static int set_fields(Call *call, Request *r, uint64_t *bucket, const HashView *hash, const Slice *pairs, int count,
+                      int64_t *created) {
     *created = 0;
     if (hash->fields) {
         for (int i = 0; i < 2 * count; i += 2) {
@@ -243,7 +255,8 @@ static int hset_command(Call *call, Request *r) {
     uint64_t *bucket;
     HashView hash;
     int64_t created;
-    if (r->argc < 4 || r->argc & 1 || !find_hash(call, r, 1, &bucket, &hash) || !buffer_reserve(call->out, 24)) return DECLINED;
+    if (r->argc < 4 || r->argc & 1 || !find_hash(call, r, 1, &bucket, &hash) || !buffer_reserve(call->out, 24))
+        return DECLINED;
     if (!set_fields(call, r, bucket, &hash, &r->argv[2], r->argc / 2 - 1, &created)) return DECLINED;
     call->changes = r->argc / 2 - 1;
     return reply_integer(call, created);
@@ -253,7 +266,7 @@ static int hset_command(Call *call, Request *r) {
 static int hmset_command(Call *call, Request *r) {
     size_t reply_start = call->out->size;
     if (!hset_command(call, r)) return DECLINED;
-    call->out->size = reply_start;  /* replace HSET's integer reply with OK */
+    call->out->size = reply_start; /* replace HSET's integer reply with OK */
     return reply_raw(call, "+OK\r\n", 5);
 }
 
@@ -299,7 +312,7 @@ static int64_t remove_from_draft(const Slice *fields, int count) {
         if (!escape(&fields[i], &scratch, &name)) return -1;
         Slice value = find_packed_value(&packed, &name);
         if (!value.data) continue;
-        size_t size = name.size + 2 + value.size;  /* includes both marks */
+        size_t size = name.size + 2 + value.size; /* includes both marks */
         draft_splice((size_t)(value.data - draft.data) - name.size - 2, size, "", 0);
         removed++;
     }
@@ -329,7 +342,17 @@ static int hdel_command(Call *call, Request *r) {
 }
 
 const HandlerSpec HASH_HANDLERS[] = {
-    {"HGET", hget_command, 0}, {"HMGET", hmget_command, 0}, {"HEXISTS", hexists_command, 0}, {"HLEN", hlen_command, 0},
-    {"HGETALL", hgetall_command, 0}, {"HKEYS", hkeys_command, 0}, {"HVALS", hvals_command, 0},
-    {"HSET", hset_command, 1}, {"HMSET", hmset_command, 1}, {"HSETNX", hsetnx_command, 1}, {"HINCRBY", hincrby_command, 1}, {"HDEL", hdel_command, 1}, {0},
+    {"HGET", hget_command, 0},
+    {"HMGET", hmget_command, 0},
+    {"HEXISTS", hexists_command, 0},
+    {"HLEN", hlen_command, 0},
+    {"HGETALL", hgetall_command, 0},
+    {"HKEYS", hkeys_command, 0},
+    {"HVALS", hvals_command, 0},
+    {"HSET", hset_command, 1},
+    {"HMSET", hmset_command, 1},
+    {"HSETNX", hsetnx_command, 1},
+    {"HINCRBY", hincrby_command, 1},
+    {"HDEL", hdel_command, 1},
+    {0},
 };

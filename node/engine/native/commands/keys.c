@@ -22,8 +22,8 @@ static int exists_command(Call *call, Request *r) {
 /* Fast path for TYPE. Declines for values that are Python objects, other than strings. */
 static int type_command(Call *call, Request *r) {
     static const char *const LINES[] = {
-        [STRING] = "+string\r\n", [INTEGER] = "+string\r\n", [HASH] = "+hash\r\n", [SET] = "+set\r\n", [INTSET] = "+set\r\n",
-        [LIST] = "+list\r\n", [ZSET] = "+zset\r\n", [STREAM] = "+stream\r\n",
+        [STRING] = "+string\r\n", [INTEGER] = "+string\r\n", [HASH] = "+hash\r\n", [SET] = "+set\r\n",
+        [INTSET] = "+set\r\n",    [LIST] = "+list\r\n",      [ZSET] = "+zset\r\n", [STREAM] = "+stream\r\n",
     };
     uint64_t *bucket;
     if (r->argc != 2 || !find_for_peek(call, r, &bucket)) return DECLINED;
@@ -71,7 +71,7 @@ static int del_command(Call *call, Request *r) {
     for (int i = 1; i < r->argc; i++) {
         const Slice *key = &r->argv[i];
         uint64_t hash = i > 1 ? hash_bytes(key->data, key->size) : r->hash;
-        if (r->argc > 2) bucket = table_find(r->table, hash, key->data, key->size);  /* each deletion shifts buckets */
+        if (r->argc > 2) bucket = table_find(r->table, hash, key->data, key->size); /* each deletion shifts buckets */
         if (!bucket) continue;
         remove_key(call, r->table, hash, bucket);
         call->changes++;
@@ -94,7 +94,7 @@ static int set_expiry(Call *call, uint64_t *bucket, int64_t expire_at) {
     new_entry->meta |= old->meta >> CLOCK_SHIFT << CLOCK_SHIFT;
     memcpy(entry_value(new_entry), entry_value(old), entry_value_size(old));
     table_replace(call->slots, bucket, new_entry);
-    entry_free_memory(old);  /* not entry_free: a Python reference has moved to the new entry */
+    entry_free_memory(old); /* not entry_free: a Python reference has moved to the new entry */
     return DONE;
 }
 
@@ -120,8 +120,11 @@ static int expire_generic(Call *call, Request *r, int64_t unit_ms, int relative)
 }
 
 static int expire_command(Call *call, Request *r) { return expire_generic(call, r, 1000, 1); }
+
 static int pexpire_command(Call *call, Request *r) { return expire_generic(call, r, 1, 1); }
+
 static int expireat_command(Call *call, Request *r) { return expire_generic(call, r, 1000, 0); }
+
 static int pexpireat_command(Call *call, Request *r) { return expire_generic(call, r, 1, 0); }
 
 /* Fast path for PERSIST. */
@@ -134,8 +137,8 @@ static int persist_command(Call *call, Request *r) {
 }
 
 const HandlerSpec KEY_HANDLERS[] = {
-    {"EXISTS", exists_command, 0}, {"TYPE", type_command, 0}, {"TTL", ttl_command, 0}, {"PTTL", pttl_command, 0},
-    {"DEL", del_command, 1}, {"UNLINK", del_command, 1},
-    {"EXPIRE", expire_command, 1}, {"PEXPIRE", pexpire_command, 1}, {"EXPIREAT", expireat_command, 1},
+    {"EXISTS", exists_command, 0},       {"TYPE", type_command, 0},       {"TTL", ttl_command, 0},
+    {"PTTL", pttl_command, 0},           {"DEL", del_command, 1},         {"UNLINK", del_command, 1},
+    {"EXPIRE", expire_command, 1},       {"PEXPIRE", pexpire_command, 1}, {"EXPIREAT", expireat_command, 1},
     {"PEXPIREAT", pexpireat_command, 1}, {"PERSIST", persist_command, 1}, {0},
 };

@@ -9,16 +9,28 @@
 #include "store/packed_sequence.h"
 
 enum { PACKED, BLOCKS, COUNT, SIZE, FILL, LOADED, ENDS, STAMP };
-static ClassLayout LIST_CLASS = {"hashslot.node.types.list", "List", {"packed", "blocks", "count", "size", "fill", "loaded", "_block_ends", "_version_token"}, 0, {0}};
+
+static ClassLayout LIST_CLASS = {"hashslot.node.types.list",
+                                 "List",
+                                 {"packed", "blocks", "count", "size", "fill", "loaded", "_block_ends", "_version_token"},
+                                 0,
+                                 {0}};
+
 enum { ITEMS, SEALED, SEALED_COUNT, BLOCK_SIZE, BACKWARDS };
-static ClassLayout BLOCK_CLASS = {"hashslot.node.types.list_blocks", "ListBlock", {"items", "packed", "_count", "size", "backwards"}, 0, {0}};
+
+static ClassLayout BLOCK_CLASS = {
+    "hashslot.node.types.list_blocks", "ListBlock", {"items", "packed", "_count", "size", "backwards"}, 0, {0}};
 static const SeqLayout LIST_LAYOUT = {LIST, &LIST_CLASS, PACKED, COUNT, LOADED, SIZE};
 
-#define PACKED_MAX 8192  /* maximum bytes of a packed list; must match node/types/list_blocks.py */
+#define PACKED_MAX 8192 /* maximum bytes of a packed list; must match node/types/list_blocks.py */
 #define ELEMENT_OVERHEAD 8
 
 /* The totals of the elements that a request pushes, which are argv[2] onwards. */
-typedef struct { int64_t count; size_t bytes, listpack; int has_zero_byte; } PushSize;
+typedef struct {
+    int64_t count;
+    size_t bytes, listpack;
+    int has_zero_byte;
+} PushSize;
 
 /* Return the totals of the elements that a request pushes. */
 static PushSize measure_push(const Request *r) {
@@ -46,14 +58,16 @@ static int push_small(Call *call, Request *r, uint64_t *bucket, PackedSeq *list,
     PushSize added = measure_push(r);
     size_t grown = added.bytes + (size_t)added.count, size = list->size;
     int64_t count = list->count + added.count;
-    if (list->needs_encoding || added.has_zero_byte || size + grown > PACKED_MAX || !stays_listpack(call, list->listpack, list->count, &added)) return DECLINED;
+    if (list->needs_encoding || added.has_zero_byte || size + grown > PACKED_MAX
+        || !stays_listpack(call, list->listpack, list->count, &added))
+        return DECLINED;
     if (!reply_integer(call, count)) return DECLINED;
     char *to = packed_seq_begin_write(call, r, bucket, list, size + grown, count, list->listpack + (int64_t)added.listpack);
     if (!to) return DECLINED;
     memcpy(at_head ? to + grown : to, list->text, size);
     if (!at_head) to += size;
     for (int i = 2; i < r->argc; i++) {
-        const Slice *text = r->argv + (at_head ? r->argc + 1 - i : i);  /* the last element pushed ends up first */
+        const Slice *text = r->argv + (at_head ? r->argc + 1 - i : i); /* the last element pushed ends up first */
         if (at_head) *to++ = 0;
         memcpy(to, text->data, text->size);
         to += text->size;
@@ -72,7 +86,12 @@ static int is_reversed(PyObject *block) { return attr_get(block, &BLOCK_CLASS, B
  * at_front: whether that end is the front of `items`.
  * size_owner: the object whose attribute `size_attr` holds the listpack size: the block, or the list itself if it is a
  *   single listpack. */
-typedef struct { PyObject *items, *size_owner; const ClassLayout *class; int size_attr, is_listpack, at_front; int64_t size; } ListEnd;
+typedef struct {
+    PyObject *items, *size_owner;
+    const ClassLayout *class;
+    int size_attr, is_listpack, at_front;
+    int64_t size;
+} ListEnd;
 
 /* Open the block at the head or tail of a large list and fill *end. Return false if the handler must decline. */
 static int open_end(PyObject *list, int at_head, ListEnd *end) {
@@ -81,7 +100,8 @@ static int open_end(PyObject *list, int at_head, ListEnd *end) {
     if (!count || attr_get(list, &LIST_CLASS, LOADED) != Py_False) return 0;
     PyObject *block = PyList_GET_ITEM(blocks, at_head ? 0 : count - 1);
     if (!is_instance_of(&BLOCK_CLASS, block)) return 0;
-    if ((attr_get(block, &BLOCK_CLASS, ITEMS) == Py_None || (!at_head && is_reversed(block))) && !call_method(block, "unseal", NULL))
+    if ((attr_get(block, &BLOCK_CLASS, ITEMS) == Py_None || (!at_head && is_reversed(block)))
+        && !call_method(block, "unseal", NULL))
         return 0;
     end->at_front = at_head && !is_reversed(block);
     end->items = attr_get(block, &BLOCK_CLASS, ITEMS);
@@ -184,8 +204,11 @@ static int push_generic(Call *call, Request *r, int at_head, int create) {
 }
 
 static int lpush_command(Call *call, Request *r) { return push_generic(call, r, 1, 1); }
+
 static int rpush_command(Call *call, Request *r) { return push_generic(call, r, 0, 1); }
+
 static int lpushx_command(Call *call, Request *r) { return push_generic(call, r, 1, 0); }
+
 static int rpushx_command(Call *call, Request *r) { return push_generic(call, r, 0, 0); }
 
 /* Popping --------------------------------------------------------------------------------------------------------------- */
@@ -218,7 +241,8 @@ static int pop_sealed(Call *call, PyObject *list, PyObject *block) {
     PyObject *objects[] = {
         PyLong_FromLongLong(attr_get_int(list, &LIST_CLASS, COUNT) - 1),
         PyLong_FromLongLong(attr_get_int(block, &BLOCK_CLASS, SEALED_COUNT) - 1),
-        PyLong_FromLongLong(attr_get_int(block, &BLOCK_CLASS, BLOCK_SIZE) - (int64_t)listpack_string_size(last.data, last.size)),
+        PyLong_FromLongLong(attr_get_int(block, &BLOCK_CLASS, BLOCK_SIZE)
+                            - (int64_t)listpack_string_size(last.data, last.size)),
     };
     if (!check_all_created(objects, 3)) return DECLINED;
     if (!reply_bulk(call, last.data, last.size)) {
@@ -240,9 +264,12 @@ static int pop_sealed(Call *call, PyObject *list, PyObject *block) {
 static PyObject *poppable_sealed_tail(PyObject *list) {
     PyObject *blocks = attr_get(list, &LIST_CLASS, BLOCKS);
     Py_ssize_t count = PyList_GET_SIZE(blocks);
-    PyObject *block = count > 1 && attr_get(list, &LIST_CLASS, LOADED) == Py_False ? PyList_GET_ITEM(blocks, count - 1) : NULL;
+    PyObject *block =
+        count > 1 && attr_get(list, &LIST_CLASS, LOADED) == Py_False ? PyList_GET_ITEM(blocks, count - 1) : NULL;
     if (!block || !is_instance_of(&BLOCK_CLASS, block) || attr_get(block, &BLOCK_CLASS, ITEMS) != Py_None) return NULL;
-    return attr_get_int(block, &BLOCK_CLASS, SEALED_COUNT) > 1 && Py_REFCNT(attr_get(block, &BLOCK_CLASS, SEALED)) == 1 ? block : NULL;
+    return attr_get_int(block, &BLOCK_CLASS, SEALED_COUNT) > 1 && Py_REFCNT(attr_get(block, &BLOCK_CLASS, SEALED)) == 1
+               ? block
+               : NULL;
 }
 
 /* Pop from a large list. Declines if the list might become empty or be converted to a listpack. */
@@ -254,7 +281,7 @@ static int pop_large(Call *call, PyObject *list, int at_head) {
     if (!open_end(list, at_head, &end)) return DECLINED;
     PyObject *blocks = attr_get(list, &LIST_CLASS, BLOCKS);
     Py_ssize_t last = PyList_GET_SIZE(end.items) - 1, block_total = PyList_GET_SIZE(blocks);
-    if (!last && (end.is_listpack || block_total < 3)) return DECLINED;  /* it may become a listpack, or empty */
+    if (!last && (end.is_listpack || block_total < 3)) return DECLINED; /* it may become a listpack, or empty */
     Slice text = bytes_as_slice(PyList_GET_ITEM(end.items, end.at_front ? 0 : last));
     int64_t size = end.size - (int64_t)listpack_string_size(text.data, text.size);
     if (!end.is_listpack && block_total == 1) {
@@ -281,12 +308,17 @@ static int pop_generic(Call *call, Request *r, int at_head) {
 }
 
 static int lpop_command(Call *call, Request *r) { return pop_generic(call, r, 1); }
+
 static int rpop_command(Call *call, Request *r) { return pop_generic(call, r, 0); }
 
 /* Reading --------------------------------------------------------------------------------------------------------------- */
 
 /* A list opened for reading: `large` is the Python object of a large list, or NULL for a packed one. */
-typedef struct { PackedSeq small; PyObject *large; int64_t count; } ListView;
+typedef struct {
+    PackedSeq small;
+    PyObject *large;
+    int64_t count;
+} ListView;
 
 /* Fill *list from an entry. Return false if the value is not a list. */
 static int open_list(const Entry *entry, ListView *list) {
@@ -340,14 +372,14 @@ static int64_t reply_block(Call *call, PyObject *block, int64_t start, int64_t c
     return count;
 }
 
-#define BLOCK_SEARCH_MAX 200  /* a longer search is left to Python, which caches where the blocks end */
+#define BLOCK_SEARCH_MAX 200 /* a longer search is left to Python, which caches where the blocks end */
 
 /* Return the block that holds element *index, and make *index relative to that block. Return -1 if the handler must
  * decline. */
 static Py_ssize_t find_block(PyObject *blocks, int64_t total, int64_t *index) {
     Py_ssize_t count = PyList_GET_SIZE(blocks), pos = 0;
     int backwards = *index > total / 2;
-    int64_t remaining = backwards ? total - *index : *index;  /* distance from the nearer end */
+    int64_t remaining = backwards ? total - *index : *index; /* distance from the nearer end */
     for (; pos < count && pos < BLOCK_SEARCH_MAX; pos++) {
         PyObject *block = PyList_GET_ITEM(blocks, backwards ? count - 1 - pos : pos);
         if (!is_instance_of(&BLOCK_CLASS, block)) return -1;
@@ -404,6 +436,9 @@ static int lindex_command(Call *call, Request *r) {
 }
 
 const HandlerSpec LIST_HANDLERS[] = {
-    {"LPUSH", lpush_command, 1}, {"RPUSH", rpush_command, 1}, {"LPUSHX", lpushx_command, 1}, {"RPUSHX", rpushx_command, 1}, {"LPOP", lpop_command, 1}, {"RPOP", rpop_command, 1},
-    {"LLEN", llen_command, 0}, {"LINDEX", lindex_command, 0}, {"LRANGE", lrange_command, 0}, {0},
+    {"LPUSH", lpush_command, 1},   {"RPUSH", rpush_command, 1},
+    {"LPUSHX", lpushx_command, 1}, {"RPUSHX", rpushx_command, 1},
+    {"LPOP", lpop_command, 1},     {"RPOP", rpop_command, 1},
+    {"LLEN", llen_command, 0},     {"LINDEX", lindex_command, 0},
+    {"LRANGE", lrange_command, 0}, {0},
 };

@@ -2,6 +2,7 @@
 #include "bridge/pyclass.h"
 
 enum { SEND, RESP, CLOSING };
+
 static ClassLayout SUBSCRIBER = {"hashslot.node.engine.client", "Client", {"send", "resp", "closing"}, NULL, {0}};
 
 /* Return the message as new bytes in protocol version `resp`, or NULL if out of memory. */
@@ -10,7 +11,8 @@ static PyObject *encode_message(const Request *r, int resp) {
     Call to = {.out = &scratch};
     scratch.size = 0;
     if (buffer_append(&scratch, resp == 3 ? ">3\r\n$7\r\nmessage\r\n" : "*3\r\n$7\r\nmessage\r\n", 17)) return NULL;
-    for (int i = 1; i < 3; i++) if (!reply_bulk(&to, r->argv[i].data, r->argv[i].size)) return NULL;
+    for (int i = 1; i < 3; i++)
+        if (!reply_bulk(&to, r->argv[i].data, r->argv[i].size)) return NULL;
     return PyBytes_FromStringAndSize(scratch.data, (Py_ssize_t)scratch.size);
 }
 
@@ -46,7 +48,7 @@ static int publish_command(Call *call, Request *r) {
     }
     PyObject *channel = PyBytes_FromStringAndSize(r->argv[1].data, (Py_ssize_t)r->argv[1].size);
     PyObject *found = channel ? PyDict_GetItemWithError(call->channels, channel) : NULL;
-    PyObject *clients = found ? PyDict_Keys(found) : NULL;  /* a copy: sending may disconnect a client */
+    PyObject *clients = found ? PyDict_Keys(found) : NULL; /* a copy: sending may disconnect a client */
     int64_t count = found ? PyDict_GET_SIZE(found) : 0;
     int failed = PyErr_Occurred() != NULL || !reply_integer(call, count);
     if (!call->broadcast) call->rewritten_count = 1;
@@ -54,7 +56,8 @@ static int publish_command(Call *call, Request *r) {
     PyErr_Clear();
     if (!failed && call->broadcast && PyList_GET_SIZE(call->cluster_nodes) > 1) {
         PyObject *message = PyBytes_FromStringAndSize(r->argv[2].data, (Py_ssize_t)r->argv[2].size);
-        discard_result(message ? PyObject_CallFunctionObjArgs(call->broadcast, channel, message, Py_False, NULL) : NULL, call->broadcast);
+        discard_result(message ? PyObject_CallFunctionObjArgs(call->broadcast, channel, message, Py_False, NULL) : NULL,
+                       call->broadcast);
         Py_XDECREF(message);
     }
     Py_XDECREF(clients);

@@ -8,16 +8,23 @@
 #include "store/packed.h"
 
 static ClassLayout SET_CLASS = {.module = "hashslot.node.types.set", .name = "Set", .slots = {"store", "table", "loaded"}};
+
 enum { STORE, TABLE, LOADED };
+
 enum { DIGITS = 20, INTSET_MAX = 1 << 30 };
 
 /* A set that was looked up. `kind` is SET or INTSET if it is packed in its entry, or OBJECT if it is in a table. */
-typedef struct { unsigned kind; Slice packed; SlotTables *members; } SetView;
+typedef struct {
+    unsigned kind;
+    Slice packed;
+    SlotTables *members;
+} SetView;
 
 /* Intsets --------------------------------------------------------------------------------------------------------------- */
 
 /* Return the bytes per integer, which the type code in the first byte determines. */
 static inline size_t intset_width(const Slice *packed) { return *packed->data == 'h' ? 2 : *packed->data == 'i' ? 4 : 8; }
+
 /* Return the number of integers. */
 static inline int64_t intset_count(const Slice *packed) { return (int64_t)((packed->size - 1) / intset_width(packed)); }
 
@@ -27,8 +34,14 @@ static inline int64_t intset_get(const Slice *packed, int64_t index) {
     const char *ptr = packed->data + 1 + (size_t)index * width;
     int16_t value16;
     int32_t value32;
-    if (width == 2) { memcpy(&value16, ptr, 2); return value16; }
-    if (width == 4) { memcpy(&value32, ptr, 4); return value32; }
+    if (width == 2) {
+        memcpy(&value16, ptr, 2);
+        return value16;
+    }
+    if (width == 4) {
+        memcpy(&value32, ptr, 4);
+        return value32;
+    }
     return (int64_t)load8(ptr);
 }
 
@@ -56,7 +69,10 @@ static int intset_contains(const Slice *packed, const Slice *member) {
 /* Pack the store (bytes or an array) of a small set that Python has unpacked into its entry again. */
 static int repack_set(Call *call, Request *r, uint64_t *bucket, PyObject *store) {
     Py_buffer view;
-    if (PyObject_GetBuffer(store, &view, PyBUF_FORMAT)) { PyErr_Clear(); return DECLINED; }
+    if (PyObject_GetBuffer(store, &view, PyBUF_FORMAT)) {
+        PyErr_Clear();
+        return DECLINED;
+    }
     int is_text = PyBytes_Check(store);
     int failed = draft_begin(view.format, !is_text) || buffer_append(&draft, view.buf, (size_t)view.len);
     PyBuffer_Release(&view);
@@ -122,7 +138,8 @@ static int smismember_command(Call *call, Request *r) {
     uint64_t *bucket;
     SetView set;
     if (r->argc < 3 || !find_set(call, r, 0, &bucket, &set) || !reply_array(call, r->argc - 2)) return DECLINED;
-    for (int i = 2; i < r->argc; i++) if (!reply_integer(call, set_contains(&set, &r->argv[i]))) return DECLINED;
+    for (int i = 2; i < r->argc; i++)
+        if (!reply_integer(call, set_contains(&set, &r->argv[i]))) return DECLINED;
     return DONE;
 }
 
@@ -153,11 +170,12 @@ static int smembers_command(Call *call, Request *r) {
             if (!reply_bulk(call, member.data, member.size)) return DECLINED;
         }
     } else if (set.kind == INTSET) {
-        for (int64_t i = 0; i < count; i++) if (!reply_integer_as_bulk(call, intset_get(&set.packed, i))) return DECLINED;
+        for (int64_t i = 0; i < count; i++)
+            if (!reply_integer_as_bulk(call, intset_get(&set.packed, i))) return DECLINED;
     } else {
         const char *text = set.packed.data + 1;
         for (int64_t i = 0; i < count; i++) {
-            size_t size = strlen(text);  /* each member ends with a zero byte */
+            size_t size = strlen(text); /* each member ends with a zero byte */
             if (!reply_bulk(call, text, size)) return DECLINED;
             text += size + 1;
         }
@@ -177,7 +195,7 @@ static int widen_intset(char code) {
     if (buffer_append(&draft, &code, 1)) return -1;
     for (int64_t i = 0; i < intset_count(&packed); i++) {
         int64_t number = intset_get(&packed, i);
-        if (buffer_append(&draft, (char *)&number, code == 'i' ? 4 : 8)) return -1;  /* little-endian */
+        if (buffer_append(&draft, (char *)&number, code == 'i' ? 4 : 8)) return -1; /* little-endian */
     }
     return 0;
 }
@@ -203,7 +221,7 @@ static int convert_intset_to_packed(const Limits *limits, const Slice *member) {
     Slice packed = {old.data, old.size};
     int64_t count = intset_count(&packed);
     if (count >= limits->set_entries || (int64_t)member->size > limits->set_value) return -1;
-    for (int64_t i = 0; i < count; i += count > 1 ? count - 1 : 1)  /* the first or the last is the longest */
+    for (int64_t i = 0; i < count; i += count > 1 ? count - 1 : 1) /* the first or the last is the longest */
         if (format_int64(digits, intset_get(&packed, i)) > limits->set_value) return -1;
     draft.size = 0;
     if (buffer_append(&draft, "", 1)) return -1;
@@ -255,7 +273,7 @@ static int64_t add_to_small_set(Call *call, Request *r, uint64_t *bucket, SetVie
     const Limits *limits = call->limits;
     int count = r->argc - 2;
     int64_t number, added = 0;
-    if (!bucket) {  /* the first member and the number of members determine the form */
+    if (!bucket) { /* the first member and the number of members determine the form */
         set->kind = count <= limits->set_intset && parse_int64(r->argv[2].data, r->argv[2].size, &number) ? INTSET : SET;
         set->packed = (Slice){set->kind == INTSET ? "h" : "", 1};
     }
@@ -274,7 +292,8 @@ static int sadd_command(Call *call, Request *r) {
     uint64_t *bucket;
     SetView set;
     if (r->argc < 3 || !find_set(call, r, 1, &bucket, &set) || !buffer_reserve(call->out, 24)) return DECLINED;
-    int64_t added = set.members ? add_to_table(set.members, &r->argv[2], r->argc - 2) : add_to_small_set(call, r, bucket, &set);
+    int64_t added =
+        set.members ? add_to_table(set.members, &r->argv[2], r->argc - 2) : add_to_small_set(call, r, bucket, &set);
     if (added < 0) return DECLINED;
     call->changes = added;
     return reply_integer(call, added);
@@ -295,7 +314,8 @@ static int remove_from_draft(unsigned kind, const Slice *member) {
 
 /* Remove `count` members, and delete the key if the set becomes empty. Return how many were members, or -1 if out of
  * memory. */
-static int64_t remove_members(Call *call, Request *r, uint64_t *bucket, const SetView *set, const Slice *to_remove, int count) {
+static int64_t remove_members(Call *call, Request *r, uint64_t *bucket, const SetView *set, const Slice *to_remove,
+                              int count) {
     int64_t removed = 0;
     int is_empty;
     if (set->members) {
@@ -336,7 +356,8 @@ static Slice random_member(const SetView *set, char *digits) {
 static int reply_and_propagate_pop(Call *call, const Slice *key, const Slice *member) {
     if (!reply_bulk(call, member->data, member->size)) return DECLINED;
     if (!call->propagates) return DONE;
-    if (propagate_begin(call, 3) || propagate_arg(call, "SREM", 4) || propagate_arg(call, key->data, key->size)) return DECLINED;
+    if (propagate_begin(call, 3) || propagate_arg(call, "SREM", 4) || propagate_arg(call, key->data, key->size))
+        return DECLINED;
     return propagate_arg(call, member->data, member->size) ? DECLINED : DONE;
 }
 
@@ -348,12 +369,15 @@ static int spop_command(Call *call, Request *r) {
     if (r->argc != 2 || !find_set(call, r, 1, &bucket, &set)) return DECLINED;
     if (!bucket) return reply_nil(call);
     Slice member = random_member(&set, digits);
-    if (!reply_and_propagate_pop(call, &r->argv[1], &member) || remove_members(call, r, bucket, &set, &member, 1) < 0) return DECLINED;
+    if (!reply_and_propagate_pop(call, &r->argv[1], &member) || remove_members(call, r, bucket, &set, &member, 1) < 0)
+        return DECLINED;
     call->changes = 1;
     return DONE;
 }
 
 const HandlerSpec SET_HANDLERS[] = {
-    {"SISMEMBER", sismember_command, 0}, {"SMISMEMBER", smismember_command, 0}, {"SCARD", scard_command, 0}, {"SMEMBERS", smembers_command, 0},
-    {"SADD", sadd_command, 1}, {"SREM", srem_command, 1}, {"SPOP", spop_command, 1}, {0},
+    {"SISMEMBER", sismember_command, 0}, {"SMISMEMBER", smismember_command, 0},
+    {"SCARD", scard_command, 0},         {"SMEMBERS", smembers_command, 0},
+    {"SADD", sadd_command, 1},           {"SREM", srem_command, 1},
+    {"SPOP", spop_command, 1},           {0},
 };

@@ -10,19 +10,24 @@
 #include "store/packed_sequence.h"
 
 enum { PACKED, COUNT, SCORES, ORDER, SKIPLIST };
-static ClassLayout ZSET_CLASS = {"hashslot.node.types.zset", "ZSet", {"_packed", "_count", "_scores", "_index", "skiplist"}, 0, {0}};
+
+static ClassLayout ZSET_CLASS = {
+    "hashslot.node.types.zset", "ZSet", {"_packed", "_count", "_scores", "_index", "skiplist"}, 0, {0}};
 static const SeqLayout ZSET_LAYOUT = {ZSET, &ZSET_CLASS, PACKED, COUNT, SKIPLIST, -1};
 
-#define PACKED_MEMBERS_MAX 256  /* these three must match node/types/zset.py */
+#define PACKED_MEMBERS_MAX 256 /* these three must match node/types/zset.py */
 #define PACKED_BYTES_MAX (16 * 1024)
 #define ORDERED_ABOVE 1024
 
 /* A large sorted set. `scores` is its dict. `order` is its ordered index, or NULL if that has not been built. */
-typedef struct { PyObject *object, *scores, *order; int skiplist; } LargeZset;
-
+typedef struct {
+    PyObject *object, *scores, *order;
+    int skiplist;
+} LargeZset;
 
 /* Return the bytes that the scores of a packed set take. */
 static inline size_t scores_size(const PackedSeq *set) { return (size_t)set->count * (set->has_float_scores ? 4 : 8); }
+
 /* Return the score at `rank` in a packed set. */
 static inline double score_at(const PackedSeq *set, int64_t rank) {
     double score;
@@ -36,7 +41,9 @@ static inline double score_at(const PackedSeq *set, int64_t rank) {
 }
 
 /* The options of ZADD. `first_score` is the index of the first score argument. */
-typedef struct { int nx, xx, gt, lt, ch, incr, first_score; } ZaddOptions;
+typedef struct {
+    int nx, xx, gt, lt, ch, incr, first_score;
+} ZaddOptions;
 
 /* Parse NX, XX, GT, LT and CH. Return false if they conflict or are not followed by score-member pairs. */
 static int parse_zadd_options(const Request *r, ZaddOptions *options) {
@@ -57,7 +64,10 @@ static int parse_zadd_options(const Request *r, ZaddOptions *options) {
 }
 
 /* The result of a request so far. `last_score` is the resulting score of the last member. */
-typedef struct { int64_t added, updated; double last_score; } ZaddResult;
+typedef struct {
+    int64_t added, updated;
+    double last_score;
+} ZaddResult;
 
 /* Apply the options to one member and store its new score in result->last_score. `old_score` is valid if `exists`. Return
  * 1 to set the score, 0 if nothing changes, or -1 if the score is NaN. */
@@ -74,7 +84,12 @@ static int compute_score(const ZaddOptions *options, int exists, double old_scor
 
 /* The packed set that is being modified, split into scores and members. One instance suffices: handlers run one at a
  * time. */
-static struct { int64_t count; size_t size; double scores[PACKED_MEMBERS_MAX + 1]; char names[PACKED_BYTES_MAX + 64]; } work;
+static struct {
+    int64_t count;
+    size_t size;
+    double scores[PACKED_MEMBERS_MAX + 1];
+    char names[PACKED_BYTES_MAX + 64];
+} work;
 
 /* Copy a packed set into `work`. Return false if it is too large or its encoding has not been chosen yet. */
 static int work_begin(const PackedSeq *set) {
@@ -97,7 +112,8 @@ static int work_store(Call *call, Request *r, uint64_t *bucket, PackedSeq *set) 
     while (!set->object && fit < work.count && (double)(float)work.scores[fit] == work.scores[fit]) fit++;
     int use_floats = fit == work.count;
     size_t scores = (size_t)work.count * (use_floats ? 4 : 8);
-    char *to = packed_seq_begin_write(call, r, bucket, set, scores + work.size, work.count | (use_floats ? FLOAT_SCORES : 0), 0);
+    char *to =
+        packed_seq_begin_write(call, r, bucket, set, scores + work.size, work.count | (use_floats ? FLOAT_SCORES : 0), 0);
     if (!to) return DECLINED;
     if (!use_floats) memcpy(to, work.scores, scores);
     for (int64_t i = 0; use_floats && i < work.count; i++) memcpy(to + 4 * i, &(float){(float)work.scores[i]}, 4);
@@ -110,7 +126,7 @@ static int work_store(Call *call, Request *r, uint64_t *bucket, PackedSeq *set) 
  * missing. */
 static int64_t find_packed_member(const char *names, size_t size, const Slice *member, const char **ptr) {
     *ptr = find_delimited(names, size, 0, member, 0);
-    if (!*ptr || memchr(member->data, 0, member->size)) return -1;  /* a zero byte could match across two members */
+    if (!*ptr || memchr(member->data, 0, member->size)) return -1; /* a zero byte could match across two members */
     return (int64_t)count_byte(names, (size_t)(*ptr - names), 0);
 }
 
@@ -132,7 +148,7 @@ static void work_add(double score, const Slice *member) {
         else high = middle;
     }
     const char *end = work.names + work.size, *name = index < work.count ? elements_skip(work.names, index) : end - 1;
-    for (; index < work.count && work.scores[index] == score; index++) {  /* equal scores are ordered by member */
+    for (; index < work.count && work.scores[index] == score; index++) { /* equal scores are ordered by member */
         const char *next = element_end(name, end);
         size_t size = (size_t)(next - name) - 1;
         int order = memcmp(name + 1, member->data, size < member->size ? size : member->size);
@@ -144,13 +160,14 @@ static void work_add(double score, const Slice *member) {
     memcpy(ptr + 1, member->data, member->size);
     work.size += member->size + 1;
     memmove(work.scores + index + 1, work.scores + index, (size_t)(work.count - index) * 8);
-    work.scores[index] = score == 0 ? 0 : score;  /* a listpack stores zero as an integer, so -0 is lost */
+    work.scores[index] = score == 0 ? 0 : score; /* a listpack stores zero as an integer, so -0 is lost */
     work.count++;
 }
 
 /* Set a member's score in `work` as the options say. Return false if the set would outgrow the packed form, or on an
  * error. */
-static int add_to_packed(const Call *call, const ZaddOptions *options, double score, const Slice *member, ZaddResult *result) {
+static int add_to_packed(const Call *call, const ZaddOptions *options, double score, const Slice *member,
+                         ZaddResult *result) {
     const char *ptr;
     int64_t rank = find_packed_member(work.names, work.size, member, &ptr);
     int changes = compute_score(options, rank >= 0, rank < 0 ? 0 : work.scores[rank], score, result);
@@ -224,17 +241,22 @@ static int set_large_score(LargeZset *set, PyObject *member, PyObject *score_obj
     Slice text = bytes_as_slice(member);
     int done = store_in_dict(set, member, score_object, score);
     if (!done) PyErr_Clear();
-    else if (set->order && (score_object ? order_move(set->order, old_score, score, &text) : order_add(set->order, score, member))) drop_order(set);
+    else if (set->order
+             && (score_object ? order_move(set->order, old_score, score, &text) : order_add(set->order, score, member)))
+        drop_order(set);
     return done;
 }
 
 /* Set a member's score in a large set as the options say. Return false if the handler must decline. */
-static int add_to_large(const Call *call, LargeZset *set, const ZaddOptions *options, double score, const Slice *text, ZaddResult *result) {
+static int add_to_large(const Call *call, LargeZset *set, const ZaddOptions *options, double score, const Slice *text,
+                        ZaddResult *result) {
     double old_score = 0;
     PyObject *score_object = NULL, *member = PyBytes_FromStringAndSize(text->data, (Py_ssize_t)text->size);
-    int exists = member ? get_score_object(set, member, &old_score, &score_object) : -1, changes = exists < 0 ? -1 : compute_score(options, exists, old_score, score, result);
-    if (!exists && changes > 0 && !set->skiplist)  /* the reported encoding is still listpack: respect its limits */
-        if (PyDict_GET_SIZE(set->scores) >= call->limits->zset_entries || (int64_t)text->size > call->limits->zset_value) changes = -1;
+    int exists = member ? get_score_object(set, member, &old_score, &score_object) : -1,
+        changes = exists < 0 ? -1 : compute_score(options, exists, old_score, score, result);
+    if (!exists && changes > 0 && !set->skiplist) /* the reported encoding is still listpack: respect its limits */
+        if (PyDict_GET_SIZE(set->scores) >= call->limits->zset_entries || (int64_t)text->size > call->limits->zset_value)
+            changes = -1;
     if (changes > 0) {
         score = set->skiplist || result->last_score != 0 ? result->last_score : 0;
         if (!set_large_score(set, member, score_object, old_score, score)) changes = -1;
@@ -267,12 +289,14 @@ static int zadd_generic(Call *call, Request *r, const ZaddOptions *options, Zadd
     LargeZset large = {0};
     int is_small = !bucket || packed_seq_open(bucket_entry(*bucket), &ZSET_LAYOUT, &small);
     if (!bucket && options->xx) return DONE;
-    if (is_small ? !work_begin(&small) : !open_large(bucket_entry(*bucket), &large) || !keeps_form(&large, members)) return DECLINED;
+    if (is_small ? !work_begin(&small) : !open_large(bucket_entry(*bucket), &large) || !keeps_form(&large, members))
+        return DECLINED;
     /* It becomes a skiplist even if no member is new. */
     if (!large.skiplist && members > call->limits->zset_entries) return DECLINED;
     for (int i = options->first_score; i < r->argc; i += 2) {
         if (members > 1) parse_double(r->argv[i].data, r->argv[i].size, &score);
-        if (!(is_small ? add_to_packed(call, options, score, r->argv + i + 1, result) : add_to_large(call, &large, options, score, r->argv + i + 1, result)))
+        if (!(is_small ? add_to_packed(call, options, score, r->argv + i + 1, result)
+                       : add_to_large(call, &large, options, score, r->argv + i + 1, result)))
             return DECLINED;
     }
     call->changes = result->added + result->updated;
@@ -293,7 +317,9 @@ static int zadd_command(Call *call, Request *r) {
 static int zincrby_command(Call *call, Request *r) {
     ZaddOptions options = {.incr = 1, .first_score = 2};
     ZaddResult result = {0};
-    return r->argc == 4 && init_double_formatting() && zadd_generic(call, r, &options, &result) ? reply_double(call, result.last_score) : DECLINED;
+    return r->argc == 4 && init_double_formatting() && zadd_generic(call, r, &options, &result)
+               ? reply_double(call, result.last_score)
+               : DECLINED;
 }
 
 /* Remove the request's members from a packed set, and reply. */
@@ -330,12 +356,13 @@ static int zrem_command(Call *call, Request *r) {
     if (r->argc < 3 || !find_for_write(call, r, &bucket)) return DECLINED;
     if (!bucket) return reply_integer(call, 0);
     if (packed_seq_open(bucket_entry(*bucket), &ZSET_LAYOUT, &small)) return remove_from_packed(call, r, bucket, &small);
-    if (!open_large(bucket_entry(*bucket), &large) || attr_get(large.object, &ZSET_CLASS, SKIPLIST) == Py_None) return DECLINED;
+    if (!open_large(bucket_entry(*bucket), &large) || attr_get(large.object, &ZSET_CLASS, SKIPLIST) == Py_None)
+        return DECLINED;
     /* It may become empty. */
     if (PyDict_GET_SIZE(large.scores) <= r->argc - 2 || !buffer_reserve(call->out, 24)) return DECLINED;
     for (int i = 2; i < r->argc; i++) {
         int removed = remove_from_large(&large, r->argv + i);
-        if (removed < 0) return DECLINED;  /* Python removes the remaining members */
+        if (removed < 0) return DECLINED; /* Python removes the remaining members */
         call->changes += removed;
     }
     return reply_integer(call, call->changes);
@@ -344,7 +371,11 @@ static int zrem_command(Call *call, Request *r) {
 /* Read commands --------------------------------------------------------------------------------------------------------- */
 
 /* A sorted set opened for reading. `large.object` is NULL for a packed one. */
-typedef struct { PackedSeq small; LargeZset large; int64_t count; } ZsetView;
+typedef struct {
+    PackedSeq small;
+    LargeZset large;
+    int64_t count;
+} ZsetView;
 
 /* Fill *set from an entry. Return false if the handler must decline. */
 static int open_zset(const Entry *entry, ZsetView *set) {
@@ -410,6 +441,7 @@ static int zrank_generic(Call *call, Request *r, int from_end) {
 }
 
 static int zrank_command(Call *call, Request *r) { return zrank_generic(call, r, 0); }
+
 static int zrevrank_command(Call *call, Request *r) { return zrank_generic(call, r, 1); }
 
 /* Ranges ---------------------------------------------------------------------------------------------------------------- */
@@ -463,7 +495,9 @@ static int zrange_generic(Call *call, Request *r, int reverse) {
     int64_t first, last;
     int with_scores = 0;
     ZsetView set;
-    if (r->argc < 4 || !parse_range_options(r, &reverse, &with_scores) || !parse_int64(r->argv[2].data, r->argv[2].size, &first)) return DECLINED;
+    if (r->argc < 4 || !parse_range_options(r, &reverse, &with_scores)
+        || !parse_int64(r->argv[2].data, r->argv[2].size, &first))
+        return DECLINED;
     if (!parse_int64(r->argv[3].data, r->argv[3].size, &last) || !find_for_read(call, r, &bucket)) return DECLINED;
     if (!bucket) return reply_array(call, 0);
     if (!open_zset(bucket_entry(*bucket), &set)) return DECLINED;
@@ -478,9 +512,13 @@ static int zrange_generic(Call *call, Request *r, int reverse) {
 }
 
 static int zrange_command(Call *call, Request *r) { return zrange_generic(call, r, 0); }
+
 static int zrevrange_command(Call *call, Request *r) { return zrange_generic(call, r, 1); }
 
 const HandlerSpec SORTED_SET_HANDLERS[] = {
-    {"ZADD", zadd_command, 1}, {"ZINCRBY", zincrby_command, 1}, {"ZREM", zrem_command, 1}, {"ZSCORE", zscore_command, 0}, {"ZCARD", zcard_command, 0}, {"ZRANK", zrank_command, 0},
-    {"ZREVRANK", zrevrank_command, 0}, {"ZRANGE", zrange_command, 0}, {"ZREVRANGE", zrevrange_command, 0}, {0},
+    {"ZADD", zadd_command, 1},           {"ZINCRBY", zincrby_command, 1},
+    {"ZREM", zrem_command, 1},           {"ZSCORE", zscore_command, 0},
+    {"ZCARD", zcard_command, 0},         {"ZRANK", zrank_command, 0},
+    {"ZREVRANK", zrevrank_command, 0},   {"ZRANGE", zrange_command, 0},
+    {"ZREVRANGE", zrevrange_command, 0}, {0},
 };

@@ -9,17 +9,23 @@
 #include "rdb/listpack.h"
 #include "store/packed_stream.h"
 
-typedef unsigned __int128 StreamId;       /* ms * 2^64 + sequence, as in node/types/stream_id.py */
+typedef unsigned __int128 StreamId; /* ms * 2^64 + sequence, as in node/types/stream_id.py */
 #define ID_MAX (~(StreamId)0)
 #define NODE_BYTES_MAX (1ll << 30)
 #define COUNTERS_MAX 40
 
 enum { NODES, START, LENGTH, LAST_ID, FIRST_ID, ADDED };
-static ClassLayout STREAM_CLASS = {"hashslot.node.types.stream", "Stream", {"_nodes", "_start", "length", "last_id", "first_id", "entries_added"}, 0, {0}};
+
+static ClassLayout STREAM_CLASS = {
+    "hashslot.node.types.stream", "Stream", {"_nodes", "_start", "length", "last_id", "first_id", "entries_added"}, 0, {0}};
+
 enum { NODE_FIRST, FIELDS, HEAD, COUNT, DELETED, BODY, OFFSETS, REPLY_CACHE };
-static ClassLayout NODE_CLASS = {
-    "hashslot.node.types.stream_node", "StreamNode", {"first", "fields", "head", "count", "deleted", "body", "offsets", "rendered"}, 0, {0}
-};
+
+static ClassLayout NODE_CLASS = {"hashslot.node.types.stream_node",
+                                 "StreamNode",
+                                 {"first", "fields", "head", "count", "deleted", "body", "offsets", "rendered"},
+                                 0,
+                                 {0}};
 
 /* IDs ------------------------------------------------------------------------------------------------------------------- */
 
@@ -29,11 +35,13 @@ static StreamId id_from_parts(const uint64_t parts[2]) { return (StreamId)parts[
 /* Convert a Python int to an ID. Return false if it does not fit. */
 static int id_from_python(PyObject *number, StreamId *id) {
 #if PY_VERSION_HEX >= 0x030d0000
-    return PyLong_AsNativeBytes(number, id, sizeof *id, Py_ASNATIVEBYTES_LITTLE_ENDIAN | Py_ASNATIVEBYTES_UNSIGNED_BUFFER) <= (Py_ssize_t)sizeof *id;
+    return PyLong_AsNativeBytes(number, id, sizeof *id, Py_ASNATIVEBYTES_LITTLE_ENDIAN | Py_ASNATIVEBYTES_UNSIGNED_BUFFER)
+           <= (Py_ssize_t)sizeof *id;
 #else
     return !_PyLong_AsByteArray((PyLongObject *)number, (unsigned char *)id, sizeof *id, 1, 0);
 #endif
 }
+
 /* Convert an ID to a new Python int. Return NULL if out of memory. */
 static PyObject *id_to_python(StreamId id) { return _PyLong_FromByteArray((unsigned char *)&id, sizeof id, 1, 0); }
 
@@ -73,7 +81,7 @@ static size_t format_id(char *to, StreamId id) {
  * MAXLEN, and `approximate` is set by "~". */
 typedef struct {
     int id_index, fields, approximate;
-    int64_t maxlen, bytes;  /* bytes: total size of all fields and values */
+    int64_t maxlen, bytes; /* bytes: total size of all fields and values */
     StreamId id;
 } XaddArgs;
 
@@ -111,7 +119,8 @@ static char *encode_head(const Request *r, const XaddArgs *args, size_t *size) {
 }
 
 /* Encode the new entry for a node with this `head` and the first ID `first`. Return NULL if out of memory. */
-static char *encode_entry(const Request *r, const XaddArgs *args, StreamId first, const char *head, size_t head_size, size_t *size) {
+static char *encode_entry(const Request *r, const XaddArgs *args, StreamId first, const char *head, size_t head_size,
+                          size_t *size) {
     size_t new_head_size;
     const char *new_head = encode_head(r, args, &new_head_size);
     if (!new_head) return NULL;
@@ -123,14 +132,16 @@ static char *encode_entry(const Request *r, const XaddArgs *args, StreamId first
     to = listpack_write_int(to, (int64_t)((uint64_t)(args->id >> 64) - (uint64_t)(first >> 64)));
     to = listpack_write_int(to, (int64_t)((uint64_t)args->id - (uint64_t)first));
     if (!same) to = listpack_write_int(to, args->fields);
-    for (int i = args->id_index + (same ? 2 : 1); i < r->argc; i += same ? 2 : 1) to = listpack_write_string(to, r->argv[i].data, r->argv[i].size);
+    for (int i = args->id_index + (same ? 2 : 1); i < r->argc; i += same ? 2 : 1)
+        to = listpack_write_string(to, r->argv[i].data, r->argv[i].size);
     to = listpack_write_int(to, same ? args->fields + 3 : 2 * args->fields + 4);
     *size = (size_t)(to - from);
     return from;
 }
 
 /* Return whether a node can take one more entry. `head` and `body` are its sizes in bytes. */
-static int node_has_space(const Limits *limits, const XaddArgs *args, int64_t entries, int64_t count, int64_t deleted, int64_t head, int64_t body) {
+static int node_has_space(const Limits *limits, const XaddArgs *args, int64_t entries, int64_t count, int64_t deleted,
+                          int64_t head, int64_t body) {
     int64_t max_entries = limits->stream_entries, bytes = limits->stream_bytes;
     if (max_entries && entries >= max_entries) return 0;
     if (body + head + args->bytes + COUNTERS_MAX < bytes) return 1;
@@ -199,7 +210,8 @@ static int add_to_packed(Call *call, Request *r, uint64_t *bucket, XaddArgs *arg
     size_t total = sizeof updated + updated.head + updated.body + 4 * (size_t)updated.entries;
     if (total > PACKED_MAX || !reply_and_propagate(call, r, args, updated.count)) return DECLINED;
     Entry *old_entry;
-    char *to = store_value(call, r->table, r->hash, &r->argv[1], bucket, STREAM, total, bucket ? entry_expiry(bucket_entry(*bucket)) : -1, &old_entry);
+    char *to = store_value(call, r->table, r->hash, &r->argv[1], bucket, STREAM, total,
+                           bucket ? entry_expiry(bucket_entry(*bucket)) : -1, &old_entry);
     if (!to) return DECLINED;
     memcpy(to, &updated, sizeof updated);
     to += sizeof updated;
@@ -218,7 +230,7 @@ static int add_to_packed(Call *call, Request *r, uint64_t *bucket, XaddArgs *arg
 /* Append an encoded entry to a node. Return false if out of memory (nothing is changed). */
 static int append_entry(PyObject *node, const char *entry, size_t size) {
     PyObject *body = attr_get(node, &NODE_CLASS, BODY), *offsets = attr_get(node, &NODE_CLASS, OFFSETS);
-    PyObject *reply_cache = attr_get(node, &NODE_CLASS, REPLY_CACHE);  /* a list once entries have been read */
+    PyObject *reply_cache = attr_get(node, &NODE_CLASS, REPLY_CACHE); /* a list once entries have been read */
     Py_ssize_t old_size = PyByteArray_GET_SIZE(body), entries = array_size(offsets);
     uint32_t *offset = array_insert(offsets, entries, 4);
     if (!offset) return 0;
@@ -241,20 +253,22 @@ static PyObject *begin_node(const Request *r, const XaddArgs *args, PyObject *st
     Slice head = bytes_as_slice(attr_get(full, &NODE_CLASS, HEAD));
     const char *new_head = encode_head(r, args, &size);
     int same = new_head && size == head.size && !memcmp(new_head, head.data, size);
-    PyObject *id = id_to_python(args->id), *fields = same ? Py_NewRef(attr_get(full, &NODE_CLASS, FIELDS)) : PyList_New(0), *node = NULL;
+    PyObject *id = id_to_python(args->id), *fields = same ? Py_NewRef(attr_get(full, &NODE_CLASS, FIELDS)) : PyList_New(0),
+             *node = NULL;
     for (int i = args->id_index + 1; fields && !same && i < r->argc; i += 2) {
         PyObject *field = PyBytes_FromStringAndSize(r->argv[i].data, (Py_ssize_t)r->argv[i].size);
         if (!field || PyList_Append(fields, field)) Py_CLEAR(fields);
         Py_XDECREF(field);
     }
     if (new_head && id && fields)
-        node = same ? PyObject_CallFunctionObjArgs((PyObject *)NODE_CLASS.type, id, fields, attr_get(full, &NODE_CLASS, HEAD), NULL)
+        node = same ? PyObject_CallFunctionObjArgs((PyObject *)NODE_CLASS.type, id, fields,
+                                                   attr_get(full, &NODE_CLASS, HEAD), NULL)
                     : PyObject_CallFunctionObjArgs((PyObject *)NODE_CLASS.type, id, fields, NULL);
     if (node && !call_method(stream, "_append_node", node)) Py_CLEAR(node);
     PyErr_Clear();
     Py_XDECREF(id);
     Py_XDECREF(fields);
-    Py_XDECREF(node);  /* the stream holds a reference */
+    Py_XDECREF(node); /* the stream holds a reference */
     return node;
 }
 
@@ -266,7 +280,8 @@ static int64_t trim_stream(const Call *call, PyObject *stream, const XaddArgs *a
     if (args->approximate && length - first < args->maxlen) return length;
     int64_t entries = call->limits->stream_entries < 10000 ? call->limits->stream_entries : 10000;
     int64_t limit = !args->approximate ? 0 : entries ? 100 * entries : 10000;
-    PyObject *result = PyObject_CallMethod(stream, "trim_to_length", "LOL", args->maxlen, args->approximate ? Py_True : Py_False, limit);
+    PyObject *result =
+        PyObject_CallMethod(stream, "trim_to_length", "LOL", args->maxlen, args->approximate ? Py_True : Py_False, limit);
     if (!result) PyErr_Clear();
     Py_XDECREF(result);
     return attr_get_int(stream, &STREAM_CLASS, LENGTH);
@@ -279,12 +294,16 @@ static PyObject *get_tail_node(const Call *call, const Request *r, PyObject *str
     Py_ssize_t last = PyList_GET_SIZE(nodes) - 1;
     StreamId id;
     if (last < 0 || !array_layout_matches() || !is_instance_of(&NODE_CLASS, PyList_GET_ITEM(nodes, last))) return NULL;
-    if (!id_from_python(attr_get(stream, &STREAM_CLASS, LAST_ID), &id) || !choose_id(call, r->argv + args->id_index, id, &args->id)) return NULL;
+    if (!id_from_python(attr_get(stream, &STREAM_CLASS, LAST_ID), &id)
+        || !choose_id(call, r->argv + args->id_index, id, &args->id))
+        return NULL;
     PyObject *node = PyList_GET_ITEM(nodes, last);
-    int64_t head = PyBytes_GET_SIZE(attr_get(node, &NODE_CLASS, HEAD)), body = PyByteArray_GET_SIZE(attr_get(node, &NODE_CLASS, BODY));
+    int64_t head = PyBytes_GET_SIZE(attr_get(node, &NODE_CLASS, HEAD)),
+            body = PyByteArray_GET_SIZE(attr_get(node, &NODE_CLASS, BODY));
     int64_t entries = array_size(attr_get(node, &NODE_CLASS, OFFSETS));
     int64_t count = attr_get_int(node, &NODE_CLASS, COUNT), deleted = attr_get_int(node, &NODE_CLASS, DELETED);
-    return node_has_space(call->limits, args, entries, count, deleted, head, body) ? node : begin_node(r, args, stream, node);
+    return node_has_space(call->limits, args, entries, count, deleted, head, body) ? node
+                                                                                   : begin_node(r, args, stream, node);
 }
 
 /* Append an entry to a stream that is a Python object, trim it, and reply. */
@@ -296,8 +315,9 @@ static int add_to_object(Call *call, Request *r, PyObject *stream, XaddArgs *arg
     Slice head = bytes_as_slice(attr_get(node, &NODE_CLASS, HEAD));
     const char *entry = encode_entry(r, args, first, head.data, head.size, &size);
     int64_t length = attr_get_int(stream, &STREAM_CLASS, LENGTH) + 1;
-    PyObject *objects[] = {id_to_python(args->id), PyLong_FromLongLong(length), PyLong_FromLongLong(attr_get_int(stream, &STREAM_CLASS, ADDED) + 1),
-                        PyLong_FromLongLong(attr_get_int(node, &NODE_CLASS, COUNT) + 1)};
+    PyObject *objects[] = {id_to_python(args->id), PyLong_FromLongLong(length),
+                           PyLong_FromLongLong(attr_get_int(stream, &STREAM_CLASS, ADDED) + 1),
+                           PyLong_FromLongLong(attr_get_int(node, &NODE_CLASS, COUNT) + 1)};
     if (!check_all_created(objects, 4)) return DECLINED;
     if (!entry || !append_entry(node, entry, size)) {
         for (int i = 0; i < 4; i++) Py_DECREF(objects[i]);

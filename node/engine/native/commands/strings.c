@@ -9,6 +9,7 @@
 #include "bridge/pyvalue.h"
 
 #define OK "+OK\r\n"
+
 enum { DIGITS = 20 };
 
 /* Reading --------------------------------------------------------------------------------------------------------------- */
@@ -71,7 +72,7 @@ static int mget_command(Call *call, Request *r) {
         Slice *key = &r->argv[i], text;
         uint64_t *bucket;
         if (!find_key(call, r->table, i > 1 ? hash_bytes(key->data, key->size) : r->hash, key, 0, &bucket)) return DECLINED;
-        int is_text = bucket && get_string(bucket_entry(*bucket), digits, &text);  /* other types give nil */
+        int is_text = bucket && get_string(bucket_entry(*bucket), digits, &text); /* other types give nil */
         if (!(is_text ? reply_bulk(call, text.data, text.size) : reply_nil(call))) return DECLINED;
     }
     return DONE;
@@ -89,7 +90,10 @@ static int store_integer(Call *call, const Request *r, uint64_t *bucket, int64_t
 
 PyObject *bytearray_concat(const Slice *text, const Slice *suffix) {
     PyObject *value = PyByteArray_FromStringAndSize(NULL, (Py_ssize_t)(text->size + suffix->size));
-    if (!value) { PyErr_Clear(); return NULL; }
+    if (!value) {
+        PyErr_Clear();
+        return NULL;
+    }
     memcpy(PyByteArray_AS_STRING(value), text->data, text->size);
     memcpy(PyByteArray_AS_STRING(value) + text->size, suffix->data, suffix->size);
     heap_add_external(text->size + suffix->size);
@@ -119,12 +123,18 @@ void trim_adopted_chunk(Call *call) {
 }
 
 /* Set the request's key to a bytearray of `text` followed by `suffix`. */
-static int store_bytearray(Call *call, const Request *r, uint64_t *bucket, const Slice *text, const Slice *suffix, int64_t expire_at) {
+static int store_bytearray(Call *call, const Request *r, uint64_t *bucket, const Slice *text, const Slice *suffix,
+                           int64_t expire_at) {
     Entry *old_entry;
-    PyObject *value = !suffix->size && is_most_of_chunk(call, r, text) ? adopt_chunk(call, text) : bytearray_concat(text, suffix);
+    PyObject *value =
+        !suffix->size && is_most_of_chunk(call, r, text) ? adopt_chunk(call, text) : bytearray_concat(text, suffix);
     if (!value) return DECLINED;
     char *to = store_value(call, r->table, r->hash, &r->argv[1], bucket, OBJECT, sizeof value, expire_at, &old_entry);
-    if (!to) { Py_DECREF(value); call->adopted.data = NULL; return DECLINED; }
+    if (!to) {
+        Py_DECREF(value);
+        call->adopted.data = NULL;
+        return DECLINED;
+    }
     memcpy(to, &value, sizeof value);
     if (old_entry) entry_free(old_entry);
     return DONE;
@@ -156,7 +166,10 @@ static int parse_expiry(const Call *call, const Slice *amount, int64_t unit_ms, 
 }
 
 /* The options of SET. `expire_at` is -1 for none. `condition` is 'N' for NX, 'X' for XX or 0. */
-typedef struct { int64_t expire_at; char condition, get, keep_ttl; } SetOptions;
+typedef struct {
+    int64_t expire_at;
+    char condition, get, keep_ttl;
+} SetOptions;
 
 /* Parse the options of SET. Return false for unknown or conflicting options, and for a repeated expiry or condition. */
 static int parse_set_options(const Call *call, const Request *r, SetOptions *options) {
@@ -181,7 +194,8 @@ static int parse_set_options(const Call *call, const Request *r, SetOptions *opt
 static int propagate_set_pxat(Call *call, const Slice *key, const Slice *text, int64_t expire_at) {
     char digits[DIGITS];
     if (!call->propagates) return DONE;
-    if (propagate_begin(call, 5) || propagate_arg(call, "SET", 3) || propagate_arg(call, key->data, key->size)) return DECLINED;
+    if (propagate_begin(call, 5) || propagate_arg(call, "SET", 3) || propagate_arg(call, key->data, key->size))
+        return DECLINED;
     if (propagate_arg(call, text->data, text->size) || propagate_arg(call, "PXAT", 4)) return DECLINED;
     return propagate_arg(call, digits, (size_t)format_int64(digits, expire_at)) ? DECLINED : DONE;
 }
@@ -193,7 +207,8 @@ static int propagate_set_without_get(Call *call, const Request *r) {
     for (int i = 0; i < r->argc; i++) count += i < 3 || !is_keyword(&r->argv[i], "GET");
     if (propagate_begin(call, count)) return DECLINED;
     for (int i = 0; i < r->argc; i++)
-        if ((i < 3 || !is_keyword(&r->argv[i], "GET")) && propagate_arg(call, r->argv[i].data, r->argv[i].size)) return DECLINED;
+        if ((i < 3 || !is_keyword(&r->argv[i], "GET")) && propagate_arg(call, r->argv[i].data, r->argv[i].size))
+            return DECLINED;
     return DONE;
 }
 
@@ -250,6 +265,7 @@ static int setex_generic(Call *call, Request *r, int64_t unit_ms) {
 }
 
 static int setex_command(Call *call, Request *r) { return setex_generic(call, r, 1000); }
+
 static int psetex_command(Call *call, Request *r) { return setex_generic(call, r, 1); }
 
 /* Return a copy of the request in which the key at argv[index] is the first key. */
@@ -301,6 +317,7 @@ static int incr_generic(Call *call, Request *r, int64_t amount) {
 }
 
 static int incr_command(Call *call, Request *r) { return r->argc == 2 ? incr_generic(call, r, 1) : DECLINED; }
+
 static int decr_command(Call *call, Request *r) { return r->argc == 2 ? incr_generic(call, r, -1) : DECLINED; }
 
 static int incrby_command(Call *call, Request *r) {
@@ -325,17 +342,22 @@ static int append_command(Call *call, Request *r) {
     if (!reply_integer(call, (int64_t)(text.size + suffix->size))) return DECLINED;
     call->changes = 1;
     if (!bucket) return store_string(call, r, bucket, suffix, -1);
-    if (entry_kind(bucket_entry(*bucket)) != OBJECT) return store_bytearray(call, r, bucket, &text, suffix, entry_expiry(bucket_entry(*bucket)));
+    if (entry_kind(bucket_entry(*bucket)) != OBJECT)
+        return store_bytearray(call, r, bucket, &text, suffix, entry_expiry(bucket_entry(*bucket)));
     /* A bytearray over-allocates, so repeated appends copy little. Resizing fails while Python holds a view of it. */
     PyObject *buffer = entry_object(bucket_entry(*bucket));
-    if (PyByteArray_Resize(buffer, (Py_ssize_t)(text.size + suffix->size))) { PyErr_Clear(); return DECLINED; }
+    if (PyByteArray_Resize(buffer, (Py_ssize_t)(text.size + suffix->size))) {
+        PyErr_Clear();
+        return DECLINED;
+    }
     memcpy(PyByteArray_AS_STRING(buffer) + text.size, suffix->data, suffix->size);
     return DONE;
 }
 
 const HandlerSpec STRING_HANDLERS[] = {
-    {"GET", get_command, 0}, {"MGET", mget_command, 0}, {"STRLEN", strlen_command, 0}, {"GETRANGE", getrange_command, 0},
-    {"SET", set_command, 1}, {"MSET", mset_command, 1}, {"SETNX", setnx_command, 1}, {"SETEX", setex_command, 1}, {"PSETEX", psetex_command, 1},
-    {"INCR", incr_command, 1}, {"DECR", decr_command, 1}, {"INCRBY", incrby_command, 1}, {"DECRBY", decrby_command, 1},
-    {"APPEND", append_command, 1}, {0},
+    {"GET", get_command, 0},           {"MGET", mget_command, 0},     {"STRLEN", strlen_command, 0},
+    {"GETRANGE", getrange_command, 0}, {"SET", set_command, 1},       {"MSET", mset_command, 1},
+    {"SETNX", setnx_command, 1},       {"SETEX", setex_command, 1},   {"PSETEX", psetex_command, 1},
+    {"INCR", incr_command, 1},         {"DECR", decr_command, 1},     {"INCRBY", incrby_command, 1},
+    {"DECRBY", decrby_command, 1},     {"APPEND", append_command, 1}, {0},
 };

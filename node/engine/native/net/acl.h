@@ -4,15 +4,20 @@
 #define HASHSLOT_NET_ACL_H
 #include "commands/handler.h"
 
-enum { COMMANDS_MAX = 160 };  /* maximum number of commands with a native handler */
-enum { CHECK_IN_PYTHON = -2, NO_KEYS = -1 };  /* special values in `needs` */
+enum { COMMANDS_MAX = 160 }; /* maximum number of commands with a native handler */
+
+enum { CHECK_IN_PYTHON = -2, NO_KEYS = -1 }; /* special values in `needs` */
 
 /* Allows the `access` bits on the key `text`, or on all keys that start with it if `is_prefix`. */
-typedef struct { const char *text; size_t size; int access, is_prefix; } KeyPattern;
+typedef struct {
+    const char *text;
+    size_t size;
+    int access, is_prefix;
+} KeyPattern;
 
 typedef struct {
-    signed char needs[COMMANDS_MAX];  /* per command: the `access` bits that it needs on its keys */
-    int all_keys;  /* whether all keys are allowed */
+    signed char needs[COMMANDS_MAX]; /* per command: the `access` bits that it needs on its keys */
+    int all_keys;                    /* whether all keys are allowed */
     int count;
     KeyPattern *patterns;
 } AclRules;

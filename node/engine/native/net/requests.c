@@ -9,6 +9,7 @@
 
 #ifdef __x86_64__
 #include <x86intrin.h>
+
 uint64_t ticks_now(void) { return __rdtsc(); }
 #else
 uint64_t ticks_now(void) {
@@ -25,9 +26,12 @@ static int ping_command(Call *call, Request *r) {
     if (r->argc > 2) return DECLINED;
     return r->argc == 1 ? reply_raw(call, "+PONG\r\n", 7) : reply_bulk(call, r->argv[1].data, r->argv[1].size);
 }
+
 static const HandlerSpec CONNECTION_HANDLERS[] = {{"PING", ping_command, 0}, {0}};
 
-const HandlerSpec *const HANDLER_GROUPS[] = {CONNECTION_HANDLERS, STRING_HANDLERS, KEY_HANDLERS, HASH_HANDLERS, LIST_HANDLERS, SET_HANDLERS, SORTED_SET_HANDLERS, STREAM_HANDLERS, PUBSUB_HANDLERS, NULL};
+const HandlerSpec *const HANDLER_GROUPS[] = {
+    CONNECTION_HANDLERS, STRING_HANDLERS,     KEY_HANDLERS,    HASH_HANDLERS,   LIST_HANDLERS,
+    SET_HANDLERS,        SORTED_SET_HANDLERS, STREAM_HANDLERS, PUBSUB_HANDLERS, NULL};
 
 enum { COMMAND_CACHE_SIZE = 1024 };
 
@@ -41,7 +45,10 @@ int get_commands(Command **first) {
     for (const HandlerSpec *const *group = HANDLER_GROUPS; *group; group++)
         for (const HandlerSpec *spec = *group; spec->name && count < COMMANDS_MAX; spec++)
             commands[count++] = (Command){
-                .name = spec->name, .handler = spec->handler, .writes = spec->writes, .has_field = *group == HASH_HANDLERS || *group == SET_HANDLERS,
+                .name = spec->name,
+                .handler = spec->handler,
+                .writes = spec->writes,
+                .has_field = *group == HASH_HANDLERS || *group == SET_HANDLERS,
             };
     return count;
 }
@@ -55,7 +62,12 @@ static Command *find_command(const Slice *name) {
 }
 
 /* A command name as a client spelled it, and its command. */
-typedef struct { ShortString text; size_t size; Command *command; } CachedCommand;
+typedef struct {
+    ShortString text;
+    size_t size;
+    Command *command;
+} CachedCommand;
+
 static CachedCommand command_cache[COMMAND_CACHE_SIZE];
 
 Command *lookup_command(const Slice *name) {
@@ -78,10 +90,16 @@ static inline int is_crlf(const char *ptr) { return !memcmp(ptr, "\r\n", 2); }
  * digits is accepted. Return -1 if the chunk ends too early, or -2 for anything else. */
 static inline __attribute__((always_inline)) int64_t parse_length(const char **ptr, const char *end) {
     const char *digit = *ptr;
-    if (end - digit >= 4) {  /* nearly all lengths have one or two digits */
+    if (end - digit >= 4) { /* nearly all lengths have one or two digits */
         unsigned first = (unsigned)(digit[0] - '0'), second = (unsigned)(digit[1] - '0');
-        if (first <= 9 && is_crlf(digit + 1)) { *ptr += 3; return first; }
-        if (first - 1 < 9 && second <= 9 && is_crlf(digit + 2)) { *ptr += 4; return first * 10 + second; }
+        if (first <= 9 && is_crlf(digit + 1)) {
+            *ptr += 3;
+            return first;
+        }
+        if (first - 1 < 9 && second <= 9 && is_crlf(digit + 2)) {
+            *ptr += 4;
+            return first * 10 + second;
+        }
     }
     int64_t value = 0;
     while (digit < end && (unsigned char)(*digit - '0') <= 9 && digit - *ptr < 9) value = value * 10 + (*digit++ - '0');
@@ -92,7 +110,8 @@ static inline __attribute__((always_inline)) int64_t parse_length(const char **p
 }
 
 /* Parse one request, starting at offset `start` of `chunk`. `arguments` has space for `capacity` arguments. */
-static enum ParseStatus parse_request(Engine *engine, Request *r, const char *chunk, const char *end, size_t start, Slice *arguments, int capacity) {
+static enum ParseStatus parse_request(Engine *engine, Request *r, const char *chunk, const char *end, size_t start,
+                                      Slice *arguments, int capacity) {
     const char *ptr = chunk + start;
     engine->batch.missing = 0;
     if (*ptr++ != '*') return IRREGULAR;
@@ -122,7 +141,12 @@ static enum ParseStatus parse_request(Engine *engine, Request *r, const char *ch
 /* Prefetch the keys of a batch, but no more than the CPU's nearest caches can hold until they are needed. */
 static void prefetch_keys(const Batch *batch) {
     enum { EXTRA_KEYS = 512 };
-    struct { const Table *table; uint64_t hash; } lookups[BATCH_MAX + EXTRA_KEYS];
+
+    struct {
+        const Table *table;
+        uint64_t hash;
+    } lookups[BATCH_MAX + EXTRA_KEYS];
+
     int count = 0;
     for (const Request *r = batch->requests; r < batch->requests + batch->count; r++) {
         if (!r->table) continue;
@@ -139,7 +163,11 @@ static void prefetch_keys(const Batch *batch) {
 
 /* Prefetch the fields and members that a batch names in large hashes and sets. */
 static void prefetch_fields(const Batch *batch) {
-    struct { const Table *table; uint64_t hash; } lookups[BATCH_MAX];
+    struct {
+        const Table *table;
+        uint64_t hash;
+    } lookups[BATCH_MAX];
+
     const SlotTables *fields = NULL;
     const Request *previous = NULL;
     int count = 0;
@@ -167,7 +195,7 @@ void parse_batch(Engine *engine, const char *chunk, size_t size, size_t offset) 
     while (count < BATCH_MAX && offset < size) {
         Request *r = &batch->requests[count];
         batch->status = parse_request(engine, r, chunk, chunk + size, offset, arguments, capacity);
-        if (batch->status != COMPLETE) break;  /* a request whose arguments do not fit starts the next batch */
+        if (batch->status != COMPLETE) break; /* a request whose arguments do not fit starts the next batch */
         r->command = lookup_command(&r->argv[0]);
         r->table = NULL;
         if (r->command->has_key && r->argc > 1) {
@@ -187,11 +215,15 @@ void parse_batch(Engine *engine, const char *chunk, size_t size, size_t offset) 
 
 void prefetch_first_requests(Engine *engine, ReceivedChunk *chunks, int count) {
     enum { ARGS_MAX = 6 };
+
     Slice arguments[ARGS_MAX];
     Request r;
     for (ReceivedChunk *received = chunks; received < chunks + count; received++) {
         received->table = NULL;
-        if (received->size <= 0 || parse_request(engine, &r, received->chunk, received->chunk + received->size, 0, arguments, ARGS_MAX) != COMPLETE) continue;
+        if (received->size <= 0
+            || parse_request(engine, &r, received->chunk, received->chunk + received->size, 0, arguments, ARGS_MAX)
+                   != COMPLETE)
+            continue;
         if (r.argc < 2 || !lookup_command(&arguments[0])->has_key) continue;
         received->table = table_for_key(received->slots, arguments[1].data, arguments[1].size);
         received->hash = hash_bytes(arguments[1].data, arguments[1].size);
@@ -210,7 +242,8 @@ static int is_key_observed(const Engine *engine, const char *text, size_t size) 
     PyObject *key = PyBytes_FromStringAndSize(text, (Py_ssize_t)size);
     PyObject *db_and_key = key ? PyTuple_Pack(2, engine->database, key) : NULL;
     int found = !db_and_key;
-    for (int i = 0; db_and_key && i < engine->observer_count; i++) found |= PyDict_Contains(engine->observed_keys[i], db_and_key) != 0;
+    for (int i = 0; db_and_key && i < engine->observer_count; i++)
+        found |= PyDict_Contains(engine->observed_keys[i], db_and_key) != 0;
     Py_XDECREF(db_and_key);
     Py_XDECREF(key);
     PyErr_Clear();
@@ -231,7 +264,9 @@ static int is_tracked_multi_key(const Engine *engine, const Request *r) {
     int end = keys_end(r), step = r->command->keys_step;
     if (1 + step >= end) return 0;
     for (int i = 1; i < end; i += step)
-        if (tracking_may_match(&engine->tracking, hash_bytes(r->argv[i].data, r->argv[i].size), r->argv[i].data, r->argv[i].size)) return 1;
+        if (tracking_may_match(&engine->tracking, hash_bytes(r->argv[i].data, r->argv[i].size), r->argv[i].data,
+                               r->argv[i].size))
+            return 1;
     return 0;
 }
 
@@ -239,7 +274,8 @@ static int is_tracked_multi_key(const Engine *engine, const Request *r) {
 static void queue_invalidation(Engine *engine, uint64_t hash, const char *key, size_t size) {
     if (!tracking_may_match(&engine->tracking, hash, key, size)) return;
     /* Aborting is better than leaving client caches stale forever. */
-    if (tracking_append(&engine->tracking.changed, key, size)) Py_FatalError("out of memory while queuing a client-side caching invalidation");
+    if (tracking_append(&engine->tracking.changed, key, size))
+        Py_FatalError("out of memory while queuing a client-side caching invalidation");
 }
 
 int needs_slow_path(const Engine *engine, const Request *r) {
@@ -253,7 +289,8 @@ int needs_slow_path(const Engine *engine, const Request *r) {
         if (engine->migrating && engine->migrating[slot]) return 1;
     }
     if (!command->writes) return 0;
-    return (engine->observer_count && has_observed_key(engine, r)) || (engine->tracking.active && is_tracked_multi_key(engine, r));
+    return (engine->observer_count && has_observed_key(engine, r))
+           || (engine->tracking.active && is_tracked_multi_key(engine, r));
 }
 
 /* Append an executed request, or its rewritten form, to the replication stream. Canonical input is copied as it is.
@@ -277,24 +314,30 @@ static int propagate_request(Engine *engine, const Request *r, const char *chunk
 static int propagate_eviction(Engine *engine, const Entry *e) {
     Call *call = &engine->call;
     call->rewritten.size = 0;
-    if (propagate_begin(call, 2) || propagate_arg(call, engine->lazy_eviction ? "UNLINK" : "DEL", engine->lazy_eviction ? 6 : 3)) return -1;
+    if (propagate_begin(call, 2)
+        || propagate_arg(call, engine->lazy_eviction ? "UNLINK" : "DEL", engine->lazy_eviction ? 6 : 3))
+        return -1;
     if (propagate_arg(call, entry_key(e), entry_key_size(e))) return -1;
     return buffer_append(&engine->stream, call->rewritten.data, call->rewritten.size);
 }
 
 int evict_keys(Engine *engine) {
-    if (engine->migrating) return 0;  /* Python must forward evictions to the migration target */
+    if (engine->migrating) return 0; /* Python must forward evictions to the migration target */
     SlotTables *slots = engine->call.slots;
     const unsigned char *served = slots->count > 1 ? engine->served : NULL;
     uint64_t start_ticks = ticks_now();
     int64_t target = engine->evict_reached > engine->heap_max ? engine->evict_reached : engine->heap_max;
     EvictionCandidate chosen;
     for (int count = 1; heap_live > target; count++) {
-        uint64_t *bucket = engine->evict_policy ? choose_to_evict(slots, engine->evict_policy, engine->samples, served, &chosen) : NULL;
-        if (!bucket || entry_kind(chosen.entry) == OBJECT || (is_snapshot_pending(slots, *bucket) && rdb_save_before_change(slots, bucket) <= 0)) return 0;
-        if (engine->observer_count && is_key_observed(engine, entry_key(chosen.entry), entry_key_size(chosen.entry))) return 0;
+        uint64_t *bucket =
+            engine->evict_policy ? choose_to_evict(slots, engine->evict_policy, engine->samples, served, &chosen) : NULL;
+        if (!bucket || entry_kind(chosen.entry) == OBJECT
+            || (is_snapshot_pending(slots, *bucket) && rdb_save_before_change(slots, bucket) <= 0))
+            return 0;
+        if (engine->observer_count && is_key_observed(engine, entry_key(chosen.entry), entry_key_size(chosen.entry)))
+            return 0;
         if (engine->call.propagates && propagate_eviction(engine, chosen.entry)) return 0;
-        if (engine->tracking.active) {  /* the candidate has only part of the hash */
+        if (engine->tracking.active) { /* the candidate has only part of the hash */
             const char *key = entry_key(chosen.entry);
             size_t size = entry_key_size(chosen.entry);
             queue_invalidation(engine, hash_bytes(key, size), key, size);
@@ -314,7 +357,8 @@ static void touch_modified_keys(const Call *call, const Request *r) {
     int end = keys_end(r);
     for (int i = 1; command->has_key && i < end; i += command->keys_step) {
         const Slice *key = &r->argv[i];
-        uint64_t *bucket = table_find(table_for_key(call->slots, key->data, key->size), hash_bytes(key->data, key->size), key->data, key->size);
+        uint64_t *bucket = table_find(table_for_key(call->slots, key->data, key->size), hash_bytes(key->data, key->size),
+                                      key->data, key->size);
         if (bucket) entry_set_clock(bucket_entry(*bucket), call->slots->clock);
     }
 }
@@ -333,10 +377,12 @@ static int execute_request(Engine *engine, Request *r, const char *chunk) {
         return 0;
     }
     /* Aborting is better than keeping a write that replicas never receive. */
-    if (call->propagates && (call->changes || call->rewritten_count) && propagate_request(engine, r, chunk)) Py_FatalError("out of memory while appending to the replication stream");
+    if (call->propagates && (call->changes || call->rewritten_count) && propagate_request(engine, r, chunk))
+        Py_FatalError("out of memory while appending to the replication stream");
     if (call->adopted.data) trim_adopted_chunk(call);
     if (call->changes && call->slots->touch_on_write) touch_modified_keys(call, r);
-    if (engine->tracking.active && call->changes && r->command->has_key) queue_invalidation(engine, r->hash, r->argv[1].data, r->argv[1].size);
+    if (engine->tracking.active && call->changes && r->command->has_key)
+        queue_invalidation(engine, r->hash, r->argv[1].data, r->argv[1].size);
     engine->hits += call->hits;
     engine->misses += call->misses;
     engine->changes += call->changes;
@@ -344,7 +390,8 @@ static int execute_request(Engine *engine, Request *r, const char *chunk) {
 }
 
 void record_latency(const Engine *engine, uint64_t *histogram, uint64_t ticks, int calls) {
-    enum { FINE = 64, STEP_BITS = 5, LONGEST_BITS = 36 };  /* must match node/engine/histogram.py */
+    enum { FINE = 64, STEP_BITS = 5, LONGEST_BITS = 36 }; /* must match node/engine/histogram.py */
+
     if (!histogram || !engine->tracks_latency) return;
     uint64_t ns = (uint64_t)((double)ticks * engine->ns_per_tick);
     if (ns >> LONGEST_BITS) ns = (1ull << LONGEST_BITS) - 1;
@@ -416,7 +463,8 @@ static int execute_timing_group(Engine *engine, int from, const char *chunk, uin
     /* In a group, the largest request is the one logged. */
     engine->must_log |= engine->last_cost.ticks >= engine->log_threshold.ticks;
     count_calls(engine, command, index - from, engine->last_cost.ticks);
-    if (engine->costs.ns && command->has_key) count_slot_cost(engine, &batch->requests[from], engine->last_cost, engine->stream.size - stream_start);
+    if (engine->costs.ns && command->has_key)
+        count_slot_cost(engine, &batch->requests[from], engine->last_cost, engine->stream.size - stream_start);
     *start_ticks = end_ticks;
     return index;
 }

@@ -20,13 +20,43 @@ static inline int is_send_queue_empty(int fd) {
     return ioctl(fd, 0x894B /* SIOCOUTQNSD */, &unsent) || !unsent;
 }
 #else
-typedef union { void *ptr; } epoll_data_t;
-struct epoll_event { uint32_t events; epoll_data_t data; };
+typedef union {
+    void *ptr;
+} epoll_data_t;
+
+struct epoll_event {
+    uint32_t events;
+    epoll_data_t data;
+};
+
 enum { EPOLLIN = 1, EPOLLOUT = 4, EPOLL_CTL_ADD = 1, EPOLL_CTL_DEL, EPOLL_CTL_MOD, EPOLL_CLOEXEC = 0 };
-static inline int is_send_queue_empty(int fd) { (void)fd; return 1; }
-static inline int epoll_create1(int flags) { (void)flags; errno = ENOSYS; return -1; }
-static inline int epoll_ctl(int epoll, int how, int fd, struct epoll_event *event) { (void)epoll; (void)how; (void)fd; (void)event; return -1; }
-static inline int epoll_wait(int epoll, struct epoll_event *events, int count, int ms) { (void)epoll; (void)events; (void)count; (void)ms; return -1; }
+
+static inline int is_send_queue_empty(int fd) {
+    (void)fd;
+    return 1;
+}
+
+static inline int epoll_create1(int flags) {
+    (void)flags;
+    errno = ENOSYS;
+    return -1;
+}
+
+static inline int epoll_ctl(int epoll, int how, int fd, struct epoll_event *event) {
+    (void)epoll;
+    (void)how;
+    (void)fd;
+    (void)event;
+    return -1;
+}
+
+static inline int epoll_wait(int epoll, struct epoll_event *events, int count, int ms) {
+    (void)epoll;
+    (void)events;
+    (void)count;
+    (void)ms;
+    return -1;
+}
 #endif
 
 #ifndef MSG_NOSIGNAL

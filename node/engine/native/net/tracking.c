@@ -1,7 +1,7 @@
 /* The filter for client-side caching. net/tracking.h documents the public functions. */
 #include "net/tracking.h"
 
-enum { COUNTERS = 1 << 20, SATURATED = 255 };  /* a saturated counter is never decremented */
+enum { COUNTERS = 1 << 20, SATURATED = 255 }; /* a saturated counter is never decremented */
 
 /* Return the counter for a key's hash. */
 static uint8_t *counter_for(const TrackingFilter *filter, uint64_t hash) { return filter->counts + (hash & (COUNTERS - 1)); }
@@ -33,7 +33,8 @@ static int has_prefix(const Buffer *prefixes, const char *key, size_t size) {
 }
 
 int tracking_may_match(const TrackingFilter *filter, uint64_t hash, const char *key, size_t size) {
-    return (filter->counts && *counter_for(filter, hash)) || (filter->prefixes.size && has_prefix(&filter->prefixes, key, size));
+    return (filter->counts && *counter_for(filter, hash))
+           || (filter->prefixes.size && has_prefix(&filter->prefixes, key, size));
 }
 
 int tracking_append(Buffer *buffer, const char *text, size_t size) {

@@ -2,7 +2,8 @@
 #include "rdb/crc64.h"
 #include <string.h>
 
-#define POLYNOMIAL 0x95ac9329ac4bc9b5ull  /* 0xad93d23594c935a9 with its bits reversed */
+#define POLYNOMIAL 0x95ac9329ac4bc9b5ull /* 0xad93d23594c935a9 with its bits reversed */
+
 enum { STEP = 16 };
 
 static uint64_t tables[STEP][256];

@@ -30,8 +30,8 @@ char *listpack_write_int(char *to, int64_t number) {
         *to++ = (char)(0xc0 | (number >> 8 & 31));
         *to++ = (char)number;
     } else {
-        *to++ = (char)(size == 10 ? 0xf4 : 0xed + size);  /* f1, f2 and f3 mean 2, 3 and 4 bytes */
-        memcpy(to, &number, size - 2);  /* little-endian: the low bytes come first */
+        *to++ = (char)(size == 10 ? 0xf4 : 0xed + size); /* f1, f2 and f3 mean 2, 3 and 4 bytes */
+        memcpy(to, &number, size - 2);                   /* little-endian: the low bytes come first */
         to += size - 2;
     }
     *to++ = (char)(size - 1);
@@ -89,14 +89,15 @@ int listpack_open(ListpackReader *reader, const Slice *listpack) {
 }
 
 int listpack_is_complete(const ListpackReader *reader) {
-    return reader->pos == reader->end && reader->count && (reader->header_count == 0xffff || reader->header_count == reader->count);
+    return reader->pos == reader->end && reader->count
+           && (reader->header_count == 0xffff || reader->header_count == reader->count);
 }
 
 int listpack_next(ListpackReader *reader) {
     const uint8_t *ptr = reader->pos, *end = reader->end;
     if (end - ptr < 2) return 0;
     unsigned head = *ptr;
-    size_t header_size = 1, size = 0;  /* size: bytes of the string or integer after the header */
+    size_t header_size = 1, size = 0; /* size: bytes of the string or integer after the header */
     reader->is_integer = head < 0x80 || (head >= 0xc0 && head < 0xe0) || head > 0xf0;
     if (head < 0x80) reader->number = head;
     else if (head < 0xc0) size = head & 63;
@@ -140,6 +141,7 @@ int listpack_next(ListpackReader *reader) {
 
 int listpack_next_string(ListpackReader *reader, Slice *element) {
     if (!listpack_next(reader)) return 0;
-    *element = reader->is_integer ? (Slice){reader->digits, (size_t)format_int64(reader->digits, reader->number)} : reader->text;
+    *element =
+        reader->is_integer ? (Slice){reader->digits, (size_t)format_int64(reader->digits, reader->number)} : reader->text;
     return 1;
 }

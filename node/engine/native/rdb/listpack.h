@@ -4,7 +4,7 @@
 #define HASHSLOT_RDB_LISTPACK_H
 #include "commands/handler.h"
 
-#define LISTPACK_OVERHEAD 7  /* bytes of the header and the terminator */
+#define LISTPACK_OVERHEAD 7 /* bytes of the header and the terminator */
 
 /* Return the encoded size of an integer or string element. */
 size_t listpack_int_size(int64_t number);
@@ -15,31 +15,37 @@ size_t listpack_string_size(const char *text, size_t size);
 char *listpack_write_int(char *to, int64_t number);
 char *listpack_write_string(char *to, const char *text, size_t size);
 #define LISTPACK_INT_MAX 10
-#define LISTPACK_STRING_OVERHEAD 10  /* maximum bytes that the encoding adds to a string */
+#define LISTPACK_STRING_OVERHEAD 10 /* maximum bytes that the encoding adds to a string */
+
 /* Write the backward length that follows an element of `size` bytes, in seven bits per byte. Return the address after it. */
 char *listpack_write_backlen(char *to, size_t size);
 
 /* Reads a listpack: open it, read elements until there are none, then check listpack_is_complete. On invalid input the
  * caller declines, and Python reports the error. */
 typedef struct {
-    const uint8_t *pos, *end;  /* the next element, and the terminator */
+    const uint8_t *pos, *end; /* the next element, and the terminator */
     int64_t count, header_count;
-    int is_integer;  /* describes the element that was read last */
+    int is_integer; /* describes the element that was read last */
     int64_t number;
-    Slice text;  /* set if that element is not an integer */
+    Slice text; /* set if that element is not an integer */
     char digits[24];
 } ListpackReader;
+
 /* Start reading a listpack. Return false if its size or terminator is wrong. */
 int listpack_open(ListpackReader *reader, const Slice *listpack);
+
 /* Read the next element into the reader's fields. Return false at the end or if it is invalid. */
 int listpack_next(ListpackReader *reader);
+
 /* Like listpack_next, but return the element as a string, which is valid until the next call. */
 int listpack_next_string(ListpackReader *reader, Slice *element);
+
 /* Return whether the listpack has been read to its end, is not empty and has as many elements as its header says. */
 int listpack_is_complete(const ListpackReader *reader);
 
 /* Convert a value of list-max-listpack-size to the maximum bytes and elements of a list node. */
 void listpack_limits(int64_t setting, int64_t *size, int64_t *count);
+
 /* Like listpack_limits, but for adding elements: a limit by count also implies at most 8 KiB. */
 void listpack_insert_limits(int64_t setting, int64_t *size, int64_t *count);
 #define LISTPACK_NO_LIMIT (1ll << 62)

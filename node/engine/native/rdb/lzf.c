@@ -53,7 +53,8 @@ size_t lzf_compress(const char *text, size_t size, char *packed, size_t capacity
             run = to++;
             p += length;
             if (end - p <= 2) break;
-            for (const uint8_t *passed = p - 2; passed < p; passed++) positions[hash_at(passed)] = base + (uint32_t)(passed - from);
+            for (const uint8_t *passed = p - 2; passed < p; passed++)
+                positions[hash_at(passed)] = base + (uint32_t)(passed - from);
         } else {
             if (to >= last) return 0;
             *to++ = *p++;
@@ -97,7 +98,8 @@ int lzf_expand(const char *packed, size_t packed_size, char *to, size_t size) {
         if (distance >= length) {
             memcpy(to, to - distance, length);
             to += length;
-        } else for (; length; length--, to++) *to = to[-(ptrdiff_t)distance];
+        } else
+            for (; length; length--, to++) *to = to[-(ptrdiff_t)distance];
     }
     return to == last;
 }

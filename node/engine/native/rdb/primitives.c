@@ -37,7 +37,7 @@ int rdb_write_integer(Buffer *out, int64_t number) {
     int bytes = number == (int8_t)number ? 1 : number == (int16_t)number ? 2 : number == (int32_t)number ? 4 : 0;
     if (bytes) {
         *to = (char)(bytes == 4 ? 0xc2 : 0xbf + bytes);
-        memcpy(to + 1, &number, (size_t)bytes);  /* little-endian: the low bytes come first */
+        memcpy(to + 1, &number, (size_t)bytes); /* little-endian: the low bytes come first */
         out->size += 1 + (size_t)bytes;
     } else {
         *to = (char)format_int64(to + 1, number);
@@ -48,13 +48,15 @@ int rdb_write_integer(Buffer *out, int64_t number) {
 
 int rdb_write_string(Buffer *out, const char *text, size_t size, size_t compress_max) {
     int64_t number;
-    if (size <= INT_TEXT_MAX && parse_int64(text, size, &number) && number == (int32_t)number) return rdb_write_integer(out, number);
+    if (size <= INT_TEXT_MAX && parse_int64(text, size, &number) && number == (int32_t)number)
+        return rdb_write_integer(out, number);
     char *to = buffer_reserve(out, size + 2 * LENGTH_MAX + 1);
     if (!to) return -1;
     if (size >= COMPRESS_MIN && size <= compress_max) {
         /* The compressed bytes follow two lengths, neither of which takes more space than the length `size`. */
         char head[2 * LENGTH_MAX + 1], *head_end = head;
-        size_t length_size = (size_t)(encode_length(head, size) - head), compressed_size = lzf_compress(text, size, to + 1 + 2 * length_size, size - 4);
+        size_t length_size = (size_t)(encode_length(head, size) - head),
+               compressed_size = lzf_compress(text, size, to + 1 + 2 * length_size, size - 4);
         if (compressed_size) {
             *head_end++ = (char)RDB_LZF;
             head_end = encode_length(encode_length(head_end, compressed_size), size);
@@ -87,7 +89,7 @@ int rdb_read_integer(RdbInput *in, int64_t *number) {
     size_t bytes = 1u << (*in->pos & 3);
     if (!input_has(in, 1 + bytes)) return 0;
     int32_t value = 0;
-    memcpy((char *)&value + 4 - bytes, in->pos + 1, bytes);  /* into the high bytes, so that the shift extends the sign */
+    memcpy((char *)&value + 4 - bytes, in->pos + 1, bytes); /* into the high bytes, so that the shift extends the sign */
     *number = value >> 8 * (4 - bytes);
     in->pos += 1 + bytes;
     return 1;
@@ -109,7 +111,9 @@ int rdb_read_string(RdbInput *in, Slice *text, Buffer *scratch) {
         *text = (Slice){scratch->data, (size_t)format_int64(scratch->data, number)};
         return 1;
     }
-    if (*in->pos++ != RDB_LZF || !rdb_read_length(in, &compressed_size) || !rdb_read_length(in, &size) || !input_has(in, compressed_size)) return 0;
+    if (*in->pos++ != RDB_LZF || !rdb_read_length(in, &compressed_size) || !rdb_read_length(in, &size)
+        || !input_has(in, compressed_size))
+        return 0;
     /* Beyond LZF's maximum ratio: corrupt. */
     if (!size || size / 88 > compressed_size || !buffer_reserve(scratch, size)) return 0;
     if (!lzf_expand((const char *)in->pos, compressed_size, scratch->data, size)) return 0;

@@ -5,7 +5,13 @@
 #include "rdb/listpack.h"
 #include "store/packed_sequence.h"
 
-enum { HASH_FIELDS_MAX = 512, ZSET_MEMBERS_MAX = 256, ZSET_NAMES_MAX = 16384, LIST_BYTES_MAX = 8192, HASH_BYTES_MAX = 32768 };
+enum {
+    HASH_FIELDS_MAX = 512,
+    ZSET_MEMBERS_MAX = 256,
+    ZSET_NAMES_MAX = 16384,
+    LIST_BYTES_MAX = 8192,
+    HASH_BYTES_MAX = 32768
+};
 
 /* The hashes of a collection's fields or members, for detecting duplicates. Python examines any collision. */
 static uint64_t name_hashes[HASH_FIELDS_MAX], seen[2 * HASH_FIELDS_MAX];
@@ -14,7 +20,8 @@ static uint64_t name_hashes[HASH_FIELDS_MAX], seen[2 * HASH_FIELDS_MAX];
 static int are_hashes_unique(size_t count) {
     if (count <= 8) {
         for (size_t i = 1; i < count; i++)
-            for (size_t j = 0; j < i; j++) if (name_hashes[i] == name_hashes[j]) return 0;
+            for (size_t j = 0; j < i; j++)
+                if (name_hashes[i] == name_hashes[j]) return 0;
         return 1;
     }
     size_t capacity = 32;
@@ -23,7 +30,8 @@ static int are_hashes_unique(size_t count) {
     for (size_t i = 0; i < count; i++) {
         uint64_t name = name_hashes[i] | 1;
         size_t pos = (name >> 8) & (capacity - 1);
-        for (; seen[pos]; pos = (pos + 1) & (capacity - 1)) if (seen[pos] == name) return 0;
+        for (; seen[pos]; pos = (pos + 1) & (capacity - 1))
+            if (seen[pos] == name) return 0;
         seen[pos] = name;
     }
     return 1;
@@ -54,7 +62,7 @@ static int load_hash(const Slice *packed, const Limits *limits) {
         if ((int64_t)text.size > limits->hash_value || index >= 2 * HASH_FIELDS_MAX) return 0;
         for (size_t i = 0; i < text.size; i++) {
             uint8_t byte = (uint8_t)text.data[i];
-            if (byte >= 0xc0 && (byte < 0xc2 || byte == 0xff)) return 0;  /* it would need escaping */
+            if (byte >= 0xc0 && (byte < 0xc2 || byte == 0xff)) return 0; /* it would need escaping */
         }
         if (!(index & 1)) name_hashes[index / 2] = hash_bytes(text.data, text.size);
         if (!append_delimited(index & 1 ? (char)0xc0 : (char)0xc1, &text)) return 0;
@@ -109,7 +117,8 @@ static int load_list(const Slice *packed, const Limits *limits) {
     if (!listpack_open(&reader, packed) || !buffer_reserve(&value, 8)) return 0;
     value.size = 8;
     while (listpack_next_string(&reader, &text)) {
-        if (memchr(text.data, 0, text.size) || value.size + text.size > LIST_BYTES_MAX + 8 || !append_delimited(0, &text)) return 0;
+        if (memchr(text.data, 0, text.size) || value.size + text.size > LIST_BYTES_MAX + 8 || !append_delimited(0, &text))
+            return 0;
         size += (int64_t)listpack_string_size(text.data, text.size);
     }
     listpack_insert_limits(limits->list_size, &size_max, &count_max);
@@ -132,7 +141,7 @@ static int load_zset(const Slice *packed, const Limits *limits) {
     static Buffer members;
     ListpackReader reader;
     Slice member;
-    const char *previous = NULL;  /* the previous member */
+    const char *previous = NULL; /* the previous member */
     size_t previous_size = 0;
     uint32_t count = 0;
     int use_floats = 1;
@@ -149,17 +158,21 @@ static int load_zset(const Slice *packed, const Limits *limits) {
         if (!listpack_next(&reader)) return 0;
         if (reader.is_integer) *number = (double)reader.number;
         else if (!parse_double(reader.text.data, reader.text.size, number) || *number != *number) return 0;
-        if (!*number) *number = 0;  /* a listpack cannot hold -0 */
+        if (!*number) *number = 0; /* a listpack cannot hold -0 */
         use_floats &= (double)(float)*number == *number;
-        if (count && (number[-1] > *number || (number[-1] == *number
-            && !is_member_less(previous, previous_size, names_to, member.size)))) return 0;
+        if (count
+            && (number[-1] > *number
+                || (number[-1] == *number && !is_member_less(previous, previous_size, names_to, member.size))))
+            return 0;
         previous = names_to;
         previous_size = member.size;
         names_to += member.size;
         count++;
     }
     members.size = (size_t)(names_to - members.data);
-    if (!listpack_is_complete(&reader) || count > limits->zset_entries || members.size + 1 > ZSET_NAMES_MAX || !are_hashes_unique(count)) return 0;
+    if (!listpack_is_complete(&reader) || count > limits->zset_entries || members.size + 1 > ZSET_NAMES_MAX
+        || !are_hashes_unique(count))
+        return 0;
     uint32_t head = use_floats ? count | FLOAT_SCORES : count;
     if (!buffer_reserve(&value, 4 + 8 * (size_t)count + members.size + 1)) return 0;
     memcpy(value.data, &head, 4);
@@ -197,12 +210,14 @@ static int load_value(unsigned tag, RdbInput *in, const Limits *limits, Slice *d
     }
     /* One node, which is a listpack. */
     if (tag == RDB_LIST && !(input_has(in, 2) && *in->pos++ == 1 && *in->pos++ == 2)) return -1;
-    if (tag < RDB_INTSET || (tag > RDB_INTSET && tag < RDB_HASH) || tag > RDB_SET || !rdb_read_string(in, data, &scratch)) return -1;
-    int kind = tag == RDB_HASH && load_hash(data, limits) ? HASH
-        : tag == RDB_SET && load_set(data, limits) ? SET
-        : tag == RDB_INTSET && load_intset(data, limits) ? INTSET
-        : tag == RDB_LIST && load_list(data, limits) ? LIST
-        : tag == RDB_ZSET && load_zset(data, limits) ? ZSET : -1;
+    if (tag < RDB_INTSET || (tag > RDB_INTSET && tag < RDB_HASH) || tag > RDB_SET || !rdb_read_string(in, data, &scratch))
+        return -1;
+    int kind = tag == RDB_HASH && load_hash(data, limits)       ? HASH
+               : tag == RDB_SET && load_set(data, limits)       ? SET
+               : tag == RDB_INTSET && load_intset(data, limits) ? INTSET
+               : tag == RDB_LIST && load_list(data, limits)     ? LIST
+               : tag == RDB_ZSET && load_zset(data, limits)     ? ZSET
+                                                                : -1;
     *data = (Slice){value.data, value.size};
     return kind;
 }
@@ -210,7 +225,7 @@ static int load_value(unsigned tag, RdbInput *in, const Limits *limits, Slice *d
 /* Read the opcodes before a key: its expiry time, and its idle time or frequency if the current policy uses that. Return
  * whether the key itself follows. */
 static int read_key_metadata(RdbInput *in, const SlotTables *slots, int64_t *expire_at, uint32_t *clock) {
-    for (; input_has(in, 10); ) {
+    for (; input_has(in, 10);) {
         uint64_t idle;
         if (*in->pos == RDB_EXPIRES) {
             memcpy(expire_at, in->pos + 1, 8);
@@ -230,7 +245,8 @@ static int read_key_metadata(RdbInput *in, const SlotTables *slots, int64_t *exp
     return input_has(in, 1);
 }
 
-const char *rdb_load_keys(SlotTables *slots, const Limits *limits, const char *ptr, const char *end, int64_t now_ms, int64_t *key_count) {
+const char *rdb_load_keys(SlotTables *slots, const Limits *limits, const char *ptr, const char *end, int64_t now_ms,
+                          int64_t *key_count) {
     static Buffer scratch;
     RdbInput in = {(const uint8_t *)ptr, (const uint8_t *)end};
     for (;; ++*key_count) {
@@ -238,7 +254,8 @@ const char *rdb_load_keys(SlotTables *slots, const Limits *limits, const char *p
         int64_t expire_at = -1;
         uint32_t clock = 0;
         Slice key, data;
-        if (!read_key_metadata(&in, slots, &expire_at, &clock) || (expire_at >= 0 && now_ms >= 0 && expire_at <= now_ms)) return start;
+        if (!read_key_metadata(&in, slots, &expire_at, &clock) || (expire_at >= 0 && now_ms >= 0 && expire_at <= now_ms))
+            return start;
         unsigned tag = *in.pos++;
         if (tag > RDB_SET || !rdb_read_string(&in, &key, &scratch)) return start;
         int kind = load_value(tag, &in, limits, &data);

@@ -8,7 +8,9 @@ enum { ID_BYTES = 16, COUNTERS_MAX = 2 * LISTPACK_INT_MAX, ENTRY_OVERHEAD = 4 };
 /* Writing --------------------------------------------------------------------------------------------------------------- */
 
 /* Append an ID as two lengths. Return nonzero if out of memory. */
-static int write_id(Buffer *out, const uint64_t id[2]) { return rdb_write_length(out, id[1]) || rdb_write_length(out, id[0]); }
+static int write_id(Buffer *out, const uint64_t id[2]) {
+    return rdb_write_length(out, id[1]) || rdb_write_length(out, id[0]);
+}
 
 /* Write a node's key: its first ID in big-endian order. */
 static void encode_node_key(char *to, const uint64_t id[2]) {
@@ -40,8 +42,9 @@ int rdb_write_stream(Buffer *out, const char *packed, const RdbOptions *options)
     char key[ID_BYTES];
     encode_node_key(key, p.node_first);
     int failed = rdb_write_length(out, 1) || rdb_write_string(out, key, sizeof key, 0)
-        || rdb_write_string(out, listpack.data, listpack.size, options->compress_max) || rdb_write_length(out, p.count) || write_id(out, p.last)
-        || write_id(out, p.first) || write_id(out, p.deleted_max) || rdb_write_length(out, p.added) || rdb_write_length(out, 0);
+                 || rdb_write_string(out, listpack.data, listpack.size, options->compress_max)
+                 || rdb_write_length(out, p.count) || write_id(out, p.last) || write_id(out, p.first)
+                 || write_id(out, p.deleted_max) || rdb_write_length(out, p.added) || rdb_write_length(out, 0);
     return failed ? -1 : 1;
 }
 
@@ -64,7 +67,8 @@ static int read_integer_element(ListpackReader *reader, int64_t *number) {
 
 /* Skip `count` elements. Return false if there are fewer. */
 static int skip_elements(ListpackReader *reader, int64_t count) {
-    for (; count; count--) if (!listpack_next(reader)) return 0;
+    for (; count; count--)
+        if (!listpack_next(reader)) return 0;
     return 1;
 }
 
@@ -94,9 +98,12 @@ static int read_node(const Slice *listpack, PackedStream *p, const uint8_t **hea
     ListpackReader reader;
     int64_t count, deleted, fields, end;
     uint64_t previous_id[2] = {0, 0};
-    if (!listpack_open(&reader, listpack) || !read_integer_element(&reader, &count) || !read_integer_element(&reader, &deleted)) return 0;
+    if (!listpack_open(&reader, listpack) || !read_integer_element(&reader, &count)
+        || !read_integer_element(&reader, &deleted))
+        return 0;
     *head = reader.pos;
-    if (!read_integer_element(&reader, &fields) || fields < 1 || fields > PACKED_MAX || !skip_elements(&reader, fields)) return 0;
+    if (!read_integer_element(&reader, &fields) || fields < 1 || fields > PACKED_MAX || !skip_elements(&reader, fields))
+        return 0;
     if (!read_integer_element(&reader, &end) || end) return 0;
     const uint8_t *body = reader.pos;
     p->head = (uint32_t)(body - *head);
@@ -116,9 +123,12 @@ int rdb_read_stream(RdbInput *in, Buffer *packed) {
     PackedStream p = {.head = 0};
     Slice key, listpack;
     const uint8_t *head;
-    if (!rdb_read_length(in, &nodes) || nodes != 1 || !rdb_read_string(in, &key, &key_scratch) || key.size != ID_BYTES) return 0;
-    for (int byte = 0; byte < ID_BYTES; byte++) p.node_first[byte < 8] = p.node_first[byte < 8] << 8 | (uint8_t)key.data[byte];
-    if (!rdb_read_string(in, &listpack, &scratch) || listpack.size > PACKED_MAX || !read_node(&listpack, &p, &head, offsets)) return 0;
+    if (!rdb_read_length(in, &nodes) || nodes != 1 || !rdb_read_string(in, &key, &key_scratch) || key.size != ID_BYTES)
+        return 0;
+    for (int byte = 0; byte < ID_BYTES; byte++)
+        p.node_first[byte < 8] = p.node_first[byte < 8] << 8 | (uint8_t)key.data[byte];
+    if (!rdb_read_string(in, &listpack, &scratch) || listpack.size > PACKED_MAX || !read_node(&listpack, &p, &head, offsets))
+        return 0;
     if (!rdb_read_length(in, &length) || length != p.count || !read_id(in, p.last) || !read_id(in, p.first)) return 0;
     if (!read_id(in, p.deleted_max) || !rdb_read_length(in, &p.added) || !rdb_read_length(in, &groups) || groups) return 0;
     size_t elements = (size_t)p.head + p.body, total = sizeof p + elements + 4 * (size_t)p.entries;

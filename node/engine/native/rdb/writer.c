@@ -10,7 +10,7 @@
 
 enum { LISTPACK_HEAD = 6, LISTPACK_COUNT_UNKNOWN = 0xffff };
 
-static Buffer listpack;  /* the listpack that is being built; its memory is reused */
+static Buffer listpack; /* the listpack that is being built; its memory is reused */
 
 /* Start a new listpack. Return -1 if out of memory. */
 static int begin_listpack(void) {
@@ -73,7 +73,8 @@ static int write_hash(Buffer *out, const char *ptr, size_t size, const RdbOption
     int64_t count = 0;
     for (char mark = (char)0xc0; ptr + 1 < end; mark ^= 1, count++) {
         const char *next = memchr(ptr + 1, mark & 255, (size_t)(end - ptr - 1));
-        if (next - ptr - 1 > options->hash_value || add_unescaped(ptr + 1, (size_t)(next - ptr - 1))) return next - ptr - 1 > options->hash_value ? 0 : -1;
+        if (next - ptr - 1 > options->hash_value || add_unescaped(ptr + 1, (size_t)(next - ptr - 1)))
+            return next - ptr - 1 > options->hash_value ? 0 : -1;
         ptr = next;
     }
     return count / 2 > options->hash_entries ? 0 : write_status(write_listpack(out, count, options->compress_max));
@@ -112,7 +113,7 @@ static int write_intset(Buffer *out, const char *ptr, size_t size, const RdbOpti
 /* Write a packed list as a quicklist with one node. */
 static int write_list(Buffer *out, const char *ptr, size_t size, const RdbOptions *options) {
     int64_t count = add_elements(ptr + 8, ptr + size);
-    if (count < 0 || buffer_append(out, "\1\2", 2)) return -1;  /* one node, which is a listpack */
+    if (count < 0 || buffer_append(out, "\1\2", 2)) return -1; /* one node, which is a listpack */
     return write_status(write_listpack(out, count, options->compress_max));
 }
 
@@ -147,15 +148,15 @@ static int write_value(Buffer *out, const Entry *e, const RdbOptions *options) {
     const char *ptr = entry_value(e);
     size_t size = entry_value_size(e);
     switch (entry_kind(e)) {
-        case STRING: return write_status(rdb_write_string(out, ptr, size, options->compress_max));
-        case INTEGER: return write_status(rdb_write_integer(out, (int64_t)load8(ptr)));
-        case HASH: return write_hash(out, ptr, size, options);
-        case SET: return write_set(out, ptr, size, options);
-        case INTSET: return write_intset(out, ptr, size, options);
-        case LIST: return write_list(out, ptr, size, options);
-        case ZSET: return write_zset(out, ptr, size, options);
-        case STREAM: return rdb_write_stream(out, ptr, options);
-        default: return 0;
+    case STRING: return write_status(rdb_write_string(out, ptr, size, options->compress_max));
+    case INTEGER: return write_status(rdb_write_integer(out, (int64_t)load8(ptr)));
+    case HASH: return write_hash(out, ptr, size, options);
+    case SET: return write_set(out, ptr, size, options);
+    case INTSET: return write_intset(out, ptr, size, options);
+    case LIST: return write_list(out, ptr, size, options);
+    case ZSET: return write_zset(out, ptr, size, options);
+    case STREAM: return rdb_write_stream(out, ptr, options);
+    default: return 0;
     }
 }
 
@@ -170,8 +171,8 @@ static int write_access_info(Buffer *out, const Entry *e, const SlotTables *slot
 
 int rdb_write_key(Buffer *out, const Entry *e, const RdbOptions *options) {
     static const char tags[] = {
-        [STRING] = RDB_STRING, [INTEGER] = RDB_STRING, [HASH] = RDB_HASH, [SET] = RDB_SET, [INTSET] = RDB_INTSET, [LIST] = RDB_LIST,
-        [ZSET] = RDB_ZSET, [STREAM] = RDB_STREAM,
+        [STRING] = RDB_STRING, [INTEGER] = RDB_STRING, [HASH] = RDB_HASH, [SET] = RDB_SET,
+        [INTSET] = RDB_INTSET, [LIST] = RDB_LIST,      [ZSET] = RDB_ZSET, [STREAM] = RDB_STREAM,
     };
     unsigned kind = entry_kind(e);
     if (kind == OBJECT) return 0;
@@ -187,19 +188,22 @@ int rdb_write_key(Buffer *out, const Entry *e, const RdbOptions *options) {
     }
     *to++ = kind == SET && !has_set_listpacks(options) ? RDB_SET_TABLE : tags[kind];
     out->size += (size_t)(to - from);
-    int result = rdb_write_string(out, entry_key(e), entry_key_size(e), options->compress_max) ? -1 : write_value(out, e, options);
+    int result =
+        rdb_write_string(out, entry_key(e), entry_key_size(e), options->compress_max) ? -1 : write_value(out, e, options);
     if (result < 1) out->size = start;
     return result;
 }
 
 /* Early writes ---------------------------------------------------------------------------------------------------------- */
 
-enum { EARLY_COMPRESS_MAX = 1 << 15 };  /* a command waits for the compression, and may have many keys */
+enum { EARLY_COMPRESS_MAX = 1 << 15 }; /* a command waits for the compression, and may have many keys */
 
 /* Return the index in `early_writes` of the lowest bit set in `snapshot_bit`. */
 static int snapshot_index(uint64_t snapshot_bit) { return __builtin_ctzll(snapshot_bit) - 1; }
 
-EarlyWrites *early_writes_get(const SlotTables *slots, uint64_t snapshot_bit) { return slots->early_writes[snapshot_index(snapshot_bit)]; }
+EarlyWrites *early_writes_get(const SlotTables *slots, uint64_t snapshot_bit) {
+    return slots->early_writes[snapshot_index(snapshot_bit)];
+}
 
 int early_writes_enable(SlotTables *slots, uint64_t snapshot_bit, const RdbOptions *options) {
     EarlyWrites *early = calloc(1, sizeof *early);

@@ -3,8 +3,8 @@
 #include "store/heap.h"
 #include "store/table.h"
 
-static SlotTables *first;  /* head of the list of all registered tables */
-static TableIterator progress;  /* position of the current pass; progress.slots is NULL between passes */
+static SlotTables *first;      /* head of the list of all registered tables */
+static TableIterator progress; /* position of the current pass; progress.slots is NULL between passes */
 
 void defrag_register(SlotTables *s) {
     s->prev = NULL;
@@ -61,7 +61,8 @@ static void move_entries(TableIterator *it) {
         Entry *e = bucket_entry(*bucket);
         /* A large block is not in a chunk: see store/heap.c. */
         if (((uintptr_t)e & 4095) == 16 && entry_alloc_size(e) > BLOCK_MAX) continue;
-        if (heap_should_move(e, 0)) *bucket = (*bucket & ~BUCKET_ADDRESS) | (uint64_t)(uintptr_t)move_block(e, entry_alloc_size(e));
+        if (heap_should_move(e, 0))
+            *bucket = (*bucket & ~BUCKET_ADDRESS) | (uint64_t)(uintptr_t)move_block(e, entry_alloc_size(e));
     }
 }
 

@@ -2,12 +2,12 @@
 #include <stdlib.h>
 #include "store/eviction.h"
 
-enum { POOL_SIZE = 16, SCAN_BUCKETS_MAX = 1 << 15 };  /* the second limits the search when few keys have an expiry time */
+enum { POOL_SIZE = 16, SCAN_BUCKETS_MAX = 1 << 15 }; /* the second limits the search when few keys have an expiry time */
 
 /* The state that is retained between calls. */
 struct EvictionPool {
     int policy, count;
-    uint32_t slot;  /* where sampling resumes, together with `hash` */
+    uint32_t slot; /* where sampling resumes, together with `hash` */
     uint64_t hash;
     EvictionCandidate candidates[POOL_SIZE];
 };
@@ -39,7 +39,10 @@ static uint64_t *find_candidate(SlotTables *s, const EvictionCandidate *candidat
 static void pool_add(struct EvictionPool *pool, EvictionCandidate candidate) {
     int worst = 0;
     for (int i = 0; i < pool->count; i++) {
-        if (pool->candidates[i].entry == candidate.entry) { pool->candidates[i] = candidate; return; }
+        if (pool->candidates[i].entry == candidate.entry) {
+            pool->candidates[i] = candidate;
+            return;
+        }
         if (pool->candidates[i].score < pool->candidates[worst].score) worst = i;
     }
     if (pool->count < POOL_SIZE) pool->candidates[pool->count++] = candidate;
@@ -94,14 +97,17 @@ uint64_t *choose_to_evict(SlotTables *s, int policy, int samples, const unsigned
     TableIterator it;
     uint64_t *bucket = NULL;
     if ((policy & ~EVICT_VOLATILE) == EVICT_RANDOM) {
-        if ((bucket = sample_next_key(s, pool, served, &it))) *chosen = (EvictionCandidate){0, it.hash, bucket_entry(*bucket), it.slot};
+        if ((bucket = sample_next_key(s, pool, served, &it)))
+            *chosen = (EvictionCandidate){0, it.hash, bucket_entry(*bucket), it.slot};
         return bucket;
     }
     while (samples-- && (bucket = sample_next_key(s, pool, served, &it)))
-        pool_add(pool, (EvictionCandidate){eviction_score(s, bucket_entry(*bucket), policy), it.hash, bucket_entry(*bucket), it.slot});
+        pool_add(pool, (EvictionCandidate){eviction_score(s, bucket_entry(*bucket), policy), it.hash, bucket_entry(*bucket),
+                                           it.slot});
     while (pool->count) {
         int best = 0;
-        for (int i = 1; i < pool->count; i++) if (pool->candidates[i].score > pool->candidates[best].score) best = i;
+        for (int i = 1; i < pool->count; i++)
+            if (pool->candidates[i].score > pool->candidates[best].score) best = i;
         *chosen = pool->candidates[best];
         if ((bucket = find_candidate(s, chosen, policy)) && (!served || served[chosen->slot])) return bucket;
         pool->candidates[best] = pool->candidates[--pool->count];

@@ -10,7 +10,11 @@
 enum { NO_EVICTION, EVICT_LRU, EVICT_LFU, EVICT_TTL, EVICT_RANDOM, EVICT_VOLATILE = 8 };
 
 /* A key as it was when it was sampled. The higher its `score`, the sooner it is evicted. */
-typedef struct { uint64_t score, hash; Entry *entry; uint32_t slot; } EvictionCandidate;
+typedef struct {
+    uint64_t score, hash;
+    Entry *entry;
+    uint32_t slot;
+} EvictionCandidate;
 
 /* Sample `samples` more keys, store the best candidate in *chosen and return its bucket. Return NULL if there is none.
  *

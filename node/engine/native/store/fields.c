@@ -30,8 +30,9 @@ static void save_for_snapshots(SlotTables *fields, uint64_t *bucket) {
     size_t sizes[2] = {entry_key_size(e), entry_value_size(e)};
     for (uint64_t bits = (*bucket ^ fields->visited_bits) & fields->snapshot_bits; bits; bits &= bits - 1) {
         EarlyWrites *early = early_writes_get(fields, bits);
-        if (buffer_append(&early->out, (const char *)sizes, sizeof sizes) || buffer_append(&early->out, entry_key(e), sizes[0] + sizes[1]))
-            early->key_count = -1;  /* the snapshot is incomplete, and raises MemoryError when it is read */
+        if (buffer_append(&early->out, (const char *)sizes, sizeof sizes)
+            || buffer_append(&early->out, entry_key(e), sizes[0] + sizes[1]))
+            early->key_count = -1; /* the snapshot is incomplete, and raises MemoryError when it is read */
         *bucket ^= bits & -bits;
     }
 }

@@ -19,13 +19,16 @@ SlotTables *entry_field_table(const Entry *e);
 
 /* Return the entry of a field, or NULL if the field does not exist. */
 Entry *field_find(const SlotTables *fields, const Slice *name);
+
 /* Set a field. Return 1 if it is new, 0 if it existed, or -1 if out of memory (nothing is changed). */
 int field_set(SlotTables *fields, const Slice *name, const Slice *value);
+
 /* Remove a field. Return 1 if it existed, otherwise 0. */
 int field_remove(SlotTables *fields, const Slice *name);
 
 /* The name and the value in a field's entry. */
 static inline Slice field_name(const Entry *e) { return (Slice){entry_key(e), entry_key_size(e)}; }
+
 static inline Slice field_value(const Entry *e) { return (Slice){entry_value(e), entry_value_size(e)}; }
 
 #endif

@@ -35,6 +35,7 @@ static inline size_t class_size(unsigned class) {
 
 /* The header records the origin: MAPPED, or ALIGNED (posix_memalign) if mmap failed. */
 enum { PAGE = 4096, MAPPING_HEADER = 16 };
+
 enum { MAPPED = 1, ALIGNED = 2 };
 
 /* Return the size of the mapping for a large block: its header plus `size`, in whole pages. */
@@ -48,7 +49,7 @@ static void *map_pages(size_t size, int flags) {
 
 /* Return memory to the operating system. */
 static void unmap_pages(void *ptr, size_t size) {
-    if (munmap(ptr, size)) madvise(ptr, size, MADV_DONTNEED);  /* munmap fails at the limit on the number of mappings */
+    if (munmap(ptr, size)) madvise(ptr, size, MADV_DONTNEED); /* munmap fails at the limit on the number of mappings */
 }
 
 /* Allocate a block larger than BLOCK_MAX. Return NULL if out of memory. */
@@ -113,13 +114,18 @@ void *heap_alloc(size_t size) {
 
 void heap_free(void *block, size_t size) {
     if (!block) return;
-    if (size > BLOCK_MAX) { free_large(block, size); return; }
+    if (size > BLOCK_MAX) {
+        free_large(block, size);
+        return;
+    }
     heap_live -= (int64_t)heap_block_size(size), heap_resident -= (int64_t)heap_block_size(size);
     free(block);
 }
 
 int heap_begin_defrag(void) { return evacuating = 1; }
+
 int heap_should_move(const void *block, size_t size) { return evacuating && size <= BLOCK_MAX; }
+
 void heap_end_defrag(void) { evacuating = 0; }
 
 #else
@@ -141,11 +147,13 @@ enum { CHUNK_HEADER = 64, RETAIN_MAX = 65536 };
 
 typedef char chunk_header_fits[sizeof(Chunk) <= CHUNK_HEADER ? 1 : -1];
 
-static Chunk *open_chunks[CLASSES];  /* per size class, the chunks that have a free block */
-static Chunk *evacuating;  /* the chunks that defragmentation is emptying */
+static Chunk *open_chunks[CLASSES]; /* per size class, the chunks that have a free block */
+static Chunk *evacuating;           /* the chunks that defragmentation is emptying */
 
 /* Return the chunk that contains a block. */
-static inline Chunk *containing_chunk(const void *block) { return (Chunk *)((uintptr_t)block & ~(uintptr_t)(CHUNK_SIZE - 1)); }
+static inline Chunk *containing_chunk(const void *block) {
+    return (Chunk *)((uintptr_t)block & ~(uintptr_t)(CHUNK_SIZE - 1));
+}
 
 /* Insert a chunk at the head of a doubly linked list. */
 static void chunk_list_add(Chunk **list, Chunk *chunk) {
@@ -175,7 +183,7 @@ static Chunk *map_chunk(void) {
         ptr = aligned;
     }
 #ifdef MADV_NOHUGEPAGE
-    if (ptr) madvise(ptr, CHUNK_SIZE, MADV_NOHUGEPAGE);  /* most chunks start out mostly unused */
+    if (ptr) madvise(ptr, CHUNK_SIZE, MADV_NOHUGEPAGE); /* most chunks start out mostly unused */
 #endif
     return (Chunk *)ptr;
 }
@@ -185,7 +193,8 @@ static Chunk *new_chunk(unsigned class) {
     Chunk *chunk = map_chunk();
     if (!chunk) return NULL;
     uint32_t size = (uint32_t)class_size(class);
-    *chunk = (Chunk){.unflushed_commands = CHUNK_HEADER, .size = size, .capacity = (CHUNK_SIZE - CHUNK_HEADER) / size, .class = class};
+    *chunk = (Chunk){
+        .unflushed_commands = CHUNK_HEADER, .size = size, .capacity = (CHUNK_SIZE - CHUNK_HEADER) / size, .class = class};
     chunk_list_add(&open_chunks[class], chunk);
     return chunk;
 }
@@ -223,7 +232,10 @@ static void release_chunk(Chunk *chunk) {
 
 void heap_free(void *block, size_t size) {
     if (!block) return;
-    if (size > BLOCK_MAX) { free_large(block, size); return; }
+    if (size > BLOCK_MAX) {
+        free_large(block, size);
+        return;
+    }
     Chunk *chunk = containing_chunk(block);
     memcpy(block, &chunk->free_list, sizeof block);
     chunk->free_list = block;

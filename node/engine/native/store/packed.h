@@ -21,6 +21,7 @@
 /* Find `text` between the delimiter bytes `first` and `last` in the `size` bytes at `ptr`, testing 16 positions per step.
  * Return the address of `first`, or NULL if there is no match. */
 const char *find_delimited(const char *ptr, size_t size, char first, const Slice *text, char last);
+
 /* Return how often `byte` occurs in the `size` bytes at `ptr`. */
 size_t count_byte(const char *ptr, size_t size, char byte);
 
@@ -29,10 +30,13 @@ size_t count_byte(const char *ptr, size_t size, char byte);
 /* A scratch buffer, reused between requests, in which a packed collection is modified. The result is then stored in an
  * entry, or discarded if the handler declines. */
 extern Buffer draft;
+
 /* Start the draft as a copy of `size` bytes. Return 0, or -1 if out of memory. */
 int draft_begin(const char *from, size_t size);
+
 /* Replace `size` bytes at `offset` in the draft with `text`. Return 0, or -1 if out of memory. */
 int draft_splice(size_t offset, size_t size, const char *text, size_t text_size);
+
 /* Store the draft as the value of the request's key, keeping its expiry time. `bucket` is the result of find_key. Return
  * DONE, or DECLINED if out of memory. */
 int draft_store(Call *call, const Request *r, uint64_t *bucket, unsigned kind);

@@ -33,7 +33,8 @@ int packed_seq_open(const Entry *entry, const SeqLayout *layout, PackedSeq *seq)
 /* Implement packed_seq_begin_write for a value that is a Python object. */
 static char *begin_write_in_object(PackedSeq *seq, size_t size, int64_t count, int64_t listpack) {
     const SeqLayout *layout = seq->layout;
-    PyObject *objects[] = {PyBytes_FromStringAndSize(NULL, (Py_ssize_t)size), PyLong_FromLongLong(count), PyLong_FromLongLong(listpack)};
+    PyObject *objects[] = {PyBytes_FromStringAndSize(NULL, (Py_ssize_t)size), PyLong_FromLongLong(count),
+                           PyLong_FromLongLong(listpack)};
     if (!check_all_created(objects, 3)) return NULL;
     seq->old_value = Py_NewRef(attr_get(seq->object, layout->class, layout->packed));
     attr_set(seq->object, layout->class, layout->packed, objects[0]);
@@ -43,7 +44,8 @@ static char *begin_write_in_object(PackedSeq *seq, size_t size, int64_t count, i
     return PyBytes_AS_STRING(objects[0]);
 }
 
-char *packed_seq_begin_write(Call *call, Request *r, uint64_t *bucket, PackedSeq *seq, size_t size, int64_t count, int64_t listpack) {
+char *packed_seq_begin_write(Call *call, Request *r, uint64_t *bucket, PackedSeq *seq, size_t size, int64_t count,
+                             int64_t listpack) {
     if (seq->object) return begin_write_in_object(seq, size, count, listpack);
     uint32_t header[2] = {(uint32_t)count, (uint32_t)listpack};
     size_t header_size = seq->layout->listpack < 0 ? 4 : 8;

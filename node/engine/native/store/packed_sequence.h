@@ -19,35 +19,42 @@
 typedef struct {
     unsigned kind;
     ClassLayout *class;
-    int packed, count, needs_encoding, listpack;  /* listpack is -1 for sorted sets */
+    int packed, count, needs_encoding, listpack; /* listpack is -1 for sorted sets */
 } SeqLayout;
 
-#define FLOAT_SCORES 0x80000000u  /* flag in the count at the start of a ZSET entry */
+#define FLOAT_SCORES 0x80000000u /* flag in the count at the start of a ZSET entry */
 
 typedef struct {
     const SeqLayout *layout;
-    PyObject *object;  /* NULL if the bytes are in the entry */
-    int needs_encoding;  /* loaded from a file: Python must choose its encoding before it is modified */
+    PyObject *object;   /* NULL if the bytes are in the entry */
+    int needs_encoding; /* loaded from a file: Python must choose its encoding before it is modified */
     const char *text;
     size_t size;
     int64_t count, listpack;
-    int has_float_scores;  /* a sorted set's scores take four bytes each instead of eight */
-    void *old_value;  /* the entry or bytes object that packed_seq_end_write frees */
+    int has_float_scores; /* a sorted set's scores take four bytes each instead of eight */
+    void *old_value;      /* the entry or bytes object that packed_seq_end_write frees */
 } PackedSeq;
 
 /* Fill *seq from an entry. Return false if the entry holds another type or a collection that is not packed. */
 int packed_seq_open(const Entry *entry, const SeqLayout *layout, PackedSeq *seq);
+
 /* Replace the value with `size` new bytes, which the caller fills in, and record its `count` and `listpack` size.
  * `bucket` is NULL for a new key. Return NULL if out of memory (nothing is changed). */
-char *packed_seq_begin_write(Call *call, Request *r, uint64_t *bucket, PackedSeq *seq, size_t size, int64_t count, int64_t listpack);
+char *packed_seq_begin_write(Call *call, Request *r, uint64_t *bucket, PackedSeq *seq, size_t size, int64_t count,
+                             int64_t listpack);
+
 /* Free the old bytes after packed_seq_begin_write. */
 void packed_seq_end_write(PackedSeq *seq);
 
 /* Return the zero byte that ends an element. Here and below, elements have a zero byte before, between and after them,
  * and `ptr` points to the zero byte before an element. */
-static inline const char *element_end(const char *ptr, const char *end) { return memchr(ptr + 1, 0, (size_t)(end - ptr - 1)); }
+static inline const char *element_end(const char *ptr, const char *end) {
+    return memchr(ptr + 1, 0, (size_t)(end - ptr - 1));
+}
+
 /* Return the zero byte before the element that is `count` elements after `ptr`. */
 const char *elements_skip(const char *ptr, int64_t count);
+
 /* Return the zero byte before the element that is `count` elements before `ptr`. */
 const char *elements_back(const char *ptr, int64_t count);
 

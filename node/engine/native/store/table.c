@@ -102,7 +102,8 @@ uint64_t *table_find(Table *t, uint64_t hash, const char *key, size_t size) {
     t = table_leaf(t, &hash);
     if (!t->size) return NULL;
     uint64_t tag = hash >> 48, bits;
-    for (uint64_t *bucket = table_seek(t->buckets + table_home(tag, t->size), tag); (bits = *bucket) && bits >> 48 == tag; bucket++) {
+    for (uint64_t *bucket = table_seek(t->buckets + table_home(tag, t->size), tag); (bits = *bucket) && bits >> 48 == tag;
+         bucket++) {
         Entry *e = bucket_entry(bits);
         if (entry_key_size(e) == size && bytes_equal(entry_key(e), key, size)) return bucket;
     }
@@ -124,11 +125,14 @@ static int resize(Table *t, uint32_t size) {
             if (!t->buckets[i]) continue;
             uint32_t pos = table_home(t->buckets[i] >> 48, size);
             if (pos < next) pos = next;
-            if (pos + 1 >= size) break;  /* too many collide at the end: retry with a larger size */
+            if (pos + 1 >= size) break; /* too many collide at the end: retry with a larger size */
             buckets[pos] = t->buckets[i];
             next = pos + 1;
         }
-        if (i < t->size) { heap_free(buckets, size * sizeof *buckets); continue; }
+        if (i < t->size) {
+            heap_free(buckets, size * sizeof *buckets);
+            continue;
+        }
         free_buckets(t);
         t->buckets = buckets;
         t->size = size;
@@ -172,13 +176,19 @@ static int split_table(Table *t, int used) {
     Table *subtables = heap_alloc_zeroed(16 * sizeof *subtables);
     if (!subtables) return -1;
     for (int i = 0; i < 16; i++)
-        if (resize(subtables + i, size_for_count(t->count / 16))) { free_subtables(subtables); return -1; }
+        if (resize(subtables + i, size_for_count(t->count / 16))) {
+            free_subtables(subtables);
+            return -1;
+        }
     for (uint32_t i = 0; i < t->size; i++) {
         if (i + 16 < t->size) __builtin_prefetch(bucket_entry(t->buckets[i + 16]));
         if (!t->buckets[i]) continue;
         Entry *e = bucket_entry(t->buckets[i]);
         uint64_t hash = hash_bytes(entry_key(e), entry_key_size(e)) << used;
-        if (leaf_insert(subtables + (hash >> 60), with_tag(t->buckets[i], hash << 4))) { free_subtables(subtables); return -1; }
+        if (leaf_insert(subtables + (hash >> 60), with_tag(t->buckets[i], hash << 4))) {
+            free_subtables(subtables);
+            return -1;
+        }
     }
     free_buckets(t);
     t->buckets = (uint64_t *)subtables;
@@ -190,12 +200,16 @@ static int split_table(Table *t, int used) {
  * memory or if a subtable is itself a directory. */
 static void merge_directory(Table *t) {
     Table *subtables = (Table *)t->buckets, merged = {0};
-    for (int i = 0; i < 16; i++) if (subtables[i].size == TABLE_DIRECTORY) return;
+    for (int i = 0; i < 16; i++)
+        if (subtables[i].size == TABLE_DIRECTORY) return;
     if (resize(&merged, size_for_count(t->count))) return;
     for (uint64_t part = 0; part < 16; part++)
         for (uint32_t i = 0; i < subtables[part].size; i++) {
             uint64_t bits = subtables[part].buckets[i];
-            if (bits && leaf_insert(&merged, with_tag(bits, part << 60 | bits >> 52 << 48))) { free_buckets(&merged); return; }
+            if (bits && leaf_insert(&merged, with_tag(bits, part << 60 | bits >> 52 << 48))) {
+                free_buckets(&merged);
+                return;
+            }
         }
     free_subtables(subtables);
     *t = merged;
@@ -215,13 +229,14 @@ int table_insert(SlotTables *s, Table *t, uint64_t hash, Entry *e) {
         int used = 0;
         uint64_t rest = hash;
         for (Table *ptr = t; ptr != leaf; ptr = subtable_for(ptr, &rest)) used += 4;
-        if (used < 48) {  /* a tag needs 16 bits, so a table at this depth is never split */
+        if (used < 48) { /* a tag needs 16 bits, so a table at this depth is never split */
             if (split_table(leaf, used)) return -1;
             leaf = subtable_for(leaf, &leaf_hash);
         }
     }
     if (!entry_clock(e)) entry_set_clock(e, s->clock);
-    if (leaf_insert(leaf, with_tag((uint64_t)e | has_expiry | (s->visited_bits & BUCKET_SNAPSHOT_BITS), leaf_hash))) return -1;
+    if (leaf_insert(leaf, with_tag((uint64_t)e | has_expiry | (s->visited_bits & BUCKET_SNAPSHOT_BITS), leaf_hash)))
+        return -1;
     s->key_count++;
     s->expiring_count += has_expiry;
     if (s->group_counts) s->group_counts[(t - s->tables) >> 7]++;
@@ -286,7 +301,10 @@ size_t table_bytes(const Table *t) {
 
 /* Free a table and its subtables, but not the entries. */
 static void table_free(Table *t) {
-    if (t->size != TABLE_DIRECTORY) { free_buckets(t); return; }
+    if (t->size != TABLE_DIRECTORY) {
+        free_buckets(t);
+        return;
+    }
     for (int i = 0; i < 16; i++) table_free((Table *)t->buckets + i);
     heap_free(t->buckets, 16 * sizeof *t);
 }
@@ -301,7 +319,8 @@ int slots_init(SlotTables *s, uint32_t count) {
 
 void slots_free(SlotTables *s) {
     defrag_unregister(s);
-    for (uint32_t slot = 0; s->tables && slot < s->count; slot++) if (s->tables[slot].buckets) table_free(s->tables + slot);
+    for (uint32_t slot = 0; s->tables && slot < s->count; slot++)
+        if (s->tables[slot].buckets) table_free(s->tables + slot);
     PyObject_Free(s->tables);
     PyObject_Free(s->group_counts);
     free(s->eviction_pool);
@@ -328,7 +347,7 @@ Entry *slots_nth(const SlotTables *s, uint64_t n) {
 
 uint64_t random_below(uint64_t count) {
     static uint64_t state;
-    if (!state) state = hash_seed[0];  /* a secret, so clients cannot predict the sequence */
+    if (!state) state = hash_seed[0]; /* a secret, so clients cannot predict the sequence */
     uint64_t mixed = state += 0x9e3779b97f4a7c15ull;
     mixed = (mixed ^ mixed >> 30) * 0xbf58476d1ce4e5b9ull;
     mixed = (mixed ^ mixed >> 27) * 0x94d049bb133111ebull;
@@ -340,7 +359,7 @@ Entry *table_random(const Table *t) {
         uint64_t n = random_below(t->count);
         for (t = (const Table *)t->buckets; n >= t->count; t++) n -= t->count;
     }
-    for (;;) {  /* a table is never less than half full, so this takes two attempts on average */
+    for (;;) { /* a table is never less than half full, so this takes two attempts on average */
         uint64_t bits = t->buckets[random_below(t->size)];
         if (bits) return bucket_entry(bits);
     }

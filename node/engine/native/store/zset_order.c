@@ -4,7 +4,12 @@
 #include "store/zset_order.h"
 
 enum { SCORES, MEMBERS, LAST_SCORES, LAST_MEMBERS, TREE, SIZE };
-static ClassLayout ORDER_CLASS = {"hashslot.node.types.sorted_index", "SortedIndex", {"_scores", "_members", "_last_scores", "_last_members", "_tree", "size"}, 0, {0}};
+
+static ClassLayout ORDER_CLASS = {"hashslot.node.types.sorted_index",
+                                  "SortedIndex",
+                                  {"_scores", "_members", "_last_scores", "_last_members", "_tree", "size"},
+                                  0,
+                                  {0}};
 #define SPLIT_ABOVE 256
 #define MERGE_BELOW 64
 
@@ -12,8 +17,12 @@ int order_is_supported(PyObject *order) { return is_instance_of(&ORDER_CLASS, or
 
 /* Return an attribute of the index (a borrowed reference). */
 static inline PyObject *order_attr(PyObject *order, int attr) { return attr_get(order, &ORDER_CLASS, attr); }
+
 /* Return one block's scores (`attr` is SCORES) or members (MEMBERS). */
-static inline PyObject *get_block(PyObject *order, int attr, Py_ssize_t block_index) { return PyList_GET_ITEM(order_attr(order, attr), block_index); }
+static inline PyObject *get_block(PyObject *order, int attr, Py_ssize_t block_index) {
+    return PyList_GET_ITEM(order_attr(order, attr), block_index);
+}
+
 /* Return the number of blocks. */
 static inline Py_ssize_t count_blocks(PyObject *order) { return PyList_GET_SIZE(order_attr(order, SCORES)); }
 
@@ -37,7 +46,7 @@ static Py_ssize_t find_score(PyObject *scores, double score) {
 static Py_ssize_t find_run_end(PyObject *scores, Py_ssize_t index) {
     const double *items = array_doubles(scores);
     Py_ssize_t size = array_size(scores), step = 1, low = index + 1;
-    while (low < size && items[low] == items[index]) {  /* galloping search: double the step, then halve it */
+    while (low < size && items[low] == items[index]) { /* galloping search: double the step, then halve it */
         if (low + step < size && items[low + step] == items[index]) {
             low += step;
             step *= 2;
@@ -57,7 +66,9 @@ static inline int is_member_less(PyObject *member, const Slice *other) {
 /* Return the first index from `low` up to `high` whose member is not less than `member`. */
 static Py_ssize_t find_member(PyObject *members, const Slice *member, Py_ssize_t low, Py_ssize_t high) {
     enum { FEW = 4 };
-    for (Py_ssize_t i = low; high - low <= FEW && i < high; i++) __builtin_prefetch(PyBytes_AS_STRING(PyList_GET_ITEM(members, i)));
+
+    for (Py_ssize_t i = low; high - low <= FEW && i < high; i++)
+        __builtin_prefetch(PyBytes_AS_STRING(PyList_GET_ITEM(members, i)));
     while (low < high) {
         Py_ssize_t middle = (low + high) / 2;
         if (is_member_less(PyList_GET_ITEM(members, middle), member)) low = middle + 1;
@@ -79,7 +90,9 @@ static Py_ssize_t find_block(PyObject *order, double score, const Slice *member)
 /* Prefetch a whole block, because a binary search would wait for one cache line after another. */
 static inline __attribute__((always_inline)) void prefetch_block(PyObject *order, Py_ssize_t block_index) {
     enum { PER_CACHE_LINE = 8 };
-    PyObject *scores = get_block(order, SCORES, block_index), **members = ((PyListObject *)get_block(order, MEMBERS, block_index))->ob_item;
+
+    PyObject *scores = get_block(order, SCORES, block_index),
+             **members = ((PyListObject *)get_block(order, MEMBERS, block_index))->ob_item;
     for (Py_ssize_t index = 0; index < array_size(scores); index += PER_CACHE_LINE) {
         __builtin_prefetch(array_doubles(scores) + index);
         __builtin_prefetch(members + index);
@@ -161,7 +174,8 @@ static void update_last(PyObject *order, Py_ssize_t block_index) {
 /* Insert a member without updating the size. Return 0, or -1 on failure. */
 static int insert_member(PyObject *order, double score, PyObject *object) {
     Slice member = bytes_as_slice(object);
-    Py_ssize_t block_index = find_block(order, score, &member), total_blocks = array_size(order_attr(order, LAST_SCORES)), index;
+    Py_ssize_t block_index = find_block(order, score, &member), total_blocks = array_size(order_attr(order, LAST_SCORES)),
+               index;
     if (!total_blocks) return -1;
     if (block_index == total_blocks) index = array_size(get_block(order, SCORES, --block_index));
     else index = find_in_block(order, block_index, score, &member);
@@ -200,7 +214,9 @@ static PyObject *extract_member(PyObject *order, double score, const Slice *memb
     return removed;
 }
 
-int order_add(PyObject *order, double score, PyObject *member) { return insert_member(order, score, member) || !adjust_size(order, 1) ? -1 : 0; }
+int order_add(PyObject *order, double score, PyObject *member) {
+    return insert_member(order, score, member) || !adjust_size(order, 1) ? -1 : 0;
+}
 
 int order_remove(PyObject *order, double score, const Slice *member) {
     PyObject *removed = extract_member(order, score, member);
@@ -209,7 +225,7 @@ int order_remove(PyObject *order, double score, const Slice *member) {
 }
 
 int order_move(PyObject *order, double old_score, double score, const Slice *member) {
-    PyObject *removed = extract_member(order, old_score, member);  /* reuse the object that the dict shares */
+    PyObject *removed = extract_member(order, old_score, member); /* reuse the object that the dict shares */
     int failed = removed ? insert_member(order, score, removed) : -1;
     Py_XDECREF(removed);
     return failed;
@@ -224,7 +240,8 @@ int64_t order_rank(PyObject *order, double score, const Slice *member) {
     if (!found.block) return before;
     PyObject *tree = get_or_build_tree(order);
     if (!tree) return -1;
-    for (Py_ssize_t block_index = found.block; block_index; block_index &= block_index - 1) before += array_integers(tree)[block_index - 1];
+    for (Py_ssize_t block_index = found.block; block_index; block_index &= block_index - 1)
+        before += array_integers(tree)[block_index - 1];
     return before;
 }
 
