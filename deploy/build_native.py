@@ -55,7 +55,7 @@ def find_compiler() -> list[str]:
     Raises: NativeBuildError if the platform is unsupported, or the compiler or Python's headers are missing.
     """
     if sys.implementation.name != "cpython" or sys.platform == "win32":
-        raise NativeBuildError("it is for CPython on Linux and macOS")
+        raise NativeBuildError("it requires CPython on Linux or macOS")
     for command in (os.environ.get("CC"), sysconfig.get_config_var("CC"), "cc", "gcc", "clang"):
         argv = shlex.split(command or "")
         if argv and shutil.which(argv[0]):
@@ -213,12 +213,12 @@ def _build_or_record_reason(directory: Path, objects: Path) -> Path:
 
 def main() -> int:
     """Compile in place, or run tests on a sanitized engine. Return the exit status."""
-    parser = argparse.ArgumentParser(description="Compiles the native engine in place.")
+    parser = argparse.ArgumentParser(description="Compile the native engine in place.")
     parser.add_argument(
         "--sanitize",
         nargs=argparse.REMAINDER,
         metavar="PYTEST-ARGUMENT",
-        help="run these tests with AddressSanitizer and UndefinedBehaviorSanitizer, then put the usual engine back",
+        help="run these tests under AddressSanitizer and UndefinedBehaviorSanitizer, then restore the normal build",
     )
     options = parser.parse_args()
     started = time.monotonic()
@@ -233,7 +233,7 @@ def main() -> int:
                 build(module, OBJECTS)
         count = build(module, OBJECTS)
     except NativeBuildError as reason:
-        print(f"There is no native engine: {reason}", file=sys.stderr)
+        print(f"Cannot build the native engine: {reason}", file=sys.stderr)
         return 1
     (SOURCES / NOT_BUILT).unlink(missing_ok=True)
     print(f"{module.relative_to(ROOT)}: {count} files compiled in {time.monotonic() - started:.1f} s")

@@ -53,7 +53,7 @@ class ServedNode:
 
     def __init__(self, *, native: bool, front: bool = False, guard: LeaseGuard | None = None, **options: Any) -> None:
         if (native or front) and not NATIVE:
-            pytest.skip("these tests run in plain Python")
+            pytest.skip("the native engine is not in use")
         self.harness = Harness(**options)
         self.node = self.harness.node
         self.now_ms = START_MS

@@ -51,13 +51,13 @@ class HandlerComparison:
         if native is None:
             return False
         story = f"{args}, seed {FUZZ_SEED}"
-        reply, changes, told, hits, misses = native
+        reply, changes, rewritten, hits, misses = native
         before = node.dirty, node.stats.keyspace_hits, node.stats.keyspace_misses
         effects = self.propagated.capture(*args, protocol=protocol)
         after = node.dirty, node.stats.keyspace_hits, node.stats.keyspace_misses
         assert reply == self.propagated.reply, story
         assert (changes, hits, misses) == tuple(map(operator.sub, after, before)), story
-        assert (told or (resp.encode_request(list(args)) if changes else b"")) == b"".join(
+        assert (rewritten or (resp.encode_request(list(args)) if changes else b"")) == b"".join(
             map(resp.encode_request, effects)
         ), story
         return True

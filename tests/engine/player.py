@@ -60,7 +60,7 @@ class ScriptPlayer:
     def run(self, step: str, number: int, data: list[bytes]) -> object:
         return getattr(self, step)(number, data)
 
-    def alone(self, number: int, data: list[bytes]) -> None:
+    def standalone(self, number: int, data: list[bytes]) -> None:
         """Start a standalone node. `number` is the native engine's time slice factor."""
         self.stage = SocketlessServer(None, number)
 
@@ -83,19 +83,30 @@ class ScriptPlayer:
             self._get_client(number).protocol.data_received(chunk)
         return self._collect_output()
 
-    def look(self, number: int, data: list[bytes]) -> object:
+    def advance(self, number: int, data: list[bytes]) -> object:
+        """Advance the clock by `number` ms, running the node's periodic tasks a few times."""
+        for _ in range(min(number // 100, 5)):
+            self.stage.advance_clock(number // 5)
+            self.stage._run_periodic_tasks()
+            self.stage.fake_loop.run_pending()
+            if isinstance(replica := self.clients.get("replica"), ReplicaTransport):
+                replica.stage._run_periodic_tasks()
+        self.stage.advance_clock(number % 100)
+        return self._collect_sorted_output()
+
+    def scan(self, number: int, data: list[bytes]) -> object:
         """Return all key names, from SCAN. Order and cursors differ between the engines, so the traffic is not counted."""
         stats = self.stage.node.stats
         counted = stats.net_input_bytes, stats.net_output_bytes, stats.total_reads_processed
         found: set[bytes] = set()
         cursor = b"0"
         while True:
-            self._send("looker", [b"SCAN", cursor, b"COUNT", b"20"])
+            self._send("scanner", [b"SCAN", cursor, b"COUNT", b"20"])
             reader = hiredis.Reader()
-            reader.feed(self.clients["looker"].take())
+            reader.feed(self.clients["scanner"].take())
             reply = reader.gets()
             if not reply:  # Clients are paused: the reply would arrive later, in the compared output.
-                self.clients.pop("looker").close()
+                self.clients.pop("scanner").close()
             cursor, names = reply or (b"0", [])
             found.update(names)
             if cursor == b"0":
@@ -114,9 +125,7 @@ class ScriptPlayer:
         return counted, _dump_keyspace(node, lambda value: (get_encoding(value, node.config), payload.dump(value, options)))
 
     def memory(self, number: int, data: list[bytes]) -> object:
-        """Return the blocks allocated by Python and the bytes allocated by the C library, after all earlier scripts
-        have ended.
-        """
+        """Return the blocks allocated by Python and the bytes allocated by the C library, after a collection."""
         gc.collect()
         library = ctypes.CDLL(None)
         if not hasattr(library, "mallinfo2"):
@@ -124,7 +133,7 @@ class ScriptPlayer:
         library.mallinfo2.restype = _MallInfo
         return sys.getallocatedblocks(), library.mallinfo2().uordblks
 
-    def left(self, number: int, data: list[bytes]) -> object:
+    def leaks(self, number: int, data: list[bytes]) -> object:
         """Return what earlier scripts have leaked.
 
         That is: whether LeakSanitizer (if loaded) finds unreachable memory, the bytes in native tables, and the number
@@ -138,7 +147,7 @@ class ScriptPlayer:
         leaks = check and check()
         return {"leaks": leaks, "bytes": core.heap_usage()[0], "objects": len(gc.get_objects())}
 
-    def lose(self, number: int, data: list[bytes]) -> None:
+    def leak(self, number: int, data: list[bytes]) -> None:
         """Deliberately leak references to `number` new lists and bytes objects."""
         for size in range(number):
             for lost in [], bytes(size):
@@ -196,21 +205,6 @@ def _dump_keyspace(node: Node, convert: Callable[[Any], object]) -> list[list[ob
                 if deadline is None or deadline > CLOCK.now_ms:
                     found.append([database.index, key, deadline, convert(value)])
     return sorted(found, key=lambda one: one[:2])
-
-
-def _advance_time(self: ScriptPlayer, number: int, data: list[bytes]) -> object:
-    """Advance the clock by `number` ms, running the node's periodic tasks a few times."""
-    for _ in range(min(number // 100, 5)):
-        self.stage.advance_clock(number // 5)
-        self.stage._run_periodic_tasks()
-        self.stage.fake_loop.run_pending()
-        if isinstance(replica := self.clients.get("replica"), ReplicaTransport):
-            replica.stage._run_periodic_tasks()
-    self.stage.advance_clock(number % 100)
-    return self._collect_sorted_output()
-
-
-setattr(ScriptPlayer, "pass", _advance_time)
 
 
 class ErrorCollector(logging.Handler):

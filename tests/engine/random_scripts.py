@@ -269,18 +269,18 @@ def generate_script(seed: str) -> Script:
     clients = random.randint(1, 4)
     requests = RequestGenerator(random, clustered=clustered)
     left: list[list[list[bytes]]] = [[] for _ in range(clients)]
-    patience = 0 if clients == 1 and random.random() < 0.5 else 1 << 20
-    steps: list[Step] = [("cluster" if clustered else "alone", patience, [])]
+    time_slice_factor = 0 if clients == 1 and random.random() < 0.5 else 1 << 20
+    steps: list[Step] = [("cluster" if clustered else "standalone", time_slice_factor, [])]
     if random.random() < 0.4:
         steps.append(("replica", 0, []))
     if random.random() < 0.2:
         steps.append(("listener", 0, []))
     for _ in range(random.choice((10, 30, 200))):
         if random.random() < 0.1:
-            steps.append(("pass", random.choice((1, 10, 100, 700, 3000)), []))
+            steps.append(("advance", random.choice((1, 10, 100, 700, 3000)), []))
         if random.random() < 0.05:
-            steps.append(("look", 0, []))
+            steps.append(("scan", 0, []))
         client = random.randrange(clients)
         left[client] = left[client] or _generate_chunks(random, requests.generate)
         steps.append(("send", client, left[client].pop(0)))
-    return [*steps, ("pass", 100, []), ("look", 0, []), ("end", 0, [])]
+    return [*steps, ("advance", 100, []), ("scan", 0, []), ("end", 0, [])]

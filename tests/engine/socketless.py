@@ -34,18 +34,20 @@ def two_node_cluster() -> ClusterMachine:
 class SocketlessServer(NodeServer):
     """A node server without sockets or a cluster bus."""
 
-    def __init__(self, cluster: ClusterMachine | None, patience: int, turns: FakeClockLoop | None = None) -> None:
+    def __init__(
+        self, cluster: ClusterMachine | None, time_slice_factor: int, fake_loop: FakeClockLoop | None = None
+    ) -> None:
         config = Config()
         config.load("save", [""])
         config.load("cluster-enabled", ["no" if cluster is None else "yes"])
-        self.fake_loop = turns or FakeClockLoop()
+        self.fake_loop = fake_loop or FakeClockLoop()
         super().__init__(config, cast(asyncio.AbstractEventLoop, self.fake_loop), Random(1), cluster=cluster)
         self.bus = None
         self.node.replication.on_replica_ack = lambda peer: None
         self.node.replication.on_link_up = lambda: None
         self.node.replication.request_acks = self._request_acks_immediately  # type: ignore[method-assign]
         if self._native is not None:
-            self._native._service.time_slice_factor = patience
+            self._native._service.time_slice_factor = time_slice_factor
         self.advance_clock(0)
 
     def advance_clock(self, ms: int) -> None:

@@ -13,7 +13,7 @@ import pytest
 from tests.engine.handler_comparison import core, seeded_random
 from tests.engine.ordered_comparison import OrderedValueComparison
 
-failing = pytest.importorskip("_testcapi", reason="this Python can not be told to have no memory")
+failing = pytest.importorskip("_testcapi", reason="this Python cannot simulate allocation failures")
 
 _ENOUGH = 8
 """After this many consecutive successes, the request makes no further allocation that could fail."""
@@ -34,14 +34,14 @@ _REQUESTS = {
 }
 
 
-def _serve_with_failed_allocation(twins: OrderedValueComparison, request: list[bytes], number: int) -> bool | None:
+def _serve_with_failed_allocation(engines: OrderedValueComparison, request: list[bytes], number: int) -> bool | None:
     """Run a request natively with allocation `number` failing, and return whether it was served.
 
     Return None if the failed allocation was the test's own.
     """
     failing.set_nomemory(number, number + 1)
     try:
-        return core.run_handler(twins.keyspace, request, now_ms=twins.plain.node.now_ms) is not None
+        return core.run_handler(engines.keyspace, request, now_ms=engines.plain.node.now_ms) is not None
     except MemoryError:
         return None
     finally:
@@ -50,22 +50,22 @@ def _serve_with_failed_allocation(twins: OrderedValueComparison, request: list[b
 
 @pytest.mark.parametrize("kind", _SETUPS)
 def test_request_is_all_or_nothing_when_an_allocation_fails(kind: str) -> None:
-    twins, key, seen = OrderedValueComparison(seeded_random(kind)), b"k", Counter[bool]()
+    engines, key, seen = OrderedValueComparison(seeded_random(kind)), b"k", Counter[bool]()
     for setup in _SETUPS[kind]:
-        twins.plain.run(*setup)
+        engines.plain.run(*setup)
     for line in _REQUESTS[kind].split("|"):
         request, row = line.encode().split(), 0
         for number in range(_OBJECTS_MAX):
-            twins.copy_to_native()
-            served = _serve_with_failed_allocation(twins, request, number)
+            engines.copy_to_native()
+            served = _serve_with_failed_allocation(engines, request, number)
             row = row + 1 if served else 0
             if served is None:
                 continue
             seen[served] += 1
             if served:
-                twins.plain.wire(*request)
-            twins.compare(key, f"{line}, without object {number}: {'served' if served else 'declined'}")
+                engines.plain.wire(*request)
+            engines.compare(key, f"{line}, without object {number}: {'served' if served else 'declined'}")
             if row == _ENOUGH:
                 break
         assert row == _ENOUGH, f"{line} is never served"
-    assert seen[False], "is there anything that fails?"
+    assert seen[False], "no allocation failure made the handler decline"

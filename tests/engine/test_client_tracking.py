@@ -121,8 +121,11 @@ def test_keys_are_invalidated_when_their_slot_is_removed(serve: Callable[..., Se
     node.cluster.operations.del_slots([key_slot(b"{t}")], node.now_ms)
     node.on_slots_changed()
     served.run_pending()
-    told = wire.take()
-    assert {told[: len(told) // 2], told[len(told) // 2 :]} == {invalidation_message("{t}a"), invalidation_message("{t}b")}
+    received = wire.take()
+    assert {received[: len(received) // 2], received[len(received) // 2 :]} == {
+        invalidation_message("{t}a"),
+        invalidation_message("{t}b"),
+    }
     assert list(node.tracking.keys.slots) == [key_slot(b"stays")]
 
 

@@ -59,7 +59,7 @@ def test_leak_check_detects_leaked_references() -> None:
     """Under the sanitizers, this prints a report of 399 deliberate leaks per engine."""
     with engine_pair() as engines:
         before, _ = _measure_leaks(engines)
-        engines.play([("lose", 2 * OBJECTS_MAX, [])])
+        engines.play([("leak", 2 * OBJECTS_MAX, [])])
         after, _ = _measure_leaks(engines)
     assert after["objects"] > before["objects"] + OBJECTS_MAX
     assert (before["leaks"], after["leaks"]) == ((0, 1) if "asan" in os.environ.get("LD_PRELOAD", "") else (None, None))
@@ -88,7 +88,7 @@ def test_zadd_that_adds_nothing_still_applies_a_lowered_limit() -> None:
     requests = [b"ZADD z 1 \0", b"CONFIG SET zset-max-listpack-entries 0", b"ZADD z XX 1 none", b"OBJECT ENCODING z"]
     sent = [resp.encode_request(request.split()) for request in requests]
     with engine_pair() as engines:
-        for outputs, errors in engines.play([("alone", 1 << 20, []), ("send", 0, sent)], verbose=True):
+        for outputs, errors in engines.play([("standalone", 1 << 20, []), ("send", 0, sent)], verbose=True):
             assert "skiplist" in outputs[1] and not errors
 
 
@@ -118,7 +118,7 @@ def test_serving_requests_leaks_no_memory(number: int) -> None:
 
 
 def _measure_leaks(engines: EnginePair) -> list[dict[str, int]]:
-    return [literal_eval(outputs[0]) for outputs, _ in engines.play([("left", 0, [])], verbose=True)]
+    return [literal_eval(outputs[0]) for outputs, _ in engines.play([("leaks", 0, [])], verbose=True)]
 
 
 def _measure_memory(engines: EnginePair, script: Script, times: int) -> list[tuple[int, int]]:

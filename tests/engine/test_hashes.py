@@ -74,13 +74,13 @@ DEL KEY
 @pytest.mark.parametrize(("entries", "rare"), [(0, 0.02), (5, 0.02), (20, 0.02), (128, 0.02), (128, 0), (LLONG_MAX, 0)])
 def test_random_requests_match_the_python_handlers(entries: int, rare: float) -> None:
     random = seeded_random(f"hashes {entries}")
-    twins = ValueComparison({"hash-max-listpack-entries": entries})
+    engines = ValueComparison({"hash-max-listpack-entries": entries})
     for _ in range(3000):
         table = _RARE if random.random() < rare else _REQUESTS
-        twins.serve(
+        engines.serve(
             *random_request(random, table, _WORDS), protocol=random.choice((2, 3)), compare_value=random.random() < 0.3
         )
     for key in _KEYS:
-        twins.compare(key)
+        engines.compare(key)
     if not rare:
-        assert twins.served.total() > 50 * twins.declined.total(), twins.declined
+        assert engines.served.total() > 50 * engines.declined.total(), engines.declined

@@ -26,7 +26,7 @@ from tests.engine.handler_comparison import seeded_random
 from tests.replication.test_snapshot import KeyspaceMutator
 from tests.seeds import FUZZ_SEED
 
-pytestmark = pytest.mark.skipif(not NATIVE, reason="the native engine does not run")
+pytestmark = pytest.mark.skipif(not NATIVE, reason="the native engine is not in use")
 if NATIVE:
     from hashslot.node.engine.native.core import Keyspace, KeyspaceSnapshot, run_handler
 
@@ -97,26 +97,26 @@ class KeyspaceModel:
 
 @pytest.mark.parametrize(("slots", "names"), [(1, 40), (1, 50_000), (16384, 3000)])
 def test_keyspace_equals_dicts_after_random_changes(slots: int, names: int, rng: random.Random) -> None:
-    twins = KeyspaceModel(slots, names, rng)
+    model = KeyspaceModel(slots, names, rng)
     for growth in (0.9, 0.5, 0.95, 0.03, 0.6):
         for _ in range(20_000):
-            twins.change(growth)
-        twins.compare()
+            model.change(growth)
+        model.compare()
 
 
 def test_scan_returns_every_key_that_exists_throughout(rng: random.Random) -> None:
-    twins = KeyspaceModel(1, 20_000, rng)
+    model = KeyspaceModel(1, 20_000, rng)
     staying = {b"stays:%d" % number for number in range(3000)}
     for key in staying:
-        twins.slots[0][key] = b""
+        model.slots[0][key] = b""
     found: list[bytes] = []
     cursor = -1
     while cursor:
-        cursor, more = twins.keyspace.scan(max(cursor, 0), 100)
+        cursor, more = model.keyspace.scan(max(cursor, 0), 100)
         found += more
         growth = rng.choice((0.05, 0.95))
         for _ in range(1000):
-            twins.change(growth)
+            model.change(growth)
     assert staying <= set(found)
 
 

@@ -42,19 +42,19 @@ def _request(random: Random, key: bytes, grows: bool) -> list[bytes]:
 def test_random_requests_match_the_python_handlers() -> None:
     random = seeded_random("lists")
     for size in (-2, -2, -1, -5, INT_MIN, 0, 5, 128, INT_MAX):
-        twins = OrderedValueComparison(random, {"list-max-listpack-size": size})
+        engines = OrderedValueComparison(random, {"list-max-listpack-size": size})
         grows = True
         for _ in range(1000):
             grows ^= random.random() < 0.01
-            twins.serve(*_request(random, random.choice(_KEYS), grows), protocol=random.choice((2, 3)))
+            engines.serve(*_request(random, random.choice(_KEYS), grows), protocol=random.choice((2, 3)))
 
 
 @pytest.mark.parametrize("size", [3, 100, 2000])
 def test_a_queue_is_served_natively_while_it_grows_and_shrinks(size: int) -> None:
-    twins = OrderedValueComparison(seeded_random("queues"))
+    engines = OrderedValueComparison(seeded_random("queues"))
     for number in range(3000):
-        twins.serve(b"LPUSH", b"queue", b"%d" % number * size, compare_value=number % 500 == 0)
+        engines.serve(b"LPUSH", b"queue", b"%d" % number * size, compare_value=number % 500 == 0)
     for number in range(2900):
-        twins.serve(b"RPOP", b"queue", compare_value=number % 500 == 0)
-        twins.serve(b"LRANGE", b"queue", b"0", b"9", compare_value=False)
-    assert twins.declined.total() < 5
+        engines.serve(b"RPOP", b"queue", compare_value=number % 500 == 0)
+        engines.serve(b"LRANGE", b"queue", b"0", b"9", compare_value=False)
+    assert engines.declined.total() < 5

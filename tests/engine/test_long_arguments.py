@@ -21,7 +21,7 @@ def send(stage: SocketlessServer, client: ClientTransport, data: bytes) -> bytes
     return client.take()
 
 
-@pytest.mark.parametrize("follows", [False, True], ids=["alone", "with a replica"])
+@pytest.mark.parametrize("follows", [False, True], ids=["standalone", "with a replica"])
 @pytest.mark.parametrize(
     ("requests", "copied"),
     [
@@ -44,7 +44,7 @@ def test_long_values_are_stored_as_sent(requests: list[list[bytes]], copied: boo
     assert replies.count(b"\r\n") == len(requests) and b"-" not in replies
     value = stage.node.databases[0].get_mapping(b"k")[b"k"]
     if NATIVE:
-        assert (value.__alloc__() == len(value) + 1) == copied, "one that was received has room for more"
+        assert (value.__alloc__() == len(value) + 1) == copied, "an adopted receive buffer has spare capacity"
     for expected in (LONG, LONG + b"more"):
         stages = [stage] if replica is None else [stage, replica.stage]
         assert [bytes(one.node.databases[0].get_mapping(b"k")[b"k"]) == expected for one in stages] == [True] * len(stages)

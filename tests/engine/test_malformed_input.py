@@ -25,7 +25,7 @@ from tests.seeds import FUZZ_SEED
 _CASES = 50
 """Cases per script."""
 _START: Script = [
-    ("alone", 1 << 20, []),
+    ("standalone", 1 << 20, []),
     ("send", -1, [resp.encode_request([b"CONFIG", b"SET", b"proto-max-bulk-len", b"1048576"])]),
 ]
 """These limits keep corrupt input from making a server allocate much."""

@@ -151,9 +151,9 @@ def test_slot_stats_are_the_same_on_both_engines() -> None:
         wire = served.connect()
         for _ in range(2):
             answer = wire.execute(*asked)
-        told = served.node.slot_stats.get_metrics([key_slot(b"k")])
-        assert told.pop(b"cpu-usec") >= [0] and len(answer) > 50
-        found.append(told)
+        metrics = served.node.slot_stats.get_metrics([key_slot(b"k")])
+        assert metrics.pop(b"cpu-usec") >= [0] and len(answer) > 50
+        found.append(metrics)
         with patch.object(Connection, "serve", autospec=True, side_effect=Connection.serve) as in_python:
             wire.execute("SET {k}1 v")
             assert in_python.call_count == 0
@@ -213,7 +213,7 @@ def test_replies_are_sent_after_the_stream_they_depend_on() -> None:
     replication = served.node.replication
     served.before_stream = lambda: seen.append((replication.offset, wire.take()))
     wire.send(encode_request([b"set", b"k", b"1"]) + encode_request([b"GET", b"k"]))
-    assert seen[0] == (replication.offset, b""), "nothing has been answered when replicas are told"
+    assert seen[0] == (replication.offset, b""), "the stream is sent before any reply"
     assert wire.take() == b"+OK\r\n$1\r\n1\r\n"
     assert replication.backlog is not None
     assert replication.backlog.read_from(1) == encode_request([b"SELECT", b"0"]) + encode_request([b"set", b"k", b"1"])
@@ -253,12 +253,12 @@ def test_stream_is_the_same_whichever_engine_sends_it(size: int) -> None:
         wire.execute(*requests)
         got += replica.take()
         expected += b"".join(encode_request([word.encode() for word in one]) for one in requests if one[0] != "GET")
-        assert got == expected, "it has left when its writer is answered"
+        assert got == expected, "the stream has been sent when the writer gets its reply"
     backlog = replication.backlog
     assert backlog is not None and replication.offset == backlog.end_offset == len(expected)
     assert backlog.read_from(backlog.first_offset) == expected[-size:]
     assert wire.connection.client.write_offset == replication.offset == stats.net_repl_output_bytes
-    assert len(asked) == 16, "the first one, and those in which Python had a part"
+    assert len(asked) == 16, "Python sends only the first write and those that it executed"
 
 
 def test_replies_wait_for_a_replica_that_does_not_read() -> None:
@@ -272,7 +272,7 @@ def test_replies_wait_for_a_replica_that_does_not_read() -> None:
         answers = wire.execute(*[f"SET k {value}"] * 10).count(b"+OK")
         rounds += 1
         assert rounds < 1000
-    assert wire.execute("GET none") == b"", "no more is read from who waits"
+    assert wire.execute("GET none") == b"", "a held client is not read from"
     assert isinstance(replica, SocketClient) and len(replica.read_at_least(rounds * 50_000)) > rounds * 50_000
     lease.guard.set_stream_sent(sent=True)
     served.run_pending()
@@ -295,7 +295,7 @@ def test_replies_wait_for_the_disk(served: ServedNode, tmp_path: Path) -> None:
     node.aof.start()
 
     def sync() -> None:
-        """What threads have done is heard of."""
+        """Run the work of the sync threads and deliver its results."""
         ended, io.pending_callbacks = io.pending_callbacks, []
         for then in ended:
             then()
@@ -305,7 +305,7 @@ def test_replies_wait_for_the_disk(served: ServedNode, tmp_path: Path) -> None:
         sync()
     wire, other = served.connect(), served.connect()
     assert wire.execute("SET k 1", "GET k") == b""
-    assert other.execute("GET k") == b"", "nobody sees what may still be lost"
+    assert other.execute("GET k") == b"", "no client sees a write that may still be lost"
     reads = not isinstance(wire, TransportClient) or wire.transport.reading
     assert not reads or wire.execute("SET k 2") == b""
     sync()
@@ -344,14 +344,14 @@ def test_unconfirmed_write_replies_are_held(replaced: bool) -> None:
     assert wire.execute("SET k 1", "GET k") == b""
     wire.socket.sendall(encode_request([b"GET", b"k"]))
     served.run_pending()
-    assert wire.take() == b"", "no more is read from who waits"
+    assert wire.take() == b"", "a held client is not read from"
     lease.answers_until_ms, lease.myself.is_primary = None, not replaced
     lease.guard.refresh()
     assert lease.guard.reply_until_ns == FOREVER_NS
     served.run_pending()
     served_natively = wire.connection.client.get_native_totals()[2]
     assert wire.take() == (b"" if replaced else b"+OK\r\n$1\r\n1\r\n$1\r\n1\r\n") and wire.ended is replaced
-    assert served_natively == (3 if replaced else 4), "who waits stays on the native way"
+    assert served_natively == (3 if replaced else 4), "a held client stays on the fast path"
 
 
 def test_client_that_disconnects_while_its_reply_is_held_is_dropped() -> None:
@@ -543,8 +543,8 @@ def test_a_replica_applies_its_primarys_stream_natively() -> None:
     assert node.replication.native_apply is None
     applies = core.ReplicationApplier(served.service)
     end = applies(client, b"behind" + data + data[:9], 6)
-    assert data[end - 6 :].startswith(encode_request([b"SELECT", b"1"])), "which only Python knows"
+    assert data[end - 6 :].startswith(encode_request([b"SELECT", b"1"])), "SELECT has no fast path"
     assert applies(client, data, end - 6) == end - 6
-    assert wire.execute("GET k") == bulk("99") and node.replication.offset == 0, "and it is not told again"
+    assert wire.execute("GET k") == bulk("99") and node.replication.offset == 0, "applied commands are not propagated again"
     node.set_slow_path_flag(SlowPathFlags.MONITORED, True)
     assert applies(client, data, 0) == 0

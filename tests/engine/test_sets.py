@@ -59,16 +59,16 @@ DEL KEY
 )
 def test_random_requests_match_the_python_handlers(numbers: int, entries: int, rare: float) -> None:
     random = seeded_random(f"sets {numbers} {entries}")
-    twins = ValueComparison({"set-max-intset-entries": numbers, "set-max-listpack-entries": entries})
+    engines = ValueComparison({"set-max-intset-entries": numbers, "set-max-listpack-entries": entries})
     for _ in range(3000):
         table = _RARE if random.random() < rare else _REQUESTS
-        twins.serve(
+        engines.serve(
             *random_request(random, table, _WORDS), protocol=random.choice((2, 3)), compare_value=random.random() < 0.3
         )
     for key in _KEYS:
-        twins.compare(key)
+        engines.compare(key)
     if not rare:
-        assert twins.served.total() > 50 * twins.declined.total(), twins.declined
+        assert engines.served.total() > 50 * engines.declined.total(), engines.declined
 
 
 _SIZES = {"numbers": 100, "text": 100, "small table": 100, "big table": 500}
@@ -76,46 +76,46 @@ _SIZES = {"numbers": 100, "text": 100, "small table": 100, "big table": 500}
 
 def _make_set(form: str) -> ValueComparison:
     """Return a comparison in which both engines have a set of this `form` at the key `k`."""
-    twins = ValueComparison()
+    engines = ValueComparison()
     names = [b"%d" % number if form == "numbers" else b"member %d" % number for number in range(_SIZES[form])]
     if form.endswith("table"):
         names[0] = b"x" * 65
-    twins.plain.run("SADD", "k", *names)
-    twins.copy_to_native()
-    return twins
+    engines.plain.run("SADD", "k", *names)
+    engines.copy_to_native()
+    return engines
 
 
 @pytest.mark.parametrize("form", _SIZES)
 def test_spop_removes_a_member_and_propagates_srem(form: str) -> None:
     random = seeded_random(f"pops {form}")
-    twins = _make_set(form)
-    plain = twins.plain.node.databases[0].slots[0]
+    engines = _make_set(form)
+    plain = engines.plain.node.databases[0].slots[0]
     while b"k" in plain:
-        reply, changes, propagated, *_ = core.run_handler(twins.keyspace, [b"SPOP", b"k"])
+        reply, changes, propagated, *_ = core.run_handler(engines.keyspace, [b"SPOP", b"k"])
         member = reply.partition(b"\r\n")[2][:-2]
         assert member in plain[b"k"]
         assert (changes, propagated) == (1, resp.encode_request([b"SREM", b"k", member]))
-        twins.plain.run("SREM", "k", member)
+        engines.plain.run("SREM", "k", member)
         if random.random() < 0.5:
             one = b"%d" % random.randrange(50)
-            twins.serve(
+            engines.serve(
                 random.choice((b"SADD", b"SREM", b"SREM")),
                 b"k",
                 one,
                 random.choice(plain[b"k"].members() if b"k" in plain else [one]),
             )
-        twins.compare(b"k")
-    assert core.run_handler(twins.keyspace, [b"SPOP", b"k"])[0] == b"$-1\r\n"
+        engines.compare(b"k")
+    assert core.run_handler(engines.keyspace, [b"SPOP", b"k"])[0] == b"$-1\r\n"
 
 
 @pytest.mark.parametrize("form", _SIZES)
 def test_each_member_is_equally_likely(form: str) -> None:
     size = _SIZES[form]
     drawn: Counter[bytes] = Counter()
-    twins = _make_set(form)
+    engines = _make_set(form)
     for _ in range(100 * size):
-        member = core.run_handler(twins.keyspace, [b"SPOP", b"k"])[0].partition(b"\r\n")[2][:-2]
+        member = core.run_handler(engines.keyspace, [b"SPOP", b"k"])[0].partition(b"\r\n")[2][:-2]
         drawn[member] += 1
-        core.run_handler(twins.keyspace, [b"SADD", b"k", member])
+        core.run_handler(engines.keyspace, [b"SADD", b"k", member])
     assert len(drawn) == size
     assert 40 < min(drawn.values()) <= max(drawn.values()) < 180  # 100 expected; about six standard deviations

@@ -51,38 +51,38 @@ def _request(random: Random, key: bytes) -> list[bytes]:
 def test_random_requests_match_the_python_handlers() -> None:
     random = seeded_random("sorted sets")
     for entries, size in ((128, 64), (128, 64), (128, 64), (0, 64), (5, 64), (128, 1), (300, 10000), (100, 0)):
-        twins = OrderedValueComparison(random, {"zset-max-listpack-entries": entries, "zset-max-listpack-value": size})
+        engines = OrderedValueComparison(random, {"zset-max-listpack-entries": entries, "zset-max-listpack-value": size})
         for _ in range(500):
-            twins.serve(*_request(random, b"small"), protocol=random.choice((2, 3)))
-            twins.serve(*_request(random, b"odd"), protocol=random.choice((2, 3)))
+            engines.serve(*_request(random, b"small"), protocol=random.choice((2, 3)))
+            engines.serve(*_request(random, b"odd"), protocol=random.choice((2, 3)))
 
 
 @pytest.mark.parametrize("scores", [1, 5, 100, 100_000])
 def test_large_sorted_set_stays_in_order(scores: int) -> None:
     random = seeded_random("big sorted sets")
-    twins = OrderedValueComparison(random)
+    engines = OrderedValueComparison(random)
     pairs = [one for member in range(0, 4000, 3) for one in (b"%d" % random.randrange(scores), b"%d" % member)]
     for at in range(0, len(pairs), 60):
-        twins.serve(b"ZADD", b"big", *pairs[at : at + 60], compare_value=False)
+        engines.serve(b"ZADD", b"big", *pairs[at : at + 60], compare_value=False)
     for turn in range(2000):
         request = _request(random, b"big")
         if random.random() < 0.6:
             request = [b"ZADD", b"big", b"%d" % random.randrange(scores), _member(random, b"big")]
-        twins.serve(*request, protocol=random.choice((2, 3)), compare_value=turn % 100 == 0)
-    members = list(twins.python_value(b"big").as_mapping())
+        engines.serve(*request, protocol=random.choice((2, 3)), compare_value=turn % 100 == 0)
+    members = list(engines.python_value(b"big").as_mapping())
     random.shuffle(members)
     while members:
-        twins.serve(b"ZREM", b"big", *members[:9], compare_value=len(members) % 100 == 0)
-        twins.serve(b"ZRANK", b"big", members[-1], compare_value=False)
+        engines.serve(b"ZREM", b"big", *members[:9], compare_value=len(members) % 100 == 0)
+        engines.serve(b"ZRANK", b"big", members[-1], compare_value=False)
         del members[:9]
-    twins.compare(b"big", "all are gone")
+    engines.compare(b"big", "all are gone")
 
 
 def test_a_leaderboard_is_served_natively_while_it_grows() -> None:
     random = seeded_random("leaderboards")
-    twins = OrderedValueComparison(random)
+    engines = OrderedValueComparison(random)
     for turn in range(6000):
         player = b"player:%d" % random.randrange(3000)
-        twins.serve(b"ZINCRBY", b"board", b"%d" % random.randrange(50), player, compare_value=turn % 1000 == 0)
-        twins.serve(b"ZREVRANGE", b"board", b"0", b"9", b"WITHSCORES", compare_value=False)
-    assert twins.declined.total() < 20
+        engines.serve(b"ZINCRBY", b"board", b"%d" % random.randrange(50), player, compare_value=turn % 1000 == 0)
+        engines.serve(b"ZREVRANGE", b"board", b"0", b"9", b"WITHSCORES", compare_value=False)
+    assert engines.declined.total() < 20

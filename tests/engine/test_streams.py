@@ -45,17 +45,19 @@ _SIZES = (
 def test_random_requests_match_the_python_handlers() -> None:
     random = seeded_random("streams")
     for entries, size in _SIZES:
-        twins = OrderedValueComparison(random, {"stream-node-max-entries": entries, "stream-node-max-bytes": size})
+        engines = OrderedValueComparison(random, {"stream-node-max-entries": entries, "stream-node-max-bytes": size})
         for _ in range(1000):
-            twins.serve(*_request(random), protocol=random.choice((2, 3)))
+            engines.serve(*_request(random), protocol=random.choice((2, 3)))
             if random.random() < 0.1:
-                twins.plain.advance(random.choice((1, 1, 20, 5000)))
+                engines.plain.advance(random.choice((1, 1, 20, 5000)))
 
 
 @pytest.mark.parametrize("options", [(), (b"MAXLEN", b"~", b"1000"), (b"MAXLEN", b"1000")])
 def test_a_log_is_served_natively_while_it_grows(options: tuple[bytes, ...]) -> None:
-    twins = OrderedValueComparison(seeded_random("logs"))
+    engines = OrderedValueComparison(seeded_random("logs"))
     for turn in range(3000):
-        twins.serve(b"XADD", b"log", *options, b"*", b"level", b"info", b"turn", b"%d" % turn, compare_value=turn % 500 == 0)
-        twins.plain.advance(turn % 2)
-    assert twins.declined.total() < 3
+        engines.serve(
+            b"XADD", b"log", *options, b"*", b"level", b"info", b"turn", b"%d" % turn, compare_value=turn % 500 == 0
+        )
+        engines.plain.advance(turn % 2)
+    assert engines.declined.total() < 3

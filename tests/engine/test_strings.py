@@ -80,13 +80,13 @@ PERSIST KEY
 def test_random_requests_match_the_python_handlers() -> None:
     random = seeded_random("strings")
     for _ in range(20):
-        twins = ValueComparison()
+        engines = ValueComparison()
         for _ in range(300):
-            twins.serve(*random_request(random, _REQUESTS, _WORDS), protocol=random.choice((2, 3)))
+            engines.serve(*random_request(random, _REQUESTS, _WORDS), protocol=random.choice((2, 3)))
             if random.random() < 0.05:
-                twins.plain.advance(random.randint(1, 3000))
+                engines.plain.advance(random.randint(1, 3000))
         for key in _KEYS:
-            twins.compare(key)
+            engines.compare(key)
 
 
 _FAST_PATH_REQUESTS = """
@@ -99,7 +99,7 @@ EXPIRE k 10 | EXPIRE none 10 | PEXPIRE k 10 | TTL k | PTTL k | TYPE k | TYPE lon
 
 @pytest.mark.parametrize("request_text", _FAST_PATH_REQUESTS.strip().replace("\n", " | ").split(" | "))
 def test_common_requests_take_the_fast_path(request_text: str) -> None:
-    twins = HandlerComparison()
+    engines = HandlerComparison()
     for before in ("SET k text", "SET n 5", "SET long text", "APPEND long er"):
-        assert twins.run(*before.encode().split())
-    assert twins.run(*request_text.encode().split())
+        assert engines.run(*before.encode().split())
+    assert engines.run(*request_text.encode().split())
