@@ -345,7 +345,7 @@ def test_unconfirmed_write_replies_are_held(replaced: bool) -> None:
     wire.socket.sendall(encode_request([b"GET", b"k"]))
     served.run_pending()
     assert wire.take() == b"", "a held client is not read from"
-    lease.answers_until_ms, lease.myself.is_primary = None, not replaced
+    lease.reply_deadline_ms, lease.myself.is_primary = None, not replaced
     lease.guard.refresh()
     assert lease.guard.reply_until_ns == FOREVER_NS
     served.run_pending()
@@ -363,7 +363,7 @@ def test_client_that_disconnects_while_its_reply_is_held_is_dropped() -> None:
     assert wire.execute("SET k 1") == other.execute("SET k 2") == b""
     wire.connection.abort()
     served.run_pending()
-    lease.answers_until_ms = None
+    lease.reply_deadline_ms = None
     lease.guard.refresh()
     served.run_pending()
     assert other.take() == b"+OK\r\n" and other.execute("GET k") == b"$1\r\n2\r\n"
@@ -447,12 +447,12 @@ def test_long_pipeline_buffers_little_more_than_the_output_limit() -> None:
     wire.execute(["SET", "k", "v" * 900_000])
     held: list[int] = []
 
-    def look(connection: Connection) -> None:
+    def record_held(connection: Connection) -> None:
         held.append(connection.transport.get_write_buffer_size())
         check(connection)
 
     check = Connection.enforce_output_limit
-    with patch.object(Connection, "enforce_output_limit", look):
+    with patch.object(Connection, "enforce_output_limit", record_held):
         for _ in range(20):
             if served.connections:
                 wire.send(encode_request([b"GET", b"k"]) * 100)
