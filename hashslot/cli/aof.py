@@ -1,4 +1,4 @@
-"""`hashslot aof check`: is an append-only file whole, and where is it not? I/O: reads files, and with --fix cuts one off."""
+"""`hashslot aof check`: verify an AOF and report where it is damaged. Performs I/O: reads files; --fix truncates one."""
 
 from __future__ import annotations
 
@@ -27,61 +27,70 @@ _AOF_FILE_NAME = re.compile(r"(.+?)(\.\d+\.(base|incr)\.\w+)?")
 
 
 class _TruncatedAofError(CorruptAofError):
-    """The file ends in the middle of something."""
+    """The file ends in the middle of a request or transaction."""
 
 
 def list_aof_files(path: Path) -> list[Path]:
-    """The files of the append-only file that a path means: a manifest, the folder with one, or a file. Damaged, OSError."""
+    """Return the data files of the AOF at `path`, which is a manifest, a directory that contains one, or a single file.
+
+    Raises: CorruptAofError if there is not exactly one valid manifest; OSError if it cannot be read.
+    """
     if path.is_dir():
-        found = sorted([*path.glob("*.manifest"), *path.glob("*/*.manifest")])
-        if len(found) != 1:
-            raise CorruptAofError(f"there {'are several manifests' if found else 'is no manifest'} in it")
-        path = found[0]
+        manifests = sorted([*path.glob("*.manifest"), *path.glob("*/*.manifest")])
+        if len(manifests) != 1:
+            raise CorruptAofError(f"there {'are several manifests' if manifests else 'is no manifest'} in it")
+        path = manifests[0]
     if path.suffix != ".manifest":
         return [path]
     try:
-        return [path.parent / part.name for part in parse_manifest(path.read_bytes()).data_files]
+        return [path.parent / entry.name for entry in parse_manifest(path.read_bytes()).data_files]
     except ManifestError as error:
         raise CorruptAofError(str(error)) from None
 
 
-def check_file(path: Path, tell: Callable[[int], None] = lambda read: None) -> int:
-    """Read a file to its end. Returns how many requests it has. Damaged with `args` (reason, up to where it is whole).
+def check_file(path: Path, on_progress: Callable[[int], None] = lambda size: None) -> int:
+    """Parse one AOF file to its end and return the number of requests in it.
 
-    tell: hears how many bytes were read.
+    `on_progress` is called with the size of each chunk that is read.
+
+    Raises: CorruptAofError with `args` (reason, length of the valid prefix).
     """
     with path.open("rb") as file:
-        whole = 0
+        valid_bytes = 0
         parser = StreamParser()
         if file.read(5) in (b"REDIS", b"VALKE"):
             file.seek(0)
-            whole = _check_rdb_preamble(file, parser, tell)
+            valid_bytes = _check_rdb_preamble(file, parser, on_progress)
         else:
             file.seek(0)
         count = depth = 0
-        at = whole
+        offset = valid_bytes
         try:
-            for args, raw in _iter_requests(file, parser, tell):
+            for args, raw in _iter_requests(file, parser, on_progress):
                 if raw[:1] not in (b"*", b"#") or not args:
-                    raise CorruptAofError("no request begins here", whole)
-                at += len(raw)
+                    raise CorruptAofError("no request begins here", valid_bytes)
+                offset += len(raw)
                 count += raw[:1] == b"*"
                 depth += (args[0].lower() == b"multi") - (args[0].lower() == b"exec")
                 if not depth:
-                    whole = at
+                    valid_bytes = offset
         except ProtocolError as error:
-            raise CorruptAofError(error.text, whole) from None
-        if at < path.stat().st_size or depth:
-            raise _TruncatedAofError("it ends in the middle of a " + ("transaction" if depth else "request"), whole)
+            raise CorruptAofError(error.text, valid_bytes) from None
+        if offset < path.stat().st_size or depth:
+            raise _TruncatedAofError("it ends in the middle of a " + ("transaction" if depth else "request"), valid_bytes)
     return count
 
 
-def _check_rdb_preamble(file: BinaryIO, parser: StreamParser, tell: Callable[[int], None]) -> int:
+def _check_rdb_preamble(file: BinaryIO, parser: StreamParser, on_progress: Callable[[int], None]) -> int:
+    """Parse the RDB data at the start of `file` and return its length. Bytes read beyond it are fed to `parser`.
+
+    Raises: CorruptAofError if the RDB data is invalid.
+    """
     reader = RdbReader()
     try:
         while not reader.finished and (chunk := file.read(_READ_BYTES)):
             reader.feed(chunk)
-            tell(len(chunk))
+            on_progress(len(chunk))
         reader.close()
     except RdbError as error:
         raise CorruptAofError(f"its RDB part: {error}", 0) from None
@@ -89,84 +98,91 @@ def _check_rdb_preamble(file: BinaryIO, parser: StreamParser, tell: Callable[[in
     return reader.offset
 
 
-def _iter_requests(file: BinaryIO, parser: StreamParser, tell: Callable[[int], None]) -> Iterator[tuple[list[bytes], bytes]]:
+def _iter_requests(
+    file: BinaryIO, parser: StreamParser, on_progress: Callable[[int], None]
+) -> Iterator[tuple[list[bytes], bytes]]:
+    """Yield the arguments and raw bytes of each complete request in the rest of `file`."""
     while True:
-        while (found := parser.next_request()) is not None:
-            yield found
+        while (request := parser.next_request()) is not None:
+            yield request
         if not (chunk := file.read(_READ_BYTES)):
             return
-        tell(len(chunk))
+        on_progress(len(chunk))
         parser.feed(chunk)
 
 
 @click.group(context_settings={"help_option_names": ["-h", "--help"]})
 def aof() -> None:
-    """Look at append-only files, of hashslot, Redis and Valkey."""
+    """Inspect append-only files of hashslot, Redis and Valkey."""
 
 
 @aof.command()
 @click.argument("path", type=click.Path(exists=True, path_type=Path))
 @click.option("--fix", is_flag=True, help="Cut the last file off behind its last whole request. What is cut off is kept.")
 def check(path: Path, fix: bool) -> None:
-    """Read an append-only file to its end, and say where it is damaged.
+    """Verify an append-only file and report where it is damaged.
 
-    PATH is a manifest, the folder that has it, or a single file. The server must not run on it. The exit status is 1 when
-    something is wrong, and left so.
+    PATH is a manifest, the directory that contains it, or a single file. Stop the server that uses it first. The exit
+    status is 1 if damage was found and not fixed.
     """
     try:
         paths = list_aof_files(path)
-        size = sum(one.stat().st_size for one in paths)
+        size = sum(file.stat().st_size for file in paths)
     except (CorruptAofError, OSError) as error:
         _exit_with_error(f"{path}: {error.strerror if isinstance(error, OSError) else error}")
-    with click.progressbar(length=size, label="Reading", file=sys.stderr) as shown:
-        for one in paths:
+    with click.progressbar(length=size, label="Reading", file=sys.stderr) as progress:
+        for file in paths:
             try:
-                count = check_file(one, shown.update)
+                count = check_file(file, progress.update)
             except OSError as error:
-                _exit_with_error(f"{one}: {error.strerror}")
+                _exit_with_error(f"{file}: {error.strerror}")
             except CorruptAofError as error:
-                reason, whole = error.args
-                click.echo(f"\n{one}: damaged at offset {whole}: {reason}", err=True)
-                if one != paths[-1]:
+                reason, valid_bytes = error.args
+                click.echo(f"\n{file}: damaged at offset {valid_bytes}: {reason}", err=True)
+                if file != paths[-1]:
                     _exit_with_error(
                         "Others follow it, and rest on it: only the last file can be cut off. Use a copy of the data."
                     )
-                if not whole:
+                if not valid_bytes:
                     _exit_with_error("Nothing before that can be kept.")
                 if not fix:
-                    _exit_with_error(f"--fix keeps the {whole} bytes before that, of {one.stat().st_size}.")
-                if _is_in_use(one):
+                    _exit_with_error(f"--fix keeps the {valid_bytes} bytes before that, of {file.stat().st_size}.")
+                if _is_in_use(file):
                     _exit_with_error("A server writes it: end that first.")
-                kept = _truncate_with_backup(one, whole)
-                click.echo(f"{one} has {whole} bytes now. What was behind them is in {kept}")
+                backup = _truncate_with_backup(file, valid_bytes)
+                click.echo(f"{file} has {valid_bytes} bytes now. What was behind them is in {backup}")
                 return
-            click.echo(f"{one}: whole, {count} requests")
+            click.echo(f"{file}: whole, {count} requests")
 
 
 def _exit_with_error(text: str) -> None:
+    """Print `text` to stderr and exit with status 1."""
     click.echo(f"hashslot aof check: {text}", err=True)
     sys.exit(1)
 
 
 def _is_in_use(path: Path) -> bool:
-    """Whether a server of ours has this file: it holds a lock in its `dir`, where the file's folder is."""
-    found = _AOF_FILE_NAME.fullmatch(path.name)
-    place = lock_file_path(path.absolute().parent.parent, found[1] if found else path.name)
+    """Return whether a running hashslot server holds the lock on the AOF that `path` belongs to.
+
+    The lock file is in the server's `dir`, the parent of the AOF directory.
+    """
+    match = _AOF_FILE_NAME.fullmatch(path.name)
+    lock_path = lock_file_path(path.absolute().parent.parent, match[1] if match else path.name)
     try:
-        if place.exists():
-            acquire_lock(place).close()
+        if lock_path.exists():
+            acquire_lock(lock_path).close()
     except LockHeldError:
         return True
     return False
 
 
 def _truncate_with_backup(path: Path, size: int) -> Path:
-    """Shorten a file. Returns where the rest is."""
-    kept = path.with_name(f"{path.name}.from-{size}")
-    with path.open("rb") as file, kept.open("wb") as rest:
+    """Truncate `path` to `size` bytes. Return the path of a new file that holds the removed bytes."""
+    backup = path.with_name(f"{path.name}.from-{size}")
+    with path.open("rb") as file, backup.open("wb") as rest:
         file.seek(size)
         shutil.copyfileobj(file, rest)
         rest.flush()
         os.fsync(rest.fileno())
     os.truncate(path, size)
-    return kept
+    return backup

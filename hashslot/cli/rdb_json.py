@@ -1,7 +1,7 @@
-"""A key of an RDB as JSON, which is valid whatever bytes it holds.
+"""Convert a key from an RDB file to JSON that is valid whatever bytes the key holds.
 
-Texts are strings where they are UTF-8; other bytes are `{"base64": "..."}`. What has pairs is a list of them, as names of an
-object could not be any bytes. Numbers that JSON has not (a score that is infinite) are strings.
+Bytes become a string if they are UTF-8, otherwise `{"base64": "..."}`. Mappings become lists of pairs, because JSON
+object names cannot be arbitrary bytes. Numbers that JSON lacks (infinite scores) become strings.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from hashslot.node.types.zset import ZSet
 
 
 def bytes_to_json(data: bytes) -> str | dict[str, str]:
-    """Bytes, as text if they are one."""
+    """Return `data` as a string if it is valid UTF-8, otherwise as `{"base64": ...}`."""
     try:
         return data.decode()
     except UnicodeDecodeError:
@@ -37,39 +37,42 @@ def bytes_to_json(data: bytes) -> str | dict[str, str]:
 
 
 def _pairs_to_json(texts: Iterable[bytes]) -> list[list[Any]]:
+    """Convert alternating names and values to a list of [name, value] pairs."""
     rest = iter(texts)
     return [[bytes_to_json(name), bytes_to_json(value)] for name, value in zip(rest, rest, strict=True)]
 
 
 def _hash_to_json(value: Hash) -> list[list[Any]]:
-    """Fields with their values, and when they expire, in unix ms, behind these."""
-    deadlines = {} if value.expiries is None else value.expiries.by_field
+    """Return [field, value] for each field, with the expiry time in Unix milliseconds as a third item if it has one."""
+    expiry_times = {} if value.expiries is None else value.expiries.by_field
     return [
-        [bytes_to_json(name), bytes_to_json(of), *([deadlines[name]] if name in deadlines else [])]
-        for name, of in value.as_mapping().items()
+        [bytes_to_json(name), bytes_to_json(field_value), *([expiry_times[name]] if name in expiry_times else [])]
+        for name, field_value in value.as_mapping().items()
     ]
 
 
 def _zset_to_json(value: ZSet) -> list[list[Any]]:
+    """Return [member, score] pairs in ascending order."""
     return [
         [bytes_to_json(member), score if isfinite(score) else str(score)]
         for member, score in zip(*value.list_ascending(), strict=True)
     ]
 
 
-def _format_stream_id(number: int) -> str:
-    return f"{number >> MS_SHIFT}-{number & SEQUENCE_MASK}"
+def _format_stream_id(entry_id: int) -> str:
+    return f"{entry_id >> MS_SHIFT}-{entry_id & SEQUENCE_MASK}"
 
 
 def _group_to_json(name: bytes, group: ConsumerGroup) -> dict[str, Any]:
+    """Return a stream consumer group, with its consumers and pending entries, as a JSON object."""
     pending = [
         {
-            "id": _format_stream_id(number),
-            "consumer": bytes_to_json(one.consumer.name),
-            "delivered_ms": one.reported_ms,
-            "deliveries": one.count,
+            "id": _format_stream_id(entry_id),
+            "consumer": bytes_to_json(delivery.consumer.name),
+            "delivered_ms": delivery.reported_ms,
+            "deliveries": delivery.count,
         }
-        for number, one in sorted(group.pending.entries.items())
+        for entry_id, delivery in sorted(group.pending.entries.items())
     ]
     consumers = list(map(bytes_to_json, group.consumers))
     return {
@@ -82,7 +85,7 @@ def _group_to_json(name: bytes, group: ConsumerGroup) -> dict[str, Any]:
 
 def _stream_to_json(value: Stream) -> dict[str, Any]:
     return {
-        "entries": [[_format_stream_id(number), _pairs_to_json(fields)] for number, fields in value.entries()],
+        "entries": [[_format_stream_id(entry_id), _pairs_to_json(fields)] for entry_id, fields in value.entries()],
         "last_id": _format_stream_id(value.last_id),
         "entries_added": value.entries_added,
         "groups": [_group_to_json(name, group) for name, group in value.groups.items()],
@@ -90,7 +93,7 @@ def _stream_to_json(value: Stream) -> dict[str, Any]:
 
 
 _CONVERTERS: dict[type, Callable[[Any], Any]] = {
-    Array: lambda value: [[place, bytes_to_json(of)] for place, of in value.items(0, INDEX_MAX)],
+    Array: lambda value: [[index, bytes_to_json(element)] for index, element in value.items(0, INDEX_MAX)],
     **{kind: lambda value: bytes_to_json(to_bytes(value)) for kind in STRING_TYPES},
     Hash: _hash_to_json,
     List: lambda value: list(map(bytes_to_json, value)),
@@ -102,13 +105,13 @@ _CONVERTERS: dict[type, Callable[[Any], Any]] = {
 
 
 def key_to_json(record: KeyRecord) -> bytes:
-    """One object, in one line. Values without a form of their own (filters, sketches) are what DUMP gives."""
-    told: dict[str, Any] = {"db": record.db, "key": bytes_to_json(record.key), "type": get_type_name(record.value)}
+    """Return `record` as one line of JSON. Types without a JSON form (filters, sketches) are given as a DUMP payload."""
+    fields: dict[str, Any] = {"db": record.db, "key": bytes_to_json(record.key), "type": get_type_name(record.value)}
     if record.expire_ms is not None:
-        told["expires_ms"] = record.expire_ms
-    form = _CONVERTERS.get(type(record.value))
-    if form is None:
-        told["dump"] = {"base64": b64encode(dump(record.value)).decode()}
+        fields["expires_ms"] = record.expire_ms
+    convert = _CONVERTERS.get(type(record.value))
+    if convert is None:
+        fields["dump"] = {"base64": b64encode(dump(record.value)).decode()}
     else:
-        told["value"] = form(record.value)
-    return orjson.dumps(told)
+        fields["value"] = convert(record.value)
+    return orjson.dumps(fields)

@@ -1,4 +1,4 @@
-"""What is in an RDB: how many keys of which type, and the biggest ones. In one pass, which keeps no more than a key."""
+"""Summarize an RDB file: key counts by type, and the biggest keys. Uses a single pass and holds one value at a time."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from hashslot.node.types.string import STRING_TYPES
 
 @dataclass(slots=True)
 class TypeTotals:
-    """Keys of one type. elements: in all of them; bytes: that they take."""
+    """The number of keys of one type, and their total elements and serialized bytes."""
 
     keys: int = 0
     elements: int = 0
@@ -22,24 +22,28 @@ class TypeTotals:
 
 @dataclass(slots=True)
 class RdbSummary:
-    """Give it all records. biggest: how many keys are listed as such, as (bytes, number, database, key, type, elements)."""
+    """Statistics of an RDB file, collected by passing each record to `add`.
+
+    `biggest` is a heap of the `biggest_max` largest keys, as (bytes, negated sequence number, database, key, type,
+    elements).
+    """
 
     biggest_max: int = 10
     format: str = ""
     aux_fields: dict[str, str] = field(default_factory=dict)
-    """What the writer says of itself (`redis-ver`, `ctime`, `repl-id`)."""
+    """The file's aux fields, such as `redis-ver`, `ctime` and `repl-id`."""
     functions: int = 0
     count: int = 0
     keys: Counter[int] = field(default_factory=Counter)
-    """By database."""
+    """Key counts by database."""
     expiring: Counter[int] = field(default_factory=Counter)
     types: dict[str, TypeTotals] = field(default_factory=dict)
     biggest: list[tuple[int, int, int, bytes, str, int]] = field(default_factory=list)
     checksum_verified: bool = False
-    """Whether a checksum was there, and right."""
+    """Whether the file had a checksum and it was correct."""
 
     def add(self, record: RdbRecord) -> None:
-        """Take in the next record."""
+        """Update the statistics with the next record."""
         if type(record) is KeyRecord:
             self._add_key(record)
         elif type(record) is RdbHeader:
@@ -54,15 +58,16 @@ class RdbSummary:
             self.checksum_verified = record.checksum_verified
 
     def _add_key(self, record: KeyRecord) -> None:
+        """Count a key, and keep it in `biggest` if it is among the largest."""
         value, name = record.value, get_type_name(record.value)
         elements = 1 if type(value) in STRING_TYPES or not hasattr(value, "__len__") else len(value)
         self.count += 1
         self.keys[record.db] += 1
         self.expiring[record.db] += record.expire_ms is not None
-        same = self.types.setdefault(name, TypeTotals())
-        same.keys += 1
-        same.elements += elements
-        same.bytes += record.size
+        totals = self.types.setdefault(name, TypeTotals())
+        totals.keys += 1
+        totals.elements += elements
+        totals.bytes += record.size
         if self.biggest_max <= 0:
             return
         entry = (record.size, -self.count, record.db, record.key, name, elements)

@@ -1,1 +1,1 @@
-"""The append-only file: the replication stream on disk, from the moment of a snapshot on."""
+"""The append-only file (AOF): a base snapshot, followed by the replication stream since that snapshot."""

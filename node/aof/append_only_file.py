@@ -1,10 +1,10 @@
-"""A node's append-only file: when it is written, begun anew, rewritten and left. I/O at the start and the end of the node.
+"""The lifecycle of a node's AOF: enabling, appending, rewriting and disabling. Performs I/O at startup and shutdown.
 
-What is appended is the replication stream (`Replication.recorder`): nothing is encoded for it, and replicas and file are
-told the same. Into it come lines that real servers pass over:
+The AOF records the replication stream (`Replication.recorder`), so commands are encoded once, and the replicas and the
+file get the same bytes. Two kinds of annotation are added, which Redis and Valkey skip:
 
-    #AT:<replication id>:<offset>:<shard>    the place of what comes next, where a node that restarts goes on
-    #TS:<unix time>                          aof-timestamp-enabled
+    #AT:<replication id>:<offset>:<shard>    replication position of the next command; a restarted node resumes there
+    #TS:<unix time>                          written if aof-timestamp-enabled is set
 """
 
 from __future__ import annotations
@@ -29,51 +29,53 @@ log = logging.getLogger("hashslot")
 
 _TIMESTAMP_PREFIX = b"#TS:"
 _RETRY_MS = 5000
-"""After an attempt to write a new base that failed, the next one comes so much later. If there is no need for it, each time
-twice as late."""
+"""Delay before a failed rewrite is retried. It doubles after each failure, unless the AOF is unusable without a new base."""
 _RETRY_MAX_MS = 3_600_000
 _QUEUED_MAX = 64 << 20
-"""While the disk takes nothing, so much is kept for it. When more comes, which a replica can't refuse, a base is needed."""
+"""Bytes queued for a failing disk.
+
+Beyond this (a replica cannot refuse writes), the queue is dropped and a new base is needed.
+"""
 
 
 class AppendOnlyFile:
-    """That of one node. `refusal`: the error for whoever wants to write while the disk does not take it."""
+    """The AOF of one node. `write_error` is the error reply for writes while the AOF cannot be written, otherwise ""."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
         self.directory = AofDirectory(node.config)
-        self.writer = AofWriter(node.io, self._on_writer_changed, lambda what, ms: node.latency.record(what, ms))
+        self.writer = AofWriter(node.io, self._on_writer_changed, lambda event, ms: node.latency.record(event, ms))
         self.is_enabled = False
-        """Whether the stream is appended, or will be as soon as there is a file for it."""
+        """Whether the stream is being appended, or will be as soon as an incremental file exists."""
         self._is_recording = False
         self._is_complete = False
-        """Whether what is on disk is the data: not before the first base is there."""
+        """Whether the files on disk hold the whole dataset. False until the first base has been written."""
         self.write_error = ""
         self.current_rewrite: AofRewrite | None = None
         self.rewrite_scheduled = False
-        """BGREWRITEAOF was asked for and has to wait."""
+        """Whether a rewrite was requested but could not start yet."""
         self.last_rewrite_ok = True
         self.last_rewrite_duration_s = -1
         self.rewrites = 0
         self.consecutive_failures = 0
-        """Rewrites that failed since one succeeded."""
+        """Failed rewrites since the last successful one."""
         self._last_attempt_ms = 0
         self.base_size = 0
-        """Of all files when the last rewrite had ended, or at the start."""
+        """Total size of the files after the last rewrite, or at startup (aof_base_size)."""
         self._measured_size = 0
-        """Of all files but what was appended since `_size_from`."""
+        """Total size of the files when `writer.written` was `_written_at_measurement`."""
         self._written_at_measurement = 0
         self._next_position = ("", 0)
-        """The place in the replication stream that the file knows to come next."""
+        """The replication ID and offset that a reader of the file expects next."""
         self._last_timestamp_s = 0
         for name in ("appendfsync", "no-appendfsync-on-rewrite"):
             node.config.on_change(name, self._update_fsync_policy)
         node.config.on_change("appendonly", self._on_appendonly_changed)
 
-    # The stream: `replication.state.Recorder` -----------------------------------------------------------------------
+    # Recording the replication stream (`StreamRecorder`) --------------------------------------------------------------
 
     def record(self, data: bytes) -> None:
-        """The replication stream went on with these requests."""
+        """Append `data`, the newest commands of the replication stream, preceded by annotations if any are due."""
         if not self._is_recording:
             return
         if self.writer.error and self.writer.queued > _QUEUED_MAX:
@@ -93,49 +95,55 @@ class AppendOnlyFile:
 
     @property
     def has_unflushed_data(self) -> bool:
-        """Whether replies that are made now will have to wait for the disk."""
+        """Whether a reply produced now must wait for the disk."""
         return self.writer.is_holding_replies()
 
     def on_data_discarded(self) -> None:
-        """All data is dropped, to be replaced by another node's: what is on disk stays as it was, until `data_came`."""
+        """Stop appending because the dataset is being dropped for a full sync. The files stay until
+        `on_full_sync_loaded`.
+        """
         if self.is_enabled:
             self._abort_rewrite()
             self._is_recording = self._is_complete = False
             self._abandon_writer()
 
     def on_full_sync_loaded(self) -> None:
-        """The data is another node's now (a full sync): a new base has to be written."""
+        """Start writing a new base, because a full sync has replaced the dataset."""
         if self.is_enabled:
             self.on_data_discarded()
             self._start_rewrite()
 
     def _abandon_writer(self) -> None:
-        """Nobody waits for what is not in the file, and nothing more comes there."""
+        """Close the writer's files, drop its queue, and stop holding replies for it."""
         self.writer.gates_replies = False
         self.writer.discard()
 
     @property
     def is_full(self) -> bool:
-        """Whether so much waits for a slow disk that whoever can should send no more."""
+        """Whether so much is queued for a slow disk that a replica should stop reading from its primary."""
         return not self.writer.error and self.writer.queued > _QUEUED_MAX
 
     def _position_annotation(self, offset: int) -> bytes:
+        """Return the `#AT` annotation for `offset` in the current replication history."""
         cluster = self._node.cluster
         return ReplicationPosition(
             self._node.replication.id, offset, cluster.shard_name if cluster is not None else ""
         ).format_annotation()
 
-    # On and off ---------------------------------------------------------------------------------------------------
+    # Enabling and disabling -------------------------------------------------------------------------------------------
 
     def start(self) -> None:
-        """The data was loaded, from here or from an RDB file, and `appendonly` is set: go on from there. OSError."""
-        folder, node = self.directory, self._node
-        if folder.manifest.base is None and not folder.manifest.increments:
+        """Open the AOF for appending at startup, once the data is loaded. Creates the files if there are none.
+
+        Raises: OSError if they cannot be created or opened.
+        """
+        directory, node = self.directory, self._node
+        if directory.manifest.base is None and not directory.manifest.increments:
             self._create_first_base()
-        parts = folder.manifest.increments
-        increment = IncrementFile(folder.file_path(parts[-1])) if parts else folder.add_increment()
-        folder.remove_history(folder.manifest)
-        folder.manifest = folder.manifest.without_history()
+        increments = directory.manifest.increments
+        increment = IncrementFile(directory.file_path(increments[-1])) if increments else directory.add_increment()
+        directory.remove_history(directory.manifest)
+        directory.manifest = directory.manifest.without_history()
         self._enable()
         self.writer.start(increment, node.replication.offset)
         self._append_preamble()
@@ -143,30 +151,34 @@ class AppendOnlyFile:
         self._measure_size()
 
     def _create_first_base(self) -> None:
-        """There is no append-only file: the RDB file that was loaded is its base, until a better one is written."""
-        node, folder = self._node, self.directory
-        base = folder.allocate_base()
+        """Create the base of a new AOF. If data was loaded from an RDB file, hard-link that file and schedule a rewrite."""
+        node, directory = self._node, self.directory
+        base = directory.allocate_base()
         if not any(map(len, node.databases)) and not node.libraries.list_sources():
-            write_base_blocking(node, folder)
+            write_base_blocking(node, directory)
             return
         try:
-            folder.ensure_exists()
-            folder.file_path(base).unlink(missing_ok=True)
-            os.link(node.rdb_saver.path, folder.file_path(base))
-        except OSError:  # Not every file system has links.
-            write_base_blocking(node, folder)
+            directory.ensure_exists()
+            directory.file_path(base).unlink(missing_ok=True)
+            os.link(node.rdb_saver.path, directory.file_path(base))
+        except OSError:  # Not every file system supports hard links.
+            write_base_blocking(node, directory)
             return
-        folder.replace_with_base(base)
+        directory.replace_with_base(base)
         self.rewrite_scheduled = True
         log.log(NOTICE, "The append-only file begins with %s", node.rdb_saver.path)
 
     def _enable(self) -> None:
+        """Start recording the replication stream."""
         self.is_enabled = self._is_recording = True
         self._update_fsync_policy()
         self._node.replication.set_recorder(self)
 
     def _append_preamble(self) -> None:
-        """At the start of a file, and of this process: the database and the place that the stream goes on with."""
+        """Append SELECT and the `#AT` annotation, so that a loader knows the database and the replication position.
+
+        Written at the start of each incremental file, and after each restart.
+        """
         replication = self._node.replication
         offset = replication.offset
         self._next_position = replication.id, offset
@@ -174,18 +186,18 @@ class AppendOnlyFile:
         self.writer.append(select + self._position_annotation(offset), offset)
         self.writer.flush()
 
-    def _on_appendonly_changed(self, wanted: bool) -> str | None:
-        """CONFIG SET appendonly."""
+    def _on_appendonly_changed(self, enable: bool) -> str | None:
+        """Apply CONFIG SET appendonly. Return the reason if the change is refused, otherwise None."""
         if self._node.slow_path_flags & SlowPathFlags.LOADING:
             return "the data is still being loaded"
-        if wanted and not self.is_enabled:
+        if enable and not self.is_enabled:
             self._abort_rewrite()
             self._node.replication.flush()
             self._enable()
             self._is_recording = False
             if self._node.rdb_saver.can_save:
                 self._start_rewrite()
-        elif not wanted and self.is_enabled:
+        elif not enable and self.is_enabled:
             self._node.replication.flush()
             self._abort_rewrite()
             self.is_enabled = self._is_recording = False
@@ -200,13 +212,16 @@ class AppendOnlyFile:
         return None
 
     def flush_on_shutdown(self) -> None:
-        """The node ends: the disk gets what it lacks, while everybody waits. OSError."""
+        """Write and fsync everything that the AOF lacks, blocking until done. Writes a new base if the AOF is incomplete.
+
+        Raises: OSError if the disk fails.
+        """
         if not self.is_enabled or not self._node.rdb_saver.can_save:
             return
         self._node.replication.flush()
-        rewriting, self.current_rewrite = self.current_rewrite, None
-        if rewriting is not None:
-            rewriting.abort()
+        rewrite, self.current_rewrite = self.current_rewrite, None
+        if rewrite is not None:
+            rewrite.abort()
         if self._is_complete and not self.writer.needs_new_base:
             self.writer.flush_blocking()
         else:
@@ -214,18 +229,20 @@ class AppendOnlyFile:
             self.writer.gates_replies = False
             self.writer.release_waiters()
 
-    # Settings, and what the disk says -------------------------------------------------------------------------------
+    # Settings and writer status ---------------------------------------------------------------------------------------
 
     def _update_fsync_policy(self, _value: object = None) -> str | None:
+        """Set the writer's fsync policy from `appendfsync` and `no-appendfsync-on-rewrite`."""
         config = self._node.config
         busy = self.current_rewrite is not None or self._node.rdb_saver.in_progress
         self.writer.policy = "no" if config.no_appendfsync_on_rewrite and busy else config.appendfsync
-        self.writer.flush()  # With `always` replies wait from now on for what another policy has left to be synced later.
+        # After a change to `always`, replies wait for data that the previous policy left unsynced: sync it now.
+        self.writer.flush()
         self.writer.release_waiters()
         return None
 
     def _on_writer_changed(self) -> None:
-        """More is on disk, or it has refused something, or takes it again."""
+        """Update the MISCONF error and the fsynced offset (WAITAOF) after the writer has synced, failed or recovered."""
         node, error = self._node, self.writer.error if self.is_enabled else ""
         self.write_error = f"MISCONF Errors writing to the AOF file: {error}" if error else ""
         node.set_slow_path_flag(SlowPathFlags.AOF_FAILED, bool(error))
@@ -235,7 +252,10 @@ class AppendOnlyFile:
     # Rewriting ----------------------------------------------------------------------------------------------------
 
     def request_rewrite(self) -> str:
-        """BGREWRITEAOF. Returns what to reply; CommandError."""
+        """Start or schedule a rewrite for BGREWRITEAOF, and return the status reply.
+
+        Raises: CommandError if a rewrite is already in progress.
+        """
         if self.current_rewrite is not None:
             raise CommandError("ERR Background append only file rewriting already in progress")
         if self.is_enabled and not self._node.rdb_saver.can_save:
@@ -245,15 +265,16 @@ class AppendOnlyFile:
         return "Background append only file rewriting started"
 
     def _start_rewrite(self) -> None:
+        """Start a background rewrite."""
         self.rewrite_scheduled = False
         self.rewrites += 1
         self._last_attempt_ms = self._node.now_ms
-        anew = not self._is_complete or bool(self.writer.error)
+        from_scratch = not self._is_complete or bool(self.writer.error)
         self.directory.ensure_manifest_read()
         self.current_rewrite = AofRewrite(
             self._node,
             self.directory,
-            from_scratch=anew,
+            from_scratch=from_scratch,
             needs_increment=self.is_enabled,
             on_increment_ready=self._switch_increment,
             on_done=self._on_rewrite_done,
@@ -263,6 +284,7 @@ class AppendOnlyFile:
         self.current_rewrite.start()
 
     def _switch_increment(self, increment: IncrementFile, offset: int) -> None:
+        """Append to `increment`, the new file of the current rewrite, from replication offset `offset` on."""
         assert self.current_rewrite is not None
         if self.current_rewrite.from_scratch:
             self.writer.start_without_base(increment, offset)
@@ -272,11 +294,11 @@ class AppendOnlyFile:
         self._append_preamble()
 
     def _on_rewrite_done(self, error: str) -> None:
-        """A rewrite has ended."""
-        rewriting, self.current_rewrite = self.current_rewrite, None
-        assert rewriting is not None
+        """Record the result of a rewrite (`error` is "" on success) and, on success, delete the old files in a thread."""
+        rewrite, self.current_rewrite = self.current_rewrite, None
+        assert rewrite is not None
         self.last_rewrite_ok = not error
-        self.last_rewrite_duration_s = (self._node.now_ms - rewriting.started_ms) // 1000
+        self.last_rewrite_duration_s = (self._node.now_ms - rewrite.started_ms) // 1000
         self._last_attempt_ms = self._node.now_ms
         self._update_fsync_policy()
         if error:
@@ -284,45 +306,46 @@ class AppendOnlyFile:
             log.warning("The append-only file could not be rewritten: %s. What there was goes on.", error)
             return
         self.consecutive_failures = 0
-        if self.is_enabled and rewriting.from_scratch:
+        if self.is_enabled and rewrite.from_scratch:
             self._is_complete = self.writer.gates_replies = True
             self.writer.on_base_written()
-        manifest, folder = self.directory.manifest, self.directory
+        manifest, directory = self.directory.manifest, self.directory
         self._measure_size()
-        folder.manifest = manifest.without_history()
-        self._node.io.run_in_thread(lambda: folder.remove_history(manifest), lambda: None)
+        directory.manifest = manifest.without_history()
+        self._node.io.run_in_thread(lambda: directory.remove_history(manifest), lambda: None)
         log.log(NOTICE, "Background AOF rewrite finished successfully")
 
     def _abort_rewrite(self) -> None:
-        rewriting, self.current_rewrite = self.current_rewrite, None
-        if rewriting is not None:
-            rewriting.abort()
+        rewrite, self.current_rewrite = self.current_rewrite, None
+        if rewrite is not None:
+            rewrite.abort()
             log.log(NOTICE, "Background append only file rewriting given up")
 
     def _measure_size(self) -> None:
+        """Measure the files on disk and take that as the baseline for automatic rewrites."""
         self._measured_size, self._written_at_measurement = self.directory.total_size(), self.writer.written
         self.base_size = self.size
 
     @property
     def size(self) -> int:
-        """Of all files, in bytes."""
+        """The total size of the AOF's files in bytes."""
         return self._measured_size + self.writer.written - self._written_at_measurement
 
     def reset_stats(self) -> None:
-        """CONFIG RESETSTAT."""
+        """Reset the counters for CONFIG RESETSTAT."""
         self.rewrites = self.consecutive_failures = self.writer.delayed_fsyncs = 0
 
-    # Time ---------------------------------------------------------------------------------------------------------
+    # Periodic work ----------------------------------------------------------------------------------------------------
 
-    def tick(self, now_ms: int, steady_ms: int) -> None:
-        """Ten times a second."""
+    def tick(self, now_ms: int, monotonic_ms: int) -> None:
+        """Run the writer's periodic work and start a rewrite if one is due. Called ten times a second."""
         if not self.is_enabled:
             if self.writer.gates_replies and self.writer.error:
-                self._abandon_writer()  # The last of it could not be synced, and nobody asks for that any more.
+                self._abandon_writer()  # The final write or fsync failed, and with the AOF disabled it is not retried.
             self.writer.release_waiters()
             return
         self._update_fsync_policy()
-        self.writer.tick(steady_ms)
+        self.writer.tick(monotonic_ms)
         if (
             self.current_rewrite is None
             and not self._node.slow_path_flags & (SlowPathFlags.LOADING | SlowPathFlags.BUSY)
@@ -331,19 +354,19 @@ class AppendOnlyFile:
             self._start_rewrite()
 
     def _is_rewrite_due(self, now_ms: int) -> bool:
-        """Whether to rewrite now: because the file has grown, or lacks a base."""
-        needed = not self._is_complete or self.writer.needs_new_base
+        """Return whether to rewrite now: the AOF needs a new base, a rewrite is scheduled, or the AOF has grown enough."""
+        needs_base = not self._is_complete or self.writer.needs_new_base
         if not self._node.rdb_saver.can_save:
             return False
-        patience_ms = _RETRY_MS if needed else min(_RETRY_MS << min(self.consecutive_failures, 20), _RETRY_MAX_MS)
-        if self.consecutive_failures and now_ms - self._last_attempt_ms < patience_ms:
+        backoff_ms = _RETRY_MS if needs_base else min(_RETRY_MS << min(self.consecutive_failures, 20), _RETRY_MAX_MS)
+        if self.consecutive_failures and now_ms - self._last_attempt_ms < backoff_ms:
             return False
-        if self.rewrite_scheduled or needed:
+        if self.rewrite_scheduled or needs_base:
             return True
         config = self._node.config
-        percentage, least = config.auto_aof_rewrite_percentage, config.auto_aof_rewrite_min_size
-        size, before = self.size, self.base_size or 1
-        if not percentage or size <= least or (size - before) * 100 < before * percentage:
+        percentage, min_size = config.auto_aof_rewrite_percentage, config.auto_aof_rewrite_min_size
+        size, base_size = self.size, self.base_size or 1
+        if not percentage or size <= min_size or (size - base_size) * 100 < base_size * percentage:
             return False
-        log.log(NOTICE, "Starting automatic rewriting of AOF on %d%% growth", (size - before) * 100 // before)
+        log.log(NOTICE, "Starting automatic rewriting of AOF on %d%% growth", (size - base_size) * 100 // base_size)
         return True

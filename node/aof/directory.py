@@ -1,11 +1,12 @@
-"""The folder of the append-only file: its manifest, and the files that it names. I/O.
+"""The AOF directory: the manifest and the files that it lists. Performs I/O: files.
 
     dir/appendonlydir/appendonly.aof.manifest
                       appendonly.aof.2.base.rdb
                       appendonly.aof.2.incr.aof
 
-A manifest is replaced as a whole, and a file is removed only when the disk has a manifest that calls it history. No number
-is given twice in a process: after an error nobody can say which manifest the disk has, and what either names stays.
+The manifest is replaced atomically, and a file is deleted only after a manifest on disk lists it as history. A process
+never reuses a sequence number: after an error it is unknown which of two manifests is on disk, so the files of both
+must survive.
 """
 
 from __future__ import annotations
@@ -32,21 +33,21 @@ log = logging.getLogger("hashslot")
 
 
 class AofDirectory:
-    """Where one node has its append-only file. Every method that touches the disk: OSError."""
+    """The AOF directory of one node. Methods that touch the disk may raise OSError."""
 
     def __init__(self, config: Config) -> None:
         self._config = config
         self._last_sequence = 0
         self._manifest_was_read = False
-        """Whether `manifest` is what was there, or has been written since."""
+        """Whether the manifest on disk has been looked up."""
         self._is_durable = False
-        """Whether the disk has the folder's name."""
+        """Whether the directory's own entry has been fsynced in its parent."""
         self._lock = threading.Lock()
         self._last_written: Manifest | None = None
         self.manifest = Manifest()
-        """What the disk has, as far as this process knows."""
+        """The manifest on disk, as far as this process knows."""
         self.unused: set[ManifestEntry] = set()
-        """Files of attempts that came to nothing. The disk may have a manifest that names them."""
+        """Files of failed rewrites. A manifest on disk may still list them."""
 
     @property
     def _base_name(self) -> str:
@@ -54,20 +55,22 @@ class AofDirectory:
 
     @property
     def path(self) -> Path:
-        """The folder."""
+        """The path of the directory (`dir`/`appenddirname`)."""
         return Path(self._config.dir) / self._config.appenddirname
 
     @property
     def manifest_path(self) -> Path:
-        """The file that names the others."""
         return self.path / f"{self._base_name}.manifest"
 
-    def file_path(self, part: ManifestEntry) -> Path:
-        """Where a file is."""
-        return self.path / part.name
+    def file_path(self, entry: ManifestEntry) -> Path:
+        """Return the path of the file that a manifest entry names."""
+        return self.path / entry.name
 
     def open_for_loading(self) -> Manifest | None:
-        """What is there, to load it; None without an append-only file. ManifestError."""
+        """Upgrade a legacy AOF, delete stale temporary files, and return the manifest, or None if there is no AOF.
+
+        Raises: ManifestError if the manifest is invalid.
+        """
         self._upgrade_legacy_file()
         if self.path.is_dir():
             remove_stale_temp_files(self.path)
@@ -76,6 +79,7 @@ class AofDirectory:
         return self._read_manifest()
 
     def _read_manifest(self) -> Manifest | None:
+        """Read the manifest from disk and remember it. Return None if there is none."""
         self._manifest_was_read = True
         try:
             data = self.manifest_path.read_bytes()
@@ -87,7 +91,9 @@ class AofDirectory:
         return self.manifest
 
     def ensure_manifest_read(self) -> None:
-        """Before something is written where nothing was loaded: what is there stays whole until it has been replaced."""
+        """Read the manifest unless that was done at startup, so that a rewrite keeps an existing AOF
+        until it is replaced.
+        """
         if not self._manifest_was_read:
             try:
                 self._read_manifest()
@@ -95,92 +101,97 @@ class AofDirectory:
                 self._skip_orphaned_files()
 
     def _skip_orphaned_files(self) -> None:
-        """Without a manifest nobody knows which files are the data: all stay, and no new one takes the name of one."""
+        """Advance the sequence number past AOF files that no manifest lists, so that none of them is overwritten.
+
+        Without a manifest it is unknown which files hold the data, so all are kept.
+        """
         pattern = re.compile(re.escape(self._base_name) + r"\.(\d+)\.(base|incr)\.(rdb|aof)")
         names = os.listdir(self.path) if self.path.is_dir() else ()
-        numbers = [int(found[1]) for found in map(pattern.fullmatch, names) if found]
+        numbers = [int(match[1]) for match in map(pattern.fullmatch, names) if match]
         if numbers:
             self._last_sequence = max(numbers)
             text = "%s has no manifest that says what the %d files of an append-only file in it are: they are left there"
             log.warning(text, self.path, len(numbers))
 
     def _upgrade_legacy_file(self) -> None:
-        """Servers before Redis 7 had one file in `dir`: it becomes the base, as it does there."""
+        """Move a single-file AOF from before Redis 7 into the directory and make it the base, as Redis 7 does."""
         old = Path(self._config.dir) / self._base_name
         if not old.is_file():
             return
         base = ManifestEntry(self._base_name, 1, BASE)
         if self.manifest_path.exists():
-            begun = not self.file_path(base).exists() and parse_manifest(self.manifest_path.read_bytes()) == Manifest(base)
-            if not begun:
-                return  # It is none of ours: the folder has data of its own.
+            upgrade_interrupted = not self.file_path(base).exists() and parse_manifest(
+                self.manifest_path.read_bytes()
+            ) == Manifest(base)
+            if not upgrade_interrupted:
+                return  # The directory has its own AOF, so the legacy file is unrelated.
         self.write_manifest(Manifest(base))
         os.replace(old, self.file_path(base))
         fsync_directory(self.path)
         fsync_directory(old.parent)
 
-    def write_manifest(self, manifest: Manifest, wanted: Callable[[], bool] = lambda: True) -> None:
-        """Make this what the folder holds, for good when it returns. wanted: asked at the last moment."""
+    def write_manifest(self, manifest: Manifest, is_wanted: Callable[[], bool] = lambda: True) -> None:
+        """Durably replace the manifest, unless `is_wanted()`, checked under the lock, returns False."""
         with self._lock:
-            if wanted():
+            if is_wanted():
                 self.ensure_exists()
                 write_atomically(self.manifest_path, manifest.serialize())
                 self._last_written = manifest
 
     def ensure_exists(self) -> None:
-        """The folder itself. That it is there does not say that it lasts: whoever made it may not have forced its name."""
+        """Create the directory if necessary, and fsync its parent once: an existing directory may not be durable yet."""
         if not self._is_durable or not self.path.is_dir():
             self.path.mkdir(exist_ok=True)
             fsync_directory(self.path.parent)
             self._is_durable = True
 
     def allocate_base(self) -> ManifestEntry:
-        """The name of a base that nobody has had."""
+        """Return a manifest entry for a base file with an unused sequence number."""
         self._last_sequence += 1
         return ManifestEntry(f"{self._base_name}.{self._last_sequence}.base.rdb", self._last_sequence, BASE)
 
     def allocate_increment(self) -> ManifestEntry:
-        """The name of an increment that nobody has had."""
+        """Return a manifest entry for an incremental file with an unused sequence number."""
         self._last_sequence += 1
         return ManifestEntry(f"{self._base_name}.{self._last_sequence}.incr.aof", self._last_sequence, INCREMENT)
 
-    def create_increment(self, part: ManifestEntry) -> IncrementFile:
-        """A new, empty increment."""
+    def create_increment(self, entry: ManifestEntry) -> IncrementFile:
+        """Durably create the empty incremental file for `entry`, and open it."""
         self.ensure_exists()
-        path = self.file_path(part)
-        path.unlink(missing_ok=True)  # Left by a process that ended before it was of any use.
+        path = self.file_path(entry)
+        path.unlink(missing_ok=True)  # May be left over from a process that exited before using it.
         increment = IncrementFile(path)
         fsync_directory(self.path)
         return increment
 
     def total_size(self) -> int:
-        """Bytes of all files that are the data."""
+        """Return the combined size in bytes of the base and incremental files."""
         total = 0
-        for part in self.manifest.data_files:
+        for entry in self.manifest.data_files:
             with suppress(OSError):
-                total += self.file_path(part).stat().st_size
+                total += self.file_path(entry).stat().st_size
         return total
 
     def replace_with_base(self, base: ManifestEntry) -> None:
-        """Let this base, which is there, be all data."""
-        after = self.manifest.with_new_base(base, ()).with_unused(self.unused)
-        self.write_manifest(after)
+        """Write a manifest in which the existing file `base` is the only data file, and all others are history."""
+        manifest = self.manifest.with_new_base(base, ()).with_unused(self.unused)
+        self.write_manifest(manifest)
         self.unused.clear()
-        self.manifest = after
+        self.manifest = manifest
 
     def add_increment(self) -> IncrementFile:
-        """An increment behind all that there is, to append to."""
-        part = self.allocate_increment()
-        increment = self.create_increment(part)
-        self.write_manifest(self.manifest.with_increment(part))
-        self.manifest = self.manifest.with_increment(part)
+        """Create an incremental file, add it to the end of the manifest, and return it open for appending."""
+        entry = self.allocate_increment()
+        increment = self.create_increment(entry)
+        self.write_manifest(self.manifest.with_increment(entry))
+        self.manifest = self.manifest.with_increment(entry)
         return increment
 
     def remove_history(self, manifest: Manifest) -> None:
-        """Remove what this manifest, which the disk has, says that nobody needs."""
-        for part in manifest.history:
+        """Delete the history files of `manifest`, which must be on disk, and then drop them from the manifest."""
+        for entry in manifest.history:
             with suppress(OSError):
-                self.file_path(part).unlink(missing_ok=True)
+                self.file_path(entry).unlink(missing_ok=True)
         if manifest.history:
             with suppress(OSError):
                 self.write_manifest(manifest.without_history(), lambda: self._last_written in (None, manifest))

@@ -1,4 +1,4 @@
-"""What stands in an append-only file between the requests, and what its end looks like when it is damaged."""
+"""The position annotation in an AOF, and checks that distinguish a truncated file from a corrupt one."""
 
 from __future__ import annotations
 
@@ -15,46 +15,49 @@ _SCAN_BYTES = 1 << 20
 
 
 class CorruptAofError(Exception):
-    """The file can not be loaded; the text is the reason."""
+    """The AOF cannot be loaded. The message is the reason."""
 
 
 class ReplicationPosition(Struct, frozen=True):
-    """Which byte of which replication history comes next, and of which shard."""
+    """An offset in a replication history, and the shard that the history belongs to."""
 
     replid: str
     offset: int
     shard: str
 
     def format_annotation(self) -> bytes:
-        """As it stands in the file. Real servers pass over such a line, if it is shorter than 128 bytes."""
+        """Return the `#AT` line. Redis and Valkey skip such a line if it is shorter than 128 bytes."""
         return b"%b%b:%d:%b\r\n" % (POSITION_PREFIX, self.replid.encode(), self.offset, self.shard.encode())
 
 
 def parse_position(line: bytes) -> ReplicationPosition | None:
-    """What a line says of the place; None when it says something else."""
-    words = line[len(POSITION_PREFIX) :].strip().decode("latin-1").split(":")
-    if not line.startswith(POSITION_PREFIX) or len(words) != 3 or len(words[0]) != 40 or not words[1].isdigit():
+    """Parse an `#AT` annotation. Return None if `line` is anything else."""
+    fields = line[len(POSITION_PREFIX) :].strip().decode("latin-1").split(":")
+    if not line.startswith(POSITION_PREFIX) or len(fields) != 3 or len(fields[0]) != 40 or not fields[1].isdigit():
         return None
-    return ReplicationPosition(words[0], int(words[1]), words[2])
+    return ReplicationPosition(fields[0], int(fields[1]), fields[2])
 
 
 def find_first_position(start: bytes) -> tuple[ReplicationPosition, int] | None:
-    """The first place that the start of a file tells, and where the line ends."""
+    """Return the first position annotated in `start`, a file's first bytes, and the offset after its line; or None."""
     parser = StreamParser()
     parser.feed(start)
-    at = 0
+    offset = 0
     try:
-        while (found := parser.next_request()) is not None:
-            at += len(found[1])
-            if (place := parse_position(found[1])) is not None:
-                return place, at
+        while (request := parser.next_request()) is not None:
+            offset += len(request[1])
+            if (position := parse_position(request[1])) is not None:
+                return position, offset
     except ProtocolError:
         return None
     return None
 
 
 def has_only_zeros_left(file: BinaryIO) -> bool:
-    """Whether nothing but zeros follows: a machine that stopped had noted the file's length, and not written it."""
+    """Return whether the rest of `file` is all zero bytes.
+
+    This happens when a machine stops after a file's new length reached the disk but before its data did.
+    """
     while chunk := file.read(_SCAN_BYTES):
         if chunk.count(0) != len(chunk):
             return False
@@ -62,17 +65,20 @@ def has_only_zeros_left(file: BinaryIO) -> bool:
 
 
 def has_later_requests(file: BinaryIO, is_command: Callable[[bytes], object]) -> bool:
-    """Whether whole requests follow behind the one that begins here and has no end: then it did not just come last."""
+    """Return whether a complete, known command follows the incomplete request at the file's current position.
+
+    If so, the request is corrupt, and the file was not merely truncated.
+    """
     data = file.read(_SCAN_BYTES)
-    at = data.find(b"\r\n*", 1)
-    while at >= 0:
+    index = data.find(b"\r\n*", 1)
+    while index >= 0:
         parser = StreamParser()
-        parser.feed(data[at + 2 :])
+        parser.feed(data[index + 2 :])
         try:
-            found = parser.next_request()
+            request = parser.next_request()
         except ProtocolError:
-            found = None
-        if found is not None and found[0] and is_command(found[0][0]) is not None:
+            request = None
+        if request is not None and request[0] and is_command(request[0][0]) is not None:
             return True
-        at = data.find(b"\r\n*", at + 1)
+        index = data.find(b"\r\n*", index + 1)
     return False

@@ -1,4 +1,4 @@
-"""What lies above the append-only file, as far as it is used here. For type checkers only: see `node/engine/above.py`."""
+"""What the AOF needs from the layers above it. For type checkers only: see `node/engine/interfaces.py`."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from hashslot.node.replication.state import Replication
 
 
 class Node(interfaces.Node, Protocol):
-    """The node that appends what it writes."""
+    """The node whose writes are appended to the AOF."""
 
     @property
     def replication(self) -> Replication: ...

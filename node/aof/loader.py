@@ -1,10 +1,12 @@
-"""An append-only file, loaded when a node starts. I/O: reads files, cuts off what is no whole request, and a clock.
+"""Load the AOF at startup. Performs I/O: reads files, truncates an incomplete tail, and reads a clock.
 
-The base first, then the requests behind it, which run as a primary's do: natively where that goes, and whatever the time is.
-Loading takes its turns of a few milliseconds; clients are answered -LOADING.
+The base is loaded first. The requests after it are executed like those of a primary's stream: by the native engine
+where possible, and without expiring keys. Loading runs in time slices of a few milliseconds, and clients get -LOADING
+meanwhile.
 
-The end of the last file may be missing, where a process or a machine stopped while it was written: it is cut off behind the
-last whole request or transaction (`aof-load-truncated`). Any other damage stops the start, and nothing is changed.
+The last file may be incomplete if the process or the machine stopped during a write. It is then truncated after the
+last complete request or transaction (`aof-load-truncated`). Any other damage aborts startup and leaves the files
+unchanged.
 """
 
 from __future__ import annotations
@@ -50,47 +52,51 @@ log = logging.getLogger("hashslot")
 
 _READ_BYTES = 256 * 1024
 _NATIVE_BATCH_BYTES = 32 * 1024
-"""What the native engine applies at a time, or a request more."""
+"""Bytes that the native engine applies in one call. It may exceed this by one request."""
 _RDB_MAGIC = (b"REDIS", b"VALKE")
 
 
 class AofLoader:
-    """Puts an append-only file into a node's databases. done: called once, with the error or None."""
+    """Loads an AOF into a node's databases. `on_done` is called once, with the error or None."""
 
-    def __init__(self, node: Node, folder: AofDirectory, done: Callable[[LoadError | None], None]) -> None:
+    def __init__(self, node: Node, directory: AofDirectory, on_done: Callable[[LoadError | None], None]) -> None:
         self._node = node
-        self._directory = folder
-        self._on_done = done
+        self._directory = directory
+        self._on_done = on_done
         self._error: LoadError | None = None
         self._paths: list[Path] = []
-        """Files that are still to be read, the one that is being read first."""
+        """Files that are not fully read yet. The first is the current one."""
         self._file: BinaryIO | None = None
         self._rdb: RdbReader | None = None
         self._library_sources: list[bytes] = []
         self._parser = StreamParser()
         self._file_offset = self._valid_offset = 0
-        """In the file: behind the last request, and behind the last one outside of a transaction."""
+        """Offsets in the current file: after the last request, and after the last request outside a transaction."""
         self._client: Client | None = None
         self._position: ReplicationPosition | None = None
         self._bytes_since_position = 0
-        """Bytes of the replication stream since that place was told."""
+        """Bytes of the replication stream applied since the last `#AT` annotation."""
         self._failed_commands = 0
         self.started_ms = node.now_ms
         self._progress_logger = LoadProgressLogger(node)
         self.size = self.bytes_read = 0
         self._used_memory = b""
-        """What the data of the base took, as that says."""
+        """The `used-mem` field of the base."""
 
-    # As `persistence.loading.Loading` -------------------------------------------------------------------------------
+    # The same interface as `RdbLoader` --------------------------------------------------------------------------------
 
     def prepare(self) -> bool:
-        """Whether there is an append-only file, and how far its data is: a cluster must know that before it is asked."""
+        """Enter the loading state if there is an AOF, and return whether there is one.
+
+        Also estimates the AOF's replication offset, which a cluster node must know before other nodes ask for it.
+        Errors are reported by `start`.
+        """
         node = self._node
         try:
             manifest = self._directory.open_for_loading()
             if manifest is None or not manifest.data_files:
                 return False
-            self._paths = [self._directory.file_path(part) for part in manifest.data_files]
+            self._paths = [self._directory.file_path(entry) for entry in manifest.data_files]
             self.size = sum(path.stat().st_size for path in self._paths)
             self._estimate_offset()
         except ManifestError as error:
@@ -103,7 +109,7 @@ class AofLoader:
         return True
 
     def start(self) -> None:
-        """Load. To be called after `look`."""
+        """Start loading in time slices. Call `prepare` first."""
         if self._error is not None:
             self._clean_up_and_report(self._error)
             return
@@ -112,46 +118,50 @@ class AofLoader:
         self._node.io.call_later(0, self._load_slice)
 
     def info(self, now_ms: int) -> dict[str, object]:
-        """The fields of INFO persistence that there are only while loading."""
+        """Return the fields of INFO persistence that exist only while loading."""
         return loading_info_fields(self.started_ms, now_ms, self.size, self.bytes_read, self._used_memory)
 
-    # Which history it is --------------------------------------------------------------------------------------------
+    # Replication position ---------------------------------------------------------------------------------------------
 
     def _estimate_offset(self) -> None:
-        """Where in which history the file probably ends: `_restore_history` knows at the end."""
+        """Estimate the replication offset at the end of the AOF from an `#AT` annotation and the file's size.
+
+        `_restore_replication_state` sets the exact value after loading.
+        """
         for path in reversed(self._paths):
             with path.open("rb") as file:
                 found = find_first_position(file.read(4096))
             if found is not None:
-                place, behind = found
-                offset = place.offset + path.stat().st_size - behind
+                position, annotation_end = found
+                offset = position.offset + path.stat().st_size - annotation_end
                 self._node.replication.offset = offset
                 if self._node.cluster is not None:
-                    self._node.cluster.on_data_loaded(place.shard, offset)
+                    self._node.cluster.on_data_loaded(position.shard, offset)
                 return
 
     def _restore_replication_state(self) -> None:
-        node, place, client = self._node, self._position, self._client
+        """Resume replication at the position where the AOF ends, so that a partial resync is possible."""
+        node, position, client = self._node, self._position, self._client
         assert client is not None
-        node.replication.offset_is_meaningful = place is not None or not any(map(len, node.databases))
-        if place is None:
+        node.replication.offset_is_meaningful = position is not None or not any(map(len, node.databases))
+        if position is None:
             node.replication.offset = 0
             return
-        offset = place.offset + self._bytes_since_position
+        offset = position.offset + self._bytes_since_position
         is_replica = node.replication.is_replica or (node.cluster is not None and node.cluster.myself.is_replica)
         written_ms = int(self._paths[-1].stat().st_mtime * 1000)
         age_ms = max(0, node.now_ms - written_ms)
-        node.replication.restore_position(place.replid, offset, client.database.index, age_ms, as_replica=is_replica)
+        node.replication.restore_position(position.replid, offset, client.database.index, age_ms, as_replica=is_replica)
         if node.cluster is not None:
-            node.cluster.on_data_loaded(place.shard, offset)
+            node.cluster.on_data_loaded(position.shard, offset)
 
-    # Turns --------------------------------------------------------------------------------------------------------
+    # Time slices ------------------------------------------------------------------------------------------------------
 
     def _load_slice(self) -> None:
-        """Load for a few milliseconds."""
-        began_ns = time.perf_counter_ns()
+        """Load for a few milliseconds, then schedule the next slice or finish."""
+        started_ns = time.perf_counter_ns()
         try:
-            while time.perf_counter_ns() - began_ns < TIME_SLICE_NS:
+            while time.perf_counter_ns() - started_ns < TIME_SLICE_NS:
                 if not self._load_next():
                     self._complete_load()
                     return
@@ -162,7 +172,7 @@ class AofLoader:
         self._node.io.call_later(0, self._load_slice)
 
     def _load_next(self) -> bool:
-        """A slice of the work. False when all is loaded."""
+        """Load one RDB chunk, apply some requests, or read more input. Return False when all files are loaded."""
         if self._file is None:
             self._open_next_file()
         if self._rdb is not None:
@@ -183,6 +193,7 @@ class AofLoader:
         return bool(self._paths)
 
     def _open_next_file(self) -> None:
+        """Open the next file, and set up an RDB reader if it starts with RDB data."""
         self._file = self._paths[0].open("rb")
         self._parser = StreamParser()
         self._file_offset = self._valid_offset = 0
@@ -194,7 +205,7 @@ class AofLoader:
 
     @property
     def unread_bytes(self) -> int:
-        """Bytes of this file that were not read yet."""
+        """The number of bytes of the current file that have not been read."""
         assert self._file is not None
         return os.fstat(self._file.fileno()).st_size - self._file.tell()
 
@@ -205,7 +216,7 @@ class AofLoader:
         return chunk
 
     def _load_rdb_chunk(self, reader: RdbReader) -> None:
-        """Keys whose time has come stay: what follows may say that they do not expire."""
+        """Load the next chunk of RDB data. Expired keys are kept, because a later command may remove their expiry time."""
         chunk = self._read_chunk(CHUNK_BYTES)
         databases = self._node.databases
         for record in reader.feed(chunk):
@@ -227,6 +238,7 @@ class AofLoader:
                 self._parser.feed(reader.leftover)
 
     def _load_functions(self) -> None:
+        """Install the function libraries found in the RDB data. Raises CorruptAofError if one cannot be loaded."""
         libraries = self._node.libraries
         try:
             libraries.replace_all(libraries.compile_all(self._library_sources))
@@ -236,11 +248,11 @@ class AofLoader:
     # Requests -----------------------------------------------------------------------------------------------------
 
     def _apply_requests(self) -> bool:
-        """Run some requests. False when more has to be read first."""
-        client, parser, applies = self._client, self._parser, self._node.replication.native_apply
+        """Apply a batch of requests natively, or one request or annotation. Return False if more input is needed."""
+        client, parser, native_apply = self._client, self._parser, self._node.replication.native_apply
         assert client is not None
-        if applies is not None and client.transaction is None:
-            raw = parser.consume_with(partial(applies, client))
+        if native_apply is not None and client.transaction is None:
+            raw = parser.consume_with(partial(native_apply, client))
             self._count_applied_bytes(len(raw))
             if len(raw) >= _NATIVE_BATCH_BYTES:
                 return True
@@ -251,8 +263,8 @@ class AofLoader:
             self._file_offset += len(raw)
             if client.transaction is None:
                 self._valid_offset = self._file_offset
-            if (place := parse_position(raw)) is not None:
-                self._position, self._bytes_since_position = place, 0
+            if (position := parse_position(raw)) is not None:
+                self._position, self._bytes_since_position = position, 0
             return True
         if raw[:1] != b"*" or not args:
             raise CorruptAofError("no request begins here")
@@ -261,12 +273,17 @@ class AofLoader:
         return True
 
     def _count_applied_bytes(self, size: int) -> None:
+        """Advance the offsets past `size` bytes of applied requests."""
         self._file_offset += size
         self._bytes_since_position += size
         if self._client is not None and self._client.transaction is None:
             self._valid_offset = self._file_offset
 
     def _execute(self, client: Client, args: list[bytes]) -> None:
+        """Execute one request of the AOF. Command errors are counted, and only the first is logged.
+
+        Raises: CorruptAofError for an unknown command or a failed SELECT.
+        """
         node = self._node
         name = args[0].decode("utf-8", "backslashreplace")
         if node.commands.find_by_full_name(args[0]) is None:
@@ -282,9 +299,10 @@ class AofLoader:
                     "%s at offset %d: %s was answered with an error: %s", self._paths[0], self._file_offset, name, error.text
                 )
 
-    # The end of a file ----------------------------------------------------------------------------------------------
+    # End of a file ----------------------------------------------------------------------------------------------------
 
     def _finish_file(self) -> None:
+        """Close the current file, truncating an incomplete tail. After the last file, restore the replication state."""
         assert self._file is not None and self._client is not None
         path = self._paths[0]
         size = os.fstat(self._file.fileno()).st_size
@@ -297,12 +315,16 @@ class AofLoader:
         del self._paths[0]
 
     def _is_rest_zeros(self) -> bool:
+        """Return whether the current file has only zero bytes after the last parsed request."""
         assert self._file is not None
         self._file.seek(self._file_offset)
         return has_only_zeros_left(self._file)
 
     def _truncate_incomplete_tail(self, path: Path, size: int) -> None:
-        """The file ends in the middle of a request or transaction: what is whole is the data, if no other file follows."""
+        """Truncate `path`, which is `size` bytes long, after its last complete request or transaction.
+
+        Raises: CorruptAofError if more data follows the incomplete request, or `aof-load-truncated` is no.
+        """
         assert self._file is not None and self._client is not None
         self._file_offset = self._valid_offset
         if any(other.stat().st_size for other in self._paths[1:]):
@@ -322,17 +344,19 @@ class AofLoader:
         )  # fmt: skip
 
     def _make_load_error(self, error: Exception) -> LoadError:
+        """Convert `error` into a LoadError that names the file, the offset and the remedy."""
         path = self._paths[0]
         if isinstance(error, OSError):
             return LoadError(f"The append-only file {path} can not be read: {error.strerror}")
-        at = error.offset if isinstance(error, RdbError) and error.offset is not None else self._file_offset
+        offset = error.offset if isinstance(error, RdbError) and error.offset is not None else self._file_offset
         reason = error.reason if isinstance(error, RdbError) else str(error)
         return LoadError(
-            f"The append-only file {path} can not be loaded, at offset {at}: {reason}. It is left as it is; to keep what is "
+            f"The append-only file {path} can not be loaded, at offset {offset}: {reason}. It is left as it is; to keep what is "
             f"before that, make a copy and run `hashslot aof check --fix {self._directory.manifest_path}`"
         )
 
     def _complete_load(self) -> None:
+        """Update the node's state after the last file has been loaded, and report success."""
         node = self._node
         node.update_next_field_expiry()
         node.dirty = 0
@@ -341,6 +365,7 @@ class AofLoader:
         self._clean_up_and_report(None)
 
     def _clean_up_and_report(self, error: LoadError | None) -> None:
+        """Release the file and the loading client, leave the loading state if `error` is None, and call `on_done`."""
         node = self._node
         if self._file is not None:
             self._file.close()

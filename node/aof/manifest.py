@@ -1,6 +1,6 @@
-"""The manifest: which files of the folder are the data, in which order. Pure.
+"""The AOF manifest: which files hold the data, and in which order. No I/O.
 
-As Redis 7 has it: a base, the increments that follow it, and history that nobody needs and that is still to be removed.
+The format is that of Redis 7: one base, the incremental files that follow it, and history files that await deletion.
 
     file appendonly.aof.2.base.rdb seq 2 type b
     file appendonly.aof.5.incr.aof seq 5 type i
@@ -20,11 +20,11 @@ BASE, INCREMENT, HISTORY = b"b", b"i", b"h"
 
 
 class ManifestError(Exception):
-    """What is wrong with a manifest, with the number of its line."""
+    """The manifest is invalid. The message starts with the line number."""
 
 
 class ManifestEntry(Struct, frozen=True):
-    """One file. facts: what else a server has noted of it, such as Redis 8's startoffset."""
+    """One file in the manifest. `extra_fields` keeps other names and values of its line, such as Redis 8's startoffset."""
 
     name: str
     sequence: int
@@ -32,10 +32,10 @@ class ManifestEntry(Struct, frozen=True):
     extra_fields: tuple[bytes, ...] = ()
 
     def format_line(self) -> bytes:
-        """The line that names it."""
+        """Return this entry's line of the manifest."""
         name = self.name.encode("utf-8", "surrogateescape")
         plain = name.isascii() and all(0x20 < byte < 0x7F and byte not in b"\"'\\" for byte in name)
-        words = [
+        tokens = [
             b"file",
             name if plain else quote_bytes(name),
             b"seq",
@@ -44,11 +44,11 @@ class ManifestEntry(Struct, frozen=True):
             self.kind,
             *self.extra_fields,
         ]
-        return b" ".join(words) + b"\n"
+        return b" ".join(tokens) + b"\n"
 
 
 class Manifest(Struct, frozen=True):
-    """The files, each kind in its order."""
+    """The files of an AOF, by kind and in order."""
 
     base: ManifestEntry | None = None
     increments: tuple[ManifestEntry, ...] = ()
@@ -56,71 +56,78 @@ class Manifest(Struct, frozen=True):
 
     @property
     def data_files(self) -> tuple[ManifestEntry, ...]:
-        """What has to be loaded, in order."""
+        """The files to load, in order: the base, then the incremental files."""
         return (*([self.base] if self.base is not None else []), *self.increments)
 
     @property
     def highest_sequence(self) -> int:
-        """The highest number that a file has."""
-        return max((part.sequence for part in (*self.data_files, *self.history)), default=0)
+        """The highest sequence number of any listed file, or 0."""
+        return max((entry.sequence for entry in (*self.data_files, *self.history)), default=0)
 
     def serialize(self) -> bytes:
-        """As it stands in its file."""
-        parts = [*([self.base] if self.base is not None else []), *self.history, *self.increments]
-        return b"".join(part.format_line() for part in parts)
+        """Return the contents of the manifest file."""
+        entries = [*([self.base] if self.base is not None else []), *self.history, *self.increments]
+        return b"".join(entry.format_line() for entry in entries)
 
     def with_increment(self, increment: ManifestEntry) -> Manifest:
-        """With one more increment."""
+        """Return a copy with `increment` added as the last incremental file."""
         return replace(self, increments=(*self.increments, increment))
 
     def with_new_base(self, base: ManifestEntry, increments: tuple[ManifestEntry, ...]) -> Manifest:
-        """With another base, which these increments follow. All else is history."""
-        gone = tuple(replace(part, kind=HISTORY, extra_fields=()) for part in self.data_files if part not in increments)
-        return Manifest(base, increments, (*self.history, *gone))
+        """Return a manifest of `base` and `increments`, in which all other files become history."""
+        obsolete = tuple(
+            replace(entry, kind=HISTORY, extra_fields=()) for entry in self.data_files if entry not in increments
+        )
+        return Manifest(base, increments, (*self.history, *obsolete))
 
-    def with_unused(self, parts: Iterable[ManifestEntry]) -> Manifest:
-        """With files that are to be removed though they never were the data."""
-        return replace(self, history=(*self.history, *(replace(part, kind=HISTORY, extra_fields=()) for part in parts)))
+    def with_unused(self, entries: Iterable[ManifestEntry]) -> Manifest:
+        """Return a copy that lists `entries`, files that never held data, as history so that they are deleted."""
+        return replace(self, history=(*self.history, *(replace(entry, kind=HISTORY, extra_fields=()) for entry in entries)))
 
     def without_history(self) -> Manifest:
-        """When the old files are gone."""
+        """Return a copy without the history entries."""
         return replace(self, history=())
 
 
 def parse_manifest(data: bytes) -> Manifest:
-    """Read a manifest, of this node or a real server. ManifestError."""
+    """Parse a manifest written by hashslot, Redis or Valkey.
+
+    Raises: ManifestError if it is invalid.
+    """
     manifest = Manifest()
-    for number, part in _iter_entries(normalize_text(data)):
-        if part.kind == BASE:
+    for number, entry in _iter_entries(normalize_text(data)):
+        if entry.kind == BASE:
             if manifest.base is not None:
                 raise ManifestError(f"line {number}: there is a second base file")
-            manifest = replace(manifest, base=part)
-        elif part.kind == HISTORY:
-            manifest = replace(manifest, history=(*manifest.history, part))
+            manifest = replace(manifest, base=entry)
+        elif entry.kind == HISTORY:
+            manifest = replace(manifest, history=(*manifest.history, entry))
         else:
-            if manifest.increments and part.sequence <= manifest.increments[-1].sequence:
+            if manifest.increments and entry.sequence <= manifest.increments[-1].sequence:
                 raise ManifestError(f"line {number}: the increments are not in order")
-            manifest = manifest.with_increment(part)
+            manifest = manifest.with_increment(entry)
     if not manifest.data_files and not manifest.history:
         raise ManifestError("line 1: it names no file")
     return manifest
 
 
 def _iter_entries(data: bytes) -> Iterator[tuple[int, ManifestEntry]]:
+    """Yield (line number, entry) for each line that is not blank or a comment."""
     for number, line in enumerate(data.splitlines(), 1):
         if line.strip() and not line.startswith(b"#"):
             yield number, _parse_entry(line, number)
 
 
-def _parse_entry(line: bytes, number: int) -> ManifestEntry:
-    words = split_arguments(line)
-    if words is None or len(words) < 6 or len(words) % 2:
-        raise ManifestError(f"line {number}: it should be `file NAME seq NUMBER type b|i|h`")
-    facts = dict(zip(map(bytes.lower, words[::2]), words[1::2], strict=True))
-    name, sequence, kind = facts.pop(b"file", b""), facts.pop(b"seq", b""), facts.pop(b"type", b"")
+def _parse_entry(line: bytes, line_number: int) -> ManifestEntry:
+    """Parse one manifest line. Raises ManifestError if it is invalid."""
+    tokens = split_arguments(line)
+    if tokens is None or len(tokens) < 6 or len(tokens) % 2:
+        raise ManifestError(f"line {line_number}: it should be `file NAME seq NUMBER type b|i|h`")
+    fields = dict(zip(map(bytes.lower, tokens[::2]), tokens[1::2], strict=True))
+    name, sequence, kind = fields.pop(b"file", b""), fields.pop(b"seq", b""), fields.pop(b"type", b"")
     if not name or not sequence.isdigit() or kind not in (BASE, INCREMENT, HISTORY):
-        raise ManifestError(f"line {number}: it should be `file NAME seq NUMBER type b|i|h`")
+        raise ManifestError(f"line {line_number}: it should be `file NAME seq NUMBER type b|i|h`")
     if b"/" in name:
-        raise ManifestError(f"line {number}: a file is named by a path, not by its name alone")
-    others = tuple(word for pair in facts.items() for word in pair)
-    return ManifestEntry(name.decode("utf-8", "surrogateescape"), int(sequence), kind, others)
+        raise ManifestError(f"line {line_number}: a file is named by a path, not by its name alone")
+    extra_fields = tuple(token for pair in fields.items() for token in pair)
+    return ManifestEntry(name.decode("utf-8", "surrogateescape"), int(sequence), kind, extra_fields)

@@ -1,13 +1,14 @@
-"""A new base for the append-only file, written while clients are served. I/O: its file is written in slices.
+"""Rewrite the AOF (write a new base) while clients are served. Performs I/O: writes the base in slices.
 
-The walk of a full sync (`persistence/snapshot.py`) writes the data as it is at one moment of the stream. What comes after
-that goes into a new increment, which is there before. Threads do what waits for the disk:
+An incremental snapshot (`persistence/snapshot.py`) captures the data at one offset of the replication stream. Later
+writes go to a new incremental file, which is created first. Blocking disk operations run in threads:
 
-1. make the increment, and let the manifest name it: it is empty, and does no harm whatever happens then
-2. from one turn of the loop on, append to it; the walk begins there
-3. sync the base, and let the manifest name it in the place of all that was before
+1. Create the incremental file and list it in the manifest. It is empty, so it is harmless whatever happens next.
+2. In a single event-loop iteration, switch appending to that file and start the snapshot.
+3. Fsync the base, and write a manifest in which it replaces all earlier files.
 
-Where there is nothing yet that the increment could follow (`anew`), the manifest names it only together with the base.
+If there is no valid AOF for the incremental file to extend (`from_scratch`), the manifest lists it only together with
+the base.
 """
 
 from __future__ import annotations
@@ -29,26 +30,26 @@ if TYPE_CHECKING:
 
 
 _SLICES_PER_WRITE = 32
-"""Of the walk, some 24 KB each: a thread writes them."""
+"""Snapshot slices, of about 24 KB each, that are handed to a thread at a time."""
 
 
 def create_base_snapshot(node: Node) -> IncrementalSnapshot:
-    """A walk over all data, in a form that redis-server 7.0 reads, unless fields of hashes expire."""
+    """Start a snapshot for an AOF base, in an RDB version that Redis 7.0 reads unless hash fields have expiry times."""
     aux = build_aux_fields(node.replication.server_version, node.now_ms // 1000, node.memory.used, True)
     return create_file_snapshot(node, aux, RDB_VERSION_OLDEST_WRITTEN)
 
 
 class AofRewrite:
-    """One attempt.
+    """One attempt to rewrite the AOF.
 
-    switch: called when the increment is there, if one is wanted, to append to it from now on; the walk begins when it
-    returns. ended: called once, with what went wrong or "".
+    If `needs_increment` is set, `on_increment_ready` is called with the new incremental file and the replication
+    offset; the snapshot starts when it returns. `on_done` is called once, with the error message or "".
     """
 
     def __init__(
         self,
         node: Node,
-        folder: AofDirectory,
+        directory: AofDirectory,
         *,
         from_scratch: bool,
         needs_increment: bool,
@@ -59,13 +60,13 @@ class AofRewrite:
         self.succeeded = False
         self.started_ms = node.now_ms
         self._node = node
-        self._directory = folder
+        self._directory = directory
         self._on_increment_ready = on_increment_ready
         self._on_done = on_done
-        self._increments: tuple[ManifestEntry, ...] = (folder.allocate_increment(),) if needs_increment else ()
+        self._increments: tuple[ManifestEntry, ...] = (directory.allocate_increment(),) if needs_increment else ()
         self._increment: IncrementFile | None = None
         self._base = ManifestEntry("", 0, BASE)
-        self._manifest = folder.manifest
+        self._manifest = directory.manifest
         self._snapshot: IncrementalSnapshot | None = None
         self._file: SnapshotFile | None = None
         self._slices: list[bytes] = []
@@ -73,7 +74,7 @@ class AofRewrite:
         self._aborted = self._thread_busy = False
 
     def start(self) -> None:
-        """Start. Everything else follows by itself."""
+        """Start the rewrite. The remaining steps schedule themselves."""
         if self._increments:
             self._thread_busy = True
             self._run_in_thread(self._create_increment, self._start_snapshot)
@@ -81,12 +82,14 @@ class AofRewrite:
             self._node.io.call_later(0, self._start_snapshot)
 
     def abort(self) -> None:
-        """The data is another by now, or the node ends. What was written is of no use, what the manifest names stays."""
+        """Abandon the rewrite without calling `on_done`. Files that the manifest already lists are kept."""
         self._aborted = True
         if not self._thread_busy:
             self._clean_up()
 
     def _run_in_thread(self, work: Callable[[], None], then: Callable[[], None]) -> None:
+        """Run `work` in a thread, storing any OSError in `_error`, then call `then` on the event loop."""
+
         def attempt() -> None:
             try:
                 work()
@@ -95,17 +98,18 @@ class AofRewrite:
 
         self._node.io.run_in_thread(attempt, then)
 
-    # The steps ----------------------------------------------------------------------------------------------------
+    # Steps ------------------------------------------------------------------------------------------------------------
 
     def _create_increment(self) -> None:
-        """In a thread: the increment, and a manifest that names it behind the others."""
-        part = self._increments[0]
-        self._increment = self._directory.create_increment(part)
+        """Create the incremental file and, unless starting from scratch, add it to the manifest. Runs in a thread."""
+        entry = self._increments[0]
+        self._increment = self._directory.create_increment(entry)
         if not self.from_scratch:
-            self._directory.write_manifest(self._manifest.with_increment(part))
-            self._manifest = self._manifest.with_increment(part)
+            self._directory.write_manifest(self._manifest.with_increment(entry))
+            self._manifest = self._manifest.with_increment(entry)
 
     def _start_snapshot(self) -> None:
+        """Switch appending to the new incremental file, open the base file and start the snapshot."""
         if self._aborted or self._error:
             self._directory.unused.update(self._increments)
             if self._increment is not None:
@@ -114,15 +118,15 @@ class AofRewrite:
             self._finish()
             return
         self._thread_busy = False
-        node, folder = self._node, self._directory
-        folder.manifest = self._manifest
+        node, directory = self._node, self._directory
+        directory.manifest = self._manifest
         node.replication.flush()
         if self._increment is not None:
             self._on_increment_ready(self._increment, node.replication.offset)
-        self._base = folder.allocate_base()
+        self._base = directory.allocate_base()
         try:
-            folder.ensure_exists()
-            self._file = SnapshotFile(folder.file_path(self._base))
+            directory.ensure_exists()
+            self._file = SnapshotFile(directory.file_path(self._base))
         except OSError as error:
             self._error = f"{error.strerror}"
             self._finish()
@@ -131,6 +135,7 @@ class AofRewrite:
         self._snapshot_slice()
 
     def _snapshot_slice(self) -> None:
+        """Encode one slice of the snapshot. Hand the collected slices to a thread when there are enough."""
         if self._aborted:
             return
         assert self._snapshot is not None and self._file is not None
@@ -147,7 +152,7 @@ class AofRewrite:
             self._node.io.call_later(0, self._snapshot_slice)
 
     def _write_slices(self) -> None:
-        """In a thread: what has come together since the last time."""
+        """Write the collected slices, and commit the base after the last one. Runs in a thread."""
         assert self._snapshot is not None and self._file is not None
         for data in self._slices:
             self._file.write(data)
@@ -156,6 +161,7 @@ class AofRewrite:
             self._commit_base()
 
     def _on_slices_written(self) -> None:
+        """Continue with the next slice, or finish if the rewrite is complete, has failed or was aborted."""
         assert self._snapshot is not None
         if self._snapshot.finished or self._error or self._aborted:
             self._finish()
@@ -164,14 +170,15 @@ class AofRewrite:
             self._snapshot_slice()
 
     def _commit_base(self) -> None:
-        """In a thread: the base is whole."""
+        """Fsync and rename the finished base, then write the manifest that lists it. Runs in a thread."""
         assert self._file is not None
         self._file.commit()
-        after = self._manifest.with_new_base(self._base, self._increments).with_unused(self._directory.unused)
-        self._directory.write_manifest(after, lambda: not self._aborted)
-        self._manifest, self.succeeded = after, True
+        manifest = self._manifest.with_new_base(self._base, self._increments).with_unused(self._directory.unused)
+        self._directory.write_manifest(manifest, lambda: not self._aborted)
+        self._manifest, self.succeeded = manifest, True
 
     def _finish(self) -> None:
+        """Clean up and, unless aborted, report the result to `on_done`."""
         self._clean_up()
         if self._aborted:
             return
@@ -181,6 +188,7 @@ class AofRewrite:
         self._on_done(self._error)
 
     def _clean_up(self) -> None:
+        """Close the snapshot. After a failure, discard the base and mark this attempt's unneeded files as unused."""
         if self._snapshot is not None:
             self._snapshot.close()
         if self.succeeded and not self._aborted:
@@ -192,9 +200,12 @@ class AofRewrite:
             self._directory.unused.update(self._increments)
 
 
-def write_base_blocking(node: Node, folder: AofDirectory) -> None:
-    """A new base while everybody waits, and nothing behind it. OSError."""
-    folder.ensure_exists()
-    base = folder.allocate_base()
-    write_rdb_blocking(folder.file_path(base), lambda: create_base_snapshot(node))
-    folder.replace_with_base(base)
+def write_base_blocking(node: Node, directory: AofDirectory) -> None:
+    """Write a new base and make it the AOF's only data file, blocking until done.
+
+    Raises: OSError if the disk fails.
+    """
+    directory.ensure_exists()
+    base = directory.allocate_base()
+    write_rdb_blocking(directory.file_path(base), lambda: create_base_snapshot(node))
+    directory.replace_with_base(base)

@@ -1,11 +1,12 @@
-"""The end of the append-only file: what was handed over, what the file has, and what the disk has. I/O: writes and syncs.
+"""Append to the AOF, and track what is queued, written and fsynced. Performs I/O: writes and fsyncs.
 
-What a loop turn has added is written at its end, on the loop: that only copies it. What may take long is a thread's: to
-sync, and to write while that goes on. Replies that rest on what is not kept yet wait for it (`holds`, `when_kept`).
+What an event-loop iteration appended is written at its end, on the loop, because a write only copies to the page cache.
+Operations that may be slow run in a thread: fsync, and writes during an fsync. Replies that depend on data that is not
+yet safe are held (`is_holding_replies`, `call_when_safe`).
 
-What is kept: with `appendfsync always` what the disk has, so that a loss of power takes nothing that was acknowledged; else
-what the file has, so that the end of the process takes nothing. With `everysec` the disk lacks two seconds at most: when a
-sync takes longer, replies wait for it.
+With `appendfsync always`, data is safe once it is fsynced, so a power loss takes no acknowledged write. Otherwise it is
+safe once it is written, so a process crash takes none. With `everysec` the disk is at most two seconds behind: if an
+fsync takes longer, replies wait for it.
 """
 
 from __future__ import annotations
@@ -28,64 +29,67 @@ if TYPE_CHECKING:
 log = logging.getLogger("hashslot")
 
 _FSYNC_INTERVAL_MS = 1000
-"""With `everysec`: how often the file is synced."""
+"""The fsync interval with `everysec`."""
 _FSYNC_GRACE_MS = 800
-"""How long that may take before replies wait for it. With a tenth of a second for each look: two seconds in all."""
+"""How long an fsync may take before replies wait for it. With the interval and two 100 ms ticks, this makes two seconds."""
 _RETRY_MS = 1000
 
 
 class IncrementFile:
-    """A file that is appended to. Its end may be cut off, so that it has whole requests alone."""
+    """An incremental AOF file, open for appending. A failed write is rolled back so that only complete requests remain."""
 
     def __init__(self, path: Path) -> None:
-        """OSError when it can not be opened."""
+        """Open or create the file. Raises OSError if that fails."""
         self.path = path
         self.active_jobs = 0
-        """How many threads work on it."""
+        """The number of thread jobs that are using the file."""
         self._closing = False
         self._size = path.stat().st_size if path.exists() else 0
         self._fd = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | getattr(os, "O_CLOEXEC", 0), 0o644)
 
     def write(self, data: bytes) -> tuple[int, OSError | None]:
-        """Append. Returns how much of it the file has now: all, or with the error that came as little as can be."""
-        done, error = 0, None
+        """Append `data`, and return the number of bytes written and the error, if any.
+
+        After an error the partial write is truncated away if possible, so the count is usually 0.
+        """
+        written, error = 0, None
         try:
             with memoryview(data) as view:
-                while done < len(data):
-                    done += os.write(self._fd, view[done:])
-        except OSError as refused:
-            error = refused
+                while written < len(data):
+                    written += os.write(self._fd, view[written:])
+        except OSError as write_error:
+            error = write_error
             with suppress(OSError):
                 os.ftruncate(self._fd, self._size)
-            done = os.fstat(self._fd).st_size - self._size
-        self._size += done
-        return done, error
+            written = os.fstat(self._fd).st_size - self._size
+        self._size += written
+        return written, error
 
     def sync(self) -> None:
-        """Return when the disk has it. OSError."""
+        """Fsync the file's data. Raises OSError if that fails."""
         if hasattr(os, "fdatasync"):
             os.fdatasync(self._fd)
         else:
             os.fsync(self._fd)
 
     def close(self) -> None:
-        """Nothing more will come. What was written stays. While a thread uses it, `left` closes it."""
+        """Close the file, or have `on_job_done` close it if a thread is still using it."""
         self._closing = True
         if not self.active_jobs:
             os.close(self._fd)
 
     def on_job_done(self) -> None:
-        """A thread has ended its work on it."""
+        """Note that a thread has finished with the file, and complete a deferred `close`."""
         self.active_jobs -= 1
         if self._closing and not self.active_jobs:
             os.close(self._fd)
 
 
 class _DiskJob:
-    """Something that a thread does for the file. `error` when it has ended."""
+    """One write or fsync, to be run in a thread. `error` is valid once `ended` is set."""
 
     def __init__(self, file: IncrementFile, data: bytes | None) -> None:
-        """data: to write; None to sync."""
+        """Prepare to write `data` to `file`, or to fsync it if `data` is None."""
         self.file = file
         self.data = data
         self.bytes_written = 0
@@ -105,58 +109,64 @@ class _DiskJob:
             self.ended.set()
 
 
-def _ignore_latency(_what: str, _ms: int) -> None:
+def _ignore_latency(_event: str, _ms: int) -> None:
     return None
 
 
 class AofWriter:
-    """Appends to one increment after the other. Positions count all bytes that were ever handed over.
+    """Appends to a sequence of incremental files. A position counts all bytes ever passed to `append`.
 
-    changed: called when the disk has more, or `error` is another. took: told of what everybody has waited for, and how many
-    milliseconds.
+    `on_change` is called when more data has been fsynced or `error` has changed. `record_latency` is called with a
+    latency event's name and its duration in milliseconds.
     """
 
-    def __init__(self, io: NodeIO, changed: Callable[[], None], took: Callable[[str, int], None] = _ignore_latency) -> None:
-        self._record_latency = took
+    def __init__(
+        self, io: NodeIO, on_change: Callable[[], None], record_latency: Callable[[str, int], None] = _ignore_latency
+    ) -> None:
+        self._record_latency = record_latency
         self.policy = "everysec"
-        """As `appendfsync` says, or "no" while nothing is synced."""
+        """The value of `appendfsync`, or "no" while fsync is suspended."""
         self.gates_replies = False
-        """Whether replies wait."""
+        """Whether replies are held until the data that they depend on is safe."""
         self.appended = self.written = self.synced = 0
         self.synced_offset = 0
-        """Up to which byte of the replication stream the disk has everything."""
+        """The replication offset up to which everything is fsynced."""
         self.error = ""
-        """Why nothing can be written; "" when all is well."""
+        """Why the AOF cannot be written, or ""."""
         self.needs_new_base = False
-        """A sync has failed. What the system had taken may be gone, and it will not say what: only a new base helps."""
+        """Set after a failed fsync, because the kernel may have dropped unknown data, and after the queue was discarded."""
         self.delayed_fsyncs = 0
-        """How often a sync has taken too long."""
+        """The number of fsyncs that took too long (aof_delayed_fsync)."""
         self._io = io
-        self._on_change = changed
+        self._on_change = on_change
         self._file: IncrementFile | None = None
         self._queue: deque[bytes | tuple[IncrementFile | None, int]] = deque()
-        """What is to be written. A file: what follows goes there; what is before ends at that byte of the stream."""
+        """Data to write. A tuple marks a file switch: the next file, and the replication offset at which the previous
+        one ends.
+        """
         self._appended_offset = self._dequeued_offset = self._written_offset = 0
         self._write_job: _DiskJob | None = None
         self._sync_job: _DiskJob | None = None
         self._sync_target = (0, 0)
-        """What the sync under way will have kept: position, and byte of the stream."""
+        """The position and replication offset that the running fsync will make durable."""
         self._sync_started_ms = 0
         self._sync_is_late = False
-        """A sync has taken too long. Replies wait for the disk, until that has all that was handed over by then."""
+        """An fsync took too long. Replies wait until everything appended up to that moment is fsynced."""
         self._late_until = self._late_offset = 0
         self._last_retry_ms = 0
         self._sync_requested_until = 0
-        """Up to where somebody wants it to be synced."""
+        """The position up to which `request_sync` asked for an fsync."""
         self._shutting_down = False
         self._base_is_missing = False
         self._safe_before_reset = 0, 0
         self._waiters: deque[tuple[int, Callable[[], None]]] = deque()
 
-    # What is kept -------------------------------------------------------------------------------------------------
+    # Holding replies --------------------------------------------------------------------------------------------------
 
     def _safe_point(self) -> tuple[int, int]:
-        """Up to where everything may be acknowledged, and up to which byte of the stream writes are or may be."""
+        """Return the position up to which data is safe, and the replication offset up to which writes
+        may be acknowledged.
+        """
         if self._base_is_missing:
             return self._safe_before_reset
         if self.policy == "always":
@@ -167,82 +177,85 @@ class AofWriter:
 
     @property
     def safe_position(self) -> int:
-        """Up to where everything may be acknowledged."""
+        """The position up to which appended data may be acknowledged under the current policy."""
         return self._safe_point()[0]
 
     def is_holding_replies(self) -> bool:
-        """Whether replies have to wait, of clients that this `concerns`."""
+        """Return whether some appended data is not yet safe, so that replies must wait (see `must_hold_client`)."""
         return self.gates_replies and self.safe_position < self.appended
 
     def must_hold_client(self, client: Client) -> bool:
-        """Whether a client waits while others do. All do, so that nobody sees what may be gone. But while nothing can be
-        written that may take long, and no write is let in: then only those wait who have written what is not kept."""
+        """Return whether `client` is among those whose replies are held.
+
+        Normally all clients are, so that none sees data that could be lost. A disk error may last long, and new writes
+        are refused meanwhile, so then only clients with an unsafe write of their own are held.
+        """
         return not self.error or client.write_offset > self._safe_point()[1]
 
     def call_when_safe(self, action: Callable[[], None]) -> None:
-        """Call `action` when all that was handed over so far may be acknowledged."""
+        """Call `action` once everything appended so far may be acknowledged."""
         self._waiters.append((self.appended, action))
 
     def release_waiters(self) -> None:
-        """Let those go whose time has come."""
+        """Run the `call_when_safe` callbacks whose data has become safe."""
         while self._waiters and (not self.gates_replies or self._waiters[0][0] <= self.safe_position):
             self._waiters.popleft()[1]()
 
     @property
     def queued(self) -> int:
-        """Bytes that are not in the file."""
+        """The number of bytes appended but not yet written."""
         return self.appended - self.written
 
     @property
     def is_syncing(self) -> bool:
-        """Whether a sync is under way."""
+        """Whether an fsync is in progress."""
         return self._sync_job is not None
 
     # Files --------------------------------------------------------------------------------------------------------
 
     def start(self, file: IncrementFile, offset: int) -> None:
-        """Append to this file. The disk has all that there is, up to this byte of the replication stream."""
+        """Start appending to `file`. Everything up to replication offset `offset` is taken to be on disk."""
         self._file = file
         self.written = self.synced = self.appended
         self._appended_offset = self._written_offset = self.synced_offset = offset
         self._sync_is_late = False
 
     def switch_file(self, file: IncrementFile | None) -> None:
-        """What is handed over from now on goes into this file (None: nowhere), when the disk has all of the one before."""
+        """Send later appends to `file` (None: nowhere). The switch happens once the current file is fully fsynced."""
         self._queue.append((file, self._appended_offset))
         self.flush()
 
     def start_without_base(self, file: IncrementFile, offset: int) -> None:
-        """Append to this file. All that was before will be in a base that is still to be written (`complete`)."""
-        kept = self._safe_point()
+        """Start appending to `file` while its base is still being written. No new data is safe until `on_base_written`."""
+        safe_point = self._safe_point()
         self._close_files()
-        self._safe_before_reset, self._base_is_missing = kept, True
+        self._safe_before_reset, self._base_is_missing = safe_point, True
         self.start(file, offset)
 
     def on_base_written(self) -> None:
-        """The base is there: with it the files have everything."""
+        """Clear any error and release held replies, because the new base has made the AOF complete."""
         self._base_is_missing = self.needs_new_base = False
         self._clear_error()
         self.flush()
         self.release_waiters()
 
     def discard(self) -> None:
-        """The data has changed by other ways than this file's: what is handed over concerns nobody until `begin_anew`."""
+        """Close the files and drop queued data. Nothing more is written until `start_without_base`."""
         self._safe_before_reset = self._safe_point()
         self._close_files()
         self._base_is_missing = True
 
     def discard_and_require_base(self) -> None:
-        """Too much waits for the disk. What waits is dropped, and the file needs a new base."""
+        """Drop the queue because it has grown too large, and mark the AOF as needing a new base."""
         self.discard()
         self.needs_new_base = True
 
     def _close_files(self) -> None:
-        """Of all that are open, and of what threads still do with them."""
-        files = [self._file, *(one[0] for one in self._queue if isinstance(one, tuple))]
-        for work in (self._write_job, self._sync_job):
-            if work is not None:
-                work.handled = True
+        """Close all files, drop the queue, and ignore the results of running thread jobs."""
+        files = [self._file, *(item[0] for item in self._queue if isinstance(item, tuple))]
+        for job in (self._write_job, self._sync_job):
+            if job is not None:
+                job.handled = True
         self._write_job = self._sync_job = self._file = None
         self._queue.clear()
         for file in files:
@@ -253,26 +266,26 @@ class AofWriter:
     # Appending ----------------------------------------------------------------------------------------------------
 
     def append(self, data: bytes, offset: int) -> None:
-        """Hand over whole requests, which end at this byte of the replication stream."""
+        """Queue `data`, which holds complete requests and ends at replication offset `offset`."""
         self.appended += len(data)
         self._queue.append(data)
         self._appended_offset = offset
 
     def flush(self) -> None:
-        """Write what was handed over, and sync it if that is wanted at once."""
+        """Write the queued data, and start an fsync if the policy or `request_sync` calls for one."""
         if self._shutting_down:
             return
         while self._queue and self._write_job is None and not self.error and self._file is not None:
             if isinstance(self._queue[0], tuple):
-                self.start_sync()  # Its end goes on with the next file.
+                self.start_sync()  # A file switch is next. It happens when this fsync completes.
                 return
             if self._sync_job is not None:
-                if self.policy != "always":  # Else one sync is for all that comes meanwhile.
+                if self.policy != "always":  # With `always`, the next write and fsync cover all that arrives meanwhile.
                     self._write_job = self._start_job(self._dequeue_data(), self._on_write_done)
                 return
-            data, began_ms = self._dequeue_data(), self._io.monotonic_ms()
+            data, started_ms = self._dequeue_data(), self._io.monotonic_ms()
             self._record_write(data, *self._file.write(data))
-            self._record_latency("aof-write", self._io.monotonic_ms() - began_ms)
+            self._record_latency("aof-write", self._io.monotonic_ms() - started_ms)
         if (
             (self.policy == "always" or self.synced < self._sync_requested_until)
             and self.synced < self.written
@@ -281,7 +294,7 @@ class AofWriter:
             self.start_sync()
 
     def _dequeue_data(self) -> bytes:
-        """All that is for the file of now."""
+        """Remove and return all queued data up to the next file switch."""
         parts: list[bytes] = []
         while self._queue and isinstance(data := self._queue[0], bytes):
             parts.append(data)
@@ -290,63 +303,69 @@ class AofWriter:
         self._dequeued_offset = following[1] if isinstance(following, tuple) else self._appended_offset
         return parts[0] if len(parts) == 1 else b"".join(parts)
 
-    def _start_job(self, data: bytes | None, then: Callable[[_DiskJob], None]) -> _DiskJob:
+    def _start_job(self, data: bytes | None, on_done: Callable[[_DiskJob], None]) -> _DiskJob:
+        """Write `data` in a thread, or fsync if it is None. Call `on_done` with the job afterwards,
+        unless it was handled.
+        """
         assert self._file is not None
-        work = _DiskJob(self._file, data)
-        work.file.active_jobs += 1
+        job = _DiskJob(self._file, data)
+        job.file.active_jobs += 1
 
-        def ended() -> None:
-            work.file.on_job_done()
-            if not work.handled:
-                then(work)
+        def on_thread_done() -> None:
+            job.file.on_job_done()
+            if not job.handled:
+                on_done(job)
 
-        self._io.run_in_thread(work, ended)
-        return work
+        self._io.run_in_thread(job, on_thread_done)
+        return job
 
-    def _on_write_done(self, work: _DiskJob) -> None:
-        work.handled = True
+    def _on_write_done(self, job: _DiskJob) -> None:
+        """Handle the result of a write that ran in a thread."""
+        job.handled = True
         self._write_job = None
-        self._record_write(work.data or b"", work.bytes_written, work.error)
+        self._record_write(job.data or b"", job.bytes_written, job.error)
         self.flush()
         self.release_waiters()
 
-    def _record_write(self, data: bytes, done: int, error: OSError | None) -> None:
-        self.written += done
+    def _record_write(self, data: bytes, written: int, error: OSError | None) -> None:
+        """Account for a write of `data` that stored `written` bytes. After an error, queue the rest again."""
+        self.written += written
         if error is not None:
-            self._queue.appendleft(data[done:])
+            self._queue.appendleft(data[written:])
             self._record_error(error, "written")
             return
         self._written_offset = self._dequeued_offset
         if self.error and not self._base_is_missing:
             self._clear_error()
 
-    # Syncing ------------------------------------------------------------------------------------------------------
+    # Fsync ------------------------------------------------------------------------------------------------------------
 
     def request_sync(self) -> None:
-        """Sync all that was handed over so far, whatever the policy."""
+        """Fsync everything appended so far, regardless of the policy."""
         self._sync_requested_until = self.appended
         self.flush()
 
     def start_sync(self) -> None:
-        """Begin to sync what the file has, unless that goes on already."""
+        """Start an fsync in a thread, unless one is running or the AOF needs a new base."""
         if self._sync_job is None and self._file is not None and not self.needs_new_base:
             self._sync_started_ms = self._io.monotonic_ms()
             self._sync_target = self.written, self._written_offset
             self._sync_job = self._start_job(None, self._on_sync_done)
 
-    def _on_sync_done(self, work: _DiskJob) -> None:
-        work.handled = True
+    def _on_sync_done(self, job: _DiskJob) -> None:
+        """Handle the result of an fsync: advance the synced position, switch files if due, and release held replies."""
+        job.handled = True
         self._sync_job = None
         if self.policy == "always":
             self._record_latency("aof-fsync-always", self._io.monotonic_ms() - self._sync_started_ms)
-        if work.error is not None:
+        if job.error is not None:
             self.needs_new_base = True
-            self._record_error(work.error, "synced")
+            self._record_error(job.error, "synced")
             return
         self.synced, self.synced_offset = self._sync_target
         self._sync_is_late = self._sync_is_late and self.synced < self._late_until
         if self._write_job is None and self.synced == self.written and self._queue and isinstance(self._queue[0], tuple):
-            work.file.close()
+            job.file.close()
             self._file = self._queue[0][0]
             self._queue.popleft()
         self.flush()
@@ -357,7 +376,7 @@ class AofWriter:
         self.release_waiters()
 
     def tick(self, now_ms: int) -> None:
-        """Ten times a second: sync what is due, and try again what has failed."""
+        """Start a due fsync, detect a slow one, and retry a failed write. Called ten times a second."""
         if (
             self.error
             and not self.needs_new_base
@@ -380,7 +399,10 @@ class AofWriter:
         self.release_waiters()
 
     def flush_blocking(self) -> None:
-        """Write and sync all there is while everybody waits, since the node ends. OSError."""
+        """Write and fsync everything, blocking until done. Used at shutdown.
+
+        Raises: OSError if the disk fails.
+        """
         self._shutting_down = True
         try:
             self._write_and_sync_all()
@@ -389,41 +411,44 @@ class AofWriter:
         self.release_waiters()
 
     def _write_and_sync_all(self) -> None:
-        for work, then in ((self._write_job, self._on_write_done), (self._sync_job, self._on_sync_done)):
-            if work is not None:
-                work.ended.wait()
-                then(work)
+        """Wait for running thread jobs, then write and fsync the queue, file by file."""
+        for job, on_done in ((self._write_job, self._on_write_done), (self._sync_job, self._on_sync_done)):
+            if job is not None:
+                job.ended.wait()
+                on_done(job)
         while self._file is not None:
             data = self._dequeue_data()
-            done, error = self._file.write(data)
-            self._record_write(data, done, error)
+            written, error = self._file.write(data)
+            self._record_write(data, written, error)
             if error is not None:
                 raise error
             self._file.sync()
             self.synced, self.synced_offset = self.written, self._written_offset
             if not self._queue:
                 break
-            following = self._queue.popleft()
-            assert isinstance(following, tuple)
+            switch = self._queue.popleft()
+            assert isinstance(switch, tuple)
             self._file.close()
-            self._file = following[0]
+            self._file = switch[0]
 
     # Errors -------------------------------------------------------------------------------------------------------
 
-    def _record_error(self, error: OSError, what: str) -> None:
-        """Nothing that comes is acknowledged until it is kept, and no write is let in."""
+    def _record_error(self, error: OSError, action: str) -> None:
+        """Enter the error state, in which writes are refused. `action` is "written" or "synced", for the log."""
         if not self.error:
-            log.critical("The append-only file can't be %s: %s. Writes are refused until it can.", what, error.strerror)
+            log.critical("The append-only file can't be %s: %s. Writes are refused until it can.", action, error.strerror)
         self.error = error.strerror or str(error)
         self._on_change()
 
     def _retry_write(self) -> None:
+        """Write the queued data again after an error, if no thread job is running."""
         if self._write_job is None and self._sync_job is None and self._file is not None and self._queue:
             data = self._dequeue_data()
             self._record_write(data, *self._file.write(data))
             self.flush()
 
     def _clear_error(self) -> None:
+        """Leave the error state, so that writes are accepted again."""
         if self.error:
             log.warning("The append-only file can be written again: writes are let in.")
         self.error = ""

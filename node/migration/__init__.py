@@ -1,1 +1,5 @@
-"""Atomic slot migration on a node: what `cluster/migration.py` decides, done to the data. `jobs.py` is where to begin."""
+"""Slot and key migration on a node.
+
+Start with `jobs.py`, which applies the decisions of `cluster/migration.py` to the data. MIGRATE is in
+`key_migration.py`.
+"""

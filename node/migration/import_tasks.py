@@ -1,7 +1,7 @@
-"""CLUSTER MIGRATION IMPORT as Redis 8.4 has it: asked of the target, which tells the source to migrate. No I/O.
+"""CLUSTER MIGRATION IMPORT as in Redis 8.4: sent to the target, which asks the source to migrate. No I/O.
 
-A task is what the caller was promised; the job that the source then begins does the work. Both sides' jobs are shown as
-tasks, in Redis's words.
+A task is the handle that the caller gets; the work is done by the job that the source then starts. Jobs on both sides
+are reported as tasks, with Redis's state names.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ _STATES = {
 
 
 class ImportTask(Struct, eq=False):
-    """What a caller of IMPORT was promised. Times are those of the jobs' clock; state: until there is a job."""
+    """One IMPORT request. Times use the jobs' clock. `state` is reported only until there is a `job`."""
 
     id: str
     source: NodeId
@@ -57,7 +57,7 @@ class ImportTask(Struct, eq=False):
 
 
 class ImportTasks:
-    """The tasks that were asked for here, the newest first."""
+    """The import tasks requested on this node, newest first."""
 
     def __init__(self, node: Node, migrations: SlotMigrations) -> None:
         self._node = node
@@ -65,31 +65,31 @@ class ImportTasks:
         self._tasks: list[ImportTask] = []
 
     def create(self, source: NodeId, ranges: Sequence[SlotRange]) -> str:
-        """Have these slots of another node brought here. Returns the task's id."""
+        """Ask `source` to migrate `ranges` to this node, and return the new task's ID."""
         migrations = self._migrations
         task = ImportTask(random_id(self._node.random), source, tuple(ranges), migrations.clock_ms())
         self._tasks.insert(0, task)
         del self._tasks[self._node.config.cluster_slot_migration_log_max_len + 1 :]
 
-        def done(error: str) -> None:
+        def on_reply(error: str) -> None:
             if error and task.job is None and task.state == "connecting":
                 self._finish_task(task, "failed", error)
 
         if migrations.network is None:
-            done("this node has no network")
+            on_reply("this node has no network")
         else:
-            migrations.network.request_export(source, ranges, done)
+            migrations.network.request_export(source, ranges, on_reply)
         return task.id
 
     def on_job_started(self, job: ImportJob) -> None:
-        """The source has begun: whose task is that?"""
+        """Attach `job` to the waiting task with the same source and ranges, if there is one."""
         for task in self._tasks:
             if task.state == "connecting" and task.source == job.source and task.ranges == job.ranges:
                 task.job, task.state = job, "running"
                 return
 
     def on_job_ended(self, job: MigrationJob) -> None:
-        """A job is over."""
+        """Finish the task that `job` belongs to, if there is one."""
         for task in self._tasks:
             if task.job is job:
                 self._finish_task(task, _STATES[job.stage], job.message)
@@ -99,36 +99,37 @@ class ImportTasks:
 
     @property
     def has_unstarted_task(self) -> bool:
-        """Whether a task has not even begun."""
+        """Whether some task is still waiting for its source to start the job."""
         return any(task.state == "connecting" for task in self._tasks)
 
-    def cancel(self, wanted: str | None) -> int:
-        """CANCEL ID, or ALL (None). Returns how many there were to cancel."""
+    def cancel(self, task_id: str | None) -> int:
+        """Cancel the task or job with ID `task_id`, or all if it is None. Return the number cancelled."""
         migrations, count = self._migrations, 0
-        ours = {id(task.job): task.id for task in self._tasks if task.job is not None}
+        task_id_by_job = {id(task.job): task.id for task in self._tasks if task.job is not None}
         for task in self._tasks:
-            if task.state == "connecting" and wanted in (None, task.id):
+            if task.state == "connecting" and task_id in (None, task.id):
                 self._finish_task(task, "canceled", "user request")
                 count += 1
         for job in list(migrations.jobs):
-            if job.in_progress and wanted in (None, job.name, ours.get(id(job))):
+            if job.in_progress and task_id in (None, job.name, task_id_by_job.get(id(job))):
                 migrations.step(job, migration.CancelRequested())
                 count += job.stage in FINAL_STAGES or job.stage is Stage.CLEANING_UP
         return count
 
-    def status(self, wanted: str | None) -> list[Reply]:
-        """STATUS ID, or ALL (None)."""
-        ours = {id(task.job): task for task in self._tasks if task.job is not None}
-        found: list[Reply] = [
-            self._format_status(task, None) for task in self._tasks if task.job is None and wanted in (None, task.id)
+    def status(self, task_id: str | None) -> list[Reply]:
+        """Return the CLUSTER MIGRATION STATUS entries for `task_id`, or for all tasks and jobs if it is None."""
+        task_by_job = {id(task.job): task for task in self._tasks if task.job is not None}
+        entries: list[Reply] = [
+            self._format_status(task, None) for task in self._tasks if task.job is None and task_id in (None, task.id)
         ]
         for job in self._migrations.jobs:
-            task = ours.get(id(job))
-            if wanted in (None, job.name, None if task is None else task.id) and not getattr(job, "tracking", False):
-                found.append(self._format_status(task, job))
-        return found
+            task = task_by_job.get(id(job))
+            if task_id in (None, job.name, None if task is None else task.id) and not getattr(job, "tracking", False):
+                entries.append(self._format_status(task, job))
+        return entries
 
     def _format_status(self, task: ImportTask | None, job: MigrationJob | None) -> dict[bytes, Reply]:
+        """Return the STATUS entry for a task, a job, or a task together with its job."""
         migrations, cluster = self._migrations, self._node.cluster
         assert cluster is not None and (task is not None or job is not None)
         if job is None:
@@ -140,8 +141,8 @@ class ImportTasks:
             source, dest, ranges, error = job.source, job.target, job.ranges, job.message
             created_ms = job.created_ms if task is None else task.created_ms
             ended_ms = job.updated_ms if job.stage in FINAL_STAGES else 0
-            taken = "takeover" if isinstance(job, ImportJob) else "stream-eof"
-            state = _STATES.get(job.stage, taken)
+            default_state = "takeover" if isinstance(job, ImportJob) else "stream-eof"
+            state = _STATES.get(job.stage, default_state)
             pause_ms = job.paused_ms if isinstance(job, ExportJob) and job.stage is Stage.SUCCESS else 0
         return {
             b"id": (task.id if task is not None else job.name if job is not None else "").encode(),

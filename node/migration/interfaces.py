@@ -1,4 +1,4 @@
-"""What lies above migration, as far as it is used here. For type checkers only: see `node/engine/above.py`."""
+"""What migration needs from the layers above it. For type checkers only: see `node/engine/interfaces.py`."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from hashslot.node.replication.state import Replication
 
 
 class Node(interfaces.Node, Protocol):
-    """The node that slots leave, or come to."""
+    """The node that exports or imports slots."""
 
     replication: Replication
     watches: TransactionManager

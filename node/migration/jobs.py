@@ -1,7 +1,8 @@
-"""All slot migrations of a node, in both directions: what their machines decide is done to data, clients and replicas here.
+"""A node's atomic slot migrations: applies the effects of their state machines to data, clients and replicas.
 
-No socket: `net/migration_link.py` gives an export its connection, and an import is a client that the source has made. A node
-that is a replica has imports too, which say what its primary is doing, so that it hides the same slots.
+There are no sockets here. `net/migration_link.py` provides the connection of an export, and an import uses the client
+connection that the source opened. A replica has import jobs too: they track its primary's imports, so that it hides the
+same slots.
 """
 
 from __future__ import annotations
@@ -48,98 +49,103 @@ _LEVELS = {
     Level.WARNING: logging.WARNING,
 }
 _PAUSE_FACTOR = 2
-"""Writes are kept out for so many times the cluster's manual failover timeout at most, before permission is given."""
+"""Before the handover is granted, writes are paused for at most this multiple of cluster-manual-failover-timeout."""
 
 
-def encode_syncslots(word: str) -> bytes:
-    """A word as it goes over the connection."""
-    return resp.encode_request([b"CLUSTER", b"SYNCSLOTS", word.encode()])
+def encode_syncslots(subcommand: str) -> bytes:
+    """Encode the request `CLUSTER SYNCSLOTS <subcommand>`."""
+    return resp.encode_request([b"CLUSTER", b"SYNCSLOTS", subcommand.encode()])
 
 
 class MigrationNetwork(Protocol):
-    """Makes connections, as `link.Links` does; without one nothing can be reached."""
+    """Opens the connections that slot migration needs. Implemented in `net/migration_link.py`."""
 
     def connect_to_target(self, job: ExportJob) -> None:
-        """Connect an export to its target: then `Migrations.linked`, or an event that says why not."""
+        """Connect an export to its target, then call `SlotMigrations.on_export_connected` or give the
+        job a failure event.
+        """
 
     def adopt_import_connection(self, client_id: int) -> None:
-        """This client is the source of an import: let its connection not take more than its share of the loop."""
+        """Limit the event-loop time that this client, the source of an import, may use."""
 
     def query_target(self, job: ExportJob) -> None:
-        """Find out from the target what became of the job, and tell with the event Answer."""
+        """Query the target for the outcome of `job`, and give the answer to the job as an event."""
 
     def request_export(self, source: NodeId, ranges: Sequence[SlotRange], done: Callable[[str], None]) -> None:
-        """Tell another node to migrate slots to this one. done: with its error, or ""."""
+        """Ask `source` to migrate `ranges` to this node. The callback receives its error, or ""."""
 
     def request_failover(self, replica: NodeId, done: Callable[[str], None]) -> None:
-        """Tell a replica of this node to take its place. done: the same."""
+        """Ask a replica of this node to fail over. The callback receives its error, or ""."""
 
 
 class SlotMigrations:
-    """The jobs, the newest first. `held`: slots whose writers have to wait, and for how many reasons each."""
+    """All slot migration jobs of a node, newest first.
+
+    `paused_slots` maps each slot whose writes must wait to the number of reasons for the pause.
+    """
 
     def __init__(self, node: Node) -> None:
         self._node = node
         self.jobs: list[MigrationJob] = []
         self.paused_slots: dict[int, int] = {}
         self.slow_path_slots = bytearray(SLOT_COUNT)
-        """One byte a slot: 1 where requests are not for the native engine while `Unusual.EXPORTING` is on."""
+        """One byte per slot: 1 if the native engine must leave the slot's requests to Python while an export is active."""
         self.cleaner = SlotCleaner(node)
         self.tasks = ImportTasks(node, self)
         self.network: MigrationNetwork | None = None
         self.clock_ms: Callable[[], int] = lambda: node.now_ms
-        """A clock that only goes forwards; jobs know no other."""
+        """The monotonic clock on which all job times are based."""
         self.import_bytes = self.export_bytes = 0
-        """All that went over the connections (INFO stats)."""
+        """Total bytes transferred over migration connections (INFO stats)."""
         self._senders: dict[ExportJob, ExportSender] = {}
         self._imports_by_client: dict[int, ImportJob] = {}
         self._client_seen_ms: dict[int, int] = {}
         self._has_postponed_clients = False
         self._reserved_epochs: dict[MigrationJob, int] = {}
-        """Reserved for imports."""
+        """The config epoch reserved for each import."""
         self._polled_ms: dict[MigrationJob, int] = {}
-        """When everybody was first asked for a job's sake since something made all earlier answers old."""
+        """When each job first polled the cluster since the last event that made earlier answers stale."""
 
-    # Asking -------------------------------------------------------------------------------------------------------
+    # Queries ----------------------------------------------------------------------------------------------------------
 
     @property
     def is_exporting(self) -> bool:
-        """Whether changes of some slots go to another node too."""
+        """Whether writes to some slots are being forwarded to another node."""
         return bool(self._senders)
 
     def active_jobs(self, kind: type[MigrationJob]) -> list[MigrationJob]:
-        """Jobs of one side that are not over."""
+        """Return the unfinished jobs of type `kind` (exports or imports)."""
         return [job for job in self.jobs if type(job) is kind and job.stage not in FINAL_STAGES]
 
     @property
     def exporting_bitmap(self) -> int:
-        """The slots that are on their way to another node as a whole, as bits."""
+        """The slots that are being exported, as a bitmap."""
         bits = 0
         for job in self.active_jobs(ExportJob) if self._senders else ():
             bits |= job.bits
         return bits
 
     def find_migrating_slot(self, kind: type[MigrationJob], slots: Sequence[int]) -> int | None:
-        """One of these slots that is on the move already; None when none is."""
+        """Return the first of `slots` that an unfinished job of type `kind` is migrating, or None."""
         moving = {slot for job in self.active_jobs(kind) for slot in job.slots}
         return next((slot for slot in slots if slot in moving), None)
 
     def get_sender(self, job: MigrationJob) -> ExportSender | None:
-        """What still goes out for an export."""
+        """Return the sender of `job` if it is a connected export, otherwise None."""
         return self._senders.get(job) if isinstance(job, ExportJob) else None
 
     def get_import(self, client: Client) -> ImportJob | None:
-        """The import that this client is the source's end of."""
+        """Return the import whose source is connected as `client`, or None."""
         return self._imports_by_client.get(client.id)
 
     def to_unix_ms(self, at_ms: int) -> int:
-        """A job's time as unix ms."""
+        """Convert a time on the jobs' monotonic clock to Unix milliseconds."""
         return self._node.now_ms - (self.clock_ms() - at_ms)
 
-    # Beginning ----------------------------------------------------------------------------------------------------
+    # Starting jobs ----------------------------------------------------------------------------------------------------
 
     def start_export(self, target: NodeId, ranges: Sequence[SlotRange]) -> ExportJob:
-        """Give slots, which are all this node's, to another."""
+        """Start migrating `ranges`, all of which this node owns, to `target`. Return the new job."""
         node, cluster = self._node, self._node.cluster
         assert cluster is not None
         config = node.config
@@ -161,15 +167,17 @@ class SlotMigrations:
         return job
 
     def resume_after_restart(self) -> None:
-        """This node has just started: of what it had granted or taken before it ended it must find out what came."""
+        """Recreate the jobs whose handover was granted or accepted before a restart, so that they learn the outcome."""
         cluster = self._node.cluster
         if cluster is None:
             return
         for grant in cluster.slotmap.accepted_grants.values():
-            taken = ImportJob.from_saved_grant(grant, cluster.myself.id, self.clock_ms(), cluster.myself.config_epoch)
-            self._add_job(taken)
-            self._node.databases[0].hidden.update(taken.slots)
-            log.log(NOTICE, "Slot migration %s had hardly ended: its source is asked who has the slots.", taken.display_name)
+            import_job = ImportJob.from_saved_grant(grant, cluster.myself.id, self.clock_ms(), cluster.myself.config_epoch)
+            self._add_job(import_job)
+            self._node.databases[0].hidden.update(import_job.slots)
+            log.log(
+                NOTICE, "Slot migration %s had hardly ended: its source is asked who has the slots.", import_job.display_name
+            )
         for grant in cluster.slotmap.grants.values():
             job = ExportJob.from_saved_grant(grant, cluster.myself.id, self.clock_ms())
             self._add_job(job)
@@ -177,12 +185,15 @@ class SlotMigrations:
             log.log(NOTICE, "Slot migration %s had been granted: its slots wait until its end is known.", job.display_name)
 
     def start_import(self, client: Client, name: str, source: NodeId | None, ranges: Sequence[SlotRange]) -> None:
-        """CLUSTER SYNCSLOTS ESTABLISH: take slots from that source. From our primary's stream: it does, so hide them."""
+        """Start importing `ranges` from `source` (CLUSTER SYNCSLOTS ESTABLISH).
+
+        If `client` is this node's primary, the job only tracks the primary's import and hides the slots.
+        """
         node, cluster = self._node, self._node.cluster
         assert cluster is not None
         tracking = client.is_primary
         if tracking and any(job.name == name and job.stage not in FINAL_STAGES for job in self.jobs):
-            return  # Told again for another replica's sake (`tell_again`).
+            return  # Repeated for another replica (`propagate_active_imports`).
         target = cluster.shard_primary(cluster.myself).id
         job = ImportJob(
             name,
@@ -198,25 +209,26 @@ class SlotMigrations:
         database = node.databases[0]
         if not tracking:
             self.cleaner.finish_slots(job.slots)
-            self.cleaner.clean_slots(slot for slot in job.slots if database.slots[slot])  # What nobody owns here.
+            self.cleaner.clean_slots(slot for slot in job.slots if database.slots[slot])  # Stray keys in unowned slots.
             self.cleaner.finish_slots(job.slots)
             self._attach_source_client(client, job)
             self.tasks.on_job_started(job)
         database.hidden.update(job.slots)
 
     def _attach_source_client(self, client: Client, job: ImportJob) -> None:
-        """From now on this client speaks for the source: it is obeyed, and gets no replies."""
+        """Make `client` the source connection of `job`. Its commands are applied like a primary's, without replies."""
         self._imports_by_client[client.id] = job
         client.mark_as_primary()
 
-        def swallow(value: resp.Reply) -> bytes:
+        def discard_reply(value: resp.Reply) -> bytes:
+            """Drop a reply. An error reply fails the import."""
             if isinstance(value, CommandError):
                 log.warning("Slot migration %s: a command failed: %s", job.display_name, value.text)
-                why = "Failed to process command during slot migration. Check logs for more information"
-                self.step(job, migration.JobFailure(why))
+                reason = "Failed to process command during slot migration. Check logs for more information"
+                self.step(job, migration.JobFailure(reason))
             return b""
 
-        client.encode = swallow
+        client.encode = discard_reply
         if self.network is not None:
             self.network.adopt_import_connection(client.id)
 
@@ -225,85 +237,89 @@ class SlotMigrations:
         self._trim_log()
 
     def _trim_log(self) -> None:
-        most = self._node.config.cluster_slot_migration_log_max_len
-        over = len(self.jobs) - most
+        """Forget the oldest finished jobs beyond `cluster-slot-migration-log-max-len`."""
+        limit = self._node.config.cluster_slot_migration_log_max_len
+        excess = len(self.jobs) - limit
         for job in reversed(self.jobs[:]):
-            if over > 0 and job.stage in FINAL_STAGES:
+            if excess > 0 and job.stage in FINAL_STAGES:
                 self.jobs.remove(job)
-                over -= 1
+                excess -= 1
 
     # Events -------------------------------------------------------------------------------------------------------
 
     def step(self, job: MigrationJob, event: Event) -> None:
-        """Feed one job an event and do what it says."""
+        """Feed `event` to the state machine of `job`, and apply the resulting effects."""
         for effect in job.step(event, self.clock_ms()):
             self._apply_effect(job, effect)
 
     def cancel(self, jobs: Sequence[MigrationJob]) -> None:
-        """Somebody does not want these any more."""
+        """Send a cancel event to each of `jobs`."""
         for job in jobs:
             self.step(job, migration.CancelRequested())
 
     def on_primary_finished_import(self, job: ImportJob, stage: Stage, message: str) -> None:
-        """On a replica: the primary tells how its import has ended."""
+        """On a replica, end the tracking `job` with the outcome that the primary reported."""
         if job.tracking and job.stage not in FINAL_STAGES:
             for effect in job.finish_on_replica(stage, message, self.clock_ms()):
                 self._apply_effect(job, effect)
 
     def propagate_active_imports(self) -> None:
-        """A replica begins a full sync: what it gets has keys that nobody may see yet, so tell it of the imports."""
+        """Propagate ESTABLISH for each active import, so that a replica that starts a full sync hides the imported keys."""
         node = self._node
         if node.slow_path_flags & SlowPathFlags.REPLICA:
             return
         for job in reversed(self.active_jobs(ImportJob)):
-            slots = [b"%d" % slot for one in job.ranges for slot in one]
-            words = [b"SOURCE", job.source.encode(), b"NAME", job.name.encode(), b"SLOTSRANGE", *slots]
-            node.propagate(node.databases[0], [b"CLUSTER", b"SYNCSLOTS", b"ESTABLISH", *words])
+            slots = [b"%d" % slot for slot_range in job.ranges for slot in slot_range]
+            args = [b"SOURCE", job.source.encode(), b"NAME", job.name.encode(), b"SLOTSRANGE", *slots]
+            node.propagate(node.databases[0], [b"CLUSTER", b"SYNCSLOTS", b"ESTABLISH", *args])
 
     def on_full_sync(self) -> None:
-        """On a replica: all data is new. What the primary is importing now it tells anew."""
+        """On a replica, fail all tracked imports after a full sync. The primary announces its current imports again."""
         for job in self.active_jobs(ImportJob):
             assert isinstance(job, ImportJob)
             self.on_primary_finished_import(job, Stage.FAILED, "Full resynchronization occurred")
 
-    def on_source_message(self, client: Client, word: SyncSlotsMessage) -> None:
-        """The source of an import says something."""
+    def on_source_message(self, client: Client, message: SyncSlotsMessage) -> None:
+        """Pass a CLUSTER SYNCSLOTS message from the source `client` to its import job."""
         job = self._imports_by_client[client.id]
-        self.step(job, migration.PeerMessage(word))
+        self.step(job, migration.PeerMessage(message))
 
     def on_client_closed(self, client: Client) -> None:
-        """A connection is down; it may have been a source's."""
+        """Fail the import, if any, whose source connection `client` was."""
         job = self._imports_by_client.pop(client.id, None)
         self._client_seen_ms.pop(client.id, None)
         if job is not None:
-            why = "Connection lost to source. Check CLUSTER GETSLOTMIGRATIONS on the source node for more information."
-            self.step(job, migration.JobFailure(why, connection_lost=True))
+            reason = "Connection lost to source. Check CLUSTER GETSLOTMIGRATIONS on the source node for more information."
+            self.step(job, migration.JobFailure(reason, connection_lost=True))
 
     def on_flush(self) -> None:
-        """All keys are about to go."""
+        """Fail all jobs in progress, because the dataset is about to be flushed."""
         for job in list(self.jobs):
             if job.in_progress:
                 self.step(job, migration.JobFailure("Data was flushed"))
 
     @property
     def is_polling(self) -> bool:
-        """Whether `owners_changed` is to be called at every word that comes over the bus."""
+        """Whether a job awaits answers from the cluster, so that `check_ownership` must run after every bus message."""
         return bool(self._polled_ms)
 
     def check_ownership(self) -> None:
-        """Slots, roles or what is believed of nodes may be other than before."""
+        """Show each unfinished job the current slot owners, and finish cleaning slots that this node owns or imports again.
+
+        Call this whenever slots, roles or node states may have changed.
+        """
         cluster = self._node.cluster
         if cluster is None or self._node.slow_path_flags & SlowPathFlags.LOADING:
             return
         if self.cleaner:
-            mine = cluster.slotmap.bits(cluster.myself.id) | slots_to_bits(cluster.slotmap.importing)
-            self.cleaner.finish_slots(bits_to_slots(mine & self.cleaner.slot_bitmap))
+            local_slots = cluster.slotmap.bits(cluster.myself.id) | slots_to_bits(cluster.slotmap.importing)
+            self.cleaner.finish_slots(bits_to_slots(local_slots & self.cleaner.slot_bitmap))
         for job in list(self.jobs):
             if job.stage not in FINAL_STAGES:
                 self.step(job, cluster.operations.ownership_status(job, self._polled_ms.get(job)))
 
     def tick(self) -> None:
-        """Ten times a second."""
+        """Record activity on import connections, and advance the timers of all jobs. Called ten times a second."""
         if not self.jobs:
             return
         now_ms = self.clock_ms()
@@ -313,13 +329,14 @@ class SlotMigrations:
                 self._client_seen_ms[client_id] = seen_ms
                 job.record_activity(now_ms)
         self.check_ownership()
-        for one in list(self.jobs):
-            self.step(one, migration.JobTick())
+        for any_job in list(self.jobs):
+            self.step(any_job, migration.JobTick())
         self._trim_log()
 
-    # Doing --------------------------------------------------------------------------------------------------------
+    # Effects ----------------------------------------------------------------------------------------------------------
 
     def _apply_effect(self, job: MigrationJob, effect: migration.Effect) -> None:
+        """Carry out one effect returned by the state machine of `job`."""
         if isinstance(effect, migration.JobLog):
             log.log(_LEVELS[effect.level], "%s", effect.text)
         elif isinstance(effect, migration.SendToPeer):
@@ -333,28 +350,31 @@ class SlotMigrations:
             self._apply_import_effect(job, effect)
 
     def _poll_cluster(self, job: MigrationJob) -> None:
+        """Ping the other nodes for their current view of the slots, and record when `job` first asked."""
         cluster = self._node.cluster
         assert cluster is not None
         now_ms = self._node.io.monotonic_ms()
         self._polled_ms.setdefault(job, now_ms)
         self._node.io.apply_effects(cluster.operations.ping_primaries(now_ms))
 
-    def _send_message(self, job: MigrationJob, word: SyncSlotsMessage) -> None:
+    def _send_message(self, job: MigrationJob, message: SyncSlotsMessage) -> None:
+        """Send a CLUSTER SYNCSLOTS message to the other side of `job`."""
         if isinstance(job, ExportJob):
             if (sender := self._senders.get(job)) is not None:
-                sender.send_now(encode_syncslots(word))
+                sender.send_now(encode_syncslots(message))
             return
-        for client_id, one in self._imports_by_client.items():
-            if one is job:
-                self._node.clients[client_id].send(encode_syncslots(word))
+        for client_id, import_job in self._imports_by_client.items():
+            if import_job is job:
+                self._node.clients[client_id].send(encode_syncslots(message))
 
     def on_export_connected(
         self, job: ExportJob, write: Callable[[bytes], None], unsent: Callable[[], int], close: Callable[[], None]
     ) -> None:
-        """An export has its connection: how to write to it, how much waits to leave, how to end it."""
+        """Create the sender of `job`. The callbacks write to its connection, count unsent bytes, and close it."""
         self._senders[job] = ExportSender(self._node, self, job, write, unsent, close)
 
     def _apply_export_effect(self, job: ExportJob, effect: JobAction) -> None:
+        """Carry out an effect that is specific to the source of a migration."""
         sender = self._senders.get(job)
         cluster = self._node.cluster
         assert cluster is not None
@@ -383,6 +403,7 @@ class SlotMigrations:
             self._on_job_ended(job)
 
     def _apply_import_effect(self, job: ImportJob, effect: JobAction) -> None:
+        """Carry out an effect that is specific to the target of a migration."""
         if effect is JobAction.SYNC_REPLICAS:
             self._wait_for_replicas(job)
         elif effect in (JobAction.PAUSE, JobAction.RESUME):
@@ -395,7 +416,7 @@ class SlotMigrations:
             self._node.databases[0].hidden.update(job.slots)
             self.cleaner.clean_slots(job.slots, lambda: self.step(job, migration.KeysRemoved()))
         elif effect is JobAction.DISCONNECT:
-            for client_id in [client_id for client_id, one in self._imports_by_client.items() if one is job]:
+            for client_id in [client_id for client_id, import_job in self._imports_by_client.items() if import_job is job]:
                 del self._imports_by_client[client_id]
                 if (client := self._node.clients.get(client_id)) is not None:
                     client.close()
@@ -409,12 +430,15 @@ class SlotMigrations:
             self._on_job_ended(job)
 
     def _on_job_ended(self, job: MigrationJob) -> None:
+        """Drop the bookkeeping for `job` and update its task."""
         self._reserved_epochs.pop(job, None)
         self._polled_ms.pop(job, None)
         self.tasks.on_job_ended(job)
 
     def _wait_for_replicas(self, job: ImportJob) -> None:
-        """Wait until the replicas have what has come, so that it outlives this node from the moment it is ours."""
+        """Wait (with a timeout) until the replicas have the imported data, so that it survives a failover after the
+        handover.
+        """
         node = self._node
         node.replication.flush()
         online = len(node.reply_gate.acknowledged)
@@ -429,6 +453,7 @@ class SlotMigrations:
         waiting.when_ready(lambda: self.step(job, migration.ReplicasSynced()))
 
     def _reserve_epoch(self, job: ImportJob) -> None:
+        """Reserve the config epoch under which `job` will claim its slots."""
         cluster = self._node.cluster
         assert cluster is not None
         self._polled_ms.pop(job, None)
@@ -436,6 +461,7 @@ class SlotMigrations:
         self._node.io.apply_effects(effects)
 
     def _claim_slots(self, job: ImportJob) -> None:
+        """Take ownership of the imported slots, make their keys visible, and notify the replicas."""
         cluster = self._node.cluster
         assert cluster is not None
         self._unhide_slots(job)
@@ -446,11 +472,15 @@ class SlotMigrations:
         self._propagate_finish(job, b"success")
 
     def _unhide_slots(self, job: ImportJob) -> None:
-        still = {slot for one in self.active_jobs(ImportJob) if one is not job for slot in one.slots}
-        self._node.databases[0].unhide_slots(slot for slot in job.slots if slot not in still and slot not in self.cleaner)
+        """Make the keys in the slots of `job` visible, except in slots that are still being imported or cleaned."""
+        still_importing = {slot for other in self.active_jobs(ImportJob) if other is not job for slot in other.slots}
+        self._node.databases[0].unhide_slots(
+            slot for slot in job.slots if slot not in still_importing and slot not in self.cleaner
+        )
         self._node.update_next_field_expiry()
 
     def _propagate_finish(self, job: ImportJob, state: bytes) -> None:
+        """Propagate CLUSTER SYNCSLOTS FINISH with the outcome `state` to the replicas."""
         node = self._node
         if node.slow_path_flags & SlowPathFlags.REPLICA:
             return
@@ -459,42 +489,42 @@ class SlotMigrations:
         node.propagate(node.databases[0], head + message)
         node.replication.flush()
 
-    # Holding writes -----------------------------------------------------------------------------------------------
+    # Pausing writes ---------------------------------------------------------------------------------------------------
 
-    def set_writes_paused(self, slots: Sequence[int], on: bool) -> None:
-        """Let requests that change these slots wait, or no longer."""
-        held = self.paused_slots
+    def set_writes_paused(self, slots: Sequence[int], paused: bool) -> None:
+        """Add or remove one reason to postpone writes to `slots`. Removing one lets postponed clients try again."""
+        pause_counts = self.paused_slots
         for slot in slots:
-            count = held.get(slot, 0) + (1 if on else -1)
+            count = pause_counts.get(slot, 0) + (1 if paused else -1)
             if count > 0:
-                held[slot] = count
+                pause_counts[slot] = count
             else:
-                held.pop(slot, None)
+                pause_counts.pop(slot, None)
         self._update_slow_path_slots(slots)
-        if not on and self._has_postponed_clients:
+        if not paused and self._has_postponed_clients:
             self._has_postponed_clients = False
             self._node.io.resume_clients()
             self._node.blocking.retry_all()
 
     def _update_slow_path_slots(self, slots: Iterable[int]) -> None:
-        """Whether changes of these slots concern this class may be another matter now."""
-        leaving = set[int]().union(*[job.slots for job in self._senders])
+        """Recompute which of `slots` need the slow path because they are being exported or are paused."""
+        exporting = set[int]().union(*[job.slots for job in self._senders])
         for slot in slots:
-            self.slow_path_slots[slot] = slot in leaving or slot in self.paused_slots
+            self.slow_path_slots[slot] = slot in exporting or slot in self.paused_slots
         self._node.set_slow_path_flag(SlowPathFlags.EXPORTING, bool(self._senders or self.paused_slots))
 
     def must_postpone(self, client: Client, command: Command, args: Args) -> bool:
-        """Whether this request has to wait: it may change a slot that is just being handed over."""
+        """Return whether the request must wait because it may modify a paused slot."""
         if not self.paused_slots or client.is_primary or client.is_replica:
             return False
         slot_of = self._node.databases[0].get_slot
-        held = may_modify_migrating_key(client, command, args, lambda key: slot_of(key) in self.paused_slots)
-        self._has_postponed_clients |= held
-        return held
+        postponed = may_modify_migrating_key(client, command, args, lambda key: slot_of(key) in self.paused_slots)
+        self._has_postponed_clients |= postponed
+        return postponed
 
-    # The stream ---------------------------------------------------------------------------------------------------
+    # Forwarding writes ------------------------------------------------------------------------------------------------
 
     def forward_write(self, slot: int, args: Args) -> None:
-        """A key of this slot was changed by this command."""
+        """Offer the command `args`, which modified a key in `slot`, to every export."""
         for sender in self._senders.values():
             sender.forward_write(slot, args)

@@ -1,8 +1,8 @@
-"""Big JSON documents as the commands that make them anew, in pieces, so that nobody waits while one is written or parsed.
+"""Encode a large JSON document as many small commands, so that neither writing nor parsing it blocks a server.
 
-A container is made empty, then filled: an array by JSON.ARRAPPEND, an object by JSON.MERGE with some members at a time. What
-is big or deep within it is filled in the same way, by its path. A merge patch can not say `null` (RFC 7396: it removes), so
-members with one are set one by one.
+Each container is created empty and then filled: an array with JSON.ARRAPPEND, an object with JSON.MERGE, several
+members at a time. Large or deep children are filled in the same way through their paths. A merge patch cannot express
+`null` (in RFC 7396 it deletes the member), so members that contain one are set individually.
 """
 
 from __future__ import annotations
@@ -18,12 +18,13 @@ _CHUNK_VALUES = 256
 
 
 def encode_document(key: bytes, root: Any) -> Iterator[bytes]:
-    """The encoded requests that make this document. It must not change until the last was taken."""
+    """Yield the encoded commands that recreate the document `root` at `key`. It must not change during iteration."""
     yield _encode_json_set(key, "$", _empty_if_container(root))
     yield from _fill_container(key, "$", root)
 
 
 def _empty_if_container(value: Any) -> Any:
+    """Return an empty container of the same type if `value` is an object or array, otherwise `value` itself."""
     return type(value)() if type(value) in _CONTAINERS else value
 
 
@@ -32,12 +33,13 @@ def _encode_json_set(key: bytes, path: str, value: Any) -> bytes:
 
 
 def _member_path(path: str, name: str) -> str:
+    """Return the JSONPath of the member `name` of the object at `path`."""
     escaped = name.replace("\\", "\\\\").replace('"', '\\"')
     return f'{path}["{escaped}"]'
 
 
 def _fill_container(key: bytes, path: str, container: Any) -> Iterator[bytes]:
-    """Put into an empty container what this one has."""
+    """Yield commands that copy the contents of `container` into the empty container at `path`."""
     if type(container) is dict:
         yield from _fill_object(key, path, container)
     elif type(container) is list:
@@ -45,43 +47,46 @@ def _fill_container(key: bytes, path: str, container: Any) -> Iterator[bytes]:
 
 
 def _fill_object(key: bytes, path: str, container: dict[str, Any]) -> Iterator[bytes]:
-    some: dict[str, Any] = {}
+    """Yield commands that add the members of `container` to the empty object at `path`."""
+    batch: dict[str, Any] = {}
     size = 0
-    for name, part in container.items():
-        count = count_values_up_to(part, _CHUNK_VALUES) if type(part) in _CONTAINERS else 1
+    for name, child in container.items():
+        count = count_values_up_to(child, _CHUNK_VALUES) if type(child) in _CONTAINERS else 1
         if count <= _CHUNK_VALUES:
-            some[name] = part
+            batch[name] = child
             size += count
         if size >= _CHUNK_VALUES or count > _CHUNK_VALUES:
-            yield from _encode_members(key, path, some)
-            some, size = {}, 0
+            yield from _encode_members(key, path, batch)
+            batch, size = {}, 0
         if count > _CHUNK_VALUES:
-            own = _member_path(path, name)
-            yield _encode_json_set(key, own, _empty_if_container(part))
-            yield from _fill_container(key, own, part)
-    yield from _encode_members(key, path, some)
+            child_path = _member_path(path, name)
+            yield _encode_json_set(key, child_path, _empty_if_container(child))
+            yield from _fill_container(key, child_path, child)
+    yield from _encode_members(key, path, batch)
 
 
-def _encode_members(key: bytes, path: str, some: dict[str, Any]) -> Iterator[bytes]:
-    text = serialize(some)
+def _encode_members(key: bytes, path: str, members: dict[str, Any]) -> Iterator[bytes]:
+    """Yield one JSON.MERGE that adds `members` at `path`, or a JSON.SET for each member if they may contain a null."""
+    text = serialize(members)
     if b"null" in text:
-        for name, part in some.items():
-            yield _encode_json_set(key, _member_path(path, name), part)
-    elif some:
+        for name, child in members.items():
+            yield _encode_json_set(key, _member_path(path, name), child)
+    elif members:
         yield encode_request([b"JSON.MERGE", key, path.encode(), text])
 
 
 def _fill_array(key: bytes, path: str, container: list[Any]) -> Iterator[bytes]:
+    """Yield commands that append the elements of `container` to the empty array at `path`."""
     texts: list[bytes] = []
     size = 0
-    for place, part in enumerate(container):
-        count = count_values_up_to(part, _CHUNK_VALUES) if type(part) in _CONTAINERS else 1
-        texts.append(serialize(part if count <= _CHUNK_VALUES else _empty_if_container(part)))
+    for index, child in enumerate(container):
+        count = count_values_up_to(child, _CHUNK_VALUES) if type(child) in _CONTAINERS else 1
+        texts.append(serialize(child if count <= _CHUNK_VALUES else _empty_if_container(child)))
         size += count
         if size >= _CHUNK_VALUES:
             yield encode_request([b"JSON.ARRAPPEND", key, path.encode(), *texts])
             texts, size = [], 0
         if count > _CHUNK_VALUES:
-            yield from _fill_container(key, f"{path}[{place}]", part)
+            yield from _fill_container(key, f"{path}[{index}]", child)
     if texts:
         yield encode_request([b"JSON.ARRAPPEND", key, path.encode(), *texts])

@@ -1,11 +1,11 @@
-"""Keys in transit: what MIGRATE has sent, or is about to send, and is not yet confirmed by the other server. No I/O.
+"""MIGRATE: keys in transit, which are sent or about to be sent but not yet confirmed by the target. No I/O.
 
-Redis blocks while MIGRATE waits for its target; here other clients are served meanwhile. So that no write is lost between
-a value that has left and the key's removal, whatever may change a key in transit waits (as under CLIENT PAUSE) until the
-other server has answered or the timeout of MIGRATE has passed: then it is run, and is redirected if the key has gone.
-Reads are served: until the key goes, nothing can be newer than what is here. Who changes no key in transit is not held up.
+Redis blocks while MIGRATE waits for its target; here other clients are served meanwhile. A write between sending a
+value and deleting its key would be lost, so any command that may modify a key in transit is postponed (as under CLIENT
+PAUSE) until the target replies or MIGRATE times out. The command then runs, and is redirected if the key has moved.
+Reads are served, because no newer value can exist until the key is deleted here. Writes to other keys are not delayed.
 
-Only while something is in transit do requests take the slow way (`Unusual.IN_TRANSIT`).
+Requests take the slow path only while some key is in transit.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ NOT_A_PRIMARY = "UNBLOCKED force unblock from blocking operation, instance state
 
 
 class MigrateFailure(Enum):
-    """What went wrong with the connection. The values are Redis's words for it."""
+    """A connection failure during MIGRATE. The values are Redis's error replies."""
 
     CONNECTING = "IOERR error or timeout connecting to the client"
     WRITING = "IOERR error or timeout writing to target instance"
@@ -47,15 +47,18 @@ class MigrateFailure(Enum):
 
 
 class _SetupCommand(Enum):
-    """What a reply of the other server can be about, beside a key."""
+    """The commands that precede RESTORE, for matching the target's replies."""
 
     AUTH = 1
     SELECT = 2
 
 
 class MigrateRequest(Struct, frozen=True):
-    """What MIGRATE asks for. timeout_ms: how long the other server may be silent. credentials: arguments for AUTH.
-    options: how values are written."""
+    """The arguments of a MIGRATE command.
+
+    `timeout_ms` is how long the target may stay silent, `credentials` are the arguments for AUTH, and `options` control
+    how values are serialized.
+    """
 
     host: str
     port: int
@@ -68,8 +71,11 @@ class MigrateRequest(Struct, frozen=True):
 
 
 class _SentPayload(Struct, frozen=True):
-    """A payload on its way. version: the RDB version it is written in, or below. tag: the RDB type it is written as. kind:
-    what TYPE calls the value. refusal: what the other server answered to it in another version, or has just answered."""
+    """A RESTORE that awaits its reply.
+
+    `version` is the highest RDB version that the payload may use, `tag` its RDB type, and `kind` the name that TYPE
+    reports. `refusal` is the target's error for an earlier attempt in another version, if any.
+    """
 
     key: bytes
     version: int
@@ -79,12 +85,12 @@ class _SentPayload(Struct, frozen=True):
 
     @property
     def fallback_version(self) -> int:
-        """Another RDB version to write the value in, 0 for none."""
+        """Another RDB version in which to try the value, or 0 if there is none."""
         return fallback_rdb_version(self.tag) or 0
 
     @property
     def rejection_hint(self) -> str:
-        """What the other server seems to lack."""
+        """The likely reason why the target rejected the payload."""
         if self.tag == TAG_MODULE_2:
             return f"it has no module for values of type {self.kind}"
         if min_rdb_version(self.tag) >= RDB_VERSION_FIELD_EXPIRY:
@@ -93,14 +99,14 @@ class _SentPayload(Struct, frozen=True):
 
 
 class MigrateBatch:
-    """The keys of one MIGRATE: what to send for them, and what the answers mean.
+    """The keys of one MIGRATE command: encodes the requests for them and interprets the target's replies.
 
-    deferred: the reply to MIGRATE. The connection (`transit_links.py`) calls `begin` for what to send, `answered` for
-    each line that comes back and `failed` when it is lost.
+    `deferred` is the reply to MIGRATE. The connection (`node/net/migrate_pool.py`) calls `encode_requests` for the bytes to
+    send, `on_reply` for each reply line, and `fail` if it is lost.
     """
 
-    def __init__(self, transit: KeyMigrator, order: MigrateRequest, client: Client, slot: int, keys: list[bytes]) -> None:
-        self.request = order
+    def __init__(self, migrator: KeyMigrator, request: MigrateRequest, client: Client, slot: int, keys: list[bytes]) -> None:
+        self.request = request
         self.client = client
         self.database: Database = client.database
         self.slot = slot
@@ -108,24 +114,27 @@ class MigrateBatch:
         self.deferred = Deferred(blocks_client=True)
         self.attempts = 0
         self.replies_received = 0
-        """How many lines of the other server this attempt has seen."""
+        """The number of reply lines received in the current attempt."""
         self.first_error = ""
-        """The first error that the other server answered with."""
-        self.version = order.options.version
-        """The RDB version that the other server is known or believed to read."""
-        self._migrator = transit
+        """The first error that the target replied with."""
+        self.version = request.options.version
+        """The RDB version that the target is known or assumed to read."""
+        self._migrator = migrator
         self._awaiting_reply: deque[_SentPayload | _SetupCommand] = deque()
         self._to_retry: list[_SentPayload] = []
-        """Payloads that it could not read, to be written in another version."""
+        """Payloads that the target could not read, to be sent again in another RDB version."""
         self._all_sent = False
         self._confirmed_keys: list[bytes] = []
         self._setup_failed = False
-        """AUTH or SELECT was refused: whatever arrives is not where it should be."""
+        """AUTH or SELECT failed, so a restored key may not be where it should be and must not be deleted here."""
 
     def encode_requests(self, selected: int, version: int | None = None) -> Iterator[bytes]:
-        """What to send on a connection whose database is `selected` (-1: not known), in pieces. An empty piece means
-        that some time has passed: others may want to be served. version: which RDB version the other side reads, None when
-        that is not known yet."""
+        """Start an attempt, and yield its AUTH, SELECT and RESTORE requests in chunks.
+
+        An empty chunk means that some work was done, and the caller may serve other clients. `selected` is the
+        connection's current database (-1 if unknown), and `version` the RDB version that the target reads (None if
+        unknown).
+        """
         self.attempts += 1
         self.replies_received = 0
         self.version = version or self.request.options.version
@@ -144,36 +153,39 @@ class MigrateBatch:
 
     @property
     def has_retries(self) -> bool:
-        """Whether `go_on` has something to send."""
+        """Whether all replies have arrived and `encode_retries` has something to send."""
         return bool(self._to_retry) and self._all_sent and not self._awaiting_reply
 
     def encode_retries(self) -> Iterator[bytes]:
-        """What to send, in pieces, when everything is answered and some of it in another version might be welcome."""
-        again, self._to_retry = self._to_retry, []
+        """Yield, in chunks, RESTORE requests in a fallback RDB version for the payloads that the target rejected."""
+        rejected, self._to_retry = self._to_retry, []
         self._all_sent = False
-        for sent in again:
+        for sent in rejected:
             yield from self._encode_restore(sent.key, sent.fallback_version, sent.refusal)
         self._all_sent = True
 
     def _encode_restore(self, key: bytes, version: int, refusal: str = "") -> Iterator[bytes]:
-        """RESTORE for one key. Its payload is collected before its length can be told: no more than one at a time.
-        refusal: what the other server said to it in another version."""
+        """Yield the RESTORE request for `key` in chunks, or nothing if the key is missing or expired.
+
+        The whole payload is collected first, because its length precedes it; only one payload is held at a time.
+        `refusal` is the target's error for an earlier attempt in another version.
+        """
         node = self._migrator.node
         keys = self.database.slots[self.slot]
-        deadline_ms = self.database.expires.get(key)
-        if key not in keys or (deadline_ms is not None and deadline_ms < node.now_ms):
+        expire_at_ms = self.database.expires.get(key)
+        if key not in keys or (expire_at_ms is not None and expire_at_ms < node.now_ms):
             return
         value = keys[key]
         payload: list[bytes] = []
         if type(value) is Hash and value.expiries is not None and version < RDB_VERSION_FIELD_EXPIRY:
-            version = self.request.options.version  # Not without the fields' deadlines.
+            version = self.request.options.version  # Never drop the fields' expiry times.
         options = self.request.options
-        for piece in dump_chunks(value, options if options.version == version else replace(options, version=version)):
-            if payload or not piece:
+        for chunk in dump_chunks(value, options if options.version == version else replace(options, version=version)):
+            if payload or not chunk:
                 yield b""
-            if piece:
-                payload.append(piece)
-        ttl_ms = 0 if deadline_ms is None else max(1, deadline_ms - node.now_ms)
+            if chunk:
+                payload.append(chunk)
+        ttl_ms = 0 if expire_at_ms is None else max(1, expire_at_ms - node.now_ms)
         name = b"RESTORE-ASKING" if node.clustered else b"RESTORE"
         size = sum(map(len, payload))
         head = b"*%d\r\n$%d\r\n%b\r\n$%d\r\n%b\r\n" % (4 + self.request.replace, len(name), name, len(key), key)
@@ -184,137 +196,147 @@ class MigrateBatch:
         yield b"\r\n$7\r\nREPLACE\r\n" if self.request.replace else b"\r\n"
 
     def on_reply(self, line: bytes) -> bool:
-        """The other server's next line, without its end. Returns whether it was the last one, when all is sent."""
+        """Handle the target's next reply `line` (without CRLF). Return whether the batch is complete."""
         self.replies_received += 1
-        about = self._awaiting_reply.popleft() if self._awaiting_reply else None
+        sent = self._awaiting_reply.popleft() if self._awaiting_reply else None
         if line.startswith(b"-"):
-            self._on_error_reply(about, line[1:].decode("utf-8", "surrogateescape"))
-        elif isinstance(about, _SentPayload) and not self._setup_failed:
-            self._confirmed_keys.append(about.key)
-            if about.refusal:
-                self.version = about.version  # It will read the next ones in the same version.
+            self._on_error_reply(sent, line[1:].decode("utf-8", "surrogateescape"))
+        elif isinstance(sent, _SentPayload) and not self._setup_failed:
+            self._confirmed_keys.append(sent.key)
+            if sent.refusal:
+                self.version = sent.version  # Use the same version for later payloads.
         return self.is_complete
 
-    def _on_error_reply(self, about: _SentPayload | _SetupCommand | None, text: str) -> None:
-        if not isinstance(about, _SentPayload):
+    def _on_error_reply(self, sent: _SentPayload | _SetupCommand | None, text: str) -> None:
+        """Record the error `text` for the request `sent`, or queue a retry if another RDB version might be accepted."""
+        if not isinstance(sent, _SentPayload):
             self._setup_failed = True
         elif text.endswith((WRONG_FOOTER, BAD_DATA)):
-            if about.fallback_version and not about.refusal:
-                self._to_retry.append(replace(about, refusal=text))
+            if sent.fallback_version and not sent.refusal:
+                self._to_retry.append(replace(sent, refusal=text))
                 return
-            text = f"{about.refusal or text} ({about.rejection_hint})"
+            text = f"{sent.refusal or text} ({sent.rejection_hint})"
         self.first_error = self.first_error or text
 
     @property
     def is_complete(self) -> bool:
-        """Whether everything was sent and answered."""
+        """Whether every request has been sent and answered."""
         return self._all_sent and not self._awaiting_reply and not self._to_retry
 
     @property
     def is_awaiting_replies(self) -> bool:
-        """Whether the other server owes a line."""
+        """Whether the target still has to reply to a request."""
         return bool(self._awaiting_reply)
 
     def finish(self) -> None:
-        """Everything is answered."""
+        """Complete the MIGRATE after the last reply, with OK or the target's first error."""
         self._migrator.complete(self, self._make_target_error() if self.first_error else OK)
 
     def fail(self, failure: MigrateFailure | None = None) -> None:
-        """The connection is lost for good. What was answered before counts. None: while writing, or reading."""
-        why = failure or (MigrateFailure.READING if self._all_sent else MigrateFailure.WRITING)
-        self._migrator.complete(self, self._make_target_error() if self.first_error else CommandError(why.value))
+        """Complete the MIGRATE with an error after the connection was lost. Keys confirmed earlier still count as migrated.
+
+        If `failure` is None, it is a read or write failure, depending on whether everything was sent.
+        """
+        reason = failure or (MigrateFailure.READING if self._all_sent else MigrateFailure.WRITING)
+        self._migrator.complete(self, self._make_target_error() if self.first_error else CommandError(reason.value))
 
     def _make_target_error(self) -> CommandError:
+        """Return the error reply that quotes the target's first error."""
         return CommandError(f"ERR Target instance replied with error: {self.first_error}")
 
     @property
     def confirmed_keys(self) -> list[bytes]:
-        """The keys that the other server has confirmed."""
+        """The keys that the target has confirmed."""
         return self._confirmed_keys
 
 
-def may_modify_migrating_key(client: Client, command: Command, args: Args, is_moving: Callable[[bytes], bool]) -> bool:
-    """Whether running this request now may change a key that is being moved."""
+def may_modify_migrating_key(client: Client, command: Command, args: Args, is_migrating: Callable[[bytes], bool]) -> bool:
+    """Return whether running the request now may modify a key for which `is_migrating` is true.
+
+    For EXEC, the queued commands are checked.
+    """
     transaction = client.transaction
     if transaction is not None and transaction.queued is not None and command.name not in NOT_QUEUED_IN_MULTI:
-        return False  # It is only queued.
+        return False  # The command is only queued.
     requests: Sequence[tuple[Command, Args]] = [(command, args)]
     if transaction is not None and transaction.queued is not None:
         requests = transaction.queued if command.name == "exec" else []
-    return any(_command_may_modify(*request, is_moving) for request in requests)
+    return any(_command_may_modify(*request, is_migrating) for request in requests)
 
 
-def _command_may_modify(command: Command, args: Args, is_moving: Callable[[bytes], bool]) -> bool:
+def _command_may_modify(command: Command, args: Args, is_migrating: Callable[[bytes], bool]) -> bool:
+    """Return whether one command may modify a key for which `is_migrating` is true."""
     if not command.flags & (Flag.WRITE | Flag.MAY_REPLICATE):
         return False
     if not command.key_index:
         return bool(command.flags & Flag.WRITE)  # FLUSHALL, SWAPDB.
-    return any(map(is_moving, command.get_keys(args)))
+    return any(map(is_migrating, command.get_keys(args)))
 
 
 class KeyMigrator:
-    """All shipments of a node."""
+    """All MIGRATE commands in progress on a node."""
 
     def __init__(self, node: Node) -> None:
         self.node = node
         self.cached_sockets = 0
-        """Connections that wait for the next MIGRATE to the same server (INFO migrate_cached_sockets)."""
+        """Idle connections kept for the next MIGRATE to the same server (INFO migrate_cached_sockets)."""
         self._keys_in_transit: Counter[bytes] = Counter()
-        """Keys in transit. Under all databases alike: to hold up too much is no harm."""
+        """Keys in transit, regardless of database: postponing too many commands is harmless."""
         self._batch_count = 0
         self._has_postponed_clients = False
 
-    def start_batch(self, order: MigrateRequest, client: Client, slot: int, keys: list[bytes]) -> Deferred:
-        """Let these keys, which are there, begin their journey. Returns the reply to MIGRATE."""
-        shipment = MigrateBatch(self, order, client, slot, keys)
+    def start_batch(self, request: MigrateRequest, client: Client, slot: int, keys: list[bytes]) -> Deferred:
+        """Start migrating the existing `keys` of `slot`, and return the deferred reply to MIGRATE."""
+        batch = MigrateBatch(self, request, client, slot, keys)
         self._batch_count += 1
         self._keys_in_transit.update(set(keys))
         self.node.set_slow_path_flag(SlowPathFlags.MIGRATING_KEYS, True)
-        self.node.io.send_migrate_batch(shipment)
-        return shipment.deferred
+        self.node.io.send_migrate_batch(batch)
+        return batch.deferred
 
     def must_postpone(self, client: Client, command: Command, args: Args) -> bool:
-        """Whether this request has to wait, since it may change a key in transit."""
+        """Return whether the request must wait because it may modify a key in transit."""
         if client.is_primary or client.is_replica:
             return False
-        held = may_modify_migrating_key(client, command, args, self._keys_in_transit.__contains__)
-        self._has_postponed_clients |= held
-        return held
+        postponed = may_modify_migrating_key(client, command, args, self._keys_in_transit.__contains__)
+        self._has_postponed_clients |= postponed
+        return postponed
 
-    def complete(self, shipment: MigrateBatch, reply: Reply) -> None:
-        """A shipment's journey is over: remove what has arrived, answer, and let those go on who had to wait."""
+    def complete(self, batch: MigrateBatch, reply: Reply) -> None:
+        """Finish `batch`: delete the confirmed keys (unless COPY was given), send `reply`, and resume postponed clients."""
         node = self.node
         if node.slow_path_flags & SlowPathFlags.REPLICA:
-            reply = CommandError(NOT_A_PRIMARY)  # What happens to the data is our primary's to say.
-        elif not shipment.request.copy:
-            self._delete_migrated_keys(shipment)
+            reply = CommandError(NOT_A_PRIMARY)  # Only its primary may change a replica's data.
+        elif not batch.request.copy:
+            self._delete_migrated_keys(batch)
         self._batch_count -= 1
-        self._keys_in_transit.subtract(set(shipment.keys))
-        for key in shipment.keys:
+        self._keys_in_transit.subtract(set(batch.keys))
+        for key in batch.keys:
             if self._keys_in_transit[key] <= 0:
                 del self._keys_in_transit[key]
         if not self._batch_count:
             node.set_slow_path_flag(SlowPathFlags.MIGRATING_KEYS, False)
         if isinstance(reply, CommandError):
             node.stats.record_error(reply.code)
-        if shipment.client.id in node.clients:
-            shipment.deferred.resolve(reply)
+        if batch.client.id in node.clients:
+            batch.deferred.resolve(reply)
         if self._has_postponed_clients:
             self._has_postponed_clients = False
             node.io.resume_clients()
             node.blocking.retry_all()
         node.replication.flush()
 
-    def _delete_migrated_keys(self, shipment: MigrateBatch) -> None:
+    def _delete_migrated_keys(self, batch: MigrateBatch) -> None:
+        """Delete the keys that the target confirmed, and propagate the deletion."""
         node, context = self.node, self.node.context
-        context.client = shipment.client
-        context.select_slot(shipment.database, shipment.slot)
-        gone = [key for key in shipment.confirmed_keys if context.delete(key)]
-        if not gone:
+        context.client = batch.client
+        context.select_slot(batch.database, batch.slot)
+        deleted = [key for key in batch.confirmed_keys if context.delete(key)]
+        if not deleted:
             return
-        for key in gone:
-            node.notify_observers(shipment.database, "del", key)
-        node.dirty += len(gone)
-        node.propagate(shipment.database, [b"DEL", *gone])
+        for key in deleted:
+            node.notify_observers(batch.database, "del", key)
+        node.dirty += len(deleted)
+        node.propagate(batch.database, [b"DEL", *deleted])
         if node.blocking.ready_keys:
             node.blocking.serve_ready_keys()

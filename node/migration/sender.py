@@ -1,4 +1,4 @@
-"""What leaves for one export: the keys of its slots, in slices, and the changes of them behind. No I/O of its own."""
+"""The output of one export: the keys of its slots, in slices, followed by the writes to them. No I/O."""
 
 from __future__ import annotations
 
@@ -18,15 +18,15 @@ if TYPE_CHECKING:
     from hashslot.node.migration.jobs import SlotMigrations
 
 COST_PER_SLICE = 2048
-"""Small strings of one slice: about a millisecond."""
+"""The work done in one slice, in small strings: about a millisecond."""
 CONGESTED_BYTES = 256 * 1024
-"""Unsent bytes above which the walk waits."""
+"""The snapshot pauses while more than this is unsent."""
 _CONGESTED_RETRY_MS = 1
 _DRAIN_POLL_MS = 2
 
 
 class ExportSender:
-    """The way out to one target. unsent_bytes: what waits to leave."""
+    """Sends the data of one export to its target, through the callbacks of a connection."""
 
     def __init__(
         self,
@@ -51,40 +51,41 @@ class ExportSender:
 
     @property
     def unsent_bytes(self) -> int:
+        """The number of bytes buffered here or in the connection."""
         return 0 if self._closed else self._unsent() + sum(map(len, self._output))
 
     @property
     def refusal_hint(self) -> str:
-        """What a target that has ended the connection may not have liked; "" when nothing is known."""
+        """A sentence on why the target may have closed the connection, or "" if no likely reason is known."""
         key = None if self._snapshot is None else self._snapshot.module_key
         if key is None:
             return ""
-        shown = key.decode("utf-8", "backslashreplace")
-        return f" It was sent values of modules' types, such as '{shown}': it must have the modules for them."
+        key_name = key.decode("utf-8", "backslashreplace")
+        return f" It was sent values of modules' types, such as '{key_name}': it must have the modules for them."
 
     def send_now(self, data: bytes) -> None:
-        """Send this behind everything before it, now."""
+        """Append `data` to the output and flush it."""
         self._output.append(data)
         self.flush()
 
     def forward_write(self, slot: int, args: Args) -> None:
-        """A key of this slot was changed: send it on, if what is sent of the slot does not contain it anyway."""
-        walk = self._snapshot
-        if walk is None or not walk.must_forward_writes(slot):
+        """Queue the command `args`, which modified `slot`, unless the snapshot will include its effect anyway."""
+        snapshot = self._snapshot
+        if snapshot is None or not snapshot.must_forward_writes(slot):
             return
         command = self._node.commands.find_by_full_name(args[0])
         if command is not None and command.key_index:
-            walk.send_keys_early(slot, command.get_keys(args))
-        self._output += walk.take_output()
+            snapshot.send_keys_early(slot, command.get_keys(args))
+        self._output += snapshot.take_output()
         self._output.append(resp.encode_request(args))
         if len(args) > 1 and required_level(args) >= FeatureLevel.MODULES:
-            walk.module_key = args[1]
+            snapshot.module_key = args[1]
         if not self._flush_scheduled:
             self._flush_scheduled = True
             self._node.io.call_later(0, self.flush)
 
     def flush(self) -> None:
-        """Hand over what has come together."""
+        """Write the buffered output. Fail the job if the connection exceeds the replica output buffer limit."""
         self._flush_scheduled = False
         if not self._output or self._closed:
             return
@@ -98,61 +99,63 @@ class ExportSender:
                 self._job, migration.JobFailure("The target does not keep up (client-output-buffer-limit)")
             )
 
-    # The keys -----------------------------------------------------------------------------------------------------
+    # Snapshot ---------------------------------------------------------------------------------------------------------
 
     def start_snapshot(self) -> None:
-        """Send the keys, from now on in every turn of the loop a few."""
+        """Start sending the keys, one slice per event-loop iteration."""
         node = self._node
         self._snapshot = SlotSnapshot(node.databases[0], self._job.slots, SaveOptions(version=11), node.io.free_later)
         self._output.append(resp.encode_request([b"SELECT", b"0"]))
         node.io.call_later(0, self._send_slice)
 
     def _send_slice(self) -> None:
-        walk = self._snapshot
-        if walk is None or self._closed:
+        """Send one slice of the snapshot unless the connection is congested. Schedule the next, or report completion."""
+        snapshot = self._snapshot
+        if snapshot is None or self._closed:
             return
         if self._unsent() > CONGESTED_BYTES:
             self._node.io.call_later(_CONGESTED_RETRY_MS, self._send_slice)
             return
         try:
-            walk.step(COST_PER_SLICE)
+            snapshot.step(COST_PER_SLICE)
         except TypeError as error:
             self._migrations.step(self._job, migration.JobFailure(f"A key can not be sent: {error}"))
             return
-        self._output += walk.take_output()
-        self._set_paused_slot(walk.paused_slot)
+        self._output += snapshot.take_output()
+        self._set_paused_slot(snapshot.paused_slot)
         self.flush()
         if self._closed:
             return
-        if walk.finished:
+        if snapshot.finished:
             self._migrations.step(self._job, migration.SnapshotSent())
         else:
             self._node.io.call_later(0, self._send_slice)
 
     def _set_paused_slot(self, slot: int) -> None:
+        """Pause writes to `slot` (-1 for none), and resume writes to the slot that was paused before."""
         if slot == self._paused_slot:
             return
-        before, self._paused_slot = self._paused_slot, slot
+        previous, self._paused_slot = self._paused_slot, slot
         if slot >= 0:
             self._migrations.set_writes_paused([slot], True)
-        if before >= 0:
-            self._migrations.set_writes_paused([before], False)
+        if previous >= 0:
+            self._migrations.set_writes_paused([previous], False)
 
-    # The end ------------------------------------------------------------------------------------------------------
+    # Handover ---------------------------------------------------------------------------------------------------------
 
     def wait_for_drain(self) -> None:
-        """Say Drained when little enough waits to leave (slot-migration-max-failover-repl-bytes; -1: at once)."""
+        """Notify the job once the unsent output is within `slot-migration-max-failover-repl-bytes` (-1: at once)."""
         if self._closed:
             return
-        most = self._node.config.slot_migration_max_failover_repl_bytes
+        limit = self._node.config.slot_migration_max_failover_repl_bytes
         self.flush()
-        if most < 0 or self.unsent_bytes <= most:
+        if limit < 0 or self.unsent_bytes <= limit:
             self._migrations.step(self._job, migration.BacklogDrained())
         else:
             self._node.io.call_later(_DRAIN_POLL_MS, self.wait_for_drain)
 
     def close(self) -> None:
-        """End everything."""
+        """Stop the snapshot, resume paused writes and close the connection."""
         self._closed = True
         self._set_paused_slot(-1)
         if self._snapshot is not None:

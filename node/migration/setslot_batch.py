@@ -1,7 +1,7 @@
-"""CLUSTER SETSLOT in a row: nodes.conf is written once for all that one pipeline brings, and then they are answered.
+"""Batch CLUSTER SETSLOT commands: nodes.conf is written once per pipeline, and the replies are sent after that.
 
-A reshard gives four such orders a slot, and a write that is to outlast a loss of power takes some milliseconds. What the
-machine has noted of them holds at once, for this node's clients too; other nodes hear of it when it is on disk.
+Resharding sends four such commands per slot, and a durable write takes several milliseconds. Each change takes effect
+at once on this node, also for its clients; other nodes learn of it when it is on disk.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ if TYPE_CHECKING:
     from hashslot.node.migration.interfaces import Node
 
 _BATCH_MAX = 512
-"""So many orders are not kept waiting for more."""
+"""A batch of this size is committed without waiting for more commands."""
 
 
 class SetslotBatch:
-    """The orders that were carried out and are not answered yet."""
+    """The SETSLOT commands that have been applied but not yet saved and answered."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
@@ -28,7 +28,7 @@ class SetslotBatch:
         self._size_at_last_check = 0
 
     def defer_reply(self) -> Deferred:
-        """The reply to an order whose effects wait for those of the next ones."""
+        """Return the deferred reply for a SETSLOT command. It is resolved when the batch is committed."""
         reply = Deferred()
         if not self._pending_replies:
             self._node.io.call_soon(self._commit_if_idle)
@@ -36,7 +36,7 @@ class SetslotBatch:
         return reply
 
     def _commit_if_idle(self) -> None:
-        """A loop turn is over. A long pipeline takes several."""
+        """Commit the batch if it is full or did not grow in the last event-loop iteration; otherwise check again later."""
         if self._size_at_last_check < len(self._pending_replies) < _BATCH_MAX:
             self._size_at_last_check = len(self._pending_replies)
             self._node.io.call_soon(self._commit_if_idle)
@@ -44,19 +44,19 @@ class SetslotBatch:
             self.commit()
 
     def commit(self) -> None:
-        """Write what was noted, and answer."""
-        waiting, self._pending_replies, self._size_at_last_check = self._pending_replies, [], 0
+        """Save nodes.conf, and answer every command in the batch with OK or the save error."""
+        pending, self._pending_replies, self._size_at_last_check = self._pending_replies, [], 0
         cluster, io = self._node.cluster, self._node.io
         assert cluster is not None
-        answer: Reply = OK
+        result: Reply = OK
         try:
             io.apply_effects(cluster.operations.finish_setslot_batch(io.monotonic_ms()))
         except OSError as error:
-            answer = CommandError(format_save_error(error))
-        for one in waiting:
-            one.resolve(answer)
+            result = CommandError(format_save_error(error))
+        for reply in pending:
+            reply.resolve(result)
 
 
 def format_save_error(error: OSError) -> str:
-    """The error reply when nodes.conf can not be written."""
+    """Return the error reply for a failure to write nodes.conf."""
     return f"ERR error saving the cluster node config: {error.strerror}"

@@ -1,7 +1,8 @@
-"""Keys of slots that are not this node's any more: removed little by little, and not to be seen meanwhile. No I/O.
+"""Incrementally delete the keys of slots that this node does not own. No I/O.
 
-Their slots are hidden at once; then a slice of keys goes in every turn of the loop. Replicas are told with UNLINK, some keys
-at a time. Should a slot come back before it is empty, the rest goes at once, before anybody looks.
+The slots are hidden at once, and each event-loop iteration then deletes a slice of their keys. Deletions are propagated
+to replicas as batches of UNLINK. If a slot returns before it is empty, its remaining keys are deleted at once, before
+any client can see them.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ _KEYS_PER_COMMAND = 128
 
 
 class SlotCleaner:
-    """All slots that are to be emptied."""
+    """The slots that are being emptied."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
@@ -38,36 +39,37 @@ class SlotCleaner:
 
     @property
     def slot_bitmap(self) -> int:
-        """The slots, as the bits of a number."""
+        """The slots being emptied, as a bitmap."""
         return slots_to_bits(self._slots)
 
-    def clean_slots(self, slots: Iterable[int], afterwards: Callable[[], None] | None = None) -> None:
-        """Empty these slots; when that is done, call `afterwards`. A few keys go before this returns."""
+    def clean_slots(self, slots: Iterable[int], on_done: Callable[[], None] | None = None) -> None:
+        """Hide `slots` and start emptying them; call `on_done` when they are empty. Some keys go before this returns."""
         keys = self._node.databases[0].slots
-        full = [slot for slot in slots if keys[slot]]
-        self._node.databases[0].hidden.update(full)
-        self._slots.update(dict.fromkeys(full))
-        if afterwards is not None:
-            self._callbacks.append((set(full), afterwards))
+        nonempty = [slot for slot in slots if keys[slot]]
+        self._node.databases[0].hidden.update(nonempty)
+        self._slots.update(dict.fromkeys(nonempty))
+        if on_done is not None:
+            self._callbacks.append((set(nonempty), on_done))
         if not self._slice_scheduled:
             self._delete_slice()
 
     def finish_slots(self, slots: Iterable[int]) -> None:
-        """Empty these slots now, if they are to be emptied at all."""
+        """Delete all remaining keys now in those of `slots` that are being emptied."""
         for slot in slots:
             if slot in self._slots:
                 self._delete_keys(slot, 1 << 62)
         self._run_due_callbacks()
 
     def _delete_slice(self) -> None:
+        """Delete one slice of keys, and schedule the next if any remain."""
         self._slice_scheduled = False
         if self._node.slow_path_flags & _REPLICA:
-            # What happens to the data of a replica is its primary's to say, which sees to the same slots.
+            # Only its primary may change a replica's data, and the primary cleans the same slots.
             self._node.databases[0].hidden.difference_update(self._slots)
             self._slots.clear()
-        left = _KEYS_PER_SLICE
-        while self._slots and left > 0:
-            left -= self._delete_keys(next(iter(self._slots)), left)
+        budget = _KEYS_PER_SLICE
+        while self._slots and budget > 0:
+            budget -= self._delete_keys(next(iter(self._slots)), budget)
         self._run_due_callbacks()
         self._node.replication.flush()
         if self._slots and not self._slice_scheduled:
@@ -75,29 +77,30 @@ class SlotCleaner:
             self._node.io.call_later(1, self._delete_slice)
 
     def _delete_keys(self, slot: int, count: int) -> int:
-        """Remove up to so many keys of a slot. Returns how many went (and a few for the slot itself)."""
+        """Delete up to `count` keys of `slot`, and propagate that. Return the number deleted, plus a fixed cost per call."""
         node = self._node
         database, context = node.databases[0], node.context
-        before = context.client, context.database, context.slot
+        saved_context = context.client, context.database, context.slot
         context.client = node.internal_client
         context.select_slot(database, slot)
-        gone = list(islice(context.keys, count))
-        for at in range(0, len(gone), _KEYS_PER_COMMAND):
-            some = gone[at : at + _KEYS_PER_COMMAND]
-            for key in some:
+        keys = list(islice(context.keys, count))
+        for start in range(0, len(keys), _KEYS_PER_COMMAND):
+            batch = keys[start : start + _KEYS_PER_COMMAND]
+            for key in batch:
                 context.discard(key)
-            node.propagate(database, [b"UNLINK", *some])
-        node.watches.touch_migrated_keys(gone)
-        node.tracking.invalidate_migrated_keys(gone)
+            node.propagate(database, [b"UNLINK", *batch])
+        node.watches.touch_migrated_keys(keys)
+        node.tracking.invalidate_migrated_keys(keys)
         if not context.keys:
             del self._slots[slot]
             database.hidden.discard(slot)
-        context.client = before[0]
-        context.select_slot(before[1], before[2])
-        return len(gone) + 4
+        context.client = saved_context[0]
+        context.select_slot(saved_context[1], saved_context[2])
+        return len(keys) + 4
 
     def _run_due_callbacks(self) -> None:
-        for job in list(self._callbacks):
-            if not any(slot in self._slots for slot in job[0]):
-                self._callbacks.remove(job)
-                job[1]()
+        """Call the `on_done` callbacks whose slots are all empty."""
+        for entry in list(self._callbacks):
+            if not any(slot in self._slots for slot in entry[0]):
+                self._callbacks.remove(entry)
+                entry[1]()

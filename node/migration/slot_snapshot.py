@@ -1,12 +1,12 @@
-"""A walk over the keys of some slots, in slices, that gives the commands which make them elsewhere.
+"""An incremental snapshot of some slots, produced as the commands that recreate their keys on another node.
 
-Slots are walked in order. A change of a slot that has been passed is sent behind what was sent of it; a change of a slot
-that is still ahead is not sent at all, since the walk will find its outcome. In the one slot in between, a key that is
-ahead is sent before it changes (`Walker.before_change`), and then the change is.
+Slots are visited in order. A write to a slot that was already sent is forwarded after it. A write to a slot that is
+still ahead is not forwarded, because the snapshot will see its result. In the current slot, an unsent key is sent just
+before it changes (`before_change`), and then the write is forwarded.
 
-A big value goes in pieces. While that lasts, writes to its slot have to wait (`held`): were it changed in between, the rest
-would have to go at once, and everybody would wait for that. The big values of a unit go first, one right behind the other,
-so that none of them is ahead when the slot is open again.
+A large value is sent in chunks, and writes to its slot are paused meanwhile (`paused_slot`): if the value changed
+midway, the rest would have to be sent at once, blocking all clients. The large values of a batch are sent first and
+back to back, so that none is left when writes resume.
 """
 
 from __future__ import annotations
@@ -22,17 +22,19 @@ from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.snapshot_cursors import SlotCursor, create_slot_cursor
 
 _KEYS_PER_MSET = 128
-"""Strings that one MSET makes."""
+"""Strings without an expiry time are combined into MSET commands of this many keys."""
 _COLLECTION_COST = 4
-"""What a small collection costs, in strings."""
+"""The cost of a small collection, measured in small strings."""
 _CHUNK_COST, _CHUNK_BYTES_PER_COST = 8, 12
-"""And a piece of a big value: so much, and one for so many bytes."""
+"""The cost of a chunk of a large value: a fixed part, plus 1 for every so many bytes."""
 
 
 class SlotSnapshot:
-    """Call `step` until `finished`. held: the slot whose writers have to wait just now, -1 for none.
+    """Encodes the keys of some slots as commands. Call `step` until `finished`.
 
-    free: takes what the walk leaves behind, to put it in order piece by piece."""
+    `paused_slot` is the slot whose writes must currently wait, or -1. `free` receives leftover snapshot state, to
+    release it incrementally.
+    """
 
     def __init__(
         self, database: Database, slots: Sequence[int], options: SaveOptions, free: Callable[[list[Any]], None]
@@ -40,7 +42,7 @@ class SlotSnapshot:
         self.finished = False
         self.paused_slot = -1
         self.module_key: bytes | None = None
-        """One whose value only a target with the module for it can take."""
+        """A sent key whose value the target can accept only if it has the module for its type."""
         self._database = database
         self._options = options
         self._free = free
@@ -54,13 +56,13 @@ class SlotSnapshot:
         database.walkers.append(self)
 
     def must_forward_writes(self, slot: int) -> bool:
-        """Whether a change of this slot has to be sent on, since the walk will not come by again."""
+        """Return whether writes to `slot` must be forwarded, because the snapshot includes it and has already reached it."""
         return bool(self._included_slots[slot]) and (self.finished or slot <= self._cursor.slot)
 
-    # Walker ---------------------------------------------------------------------------------------------------------
+    # Keyspace callbacks -----------------------------------------------------------------------------------------------
 
     def before_change(self, database: Database, slot: int, key: bytes) -> None:
-        """`Walker.before_change`: send a key of the current slot that is ahead before it is another."""
+        """Send `key` before it changes, if it is in the current slot and has not been sent."""
         cursor = self._cursor
         if self.finished or not self._included_slots[slot]:
             return
@@ -70,35 +72,36 @@ class SlotSnapshot:
             self._encode_key(slot, key)
 
     def send_keys_early(self, slot: int, keys: Iterable[bytes]) -> None:
-        """A command that may read these keys is about to be sent: those that are ahead go before it."""
+        """Send those of `keys` that are still unsent, because a command that may read them is about to be forwarded."""
         if slot == self._cursor.slot and not self.finished:
             for key in keys:
                 if self._cursor.claim(slot, key):
                     self._encode_key(slot, key)
 
     def _encode_key(self, slot: int, key: bytes) -> None:
+        """Append the commands that recreate `key` to the output, if the key exists."""
         cursor = self._cursor
         value = cursor.slots[slot].get(key)
         if value is not None:
             self._output += encode_as_commands(key, value, cursor.expires.get(key), self._options)
 
     def before_flush(self, database: Database) -> None:
-        """`Walker.before_flush`: the migration ends with that."""
+        """End the snapshot, because a flush fails the migration."""
         self.close()
 
-    def before_swap(self, one: Database, other: Database) -> None:
-        """`Walker.before_swap`: so does it here; a node of a cluster has one database, which only a full sync swaps."""
+    def before_swap(self, first: Database, other: Database) -> None:
+        """End the snapshot. A cluster node has one database, and only a full sync swaps it."""
         self.close()
 
-    # Walking --------------------------------------------------------------------------------------------------------
+    # Producing output -------------------------------------------------------------------------------------------------
 
     def take_output(self) -> list[bytes]:
-        """The commands since the last call."""
+        """Return the encoded commands produced since the last call."""
         out, self._output = self._output, []
         return out
 
     def step(self, cost_max: int) -> None:
-        """Go on for about as much as so many small strings cost."""
+        """Encode more keys, doing about as much work as `cost_max` small strings take."""
         cursor, budget = self._cursor, cost_max
         while budget > 0 and not self.finished:
             if self._chunks is not None:
@@ -117,6 +120,7 @@ class SlotSnapshot:
         self.paused_slot = cursor.slot if self._chunks is not None or self._large_keys else -1
 
     def _start_large_value(self, key: bytes) -> None:
+        """Start sending the large value at `key` in chunks, unless it was sent already."""
         cursor = self._cursor
         if key not in cursor.batch:
             return
@@ -126,49 +130,50 @@ class SlotSnapshot:
             self.module_key = key
         self._chunks = encode_as_commands(key, value, cursor.expires.get(key), self._options)
 
-    def _write_chunk(self, pieces: Iterator[bytes]) -> int:
-        piece = next(pieces, None)
-        if piece is None:
+    def _write_chunk(self, chunks: Iterator[bytes]) -> int:
+        """Append the next chunk of the current large value to the output, and return its cost."""
+        chunk = next(chunks, None)
+        if chunk is None:
             self._chunks = None
             return 1
-        self._output.append(piece)
-        return _CHUNK_COST + len(piece) // _CHUNK_BYTES_PER_COST
+        self._output.append(chunk)
+        return _CHUNK_COST + len(chunk) // _CHUNK_BYTES_PER_COST
 
-    def _write_small_keys(self, count: int) -> int:
-        """Send keys of the current unit, strings that do not expire many at a time. Returns the cost."""
+    def _write_small_keys(self, budget: int) -> int:
+        """Encode keys of the current batch up to a cost of `budget`, and return the cost. Plain strings are sent as MSET."""
         cursor = self._cursor
-        keys, left, expires = cursor.slots[cursor.slot], cursor.batch, cursor.expires
-        plain: list[bytes] = []
+        keys, batch, expires = cursor.slots[cursor.slot], cursor.batch, cursor.expires
+        mset_pairs: list[bytes] = []
         cost = 0
-        for key in list(islice(left, count)):
-            if cost >= count:
+        for key in list(islice(batch, budget)):
+            if cost >= budget:
                 break
             cursor.mark_written(key)
             value = keys[key]
             kind = type(value)
             if kind is bytes and (not expires or key not in expires):
-                plain.append(b"$%d\r\n%b\r\n$%d\r\n%b\r\n" % (len(key), key, len(value), value))
+                mset_pairs.append(b"$%d\r\n%b\r\n$%d\r\n%b\r\n" % (len(key), key, len(value), value))
                 cost += 1 + (len(value) >> 8)
             elif kind is int and (not expires or key not in expires):
                 text = b"%d" % value
-                plain.append(b"$%d\r\n%b\r\n$%d\r\n%b\r\n" % (len(key), key, len(text), text))
+                mset_pairs.append(b"$%d\r\n%b\r\n$%d\r\n%b\r\n" % (len(key), key, len(text), text))
                 cost += 1
             else:
                 if kind in MODULE_CLASSES:
                     self.module_key = key
                 self._output += encode_as_commands(key, value, expires.get(key), self._options)
                 cost += _COLLECTION_COST + count_elements(value)
-        for at in range(0, len(plain), _KEYS_PER_MSET):
-            some = plain[at : at + _KEYS_PER_MSET]
-            self._output.append(b"*%d\r\n$4\r\nMSET\r\n%b" % (2 * len(some) + 1, b"".join(some)))
+        for start in range(0, len(mset_pairs), _KEYS_PER_MSET):
+            pairs = mset_pairs[start : start + _KEYS_PER_MSET]
+            self._output.append(b"*%d\r\n$4\r\nMSET\r\n%b" % (2 * len(pairs) + 1, b"".join(pairs)))
         return max(cost, 1)
 
     def close(self) -> None:
-        """End: keys are changed freely again."""
+        """End the snapshot and stop observing the keyspace."""
         self.finished = True
         self.paused_slot = -1
         self._chunks, self._large_keys = None, []
         if self in self._database.walkers:
             self._database.walkers.remove(self)
-            if left := self._cursor.release():
-                self._free(left)
+            if leftovers := self._cursor.release():
+                self._free(leftovers)

@@ -1,8 +1,8 @@
-"""Values as the commands that make them anew, in pieces: what a slot migration sends, like a rewritten append-only file.
+"""Encode values as the commands that recreate them, as an AOF rewrite would. This is what a slot migration sends.
 
-Commands, since the other end may be a Valkey node, which knows them and not our RDB; and since a big value can be sent and
-applied piece by piece. What no commands can make (filters, sketches), small documents and small streams, whose every detail
-counts, go as RESTORE.
+Commands are used because the target may be a Valkey node, which cannot read our RDB, and because a large value can be
+sent and applied incrementally. RESTORE is used for values that commands cannot recreate (filters, sketches), for small
+JSON documents, and for small streams, which it preserves in every detail.
 """
 
 from __future__ import annotations
@@ -27,15 +27,18 @@ from hashslot.node.types.string_snapshot import LONG_STRING_BYTES, StringSnapsho
 from hashslot.node.types.zset import ZSet
 
 LARGE_VALUE_ELEMENTS = 1024
-"""Values of more elements are sent in pieces, with others served in between."""
+"""Values with more elements are sent in chunks, and other clients are served in between."""
 _CHUNK_ELEMENTS = 256
 _CHUNK_BYTES = 32 * 1024
 _ELEMENT_BYTES = LONG_STRING_BYTES // LARGE_VALUE_ELEMENTS
-"""Of a string, so many count as an element."""
+"""This many bytes of a string count as one element."""
 
 
 def count_elements(value: Value) -> int:
-    """How many elements a value has, as far as it can be sent in pieces (of a document, up to some); 1 for the others."""
+    """Return the approximate size of `value` in elements, to decide whether to send it in chunks.
+
+    Values that cannot be split count as 1. For a JSON document, counting stops above `LARGE_VALUE_ELEMENTS`.
+    """
     kind = type(value)
     if kind is bytes or kind is bytearray:
         return len(value) // _ELEMENT_BYTES
@@ -43,21 +46,25 @@ def count_elements(value: Value) -> int:
         return len(value) + sum(len(group.pending) for group in value.groups.values())
     if kind is List or kind is Set or kind is ZSet or kind is Array:
         return len(value)
-    if kind is Hash:  # Counting the fields of a packed one takes a search; it is small.
+    if kind is Hash:  # A packed hash is small, and counting its fields would need a scan.
         return 1 if isinstance(value.store, bytes) else len(value.store)
     return count_values_up_to(value.root, LARGE_VALUE_ELEMENTS) if kind is Json else 1
 
 
 def encode_as_commands(key: bytes, value: Value, expire_ms: int | None, options: SaveOptions) -> Iterator[bytes]:
-    """The encoded requests that make the key, on a server that has none such. The value must not change until the last
-    was taken. expire_ms: unix ms. TypeError for a class of values that is never saved."""
+    """Yield the encoded commands that recreate `key` on a server that does not have it.
+
+    `value` must not change during iteration. `expire_ms` is the expiry time in Unix milliseconds, or None.
+
+    Raises: TypeError if the value's class has no RDB encoding.
+    """
     kind = type(value)
     if kind is bytes or kind is int or kind is bytearray:
         text = StringSnapshot(b"%d" % value if kind is int else value)
-        end = [] if expire_ms is None else [b"PXAT", b"%d" % expire_ms]
-        yield encode_request([b"SET", key, text.read_chunk(), *end])
-        while piece := text.read_chunk():
-            yield encode_request([b"APPEND", key, piece])
+        expiry_args = [] if expire_ms is None else [b"PXAT", b"%d" % expire_ms]
+        yield encode_request([b"SET", key, text.read_chunk(), *expiry_args])
+        while chunk := text.read_chunk():
+            yield encode_request([b"APPEND", key, chunk])
         return
     if kind is List:
         yield from _encode_in_batches(b"RPUSH", key, iter(value), 1)
@@ -82,13 +89,13 @@ def encode_as_commands(key: bytes, value: Value, expire_ms: int | None, options:
         yield encode_request([b"PEXPIREAT", key, b"%d" % expire_ms])
 
 
-def _encode_in_batches(name: bytes, key: bytes, texts: Iterator[bytes], each: int) -> Iterator[bytes]:
-    """One command over and over, with some elements each; `each`: how many texts make one element."""
+def _encode_in_batches(name: bytes, key: bytes, texts: Iterator[bytes], texts_per_element: int) -> Iterator[bytes]:
+    """Yield repeated `name key ...` commands that together carry all of `texts`, never splitting an element."""
     args: list[bytes] = [name, key]
     size = 0
-    while some := list(islice(texts, each)):
-        args += some
-        size += sum(map(len, some))
+    while element := list(islice(texts, texts_per_element)):
+        args += element
+        size += sum(map(len, element))
         if len(args) >= _CHUNK_ELEMENTS or size >= _CHUNK_BYTES:
             yield encode_request(args)
             args, size = [name, key], 0
@@ -97,30 +104,34 @@ def _encode_in_batches(name: bytes, key: bytes, texts: Iterator[bytes], each: in
 
 
 def _iter_scores_and_members(value: ZSet) -> Iterator[bytes]:
-    for start in range(0, len(value), _CHUNK_ELEMENTS):  # In order, so that each goes to the end of what is there.
+    """Yield score, member, score, member ... as ZADD takes them."""
+    for start in range(0, len(value), _CHUNK_ELEMENTS):  # Ascending, so that the target always inserts at the end.
         for member, score in zip(*value.slice(start, min(start + _CHUNK_ELEMENTS, len(value))), strict=True):
-            yield repr(score).encode()  # Reads back the same, and is made ten times faster than Redis's digits.
+            yield repr(score).encode()  # Round-trips exactly, and is ten times faster than Redis's format.
             yield member
 
 
 def _iter_indexes_and_values(value: Array) -> Iterator[bytes]:
-    for place, text in value.items(0, INDEX_MAX):
-        yield b"%d" % place
+    """Yield index, value, index, value ... as ARMSET takes them."""
+    for index, text in value.items(0, INDEX_MAX):
+        yield b"%d" % index
         yield text
 
 
 def _encode_hash(key: bytes, value: Hash) -> Iterator[bytes]:
+    """Yield HSET commands for the fields of a hash, then HPEXPIREAT commands for their expiry times."""
     yield from _encode_in_batches(b"HSET", key, (text for pair in value.as_mapping().items() for text in pair), 2)
     if value.expiries is None:
         return
-    for deadline_ms, fields in value.expiries.group_by_time(_CHUNK_ELEMENTS):
-        yield encode_request([b"HPEXPIREAT", key, b"%d" % deadline_ms, b"FIELDS", b"%d" % len(fields), *fields])
+    for expire_at_ms, fields in value.expiries.group_by_time(_CHUNK_ELEMENTS):
+        yield encode_request([b"HPEXPIREAT", key, b"%d" % expire_at_ms, b"FIELDS", b"%d" % len(fields), *fields])
 
 
 def _encode_stream(key: bytes, value: Stream) -> Iterator[bytes]:
-    for number, texts in value.entries():
-        yield encode_request([b"XADD", key, format_id(number), *texts])
-    if not len(value):  # One that is empty is made by an entry that does not stay.
+    """Yield the commands that recreate a stream's entries, counters and consumer groups."""
+    for entry_id, texts in value.entries():
+        yield encode_request([b"XADD", key, format_id(entry_id), *texts])
+    if not len(value):  # Create an empty stream by adding an entry that is trimmed at once.
         yield encode_request([b"XADD", key, b"MAXLEN", b"0", format_id(max(value.last_id, 1)), b"x", b"y"])
     deleted = format_id(value.max_deleted_id)
     added = b"%d" % value.entries_added
@@ -130,11 +141,12 @@ def _encode_stream(key: bytes, value: Stream) -> Iterator[bytes]:
 
 
 def _encode_consumer_group(key: bytes, name: bytes, group: ConsumerGroup) -> Iterator[bytes]:
+    """Yield the commands that recreate a consumer group, its consumers and its pending entries."""
     read = b"%d" % group.entries_read
     yield encode_request([b"XGROUP", b"CREATE", key, name, format_id(group.last_id), b"ENTRIESREAD", read])
     for consumer in group.consumers.values():
         yield encode_request([b"XGROUP", b"CREATECONSUMER", key, name, consumer.name])
-        for number, delivery in consumer.pending.entries.items():
+        for entry_id, delivery in consumer.pending.entries.items():
             yield encode_request(
                 [
                     b"XCLAIM",
@@ -142,7 +154,7 @@ def _encode_consumer_group(key: bytes, name: bytes, group: ConsumerGroup) -> Ite
                     name,
                     consumer.name,
                     b"0",
-                    format_id(number),
+                    format_id(entry_id),
                     b"TIME",
                     b"%d" % delivery.time_ms,
                     b"RETRYCOUNT",
@@ -151,7 +163,7 @@ def _encode_consumer_group(key: bytes, name: bytes, group: ConsumerGroup) -> Ite
                     b"FORCE",
                 ]
             )
-    for number in group.list_nacked_ids():
+    for entry_id in group.list_nacked_ids():
         yield encode_request(
             [
                 b"XCLAIM",
@@ -159,11 +171,11 @@ def _encode_consumer_group(key: bytes, name: bytes, group: ConsumerGroup) -> Ite
                 name,
                 b"",
                 b"0",
-                format_id(number),
+                format_id(entry_id),
                 b"TIME",
                 b"0",
                 b"RETRYCOUNT",
-                b"%d" % group.pending.entries[number].count,
+                b"%d" % group.pending.entries[entry_id].count,
                 b"JUSTID",
                 b"FORCE",
             ]

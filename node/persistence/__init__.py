@@ -1,1 +1,1 @@
-"""What outlives a process: the RDB format, DUMP payloads, the encodings inside both, and when data is saved and loaded."""
+"""RDB persistence: the file format, DUMP payloads, value encodings, incremental snapshots, saving and loading."""

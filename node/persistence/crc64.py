@@ -1,6 +1,6 @@
 """The checksum at the end of RDB files and DUMP payloads: CRC-64 "Jones", reflected, initial value 0.
 
-`crc64(b"123456789")` is 0xe9c6d914c4b8d9ca. `crc64(data, previous)` goes on from an earlier result.
+`crc64(b"123456789")` is 0xe9c6d914c4b8d9ca. `crc64(data, previous)` continues from an earlier result.
 """
 
 from __future__ import annotations
@@ -11,16 +11,17 @@ from hashslot.node.engine.choice import NATIVE
 
 
 class Crc64(Protocol):
-    """`data` is hashed after what gave `crc`; the result is an unsigned 64-bit integer."""
+    """Returns the unsigned 64-bit checksum of `data`, continuing from the earlier result `crc`."""
 
     def __call__(self, data: bytes, crc: int = 0, /) -> int: ...
 
 
 def _make_crcmod_function() -> Crc64:
+    """Build the checksum function with the crcmod package, for the Python engine."""
     import crcmod
 
-    made: Crc64 = crcmod.mkCrcFun(_POLYNOMIAL, initCrc=0, rev=True, xorOut=0)
-    return made
+    function: Crc64 = crcmod.mkCrcFun(_POLYNOMIAL, initCrc=0, rev=True, xorOut=0)
+    return function
 
 
 _POLYNOMIAL = 0x1AD93D23594C935A9

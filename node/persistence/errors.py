@@ -1,10 +1,10 @@
-"""The errors of this folder, apart from the modules that raise them because all of them do."""
+"""The exceptions that the modules of this package share."""
 
 from __future__ import annotations
 
 
 class RdbError(Exception):
-    """Bytes that are no valid RDB, or that use what is not supported: `reason`, and `offset` in the input if known."""
+    """The input is not valid RDB, or uses an unsupported feature. Has a `reason` and, if known, an `offset` in the input."""
 
     def __init__(self, reason: str, offset: int | None = None) -> None:
         super().__init__(reason)
@@ -16,15 +16,15 @@ class RdbError(Exception):
 
 
 class EmptyValue(RdbError):
-    """A collection without elements, fully read: servers skip it in a file and refuse it in RESTORE."""
+    """A collection without elements was read in full. Servers skip it in a file and reject it in RESTORE."""
 
 
 class PayloadError(Exception):
-    """A RESTORE payload that is refused; the text is the one that Redis replies, without `ERR`."""
+    """A RESTORE payload was rejected. The message is Redis's error reply without `ERR`."""
 
 
 class UnsupportedValueError(Exception):
-    """The value of a key (`key`, in database `database`) is of a kind that who asked for the data can not read."""
+    """The value at `key` in `database` has a type that the recipient of a snapshot cannot read."""
 
     def __init__(self, database: int, key: bytes) -> None:
         super().__init__(f"there is a value of a module's type at {key!r}")
@@ -33,7 +33,7 @@ class UnsupportedValueError(Exception):
 
 
 class NeedMoreData(Exception):
-    """The input ends before the item does; `need` is the position up to which bytes are certainly needed."""
+    """The input ends before the current item does. `need` is the position that the input must at least reach."""
 
     def __init__(self, need: int) -> None:
         super().__init__(need)

@@ -1,4 +1,4 @@
-"""Files that must survive a crash: written whole or not at all, and locked against a second process. I/O."""
+"""Atomic, durable file replacement, and lock files that keep out a second process. Performs I/O: files."""
 
 from __future__ import annotations
 
@@ -19,10 +19,12 @@ class LockHeldError(Exception):
 
 
 def write_atomically(path: Path, data: bytes, mode: int = 0o644, *, fsync: bool = True) -> None:
-    """Replace the file: after a crash at any moment it has the old or the new content. OSError when that can't be done.
-    mode: its permissions. lasting: False is enough for the end of this process, and not for a loss of power.
+    """Replace the file at `path` with `data`, so that after a crash it has either the old or the new content.
 
-    Temporary file beside it, fsync, rename, fsync the folder: only then the rename itself is on disk.
+    Writes a temporary file with permissions `mode`, fsyncs it, renames it, and fsyncs the directory to make the rename
+    durable. With `fsync=False` the result survives a process crash but not a power loss.
+
+    Raises: OSError if the file cannot be written.
     """
     handle, name = tempfile.mkstemp(prefix=path.name + ".", suffix=".tmp", dir=path.parent)
     try:
@@ -40,27 +42,29 @@ def write_atomically(path: Path, data: bytes, mode: int = 0o644, *, fsync: bool 
         fsync_directory(path.parent)
 
 
-def fsync_directory(folder: Path) -> None:
-    """Make renames in this folder durable, where the system can do that."""
+def fsync_directory(directory: Path) -> None:
+    """Make renames in `directory` durable, on systems that support it."""
     if os.name != "posix":
         return
-    handle = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+    handle = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
         os.fsync(handle)
     finally:
         os.close(handle)
 
 
-def lock_file_path(folder: Path, name: str) -> Path:
-    """The lock file of what a node keeps in its `dir` under this name."""
-    return folder / f"{name}.lock"
+def lock_file_path(directory: Path, name: str) -> Path:
+    """Return the path of the lock file that protects `name` in a node's `directory`."""
+    return directory / f"{name}.lock"
 
 
 def acquire_lock(path: Path) -> IO[str]:
-    """Take this lock file for as long as the process lives (or the returned file is open). InUse when it is taken.
+    """Lock the file at `path`, and return it. The lock lasts until the file is closed or the process ends in any way.
 
-    The kernel lets go of it when the process ends, however it ends. The file itself stays: removing it would let two
-    processes lock two files of the same name. Where the file system knows no locks, nothing is kept from anybody.
+    The file is never deleted, because two processes could then lock different files of the same name. On a file system
+    without locks, this succeeds and excludes no one.
+
+    Raises: LockHeldError if another process holds the lock.
     """
     file = open(path, "a+", encoding="utf-8")  # noqa: SIM115  # the lock lives as long as the file is open
     if fcntl is not None:

@@ -1,4 +1,4 @@
-"""What lies above persistence, as far as it is used here. For type checkers only: see `node/engine/above.py`."""
+"""What persistence needs from the layers above it. For type checkers only: see `node/engine/interfaces.py`."""
 
 from __future__ import annotations
 
@@ -27,13 +27,13 @@ class Node(interfaces.Node, Protocol):
 
 
 class LoadProgress(Protocol):
-    """The data on its way in, from whatever file."""
+    """A load in progress, from an RDB file or an AOF."""
 
     def info(self, now_ms: int) -> dict[str, object]: ...
 
 
 class FunctionLibraryStore(Protocol):
-    """`scripts/libraries.py`: libraries of functions, which are a part of the data."""
+    """The function libraries, which are saved with the data. Implemented in `scripts/libraries.py`."""
 
     def list_sources(self) -> list[bytes]: ...
     def compile_all(self, codes: Iterable[bytes]) -> Any: ...
@@ -41,7 +41,7 @@ class FunctionLibraryStore(Protocol):
 
 
 class ReplicationHistory(ReplicationHooks, Protocol):
-    """`replication/state.py`: the history that the data is a point of."""
+    """The replication position that is saved with the data. Implemented in `replication/state.py`."""
 
     offset_is_meaningful: bool
     server_version: str

@@ -13,7 +13,7 @@ _FORMATS = {2: "h", 4: "i", 8: "q"}
 
 
 def decode(data: bytes) -> tuple[int, ...]:
-    """The integers, ascending. Errors: RdbError when width, count or order are wrong."""
+    """Return the integers of an intset in ascending order. Raises RdbError if the width, count or order is wrong."""
     if len(data) < _HEADER.size:
         raise RdbError("intset: too short for a header")
     width, count = _HEADER.unpack_from(data)
@@ -27,9 +27,9 @@ def decode(data: bytes) -> tuple[int, ...]:
 
 
 def encode(values: Sequence[int], width: int = 2) -> bytes:
-    """The intset of `values`, which must be ascending 64-bit integers, in the narrowest width that holds them all.
+    """Encode ascending 64-bit integers as an intset, in the narrowest width that holds them all.
 
-    width: at least so many bytes (2, 4 or 8) each; an intset that held bigger integers keeps the width that they took.
+    `width` is the minimum width in bytes (2, 4 or 8), because an intset that once held larger integers keeps its width.
     """
     if values:
         low, high = values[0], values[-1]

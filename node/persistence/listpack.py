@@ -1,7 +1,7 @@
 """Listpacks, the compact lists inside small hashes, sets, sorted sets, lists and streams since RDB version 10.
 
-Layout: total bytes (4, little-endian), number of entries (2, 65535 for "count them"), entries, 0xFF. An entry is its
-encoding, its data and its own length, the last in a form that is read backwards.
+Layout: total bytes (4, little-endian), number of entries (2, 65535 if unknown), entries, 0xFF. An entry is its
+encoding, its data and its backlen: its own length, in a form that can be read backwards.
 """
 
 from __future__ import annotations
@@ -18,7 +18,9 @@ _LONGEST_INT = 20
 
 
 def _encode_backlen(size: int) -> bytes:
-    """An entry's length as its tail. The bounds are one short of what seven bits hold, as in every implementation."""
+    """Encode the backlen of an entry of `size` bytes. As in every implementation, the bounds are one below the 7-bit
+    limits.
+    """
     if size < 128:
         return bytes((size,))
     if size < 16383:
@@ -37,31 +39,32 @@ _SMALL_INTS = [bytes((v, 1)) for v in range(128)]
 _SMALL_TEXTS = [b"%d" % v for v in range(128)]
 
 
-def _encode_int_entry(v: int) -> bytes:
-    if 0 <= v <= 127:
-        return _SMALL_INTS[v]
-    if -4096 <= v <= 4095:
-        u = v & 0x1FFF
-        return bytes((0xC0 | u >> 8, u & 0xFF, 2))
-    if -0x8000 <= v <= 0x7FFF:
-        return b"\xf1" + v.to_bytes(2, "little", signed=True) + b"\x03"
-    if -0x800000 <= v <= 0x7FFFFF:
-        return b"\xf2" + v.to_bytes(3, "little", signed=True) + b"\x04"
-    if -0x80000000 <= v <= 0x7FFFFFFF:
-        return b"\xf3" + v.to_bytes(4, "little", signed=True) + b"\x05"
-    return b"\xf4" + v.to_bytes(8, "little", signed=True) + b"\x09"
+def _encode_int_entry(value: int) -> bytes:
+    """Encode an integer as a listpack entry of the smallest width."""
+    if 0 <= value <= 127:
+        return _SMALL_INTS[value]
+    if -4096 <= value <= 4095:
+        unsigned = value & 0x1FFF
+        return bytes((0xC0 | unsigned >> 8, unsigned & 0xFF, 2))
+    if -0x8000 <= value <= 0x7FFF:
+        return b"\xf1" + value.to_bytes(2, "little", signed=True) + b"\x03"
+    if -0x800000 <= value <= 0x7FFFFF:
+        return b"\xf2" + value.to_bytes(3, "little", signed=True) + b"\x04"
+    if -0x80000000 <= value <= 0x7FFFFFFF:
+        return b"\xf3" + value.to_bytes(4, "little", signed=True) + b"\x05"
+    return b"\xf4" + value.to_bytes(8, "little", signed=True) + b"\x09"
 
 
 SHORT_MAX = 64
 SHORT_HEADS, SHORT_TAILS = _STRING_HEADS, _BACKLENS[1 : SHORT_MAX + 1]
-"""By length, what stands before and behind a text of fewer than SHORT_MAX bytes."""
+"""The header and the backlen of a string shorter than SHORT_MAX bytes, indexed by its length."""
 
 encode_int_entry = _encode_int_entry
-"""One integer of a listpack: its encoding, its data and its tail."""
+"""Encodes an integer as a listpack entry: encoding, data and backlen."""
 
 
 def encode_entry(item: bytes) -> bytes:
-    """One item of a listpack, in the smallest form that Redis would give it."""
+    """Encode `item` as a listpack entry, in the smallest form that Redis would use."""
     size = len(item)
     if size <= _LONGEST_INT and (item.isdigit() or item[:1] == b"-"):
         value = parse_canonical_int(item)
@@ -75,12 +78,12 @@ def encode_entry(item: bytes) -> bytes:
 
 
 def backlen_size(size: int) -> int:
-    """How many bytes the tail of an entry of `size` bytes takes."""
+    """Return the length of the backlen of an entry of `size` bytes."""
     return 1 if size < 128 else len(_encode_backlen(size))
 
 
 def encode(items: Iterable[bytes]) -> bytes:
-    """The listpack of `items`, in order, each in the smallest form that Redis would give it."""
+    """Return the listpack of `items`, each in the smallest form that Redis would use."""
     parts: list[bytes] = []
     count = 0
     for item in items:
@@ -102,13 +105,14 @@ def encode(items: Iterable[bytes]) -> bytes:
 
 
 def _decode_wide_int(data: bytes, pos: int, size: int) -> bytes:
+    """Return the decimal digits of the `size`-byte signed integer at `pos`."""
     return b"%d" % int.from_bytes(data[pos : pos + size], "little", signed=True)
 
 
 def decode(data: bytes) -> list[bytes]:
-    """The items of a listpack, integers as their decimal digits.
+    """Return the items of a listpack, with integers as their decimal digits.
 
-    Errors: RdbError unless every length, the count and every entry's tail are consistent and nothing follows the end.
+    Raises: RdbError if a length, the count or a backlen is inconsistent, or bytes follow the end.
     """
     last = len(data) - 1
     if last < 6:
@@ -152,7 +156,10 @@ def decode(data: bytes) -> list[bytes]:
 
 
 def _decode_wide(data: bytes, pos: int, head: int) -> tuple[int, bytes]:
-    """Where the entry at `pos` stops, and its item, for the longer forms; the stop may lie behind the data."""
+    """Decode a long string or wide integer entry at `pos`, whose first byte is `head`.
+
+    Return where its data ends, which may be beyond the end of `data`, and the item.
+    """
     if head < 0xF0:
         start = pos + 2
         stop = start + ((head & 15) << 8 | data[pos + 1])

@@ -1,6 +1,6 @@
-"""LZF, the compression inside RDB: the native engine's, or python-neo-lzf's, else reading only.
+"""LZF, the compression used in RDB. It comes from the native engine or from python-neo-lzf.
 
-Without either strings are written uncompressed, which every server reads; what others compressed is still read, by a slower
+Without either, strings are written uncompressed, which every server reads, and compressed strings are read by a slower
 decoder in Python.
 """
 
@@ -11,7 +11,7 @@ from collections.abc import Callable
 from hashslot.node.persistence.errors import RdbError
 
 _MAX_EXPANSION = 88
-"""Three compressed bytes stand for at most 264: a longer claim is a lie and is refused before memory is taken."""
+"""Three compressed bytes expand to at most 264. A larger claimed length is rejected before memory is allocated."""
 
 _LITERAL_RUN_MAX = 32
 
@@ -19,7 +19,7 @@ Compress = Callable[[bytes, int], bytes | None]
 
 
 def decompress_python(data: bytes, length: int) -> bytes:
-    """Expand `data` to exactly `length` bytes. Errors: RdbError when it is damaged or of another length."""
+    """Decompress `data` to exactly `length` bytes in pure Python. Raises RdbError if it is damaged or of another length."""
     out = bytearray()
     pos, end = 0, len(data)
     while pos < end:
@@ -49,8 +49,8 @@ def decompress_python(data: bytes, length: int) -> bytes:
             if distance >= count:
                 out += out[start : start + count]
             else:
-                piece = bytes(out[start:])
-                out += (piece * (count // distance + 1))[:count]
+                pattern = bytes(out[start:])
+                out += (pattern * (count // distance + 1))[:count]
         if len(out) > length:
             break
     if len(out) != length:
@@ -59,6 +59,7 @@ def decompress_python(data: bytes, length: int) -> bytes:
 
 
 def _no_compression(data: bytes, limit: int) -> bytes | None:
+    """Stand in for `compress` when LZF is unavailable: always return None."""
     return None
 
 
@@ -71,7 +72,10 @@ except ImportError:
 else:
 
     def _compress_with_library(data: bytes, limit: int) -> bytes | None:
-        """It takes one byte more than it is told, and the servers do not."""
+        """Compress `data` into at most `limit` bytes, or return None.
+
+        The library exceeds its limit by one byte; Redis does not.
+        """
         packed: bytes | None = _lzf.compress(data, limit - 1) if limit > 1 else None
         return packed
 
@@ -80,27 +84,29 @@ else:
     _decompress_native = _lzf.decompress
 
 
-def set_implementation(native: Compress, expand: Callable[[bytes, int], bytes | None]) -> None:
-    """Compress and decompress by these functions, which make the same bytes."""
+def set_implementation(compress_function: Compress, decompress_function: Callable[[bytes, int], bytes | None]) -> None:
+    """Use the given compression and decompression functions, which must produce the same bytes as the library."""
     global AVAILABLE, compress, _decompress_native
-    AVAILABLE, compress, _decompress_native = True, native, expand
+    AVAILABLE, compress, _decompress_native = True, compress_function, decompress_function
 
 
 def encode_as_literals(text: bytes) -> bytes:
-    """The compressed form of a text that can not be made shorter: it is longer by a 32nd. What is put together from the
-    compressed forms of several texts is that of these texts put together."""
+    """Encode incompressible `text` as LZF literal runs, which adds one byte in 32.
+
+    LZF streams can be concatenated, so the result can be mixed with compressed chunks.
+    """
     return b"".join(
         [
             bytes((len(run) - 1,)) + run
-            for run in (text[at : at + _LITERAL_RUN_MAX] for at in range(0, len(text), _LITERAL_RUN_MAX))
+            for run in (text[start : start + _LITERAL_RUN_MAX] for start in range(0, len(text), _LITERAL_RUN_MAX))
         ]
     )
 
 
 def decompress(data: bytes, length: int) -> bytes:
-    """Expand `data` to exactly `length` bytes. Errors: RdbError when damaged, or of another length than announced.
+    """Decompress `data` to exactly `length` bytes. Allocates at most 88 times the size of `data`, whatever `length` claims.
 
-    Memory: never more than 88 times `data`, whatever `length` claims.
+    Raises: RdbError if the data is damaged or of another length.
     """
     if length <= 0 or length > len(data) * _MAX_EXPANSION:
         raise RdbError(f"LZF: {len(data)} bytes cannot decompress to {length}")

@@ -1,24 +1,24 @@
-"""What a writer is told: thresholds between compact and plain encodings, compression, and the RDB version."""
+"""Options for writing RDB: the thresholds for compact encodings, compression, and the RDB version."""
 
 from __future__ import annotations
 
 from msgspec import Struct, field
 
 RDB_VERSION = 11
-"""The version of Redis 7.2, written unless a reader asks for less."""
+"""The version of Redis 7.2, written unless the reader needs another."""
 
 RDB_VERSION_FIELD_EXPIRY = 12
-"""The version of Redis 7.4, the first in which fields of hashes expire: for DUMP, and for replicas of our own kind."""
+"""The version of Redis 7.4, the first with hash field expiry. Used for DUMP and for hashslot replicas."""
 
 RDB_VERSION_OLDEST_WRITTEN = 10
 """The version of Redis 7.0, the first with listpacks."""
 
 RDB_VERSION_VALKEY = 80
-"""The version of Valkey 9, which has a form of its own for hashes with fields that expire."""
+"""The version of Valkey 9, which has its own format for hash field expiry."""
 
 
 class EncodingLimits(Struct, frozen=True):
-    """Redis's settings of the same names, with Redis 7.2's defaults. Up to and including a limit is still compact."""
+    """Redis's settings of the same names, with Redis 7.2's defaults. The limits are inclusive."""
 
     hash_max_listpack_entries: int = 512
     hash_max_listpack_value: int = 64
@@ -26,9 +26,11 @@ class EncodingLimits(Struct, frozen=True):
 
 
 class SaveOptions(Struct, frozen=True):
-    """How values are written. `compress` is `rdbcompression`; `version` is the RDB version that the reader understands;
-    `modules`: whether it has the modules for values that are no core type; `old`: whether it reads those, too, whose hashes
-    only nodes of our own kind know."""
+    """How values are written, and what the reader supports.
+
+    `compress` is `rdbcompression`, and `version` is the reader's RDB version. `modules` says whether it supports module
+    types, and `legacy_values` whether it also supports legacy filters and sketches, as only hashslot does.
+    """
 
     limits: EncodingLimits = field(default_factory=EncodingLimits)
     compress: bool = True
@@ -41,13 +43,12 @@ DEFAULT_OPTIONS = SaveOptions()
 
 
 def rdb_version_for_replica(announced: str | None) -> int:
-    """The RDB version to send to a replica that said `REPLCONF version <announced>`, or nothing (None).
+    """Return the RDB version for a replica that sent `REPLCONF version <announced>`, or no version (None).
 
-    Nodes of our own kind say 7.2 or later and take what Redis 7.4 writes. Valkey 8 and later say their version; 8 takes
-    no more than 11 (what is above is Redis's alone), 9 its own 80 as well. Redis says none, and Redis 7.0 refuses
-    version 11, so silence means 10. A text that is no version number counts as silence. Nothing we write to a replica
-    differs between 10 and 11 but the number in the header, for strings and hashes; sets and streams of version 11 have
-    new types.
+    hashslot announces 7.2 or a later 7.x, and reads what Redis 7.4 writes. Valkey announces its version from 8 on: 8
+    reads up to RDB 11 (higher versions belong to Redis), and 9 also reads its own 80. Redis announces nothing, and
+    Redis 7.0 rejects version 11, so a missing or invalid version means 10. For strings and hashes, 10 and 11 differ
+    only in the header; version 11 has new types for sets and streams.
     """
     if announced is None:
         return RDB_VERSION_OLDEST_WRITTEN
@@ -63,5 +64,5 @@ def rdb_version_for_replica(announced: str | None) -> int:
 
 
 def supports_field_expiry(version: int) -> bool:
-    """Whether what is written in this RDB version says when fields of hashes expire."""
+    """Return whether RDB `version` can store the expiry times of hash fields."""
     return version >= RDB_VERSION_FIELD_EXPIRY

@@ -1,8 +1,9 @@
-"""DUMP and RESTORE: one value as a type tag, its bytes, an RDB version (2 bytes) and a CRC-64 (8), little-endian.
+"""DUMP and RESTORE payloads: a type tag, the value, an RDB version (2 bytes) and a CRC-64 (8 bytes), little-endian.
 
-A server refuses a payload whose version is above its own, so the version written is the lowest that the value's
-encoding needs, not that of this program. What has a newer encoding can be written in an older one for those who know no
-other (`other_version`); hashes with fields that expire have two, Redis 7.4's and Valkey 9's, of which each reads its own.
+A server rejects a payload whose version is above its own, so the version written is the lowest that the value's
+encoding needs. A value with a newer encoding can be written in an older one for servers that lack it
+(`fallback_rdb_version`). Hashes with field expiry have two encodings, Redis 7.4's and Valkey 9's, and each server reads
+only its own.
 """
 
 from __future__ import annotations
@@ -44,13 +45,13 @@ WRONG_FOOTER = "DUMP payload version or checksum are wrong"
 BAD_DATA = "Bad data format"
 
 MAX_STRING = 512 * 1024 * 1024
-"""Longest string in a payload, Redis's `proto-max-bulk-len`: what a compressed string may grow to."""
+"""The longest string in a payload (Redis's `proto-max-bulk-len`). It bounds how far a compressed string may expand."""
 
 _FOOTER_BYTES = 10
 
 
 def dump(value: object, options: SaveOptions = DEFAULT_OPTIONS) -> bytes:
-    """The payload of `value`. Errors: TypeError if values of its class are never saved."""
+    """Return the DUMP payload of `value`. Raises TypeError if its class has no RDB encoding."""
     saver = SAVERS.get(type(value))
     if saver is None:
         raise TypeError(f"no RDB encoding for {type(value).__name__}")
@@ -59,12 +60,13 @@ def dump(value: object, options: SaveOptions = DEFAULT_OPTIONS) -> bytes:
 
 
 def _append_footer(body: bytes, version: int) -> bytes:
-    sealed = body + version.to_bytes(2, "little")
-    return sealed + crc64(sealed).to_bytes(8, "little")
+    """Return `body` followed by the RDB `version` and the checksum."""
+    data = body + version.to_bytes(2, "little")
+    return data + crc64(data).to_bytes(8, "little")
 
 
 def fallback_rdb_version(tag: int) -> int | None:
-    """The RDB version in which to write a value that a server refused as type `tag`; None when there is no other."""
+    """Return the RDB version to try after a server rejected a value of type `tag`, or None if there is no other."""
     if min_rdb_version(tag) == RDB_VERSION_VALKEY:
         return RDB_VERSION_FIELD_EXPIRY
     if min_rdb_version(tag) == RDB_VERSION_FIELD_EXPIRY:
@@ -73,8 +75,10 @@ def fallback_rdb_version(tag: int) -> int | None:
 
 
 def downgrade_payload(payload: bytes, value: object, options: SaveOptions = DEFAULT_OPTIONS) -> bytes:
-    """A payload, of this value, as Redis 7.0 reads it: replicas of any kind do. Fields of hashes do not expire in it; values
-    of modules' types, and arrays, stay as they are."""
+    """Return `payload`, the dump of `value`, in a form that Redis 7.0 and therefore any replica can read.
+
+    Field expiry times are dropped. Module values and arrays are returned unchanged.
+    """
     if payload_version(payload) <= RDB_VERSION_OLDEST_WRITTEN or payload[0] in (TAG_MODULE_2, TAG_ARRAY):
         return payload
     if min_rdb_version(payload[0]) <= RDB_VERSION_OLDEST_WRITTEN:
@@ -82,70 +86,77 @@ def downgrade_payload(payload: bytes, value: object, options: SaveOptions = DEFA
     return dump(value, replace(options, version=RDB_VERSION_OLDEST_WRITTEN))
 
 
-def dump_functions(codes: Iterable[bytes], options: SaveOptions = DEFAULT_OPTIONS) -> bytes:
-    """The payload of FUNCTION DUMP: libraries as a file has them."""
-    body = b"".join(bytes((FUNCTION,)) + encode_string(code, options.compress) for code in codes)
+def dump_functions(sources: Iterable[bytes], options: SaveOptions = DEFAULT_OPTIONS) -> bytes:
+    """Return the FUNCTION DUMP payload for the libraries with these `sources`."""
+    body = b"".join(bytes((FUNCTION,)) + encode_string(source, options.compress) for source in sources)
     return _append_footer(body, RDB_VERSION_OLDEST_WRITTEN)
 
 
 def restore_functions(payload: bytes) -> list[bytes]:
-    """The code of the libraries in a payload of FUNCTION DUMP. PayloadError with Redis's texts."""
+    """Return the source code of the libraries in a FUNCTION DUMP payload. Raises PayloadError with Redis's messages."""
     end = _verify_footer(payload)
-    cursor, codes = RdbCursor(payload, end, MAX_STRING), []
+    cursor, sources = RdbCursor(payload, end, MAX_STRING), []
     try:
         while cursor.pos < end:
-            code = cursor.read_byte()
-            if code != FUNCTION:
-                old = code == FUNCTION_PRE_RELEASE
-                raise PayloadError("Pre-release function format not supported" if old else "given type is not a function")
-            codes.append(cursor.read_string())
+            opcode = cursor.read_byte()
+            if opcode != FUNCTION:
+                is_pre_release = opcode == FUNCTION_PRE_RELEASE
+                raise PayloadError(
+                    "Pre-release function format not supported" if is_pre_release else "given type is not a function"
+                )
+            sources.append(cursor.read_string())
     except (RdbError, NeedMoreData) as error:
         raise PayloadError("Failed loading functions payload: it is damaged") from error
-    return codes
+    return sources
 
 
 def payload_version(payload: bytes) -> int:
-    """The RDB version that a payload names."""
+    """Return the RDB version in the footer of `payload`."""
     return int.from_bytes(payload[-_FOOTER_BYTES : 2 - _FOOTER_BYTES], "little")
 
 
 def dump_chunks(value: object, options: SaveOptions = DEFAULT_OPTIONS) -> Iterator[bytes]:
-    """The payload of `value` in pieces of some tens of kilobytes, so that a big value is not written in one go between
-    two commands. It must not change until the last piece was taken. Errors: TypeError as `dump`."""
+    """Yield the DUMP payload of `value` in chunks of some tens of kilobytes, so that a large value blocks no clients.
+
+    `value` must not change during iteration.
+
+    Raises: TypeError if its class has no RDB encoding.
+    """
     saver = CHUNKED_SAVERS.get(type(value))
     if saver is None:
         yield dump(value, options)
         return
     crc = version = 0
-    for piece in saver(value, options):
-        if piece:  # The others say that some of the work is done.
-            version = version or min_rdb_version(piece[0])
-            crc = crc64(piece, crc)
-        yield piece
+    for chunk in saver(value, options):
+        if chunk:  # An empty chunk only signals that some work was done.
+            version = version or min_rdb_version(chunk[0])
+            crc = crc64(chunk, crc)
+        yield chunk
     footer = version.to_bytes(2, "little")
     yield footer + crc64(footer, crc).to_bytes(8, "little")
 
 
 def restore(payload: bytes, max_string: int = MAX_STRING, relaxed: bool = False) -> object:
-    """The value in `payload`. relaxed: take versions that are newer than those that are known (`rdb-version-check`).
+    """Return the value in a DUMP payload. `relaxed` accepts RDB versions newer than the known ones (`rdb-version-check`).
 
-    Errors: PayloadError with Redis's two texts; where the type is known and can not be read, its name follows. Unlike
-    Redis, which reads on into the footer and ignores what follows the value, a payload must be used up exactly.
+    The value must fill the payload exactly; Redis instead reads on into the footer, and ignores trailing bytes.
+
+    Raises: PayloadError with one of Redis's two messages. For a known but unsupported type, its name is appended.
     """
     end = _verify_footer(payload, relaxed)
     if end < 1:
         raise PayloadError(WRONG_FOOTER)
-    of_valkey = payload_version(payload) >= RDB_VERSION_VALKEY
+    is_valkey = payload_version(payload) >= RDB_VERSION_VALKEY
     cursor = RdbCursor(payload, end, max_string)
     try:
         tag = cursor.read_byte()
-        if tag == KEY_METADATA and not of_valkey:
+        if tag == KEY_METADATA and not is_valkey:
             skip_key_metadata(cursor)
             tag = cursor.read_byte()
-        loader = (VALKEY_LOADERS if of_valkey else LOADERS)[tag]
+        loader = (VALKEY_LOADERS if is_valkey else LOADERS)[tag]
         if loader is None:
-            known = describe_unsupported_type(tag, of_valkey)
-            raise PayloadError(f"{BAD_DATA}: {known}" if known else BAD_DATA)
+            description = describe_unsupported_type(tag, is_valkey)
+            raise PayloadError(f"{BAD_DATA}: {description}" if description else BAD_DATA)
         value = loader(cursor)
     except (RdbError, NeedMoreData) as error:
         raise PayloadError(BAD_DATA) from error
@@ -155,7 +166,10 @@ def restore(payload: bytes, max_string: int = MAX_STRING, relaxed: bool = False)
 
 
 def _verify_footer(payload: bytes, relaxed: bool = False) -> int:
-    """Where the footer of a payload begins, if that is right."""
+    """Check the version and checksum of `payload`, and return the index of its footer.
+
+    Raises PayloadError if they are wrong.
+    """
     end = len(payload) - _FOOTER_BYTES
     if end < 0:
         raise PayloadError(WRONG_FOOTER)

@@ -1,7 +1,7 @@
-"""The atoms of RDB: lengths, integers and strings, read from a cursor and written as bytes.
+"""RDB primitives: lengths, integers and strings, read from a cursor and written as bytes.
 
-Reading never takes memory on the word of a length: what has not arrived yet raises NeedMore, and whoever feeds the
-cursor decides whether to wait or to refuse. Writing is on the path of every full sync, hence the tables.
+Reading never allocates memory on the basis of a declared length. Missing bytes raise NeedMoreData, and the caller
+decides whether to wait or to fail. Writing uses lookup tables, because every full sync depends on its speed.
 """
 
 from __future__ import annotations
@@ -12,15 +12,15 @@ from hashslot.node.persistence import lzf
 from hashslot.node.persistence.errors import NeedMoreData, RdbError
 
 MAX_STRING = 1 << 32
-"""Longest string believed unless the cursor is told otherwise: a damaged length must not have us wait for ever."""
+"""The default limit on string length, so that a damaged length does not make the reader wait forever."""
 
 INT64_MIN, INT64_MAX = -(1 << 63), (1 << 63) - 1
 
 _PREFIXED_LENGTH_MAX_BYTES = 10
-"""No length takes more bytes, one in front of it included."""
+"""The most bytes that a length and its one-byte prefix can take."""
 
 _LZF_MIN_LENGTH = 21
-"""Shorter strings are never compressed, by any server."""
+"""No server compresses shorter strings."""
 
 _I16 = Struct("<h")
 _I32 = Struct("<i")
@@ -34,7 +34,7 @@ _ENC_INT8, _ENC_INT16, _ENC_INT32, _ENC_LZF = 0xC0, 0xC1, 0xC2, 0xC3
 
 
 def parse_canonical_int(text: bytes) -> int | None:
-    """The signed 64-bit integer whose only decimal form is `text`, or None: no sign +, leading zero, space or -0."""
+    """Parse `text` if it is the canonical form of a signed 64-bit integer (no +, leading zero, space or -0); else None."""
     if text.isdigit():
         if (text[0] == 48 and len(text) > 1) or len(text) > 19:
             return None
@@ -49,7 +49,7 @@ def parse_canonical_int(text: bytes) -> int | None:
 
 
 def encode_length(n: int) -> bytes:
-    """`n` (0 to 2^64 - 1) in the shortest of RDB's four forms."""
+    """Encode `n` (0 to 2^64 - 1) in the shortest of RDB's four length forms."""
     if n < 64:
         return _SHORT[n]
     if n < 16384:
@@ -60,7 +60,7 @@ def encode_length(n: int) -> bytes:
 
 
 def encode_int(value: int) -> bytes:
-    """A 64-bit integer as an RDB string: one of the integer forms up to 32 bits, else its decimal digits."""
+    """Encode a 64-bit integer as an RDB string: in an integer form if it fits 32 bits, otherwise as decimal digits."""
     if -128 <= value <= 127:
         return _INT8[value]
     if -32768 <= value <= 32767:
@@ -72,7 +72,7 @@ def encode_int(value: int) -> bytes:
 
 
 def encode_string(text: bytes, compress: bool) -> bytes:
-    """`text` as Redis writes it: an integer form if it is one, LZF if `compress` and it saves space, else plain."""
+    """Encode `text` as Redis does: in an integer form if possible, with LZF if `compress` is set and it helps, or plain."""
     n = len(text)
     if n < _LZF_MIN_LENGTH:
         if n <= 11 and (text.isdigit() or text[:1] == b"-"):
@@ -89,30 +89,30 @@ def encode_string(text: bytes, compress: bool) -> bytes:
     return encode_length(n) + text
 
 
-def encode_lzf_header(packed: int, size: int) -> bytes:
-    """What stands before a string of `size` bytes that LZF has made `packed`."""
-    return b"\xc3" + encode_length(packed) + encode_length(size)
+def encode_lzf_header(compressed_size: int, size: int) -> bytes:
+    """Encode the header of a string of `size` bytes that LZF compressed to `compressed_size`."""
+    return b"\xc3" + encode_length(compressed_size) + encode_length(size)
 
 
 class SharedTables:
-    """What the values of one RDB have in common, and what it says only once."""
+    """Tables that an RDB file defines once and its values refer to."""
 
     __slots__ = ("json_strings", "json_strings_seen", "templates")
 
     def __init__(self) -> None:
         self.templates: dict[int, list[bytes]] = {}
-        """The names of fields that many hashes have, by the number by which these name them."""
+        """The field names of each hash template, by template ID."""
         self.json_strings: list[str] = []
-        """Strings of JSON documents, by number."""
+        """The shared strings of JSON documents, by index."""
         self.json_strings_seen = 0
-        """How many there were, those that were given up included."""
+        """The number of shared strings defined so far, including those dropped when the table was reset."""
 
 
 class RdbCursor:
-    """A position in `data`, which holds bytes up to `end`.
+    """A read position in `data`, which is valid up to `end`. Reading past the end raises NeedMoreData.
 
-    `commit` marks the position as reached for good. A loader of a big collection commits after each element and keeps
-    what it has in `progress`; when NeedMore interrupts it, it is called again with the same `progress` at the mark.
+    `commit` sets the mark from which reading resumes. The loader of a large collection commits after each element and
+    keeps its state in `partial_value`; after NeedMoreData it is called again, at the mark and with the same state.
     """
 
     __slots__ = ("data", "end", "mark", "max_string", "partial_value", "pos", "shared")
@@ -125,14 +125,13 @@ class RdbCursor:
         self.max_string = max_string
         self.partial_value: object = None
         self.shared: SharedTables | None = None
-        """None for a value that is in no RDB."""
+        """None when reading a DUMP payload."""
 
     def commit(self) -> None:
-        """What lies before this position will not be asked for again."""
+        """Mark everything before the current position as consumed, so that it is not read again after NeedMoreData."""
         self.mark = self.pos
 
     def read_byte(self) -> int:
-        """The next byte."""
         pos = self.pos
         if pos >= self.end:
             raise NeedMoreData(pos + 1)
@@ -140,7 +139,7 @@ class RdbCursor:
         return self.data[pos]
 
     def read_bytes(self, count: int) -> bytes:
-        """The next `count` bytes."""
+        """Read the next `count` bytes."""
         pos = self.pos
         stop = pos + count
         if stop > self.end:
@@ -149,31 +148,35 @@ class RdbCursor:
         return self.data[pos:stop]
 
     def read_length(self) -> int:
-        """A length, 0 to 2^64 - 1. Errors: RdbError if the bytes say a special string form instead."""
+        """Read a length (0 to 2^64 - 1). Raises RdbError if the bytes start a special string form instead."""
         first = self.read_byte()
         return first if first < 64 else self._read_long_length(first)
 
-    def read_prefixed_lengths(self, mark: int) -> list[int]:
-        """The lengths that follow, each behind this byte: those that are sure to be here as a whole."""
+    def read_prefixed_lengths(self, prefix: int) -> list[int]:
+        """Read consecutive lengths that each follow the byte `prefix`.
+
+        This is a fast path: it stops without an error near the end of the buffer or at a 64-bit length.
+        """
         data, pos, last = self.data, self.pos, self.end - _PREFIXED_LENGTH_MAX_BYTES
-        found = []
-        while pos < last and data[pos] == mark:
+        lengths = []
+        while pos < last and data[pos] == prefix:
             first = data[pos + 1]
             if first < 64:
-                found.append(first)
+                lengths.append(first)
                 pos += 2
             elif first < 128:
-                found.append((first & 63) << 8 | data[pos + 2])
+                lengths.append((first & 63) << 8 | data[pos + 2])
                 pos += 3
             elif first == 0x80:
-                found.append(int.from_bytes(data[pos + 2 : pos + 6], "big"))
+                lengths.append(int.from_bytes(data[pos + 2 : pos + 6], "big"))
                 pos += 6
             else:
                 break
         self.pos = pos
-        return found
+        return lengths
 
     def _read_long_length(self, first: int) -> int:
+        """Read the rest of a multi-byte length whose `first` byte has been read."""
         if first < 128:
             return (first & 63) << 8 | self.read_byte()
         if first == 0x80:
@@ -183,7 +186,7 @@ class RdbCursor:
         raise RdbError(f"0x{first:02x} is no length")
 
     def read_string(self) -> bytes:
-        """A string in any of its forms, as bytes."""
+        """Read a string in any of its forms (plain, integer or LZF), and return it as bytes."""
         pos = self.pos
         if pos >= self.end:
             raise NeedMoreData(pos + 1)
@@ -207,7 +210,7 @@ class RdbCursor:
         return self.data[start:stop]
 
     def read_string_or_int(self) -> bytes | int:
-        """A string as it lies in memory: an int if it is the canonical form of a 64-bit integer, else bytes."""
+        """Read a string as the keyspace stores it: an int if it is a canonical 64-bit integer, otherwise bytes."""
         pos = self.pos
         if pos < self.end and _ENC_INT8 <= self.data[pos] <= _ENC_INT32:
             self.pos = pos + 1
@@ -220,6 +223,7 @@ class RdbCursor:
         return text
 
     def _read_int(self, form: int) -> int:
+        """Read the 8, 16 or 32-bit integer that follows the encoding byte `form`."""
         if form == _ENC_INT8:
             value = self.read_byte()
             return value - 256 if value > 127 else value
@@ -230,6 +234,7 @@ class RdbCursor:
         raise RdbError(f"unknown string form 0x{form:02x}")
 
     def _read_lzf_string(self) -> bytes:
+        """Read and decompress an LZF string whose encoding byte has been read."""
         packed_length = self.read_length()
         length = self.read_length()
         if max(packed_length, length) > self.max_string:

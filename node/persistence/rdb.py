@@ -1,7 +1,6 @@
-"""RDB as a stream: a reader that takes chunks of any size, and a writer that gives out bytes slice by slice.
+"""Streaming RDB codec: a reader that accepts chunks of any size, and a writer that produces output in slices.
 
-Neither knows a file or a socket. The same writer serves BGSAVE, a replica's full sync and the base of an append-only
-file; the same reader loads them.
+Neither touches a file or a socket. They serve BGSAVE, full syncs and AOF bases alike.
 """
 
 from __future__ import annotations
@@ -43,14 +42,17 @@ if NATIVE:
 
 SLOT_IMPORT, SLOT_INFO, FUNCTION, FUNCTION_PRE_RELEASE, MODULE_AUX = 0xF3, 0xF4, 0xF5, 0xF6, 0xF7
 KEY_NO_EVICT, HASH_TEMPLATE, KEY_METADATA = 0xF1, 0xF2, 0xF3
-"""Redis's alone. KEY_FACTS, which are a module's, came with version 13; before that this code was never written."""
+"""Opcodes of Redis only.
+
+KEY_METADATA, which holds module data, came with version 13; before that the code was never written.
+"""
 IDLE, FREQ, AUX, RESIZE, EXPIRE_MS, EXPIRE_S, SELECT, END = 0xF8, 0xF9, 0xFA, 0xFB, 0xFC, 0xFD, 0xFE, 0xFF
 
 NEWEST_REDIS = 17
-"""Of Redis 8.12. 13 is that of 8.6, 14 of 8.8, 15 of 8.10."""
+"""The RDB version of Redis 8.12. Redis 8.6 writes 13, 8.8 writes 14, and 8.10 writes 15."""
 VALKEY_VERSION = RDB_VERSION_VALKEY
 NEWEST_VALKEY = 81
-"""Of Valkey 9.2."""
+"""The RDB version of Valkey 9.2."""
 _FIRST_WITH_KEY_METADATA = 13
 _FIRST_WITH_CHECKSUM = 5
 _HEADER_SIZE = 9
@@ -59,42 +61,45 @@ _JOB_NAME_LENGTH = 40
 _SLOTS = 16384
 
 _NATIVE_KEY_FIRST_BYTES = frozenset((*range(21), EXPIRE_MS, IDLE, FREQ))
-"""With what the keys begin that `RdbReader.take_keys` may take."""
+"""The first bytes of the key records that `RdbReader.bulk_loader` may be able to load."""
 
 _EXPIRE = Struct("<Bq")
 
 
 BulkKeyLoader = Callable[[bytes, int, int, int], int]
-"""Takes keys by itself: of bytes, from a place on up to an end, into a database. Says where it stopped; what stands there is
-read as usual."""
+"""Loads keys straight from bytes, given (data, start, end, database index).
+
+Returns the index at which it stopped; the reader parses the record there itself.
+"""
 
 
 def make_native_key_loader(
-    databases: Sequence[Database], taken: Callable[[int], None] = lambda keys: None, now_ms: int | None = None
+    databases: Sequence[Database], on_loaded: Callable[[int], None] = lambda keys: None, now_ms: int | None = None
 ) -> BulkKeyLoader | None:
-    """Puts keys into these databases by the native engine; None where there is none.
+    """Return a `BulkKeyLoader` that stores keys in `databases` with the native engine, or None in the Python engine.
 
-    It leaves out what a database has already, and what has expired at `now_ms`. taken: told how many keys went in.
+    It stops at keys that already exist or have expired at `now_ms`, leaving them to the caller. `on_loaded` is called
+    with the number of keys stored.
     """
     if not NATIVE:
         return None
 
-    def take(data: bytes, at: int, end: int, number: int) -> int:
-        if number < len(databases):
-            at, keys = load_rdb_keys(databases[number].data, data, at, end, now_ms)
-            taken(keys)
-        return at
+    def load_keys(data: bytes, position: int, end: int, db_index: int) -> int:
+        if db_index < len(databases):
+            position, keys = load_rdb_keys(databases[db_index].data, data, position, end, now_ms)
+            on_loaded(keys)
+        return position
 
-    return take
+    return load_keys
 
 
 class RdbReader:
-    """Turns chunks of an RDB into records.
+    """Parses chunks of RDB data into records.
 
-    Memory: what is kept between calls is the value that is being read, and the bytes of a string that is not whole.
-    `empty_keys` counts collections without elements, which are passed over as Redis does. `leftover` is what was fed
-    behind the end of the RDB, such as the mark of a `$EOF:` transfer. relaxed: take newer versions than those that are
-    known, and read what is known in them (`rdb-version-check`).
+    Between calls it keeps only the value being read and the bytes of an incomplete string. `empty_keys` counts
+    collections without elements, which are skipped as in Redis. `leftover` holds the bytes fed after the end of the
+    RDB, such as the mark of a `$EOF:` transfer. `relaxed` accepts newer RDB versions as long as their contents are
+    known (`rdb-version-check`).
     """
 
     def __init__(self, max_string: int = MAX_STRING, relaxed: bool = False) -> None:
@@ -107,7 +112,7 @@ class RdbReader:
         self.leftover = b""
         self.empty_keys = 0
         self.offset = 0
-        """How many bytes were read for good, from the start of the RDB."""
+        """The number of bytes fully consumed since the start of the RDB."""
         self._cursor = RdbCursor(b"", max_string=max_string)
         self._cursor.shared = self._shared = SharedTables()
         self._chunks: list[bytes] = []
@@ -119,14 +124,17 @@ class RdbReader:
         self._tag = _NO_TAG
         self._key = b""
         self._key_offset = 0
-        """Where the key at hand does."""
+        """The offset at which the current key starts."""
         self._expire_ms: int | None = None
         self._idle_s: int | None = None
         self._freq: int | None = None
         self._in_module = False
 
     def feed(self, chunk: bytes) -> list[RdbRecord]:
-        """The records that `chunk` completes. Errors: RdbError; once raised, it is raised by every later call."""
+        """Return the records that `chunk` completes.
+
+        Raises: RdbError if the data is invalid. Every later call raises it again.
+        """
         if self._error is not None:
             raise self._error
         if self.finished:
@@ -161,7 +169,7 @@ class RdbReader:
         return records
 
     def close(self) -> None:
-        """Say that nothing more will come. Errors: RdbError if the RDB has not reached its end."""
+        """Signal the end of the input. Raises RdbError if the RDB is incomplete."""
         if self._error is not None:
             raise self._error
         if not self.finished:
@@ -169,7 +177,7 @@ class RdbReader:
             raise self._error
 
     def _buffer_rest(self, data: bytes, mark: int, need: int) -> None:
-        """Hold what lies behind `mark` until the bytes up to `need` are there."""
+        """Add `data` before index `mark` to the checksum, and buffer the rest until the input reaches index `need`."""
         if mark:
             self._crc = crc64(data[:mark], self._crc)
             data = data[mark:]
@@ -179,7 +187,7 @@ class RdbReader:
         self._need = need - mark
 
     def _read_records(self, cursor: RdbCursor, records: list[RdbRecord]) -> None:
-        """Read records until the end mark (returns) or the end of the bytes (NeedMore)."""
+        """Append records to `records` until the end of the RDB. Raises NeedMoreData if the input runs out first."""
         if self.version == 0:
             records.append(self._parse_header(cursor.read_bytes(_HEADER_SIZE)))
             cursor.commit()
@@ -196,8 +204,8 @@ class RdbReader:
                 if self._in_module:
                     self._skip_module_aux_item(cursor)
                     continue
-                told = self._expire_ms is not None or self._idle_s is not None or self._freq is not None
-                if self.bulk_loader is not None and not told and data[pos] in _NATIVE_KEY_FIRST_BYTES:
+                has_key_prefix = self._expire_ms is not None or self._idle_s is not None or self._freq is not None
+                if self.bulk_loader is not None and not has_key_prefix and data[pos] in _NATIVE_KEY_FIRST_BYTES:
                     pos = cursor.pos = cursor.mark = self.bulk_loader(data, pos, end, self._db)
                     if pos == end:
                         raise NeedMoreData(pos + 1)
@@ -234,10 +242,11 @@ class RdbReader:
             self._expire_ms = self._idle_s = self._freq = None
 
     def _make_value_error(self, reason: str) -> RdbError:
-        """What is wrong with the value at hand, with its key."""
+        """Return an RdbError that names the current key and `reason`."""
         return RdbError(f"the value of {self._key[:128]!r} can not be read: {reason}")
 
     def _parse_header(self, head: bytes) -> RdbHeader:
+        """Parse the nine-byte magic and version, and select Redis's or Valkey's loaders. Raises RdbError if unsupported."""
         magic, digits = (b"REDIS", head[5:]) if head.startswith(b"REDIS") else (head[:6], head[6:])
         if magic not in (b"REDIS", b"VALKEY") or not digits.isdigit():
             raise RdbError("no RDB: neither REDIS nor VALKEY and a version", 0)
@@ -253,7 +262,7 @@ class RdbReader:
         return RdbHeader(magic.decode(), version)
 
     def _read_opcode(self, code: int, cursor: RdbCursor, records: list[RdbRecord]) -> bool:
-        """Read what follows opcode `code`; whether it was the end."""
+        """Read the data that follows the opcode `code`. Return whether it was the end of the RDB."""
         if code == EXPIRE_MS:
             self._expire_ms = int.from_bytes(cursor.read_bytes(8), "little", signed=True)
         elif code == EXPIRE_S:
@@ -277,10 +286,12 @@ class RdbReader:
         elif code == SLOT_INFO:
             records.append(SlotInfo(cursor.read_length(), cursor.read_length(), cursor.read_length()))
         elif code == KEY_NO_EVICT:
-            return False  # It says that the key is not to be evicted, which none is.
+            return False  # Marks the key as not evictable, which is ignored.
         elif code == HASH_TEMPLATE:
-            number = cursor.read_length()
-            self._shared.templates[number] = validate_template([cursor.read_string() for _ in range(cursor.read_length())])
+            template_id = cursor.read_length()
+            self._shared.templates[template_id] = validate_template(
+                [cursor.read_string() for _ in range(cursor.read_length())]
+            )
         elif code == KEY_METADATA and not self._is_valkey and self.version >= _FIRST_WITH_KEY_METADATA:
             skip_key_metadata(cursor)
         elif code == SLOT_IMPORT:
@@ -303,12 +314,14 @@ class RdbReader:
         return False
 
     def _skip_module_aux_item(self, cursor: RdbCursor) -> None:
-        """Pass over one item of a module's data."""
+        """Skip one item of a module's aux data, and note whether more follow."""
         self._in_module = skip_module_item(cursor)
         cursor.commit()
 
     def _verify_checksum(self, cursor: RdbCursor) -> bool:
-        """Compare the checksum behind the end mark; whether there was one."""
+        """Read and check the checksum after the end opcode. Return False if the RDB has none; raise RdbError if it is
+        wrong.
+        """
         if self.version < _FIRST_WITH_CHECKSUM:
             return False
         crc = crc64(cursor.data[: cursor.pos], self._crc)
@@ -319,21 +332,24 @@ class RdbReader:
 
 
 def skip_module_item(cursor: RdbCursor) -> bool:
-    """Pass over one item of a module's data: 0 end, 1 and 2 integers, 3 float, 4 double, 5 string. False at the end."""
-    kind = cursor.read_length()
-    if kind in (1, 2):
+    """Skip one item of module data, and return False if it was the end marker.
+
+    The opcodes are 0 (end), 1 and 2 (integers), 3 (float), 4 (double) and 5 (string).
+    """
+    opcode = cursor.read_length()
+    if opcode in (1, 2):
         cursor.read_length()
-    elif kind in (3, 4):
-        cursor.read_bytes(4 if kind == 3 else 8)
-    elif kind == 5:
+    elif opcode in (3, 4):
+        cursor.read_bytes(4 if opcode == 3 else 8)
+    elif opcode == 5:
         cursor.read_string()
-    elif kind:
-        raise RdbError(f"unknown module opcode {kind}")
-    return kind != 0
+    elif opcode:
+        raise RdbError(f"unknown module opcode {opcode}")
+    return opcode != 0
 
 
 def skip_key_metadata(cursor: RdbCursor) -> None:
-    """Pass over what modules say of a key: a count, then for each four bytes that name it, and its items."""
+    """Skip the metadata that modules attached to a key: a count, then for each a four-byte name and its items."""
     for _ in range(cursor.read_length()):
         cursor.read_bytes(4)
         while skip_module_item(cursor):
@@ -341,16 +357,16 @@ def skip_key_metadata(cursor: RdbCursor) -> None:
 
 
 def encode_eviction_info(idle_s: int | None, freq: int | None) -> bytes:
-    """What stands before a key that was not used for so many seconds, or is used so often; b"" where neither is known."""
+    """Encode the LFU frequency or LRU idle time that precedes a key. Return b"" if both are None."""
     if freq is not None:
         return bytes((FREQ, freq))
     return b"" if idle_s is None else bytes((IDLE,)) + encode_length(idle_s)
 
 
 def encode_key(key: bytes, value: object, expire_ms: int | None, options: SaveOptions = DEFAULT_OPTIONS) -> bytes:
-    """One key as it stands in a file. `expire_ms`: Unix time in milliseconds, or None.
+    """Encode one key as it appears in an RDB file. `expire_ms` is its expiry time in Unix milliseconds, or None.
 
-    Errors: TypeError if values of its class are never saved.
+    Raises: TypeError if the value's class has no RDB encoding.
     """
     saver = SAVERS.get(type(value))
     if saver is None:
@@ -362,16 +378,18 @@ def encode_key(key: bytes, value: object, expire_ms: int | None, options: SaveOp
 
 
 class KeyChunks:
-    """The bytes of `encode_key` in pieces of some tens of kilobytes, for values that are too big to be written in one go
-    between two commands; an empty one says that some of the work is done. The value must not change until the last piece
-    was taken, or `hold` has returned True."""
+    """Yields the bytes of `encode_key` in chunks of some tens of kilobytes, for values too large to encode at once.
+
+    An empty chunk signals that some work was done. The value must not change until the iterator is exhausted or
+    `detach` has returned True.
+    """
 
     __slots__ = ("_chunks", "_expiry", "_key")
 
     def __init__(self, key: bytes, value: object, expire_ms: int | None, options: SaveOptions = DEFAULT_OPTIONS) -> None:
         saver = CHUNKED_SAVERS.get(type(value))
         self._key = self._expiry = b""
-        """What stands behind the first byte, the tag, and before it."""
+        """The encoded key, which follows the type tag, and the encoded expiry time, which precedes it."""
         if saver is None:
             self._chunks: Iterator[bytes] = ValueChunks([encode_key(key, value, expire_ms, options)])
             return
@@ -384,19 +402,21 @@ class KeyChunks:
         return self
 
     def __next__(self) -> bytes:
-        piece = next(self._chunks)
-        if self._key and piece:
-            piece = b"%b%b%b%b" % (self._expiry, piece[:1], self._key, piece[1:])
+        chunk = next(self._chunks)
+        if self._key and chunk:
+            chunk = b"%b%b%b%b" % (self._expiry, chunk[:1], self._key, chunk[1:])
             self._key = b""
-        return piece
+        return chunk
 
     @property
     def retained(self) -> object:
-        """What of the value the pieces are made from although it has changed; None for nothing."""
+        """The part of the value that the chunks keep using after it has changed, or None."""
         return self._chunks.retained if isinstance(self._chunks, ValueChunks) else None
 
     def detach(self) -> bool:
-        """The value is about to change. Whether the pieces are made without it from here on."""
+        """Prepare for the value to change. Return False if its type does not allow that, so the rest
+        must be written first.
+        """
         if not isinstance(self._chunks, ValueChunks):
             return False
         self._chunks.detach()
@@ -406,8 +426,10 @@ class KeyChunks:
 def build_aux_fields(
     server_version: str, now_s: int, used_memory: int, aof_base: bool, replication: tuple[int, str, int] | None = None
 ) -> list[tuple[bytes, bytes | int]]:
-    """The aux fields of Redis 7.2, in its order. `replication` is (database in the stream, id, offset) of a full sync
-    or of a file; None leaves the three out."""
+    """Return Redis 7.2's aux fields, in its order.
+
+    `replication` is (selected database, replication ID, offset), or None to omit those three fields.
+    """
     fields: list[tuple[bytes, bytes | int]] = [
         (b"redis-ver", server_version.encode()),
         (b"redis-bits", 64),
@@ -422,20 +444,21 @@ def build_aux_fields(
 
 
 class RdbWriter:
-    """Collects an RDB, to be taken away in slices of any size; keeps the checksum over all of them.
+    """Builds RDB data that can be taken in slices of any size, and keeps the running checksum.
 
-    Call in this order: `header`, `function`s, then for each database `select`, `resize` and its keys; `finish`.
+    Call `write_header`, then `write_function` for each library, then `write_select`, `write_resize` and `write_key` for
+    each database, and finally `finish`.
     """
 
     def __init__(self, options: SaveOptions = DEFAULT_OPTIONS) -> None:
         self.options = options
         self.pending = 0
-        """How many bytes wait to be taken."""
+        """The number of bytes that `take_output` would return."""
         self._parts: list[bytes] = []
         self._crc = 0
 
     def write_header(self, aux: Iterable[tuple[bytes, bytes | int]] = ()) -> None:
-        """The magic with the version of the options, and facts such as those of `standard_aux`."""
+        """Write the magic and version, followed by the `aux` fields (see `build_aux_fields`)."""
         compress = self.options.compress
         version = self.options.version
         self.write_raw(b"VALKEY%03d" % version if version == VALKEY_VERSION else b"REDIS%04d" % version)
@@ -444,30 +467,30 @@ class RdbWriter:
             self.write_raw(b"\xfa" + encode_string(name, compress) + text)
 
     def write_function(self, code: bytes) -> None:
-        """A library as FUNCTION LOAD takes it."""
+        """Write a function library, given its source `code` as FUNCTION LOAD takes it."""
         self.write_raw(bytes((FUNCTION,)) + encode_string(code, self.options.compress))
 
     def write_select(self, db: int) -> None:
-        """The keys that follow belong to `db`."""
+        """Write the opcode that makes the following keys belong to database `db`."""
         self.write_raw(bytes((SELECT,)) + encode_length(db))
 
     def write_resize(self, keys: int, expires: int) -> None:
-        """How many keys the database has, and how many of them expire; a hint for the reader."""
+        """Write a size hint: the number of keys in the database, and how many of them have an expiry time."""
         self.write_raw(bytes((RESIZE,)) + encode_length(keys) + encode_length(expires))
 
     def write_key(self, key: bytes, value: object, expire_ms: int | None = None) -> None:
-        """One key, at once; see `encode_key`."""
+        """Write one key in full. See `encode_key`."""
         data = encode_key(key, value, expire_ms, self.options)
         self._parts.append(data)
         self.pending += len(data)
 
     def write_raw(self, data: bytes) -> None:
-        """Bytes that are RDB already, such as a piece from `KeyPieces`."""
+        """Write bytes that are already RDB-encoded, such as a chunk from `KeyChunks`."""
         self._parts.append(data)
         self.pending += len(data)
 
     def take_output(self) -> bytes:
-        """All bytes since the last call."""
+        """Return the bytes written since the last call."""
         data = b"".join(self._parts)
         self._parts.clear()
         self.pending = 0
@@ -475,7 +498,7 @@ class RdbWriter:
         return data
 
     def finish(self) -> bytes:
-        """The rest: what waits to be taken, the end mark and the checksum."""
+        """Return the remaining output, followed by the end opcode and the checksum."""
         self.write_raw(bytes((END,)))
         data = self.take_output()
         return data + self._crc.to_bytes(8, "little")

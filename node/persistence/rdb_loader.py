@@ -1,7 +1,7 @@
-"""A node's RDB file, read when it starts. I/O: reads the file, and a clock for how long a turn lasts.
+"""Load a node's RDB file at startup. Performs I/O: reads the file, and a clock to limit time slices.
 
-The node listens from the start and answers -LOADING; loading takes its turns of a few milliseconds between requests. A
-file that can not be read to its end stops the start: the log says where it is damaged, and nothing is written over it.
+The node listens from the start and replies -LOADING; loading runs in slices of a few milliseconds between requests. A
+file that cannot be read to its end aborts startup: the log says where it is damaged, and it is not overwritten.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 log = logging.getLogger("hashslot")
 
 _FIRST_BYTES = 1024
-"""What is read before the node serves: keys of it are read in Python."""
+"""Bytes read before the node starts serving. Any keys in them are parsed in Python."""
 USED_MEMORY = b"used-mem"
 CHUNK_BYTES = 16 * 1024
 TIME_SLICE_NS = 2_000_000
@@ -45,42 +45,46 @@ _METADATA_RECORDS = (RdbHeader, AuxField, FunctionRecord, ResizeDb, SelectDb, Sl
 
 
 class LoadError(Exception):
-    """The data can not be loaded; the text names file, offset and reason."""
+    """The data cannot be loaded. The message names the file, the offset and the reason."""
 
 
-def loading_info_fields(began_ms: int, now_ms: int, size: int, read: int, used_memory: bytes) -> dict[str, object]:
-    """What INFO persistence tells of a load of so many bytes. used_memory: what the data took, as the file says."""
-    elapsed_s = max(0, now_ms - began_ms) / 1000
-    share = read / size if size else 0.0
+def loading_info_fields(
+    started_ms: int, now_ms: int, total_bytes: int, bytes_read: int, used_memory: bytes
+) -> dict[str, object]:
+    """Return the `loading_*` fields of INFO persistence. `used_memory` is the file's `used-mem` aux field."""
+    elapsed_s = max(0, now_ms - started_ms) / 1000
+    fraction = bytes_read / total_bytes if total_bytes else 0.0
     return {
-        "loading_start_time": began_ms // 1000,
-        "loading_total_bytes": size,
+        "loading_start_time": started_ms // 1000,
+        "loading_total_bytes": total_bytes,
         "loading_rdb_used_mem": int(used_memory) if used_memory.isdigit() else 0,
-        "loading_loaded_bytes": read,
-        "loading_loaded_perc": f"{100 * share:.2f}",
-        "loading_eta_seconds": int(elapsed_s * (1 - share) / share) if share else 1,
+        "loading_loaded_bytes": bytes_read,
+        "loading_loaded_perc": f"{100 * fraction:.2f}",
+        "loading_eta_seconds": int(elapsed_s * (1 - fraction) / fraction) if fraction else 1,
     }
 
 
 class LoadProgressLogger:
-    """Says in the log how far a load is, when it takes long."""
+    """Logs the progress of a long load."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
         self._last_logged_ms = node.now_ms
 
-    def log_progress(self, read: int, size: int) -> None:
-        """So many bytes were read."""
+    def log_progress(self, bytes_read: int, total_bytes: int) -> None:
+        """Log the progress if two seconds have passed since the last message."""
         now_ms = self._node.io.clock_ms()
         if now_ms - self._last_logged_ms >= _PROGRESS_INTERVAL_MS:
             self._last_logged_ms = now_ms
-            share, keys = 100 * read / max(size, 1), sum(map(len, self._node.databases))
-            log.log(NOTICE, "Loading: %.0f %% of %d MB, %d keys", share, size >> 20, keys)
+            percent, keys = 100 * bytes_read / max(total_bytes, 1), sum(map(len, self._node.databases))
+            log.log(NOTICE, "Loading: %.0f %% of %d MB, %d keys", percent, total_bytes >> 20, keys)
 
 
 def load_rdb_blocking(node: Node, path: Path, *, merge: bool = False) -> None:
-    """Put a file's keys beside those that are there, while everybody waits. merge: a key that is there gives way. LoadError
-    when the file can not be read to its end, or has a key that is there."""
+    """Add the keys of the RDB file at `path` to the existing data, blocking until done. `merge` overwrites existing keys.
+
+    Raises: LoadError if the file cannot be read to its end, or has an existing key and `merge` is off.
+    """
     reader, databases = RdbReader(), node.databases
     try:
         with path.open("rb") as file:
@@ -102,15 +106,12 @@ def load_rdb_blocking(node: Node, path: Path, *, merge: bool = False) -> None:
 
 
 class RdbLoader:
-    """Puts a file's keys into a node's databases, turn by turn.
+    """Loads an RDB file into a node's databases in time slices. `on_done` is called once, with the error or None."""
 
-    done: called once, with the error or None, when there is nothing more to do.
-    """
-
-    def __init__(self, node: Node, path: Path, done: Callable[[LoadError | None], None]) -> None:
+    def __init__(self, node: Node, path: Path, on_done: Callable[[LoadError | None], None]) -> None:
         self._node = node
         self._path = path
-        self._on_done = done
+        self._on_done = on_done
         self._file: BinaryIO | None = None
         self._error: LoadError | None = None
         self._reader = RdbReader(relaxed=node.config.rdb_version_check == "relaxed")
@@ -121,15 +122,18 @@ class RdbLoader:
         self.started_ms = node.now_ms
         self._progress_logger = LoadProgressLogger(node)
         self.size = 0
-        """Of the file, in bytes."""
+        """The size of the file in bytes."""
         self.bytes_read = 0
         self.keys = 0
         self.expired = 0
 
     def prepare(self) -> None:
-        """Open the file, and read of it how far the data is: a cluster must know that before it is asked."""
+        """If the file exists, enter the loading state and read up to its first key. Errors are reported by `start`.
+
+        This restores the replication offset, which a cluster node must know before other nodes ask for it.
+        """
         try:
-            self._file = open(self._path, "rb")  # noqa: SIM115 - open for as long as loading lasts
+            self._file = open(self._path, "rb")  # noqa: SIM115 - stays open while loading
             self.size = self._path.stat().st_size
         except FileNotFoundError:
             return
@@ -149,25 +153,25 @@ class RdbLoader:
             self._error = self._make_load_error(error)
 
     def start(self) -> None:
-        """Load the rest. When there is nothing to load, `done` is called before this returns. To be called after `look`."""
+        """Load the rest of the file; call `prepare` first. If there is no file, `on_done` is called before this returns."""
         if self._error is not None or self._file is None:
             self._clean_up_and_report(self._error)
         else:
             self._node.io.call_later(0, self._load_slice)
 
     def info(self, now_ms: int) -> dict[str, object]:
-        """The fields of INFO persistence that there are only while loading."""
+        """Return the fields of INFO persistence that exist only while loading."""
         return loading_info_fields(
             self.started_ms, now_ms, self.size, self.bytes_read, self._aux_fields.get(USED_MEMORY, b"")
         )
 
     def _load_slice(self) -> None:
-        """Load for a few milliseconds."""
+        """Load for a few milliseconds, then schedule the next slice or finish."""
         if self._file is None:
             return
-        began_ns = time.perf_counter_ns()
+        started_ns = time.perf_counter_ns()
         try:
-            while time.perf_counter_ns() - began_ns < TIME_SLICE_NS:
+            while time.perf_counter_ns() - started_ns < TIME_SLICE_NS:
                 if not self._read_chunk():
                     self._reader.close()
                     self._complete_load()
@@ -179,7 +183,7 @@ class RdbLoader:
         self._node.io.call_later(0, self._load_slice)
 
     def _read_chunk(self, size: int = CHUNK_BYTES) -> bool:
-        """Take in a piece of the file; False at its end."""
+        """Read and load up to `size` bytes. Return False at the end of the file."""
         assert self._file is not None
         chunk = self._file.read(size)
         self.bytes_read += len(chunk)
@@ -187,6 +191,10 @@ class RdbLoader:
         return bool(chunk)
 
     def _store_records(self, records: list[RdbRecord]) -> None:
+        """Store keys in the databases, and collect aux fields and function libraries. A primary skips expired keys.
+
+        Raises: LoadError for a duplicate key or a database that does not exist.
+        """
         databases = self._node.databases
         for record in records:
             if type(record) is not KeyRecord:
@@ -214,10 +222,13 @@ class RdbLoader:
             self.keys += 1
 
     def _count_native_keys(self, keys: int) -> None:
+        """Count keys that the native engine loaded directly."""
         self.keys += keys
 
     def _before_first_key(self) -> None:
-        """Before the first key: which point of which replication history this is."""
+        """Install the function libraries, restore the replication position from the aux fields, and
+        enable native loading.
+        """
         self._keys_started = True
         now_ms = None if self._is_replica else self._node.now_ms
         self._reader.bulk_loader = make_native_key_loader(self._node.databases, self._count_native_keys, now_ms)
@@ -228,17 +239,17 @@ class RdbLoader:
         node = self._node
         replication = node.replication
         if len(replid) == 40 and replid.isalnum() and offset.isdigit():
-            number = int(database) if database.isdigit() else 0
-            written = self._aux_fields.get(b"ctime", b"")
-            age_ms = max(0, node.now_ms - int(written) * 1000) if written.isdigit() else 0
-            replication.restore_position(replid.decode(), int(offset), number, age_ms, as_replica=self._is_replica)
+            db_index = int(database) if database.isdigit() else 0
+            ctime = self._aux_fields.get(b"ctime", b"")
+            age_ms = max(0, node.now_ms - int(ctime) * 1000) if ctime.isdigit() else 0
+            replication.restore_position(replid.decode(), int(offset), db_index, age_ms, as_replica=self._is_replica)
             if node.cluster is not None and SHARD_AUX_FIELD in self._aux_fields:
                 node.cluster.on_data_loaded(self._aux_fields[SHARD_AUX_FIELD].decode("latin-1"), int(offset))
         elif offset.isdigit():
             replication.offset = int(offset)
 
     def _load_functions(self) -> None:
-        """Libraries stand before the keys, and are loaded as one: they may not fit to each other."""
+        """Install the file's function libraries together, since they may conflict. Raises LoadError if one fails."""
         libraries = self._node.libraries
         try:
             libraries.replace_all(libraries.compile_all(self._library_sources))
@@ -246,6 +257,7 @@ class RdbLoader:
             raise LoadError(f"a library of functions can not be loaded ({error.text})") from None
 
     def _complete_load(self) -> None:
+        """Update the node's state and log the totals after the whole file has been loaded, and report success."""
         if self._reader.empty_keys:
             log.log(NOTICE, "%d empty keys of the RDB file were passed over", self._reader.empty_keys)
         node = self._node
@@ -259,6 +271,7 @@ class RdbLoader:
         self._clean_up_and_report(None)
 
     def _make_load_error(self, error: Exception) -> LoadError:
+        """Convert `error` into a LoadError that names the file, the offset and the remedy."""
         if isinstance(error, RdbError):
             where = f"at offset {error.offset}: " if error.offset is not None else ""
             reason = error.reason
@@ -269,6 +282,7 @@ class RdbLoader:
         return LoadError(text + " without it.")
 
     def _clean_up_and_report(self, error: LoadError | None) -> None:
+        """Close the file, leave the loading state if `error` is None, and call `on_done`."""
         if self._file is not None:
             self._file.close()
             self._file = None

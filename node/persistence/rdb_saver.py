@@ -1,9 +1,9 @@
-"""When and how a node's data is saved to its RDB file: SAVE, BGSAVE and the save points. Without a fork.
+"""Save a node's data to its RDB file, without forking: SAVE, BGSAVE and save points.
 
-A save in the background is a walk over the data (`snapshot.py`) that takes its turns between requests, and
-writes each key as it was when the save began. What the file says of the replication history (`repl-id`, `repl-offset`)
-is that moment's too, so that whoever starts from it goes on exactly there. A cluster's node adds of which shard that is
-(`SHARD`), for a replica that is restarted together with its primary (`cluster/restarts.py`); others pass over it.
+A background save is an incremental snapshot (`snapshot.py`) that runs between requests and writes each key as it was
+when the save began. The file's replication position (`repl-id`, `repl-offset`) is from the same moment, so a node that
+starts from the file resumes exactly there. A cluster node also records its shard (`SHARD_AUX_FIELD`), for a replica
+that restarts together with its primary (`cluster/restarts.py`); other servers ignore that field.
 """
 
 from __future__ import annotations
@@ -38,14 +38,17 @@ _KEYS_PER_BLOCKING_STEP = 1 << 14
 _BYTES_PER_BLOCKING_STEP = 1 << 20
 _DISK_POLL_MS = 2
 _UNWRITTEN_MAX = 8 << 20
-"""Bytes that may wait for the disk before the walk does, too."""
+"""The snapshot pauses while more than this many bytes are waiting for the disk."""
 SHARD_AUX_FIELD = b"hashslot-shard"
 _RETRY_MS = 5000
-"""After a save that failed, the save points wait so long before they try again."""
+"""How long save points wait before retrying a failed save."""
 
 
 class _BackgroundSave(Struct, eq=False):
-    """One save in the background. asked: not since all data was dropped. walk, file: None until its first turn."""
+    """One background save.
+
+    `requested` is False if FLUSHALL started it. `snapshot` and `file` are None until its first slice.
+    """
 
     started_ms: int
     requested: bool = True
@@ -55,22 +58,25 @@ class _BackgroundSave(Struct, eq=False):
 
 
 class RdbSaver:
-    """Saves one node's data. Times are unix ms. What the fields of INFO persistence say is here."""
+    """Saves one node's data, and keeps the statistics for INFO persistence. Times are in Unix milliseconds."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
         self.last_ok = True
         self.last_duration_s = -1
         self.saves = 0
-        """How many were begun."""
+        """The number of saves started."""
         self.consecutive_failures = 0
-        """How many in the background have failed since one succeeded."""
+        """Failed background saves since the last successful save."""
         self.can_save = True
-        """Whether what is on disk may be replaced: not while it is being loaded, nor after it could not be, nor while a
-        replica has no data, since a full sync is on its way or has failed."""
+        """Whether the files on disk may be replaced.
+
+        False during loading, after a failed load, and while a replica has dropped its data for a full sync that has not
+        completed.
+        """
         self.loaded_keys = 0
         self.loaded_expired = 0
-        """Of the file that the data came from: keys that were loaded, and keys whose time had come."""
+        """The number of keys loaded from the file at startup, and the number skipped because they had expired."""
         self._save: _BackgroundSave | None = None
         self._last_attempt_ms = 0
         for name in ("stop-writes-on-bgsave-error", "save"):
@@ -78,51 +84,58 @@ class RdbSaver:
 
     @property
     def path(self) -> Path:
-        """Where the file is, or would be."""
+        """The path of the RDB file, whether or not it exists."""
         return Path(self._node.config.dir) / self._node.config.dbfilename
 
     @property
     def in_progress(self) -> bool:
-        """Whether a save in the background is under way."""
+        """Whether a background save is running."""
         return self._save is not None
 
     @property
     def has_requested_save(self) -> bool:
-        """Whether a save in the background is under way that another one must not take the place of."""
+        """Whether a background save is running that another may not replace, which is any but the one after FLUSHALL."""
         return self._save is not None and self._save.requested
 
     @property
     def has_save_points(self) -> bool:
-        """Whether this node is to keep its data on disk by itself: it has save points."""
+        """Whether save points and a file name are configured, so that the node saves by itself."""
         return bool(self._node.config.save) and bool(self._node.config.dbfilename)
 
     def progress(self, now_ms: int) -> tuple[int, int, int]:
-        """Of the save under way: seconds since it began (-1 for none), keys written, keys in all."""
+        """Return (elapsed seconds, keys written, total keys) for the running save, or (-1, 0, 0) if there is none."""
         save = self._save
         if save is None:
             return -1, 0, 0
-        walk = save.snapshot
-        return (now_ms - save.started_ms) // 1000, walk.keys_written if walk else 0, walk.keys_total if walk else 0
+        snapshot = save.snapshot
+        return (
+            (now_ms - save.started_ms) // 1000,
+            snapshot.keys_written if snapshot else 0,
+            snapshot.keys_total if snapshot else 0,
+        )
 
     # Saving -------------------------------------------------------------------------------------------------------
 
     def save_blocking(self) -> None:
-        """Save while everybody waits. OSError when it fails; the file is then what it was before."""
+        """Save the dataset, blocking until done (SAVE). Raises OSError on failure, leaving the old file intact."""
         self.abort_background_save()
         node = self._node
-        began_ms = node.now_ms
+        started_ms = node.now_ms
         self.saves += 1
         try:
             write_rdb_blocking(self.path, self._create_snapshot)
         except BaseException:
-            self._record_result(False, began_ms)
+            self._record_result(False, started_ms)
             raise
         node.dirty = 0
         log.log(NOTICE, "DB saved on disk")
-        self._record_result(True, began_ms)
+        self._record_result(True, started_ms)
 
     def start_background_save(self, *, requested: bool = True) -> None:
-        """Save in the background, from the next loop turn on. One that is under way begins anew."""
+        """Start a background save in the next event-loop iteration, aborting any that is running.
+
+        With `requested=False`, a later SAVE or BGSAVE may replace it.
+        """
         self.abort_background_save()
         save = self._save = _BackgroundSave(self._node.now_ms, requested)
         self.saves += 1
@@ -131,14 +144,14 @@ class RdbSaver:
         self._node.io.call_later(0, lambda: self._run_slice(save))
 
     def cancel_requested_save(self) -> bool:
-        """Give up the save that somebody asked for; False when there is none."""
-        asked = self.has_requested_save
-        if asked:
+        """Abort the running save if it was requested (BGSAVE CANCEL). Return whether there was one."""
+        was_requested = self.has_requested_save
+        if was_requested:
             self.abort_background_save()
-        return asked
+        return was_requested
 
     def abort_background_save(self) -> None:
-        """Give up the save under way. What is on disk stays."""
+        """Abort the running background save, if any. The existing RDB file is kept."""
         save, self._save = self._save, None
         if save is None:
             return
@@ -146,17 +159,19 @@ class RdbSaver:
         log.log(NOTICE, "Background saving given up")
 
     def _discard(self, save: _BackgroundSave) -> None:
+        """Close the snapshot of `save` and delete its temporary file."""
         if save.snapshot is not None:
             save.snapshot.close()
         if save.file is not None:
             save.file.abort()
 
     def _run_slice(self, save: _BackgroundSave) -> None:
+        """Advance `save` by one slice, then schedule the next or record the result."""
         if save is not self._save:
             return
         try:
             delay_ms = self._write_slice(save)
-        except Exception as error:  # whatever it was, it must neither pass for a success nor stay under way
+        except Exception as error:  # Any error must end the save and count as a failure.
             self._save = None
             self._discard(save)
             log.warning("Background saving error: %s", error)
@@ -172,7 +187,7 @@ class RdbSaver:
         self._record_result(True, save.started_ms)
 
     def _write_slice(self, save: _BackgroundSave) -> int | None:
-        """One slice. How many ms until the next; None when all is on disk."""
+        """Write one slice of `save`. Return the milliseconds until the next, or None once the file is committed."""
         if save.file is None:
             save.file = SnapshotFile(self.path)
         if save.snapshot is None:
@@ -188,21 +203,23 @@ class RdbSaver:
         return None if save.file.is_committed() else _DISK_POLL_MS
 
     def _create_snapshot(self) -> IncrementalSnapshot:
+        """Start a snapshot whose aux fields record the current replication position and shard."""
         node = self._node
         replication = node.replication
         replication.flush()
-        place = replication.position()
-        aux = build_aux_fields(replication.server_version, node.now_ms // 1000, node.memory.used, False, place)
-        if place is None and replication.offset and replication.offset_is_meaningful:
-            aux.append((b"repl-offset", replication.offset))  # No history, but what comes after is counted on from there.
+        position = replication.position()
+        aux = build_aux_fields(replication.server_version, node.now_ms // 1000, node.memory.used, False, position)
+        if position is None and replication.offset and replication.offset_is_meaningful:
+            aux.append((b"repl-offset", replication.offset))  # No history, but the offset continues from here.
         if node.cluster is not None and replication.offset:
             aux.append((SHARD_AUX_FIELD, node.cluster.shard_name.encode()))
         return create_file_snapshot(node, aux, RDB_VERSION)
 
-    def _record_result(self, ok: bool, began_ms: int) -> None:
+    def _record_result(self, ok: bool, started_ms: int) -> None:
+        """Update the save statistics, and whether writes are refused, after a save has ended."""
         node = self._node
         self.last_ok = ok
-        self.last_duration_s = (node.now_ms - began_ms) // 1000
+        self.last_duration_s = (node.now_ms - started_ms) // 1000
         self._last_attempt_ms = node.now_ms
         if ok:
             self.consecutive_failures = 0
@@ -210,13 +227,13 @@ class RdbSaver:
         self.update_write_refusal()
 
     def reset_stats(self) -> None:
-        """CONFIG RESETSTAT."""
+        """Reset the counters for CONFIG RESETSTAT."""
         self.saves = self.consecutive_failures = 0
 
     # Save points --------------------------------------------------------------------------------------------------
 
     def tick(self, now_ms: int) -> None:
-        """Ten times a second: begin a save when a save point asks for it."""
+        """Start a background save if a save point has been reached. Called ten times a second."""
         node = self._node
         if self._save is not None or not self.can_save or not self.has_save_points:
             return
@@ -230,7 +247,7 @@ class RdbSaver:
                 return
 
     def on_flushall(self) -> None:
-        """All data was dropped on purpose (FLUSHALL): the file must not bring it back, as in Redis."""
+        """Save the empty dataset after FLUSHALL, as Redis does, so that a restart does not bring the old data back."""
         if self.can_save and (self.has_save_points or self._save is not None):
             self.start_background_save(requested=False)
 
@@ -246,26 +263,36 @@ class RdbSaver:
 
 
 def create_file_snapshot(node: Node, aux: Iterable[tuple[bytes, bytes | int]], version: int) -> IncrementalSnapshot:
-    """A walk over all data, to be written to a file. version: of the file, unless fields of hashes expire, which only a
-    newer one can say."""
+    """Start a snapshot of the whole dataset for an RDB file or an AOF base.
+
+    `version` is the RDB version to write, unless hash fields have expiry times, which need a newer one.
+    """
     config = node.config
     if any(database.next_field_expiry_ms is not None for database in node.databases):
         version = RDB_VERSION_FIELD_EXPIRY
     limits = EncodingLimits(config.hash_max_listpack_entries, config.hash_max_listpack_value)
     options = SaveOptions(limits=limits, compress=config.rdbcompression, version=version)
-    codes, free, note = node.libraries.list_sources(), node.io.free_later, node.key_access.rdb_access_encoder
-    return IncrementalSnapshot(node.databases, options, aux, functions=codes, free=free, eviction_info=note)
+    library_sources, free, eviction_info = (
+        node.libraries.list_sources(),
+        node.io.free_later,
+        node.key_access.rdb_access_encoder,
+    )
+    return IncrementalSnapshot(
+        node.databases, options, aux, functions=library_sources, free=free, eviction_info=eviction_info
+    )
 
 
-def write_rdb_blocking(path: Path, begin: Callable[[], IncrementalSnapshot]) -> None:
-    """Write a whole file while everybody waits. begin: the walk over what is to be in it. OSError when it fails; what was
-    there is there still."""
-    file, walk = SnapshotFile(path), begin()
+def write_rdb_blocking(path: Path, create_snapshot: Callable[[], IncrementalSnapshot]) -> None:
+    """Write the snapshot from `create_snapshot()` to `path`, blocking until done.
+
+    Raises: OSError on failure, leaving the old file intact.
+    """
+    file, snapshot = SnapshotFile(path), create_snapshot()
     try:
-        while not walk.finished:
-            file.write(walk.step(_KEYS_PER_BLOCKING_STEP, _BYTES_PER_BLOCKING_STEP))
+        while not snapshot.finished:
+            file.write(snapshot.step(_KEYS_PER_BLOCKING_STEP, _BYTES_PER_BLOCKING_STEP))
         file.commit()
     except BaseException:
-        walk.close()
+        snapshot.close()
         file.abort()
         raise

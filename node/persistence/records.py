@@ -1,4 +1,4 @@
-"""What an RDB file holds, item by item, as the reader hands it out. Nothing here is changed once it was handed out."""
+"""The records that `RdbReader` produces. The reader never modifies a record after returning it."""
 
 from __future__ import annotations
 
@@ -6,14 +6,14 @@ from msgspec import Struct
 
 
 class RdbHeader(Struct):
-    """The first record: the writer's kind (`REDIS` or `VALKEY`) and RDB version."""
+    """The first record: the magic (`REDIS` or `VALKEY`) and the RDB version."""
 
     magic: str
     version: int
 
 
 class AuxField(Struct):
-    """A fact about the writer, such as `redis-ver` or `repl-id`."""
+    """A metadata field, such as `redis-ver` or `repl-id`."""
 
     name: bytes
     value: bytes
@@ -26,14 +26,14 @@ class SelectDb(Struct):
 
 
 class ResizeDb(Struct):
-    """A hint: how many keys the database has, and how many of them expire."""
+    """A size hint: the number of keys in the database, and how many of them have an expiry time."""
 
     keys: int
     expires: int
 
 
 class SlotInfo(Struct):
-    """A hint: `keys` keys of `slot` follow, `expires` of which expire."""
+    """A size hint: `keys` keys of `slot` follow, of which `expires` have an expiry time."""
 
     slot: int
     keys: int
@@ -41,22 +41,23 @@ class SlotInfo(Struct):
 
 
 class SlotImport(Struct):
-    """The writer was importing these slots: what it has of them belongs to nobody yet. name: of the job, 40 characters."""
+    """Slots that the writer was importing, whose keys must stay hidden. `name` is the job's 40-character name."""
 
     name: str
     ranges: list[tuple[int, int]]
 
 
 class FunctionRecord(Struct):
-    """A library as given to FUNCTION LOAD."""
+    """A function library's source, as given to FUNCTION LOAD."""
 
     code: bytes
 
 
 class KeyRecord(Struct):
-    """A key and its value; `expire_ms` is Unix time in milliseconds, `idle_s` and `freq` are for eviction.
+    """A key and its value.
 
-    size: of both in bytes, where they were read.
+    `expire_ms` is in Unix milliseconds, `idle_s` and `freq` are for eviction, and `size` is the bytes that key and
+    value took in the input.
     """
 
     db: int
@@ -69,7 +70,7 @@ class KeyRecord(Struct):
 
 
 class EndOfFile(Struct):
-    """The last record. `checked`: the file carried a checksum, and it was right."""
+    """The last record. `checksum_verified` is False if the file has no checksum."""
 
     checksum_verified: bool
 

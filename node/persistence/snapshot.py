@@ -1,11 +1,11 @@
-"""A snapshot without fork: a walk over all keys in short slices, which sees each key as it was when the walk began.
+"""A point-in-time snapshot without fork: iterates over all keys in short slices, and writes each as it was at the start.
 
-A forked child would copy every page that holds a reference count, so the walk shares the loop with the commands
-instead: before a command changes a key that the walk has not reached, that key is written out first (`Walker` in
-`keyspace.py`), or of a big one it is noted what there is still to write (`KeyPieces.hold`). The result is an RDB of one
-moment, with its keys in an order that depends on what happened meanwhile. Files and full syncs are written by it.
+A forked child would copy every page that holds a reference count, so the snapshot shares the event loop with commands
+instead. Before a command changes a key that the snapshot has not reached, the key is written early (`before_change`);
+for a large value, only what remains to be written is captured (`KeyChunks.detach`). The result is a consistent RDB
+whose key order depends on the concurrent writes. RDB files, AOF bases and full syncs all use it.
 
-What has been reached, `cursors.py` knows. What is usual the native engine writes by itself (`native/rdb.h`).
+`snapshot_cursors.py` tracks which keys have been reached. The native engine encodes common values itself.
 """
 
 from __future__ import annotations
@@ -38,15 +38,15 @@ _LARGE_ELEMENTS = 4096
 _LARGE_VECTORS = 16
 _UNLIMITED = 1 << 62
 _EMPTY_CHUNK_COST = 256
-"""Pieces are empty while a value is prepared to be written; each takes about half a millisecond."""
+"""The cost of an empty chunk, which stands for about half a millisecond of preparing a value."""
 _NATIVE_KEYS_PER_COST, _NATIVE_BYTES = 8, 1 << 16
-"""So many keys the native engine writes in the time of one that Python writes; and bytes at a time."""
+"""Keys that the native engine writes in the time that Python needs for one, and the bytes that it writes per call."""
 _COLLECTION_COST = 16
-"""What a collection costs that is written in Python, in strings."""
+"""The cost of a collection that is encoded in Python, measured in strings."""
 
 
 def _is_large(value: Value) -> bool:
-    """Whether to write `value` takes so long that, when it is about to change, rather what it holds is noted."""
+    """Return whether `value` is too large to encode at once before a change, so that it must be detached instead."""
     kind = type(value)
     if kind is Json:
         return count_values_up_to(value.root, _LARGE_ELEMENTS) > _LARGE_ELEMENTS
@@ -58,12 +58,13 @@ def _is_large(value: Value) -> bool:
 
 
 class IncrementalSnapshot:
-    """One walk over `databases`. Call `step` until `finished`; what it returns, put together, is the RDB.
+    """One snapshot of `databases`. Call `step` until `finished`; its results, concatenated, are the RDB.
 
-    keys=False leaves the keys out. functions: libraries, which stand before them. free: takes dicts that a flush left to the
-    walk, at its end, to free them piece by piece. note: gives what stands before a key, of the number of its database,
-    what holds the keys, and its name. Errors of `step`: Unreadable for the first value of a module's type, when the options
-    say that the reader has no modules; a value of a class that has no RDB encoding is a TypeError from the writer.
+    Args:
+        keys: If False, only the header and the functions are written.
+        functions: The sources of the function libraries, which precede the keys.
+        free: Receives data that only the snapshot still held (after a flush, say), to free it incrementally.
+        eviction_info: Returns the LRU or LFU prefix of a key, given the database index, the keyspace and the key.
     """
 
     def __init__(
@@ -79,12 +80,12 @@ class IncrementalSnapshot:
     ) -> None:
         self.finished = False
         self.keys_written = 0
-        """Keys so far, and `total` in all, as far as was known when the walk began."""
+        """The keys written so far. `keys_total` is the number of keys when the snapshot began."""
         self.keys_total = sum(map(len, databases)) if keys else 0
         self._writer = RdbWriter(options)
         self._writer.write_header(aux)
-        for code in functions:
-            self._writer.write_function(code)
+        for source in functions:
+            self._writer.write_function(source)
         self._options = options
         limits = options.limits
         self._native_options = (
@@ -97,14 +98,14 @@ class IncrementalSnapshot:
         self._eviction_info = eviction_info
         self._selected = -1
         self._chunks: KeyChunks | None = None
-        """The value that is being written in pieces: whatever else is to be written has to wait for its end."""
+        """The value being written in chunks. All other output must wait until it is complete."""
         self._chunked_key: tuple[BucketCursor | TableCursor, bytes] | None = None
         self._chunked_slot = -1
-        """Where that key is, while native commands leave it to Python because it is not whole yet; else -1."""
+        """The slot of that key while native commands must leave it to Python, otherwise -1."""
         self._deferred_output: list[tuple[int, bytes]] = []
         self._unsupported_error: UnsupportedValueError | None = None
         self._detached_values: deque[tuple[int, bytes, KeyChunks]] = deque()
-        """Big values that were about to change, as they were."""
+        """Large values that were detached before a change, and have yet to be written."""
         self._databases = list(databases) if keys else []
         self._cursors = [create_cursor(database) for database in self._databases]
         self._pending_cursors = [cursor for cursor in self._cursors if not cursor.done]
@@ -118,10 +119,10 @@ class IncrementalSnapshot:
         for database in self._databases:
             database.walkers.append(self)
 
-    # What the keyspace tells --------------------------------------------------------------------------------------
+    # Keyspace callbacks -----------------------------------------------------------------------------------------------
 
     def before_change(self, database: Database, slot: int, key: bytes) -> None:
-        """`Walker.before_change`."""
+        """Preserve the current value of `key`, which is about to change, unless the snapshot has already written it."""
         cursor = self._cursor_by_database[database.index]
         if cursor is None or cursor.done:
             return
@@ -142,16 +143,16 @@ class IncrementalSnapshot:
         if not is_readable(value, self._options):
             self._unsupported_error = UnsupportedValueError(
                 cursor.db_index, key
-            )  # Whoever changes it has nothing to do with that.
+            )  # Raised by `step`: the writing client is not at fault.
             return
-        note = self._encode_eviction_info(cursor, key)
+        eviction_info = self._encode_eviction_info(cursor, key)
         if _is_large(value):
-            pieces = KeyChunks(key, value, cursor.expires.get(key), self._options)
-            pieces.detach()
+            chunks = KeyChunks(key, value, cursor.expires.get(key), self._options)
+            chunks.detach()
             self.keys_written += 1
-            self._detached_values.append((cursor.db_index, note, pieces))
+            self._detached_values.append((cursor.db_index, eviction_info, chunks))
             return
-        data = note + encode_key(key, value, cursor.expires.get(key), self._options)
+        data = eviction_info + encode_key(key, value, cursor.expires.get(key), self._options)
         self.keys_written += 1
         if self._chunks is None:
             self._write_to_database(cursor.db_index, data)
@@ -159,21 +160,25 @@ class IncrementalSnapshot:
             self._deferred_output.append((cursor.db_index, data))
 
     def before_flush(self, database: Database) -> None:
-        """`Walker.before_flush`: the walk goes on over what the database was; what it becomes is not ours."""
+        """Continue over the old contents of `database`, and ignore its changes from here on."""
         cursor = self._cursor_by_database[database.index]
         if cursor is not None and not cursor.done:
             cursor.detached = True
         self._cursor_by_database[database.index] = None
 
-    def before_swap(self, one: Database, other: Database) -> None:
-        """`Walker.before_swap`: each cursor follows the keys, which keep their database's number in the RDB."""
-        live = self._cursor_by_database
-        live[one.index], live[other.index] = live[other.index], live[one.index]
+    def before_swap(self, first: Database, other: Database) -> None:
+        """Make each cursor follow its keys through SWAPDB. The keys keep their original database number in the RDB."""
+        cursors = self._cursor_by_database
+        cursors[first.index], cursors[other.index] = cursors[other.index], cursors[first.index]
 
-    # Walking ------------------------------------------------------------------------------------------------------
+    # Producing output -------------------------------------------------------------------------------------------------
 
     def step(self, keys_max: int, bytes_max: int) -> bytes:
-        """The next bytes of the RDB: about this many keys or bytes, and all that had to be written early."""
+        """Return the next part of the RDB: about `keys_max` keys or `bytes_max` bytes, plus all keys written early.
+
+        Raises: UnsupportedValueError for a value that the reader's `options` exclude; TypeError for one without an RDB
+            encoding.
+        """
         if self._unsupported_error is not None:
             raise self._unsupported_error
         budget = keys_max
@@ -183,8 +188,8 @@ class IncrementalSnapshot:
             if self._chunks is not None:
                 budget -= self._write_chunks(bytes_max)
             elif self._detached_values:
-                number, note, self._chunks = self._detached_values.popleft()
-                self._write_to_database(number, note)
+                db_index, eviction_info, self._chunks = self._detached_values.popleft()
+                self._write_to_database(db_index, eviction_info)
             elif not self._pending_cursors:
                 self.close()
                 return writer.finish()
@@ -199,7 +204,7 @@ class IncrementalSnapshot:
         return writer.take_output()
 
     def _collect_native_early_writes(self) -> None:
-        """What native commands have changed since the last slice they have written before, as it was."""
+        """Output the old values that native commands saved before changing keys since the last slice."""
         for cursor in self._pending_cursors:
             if (
                 isinstance(cursor, TableCursor)
@@ -214,65 +219,65 @@ class IncrementalSnapshot:
                     self._deferred_output.append((cursor.db_index, data))
 
     def close(self) -> None:
-        """End the walk: commands change keys freely again."""
+        """End the snapshot: stop observing the keyspace, and pass retained data to `free`."""
         self.finished = True
         for database in self._databases:
             if self in database.walkers:
                 database.walkers.remove(self)
-        dropped = [held for cursor in self._cursors for held in cursor.release()]
-        begun = [pieces for _, _, pieces in self._detached_values] + ([] if self._chunks is None else [self._chunks])
-        dropped += [pieces.retained for pieces in begun if pieces.retained is not None]
+        to_free = [item for cursor in self._cursors for item in cursor.release()]
+        unfinished = [chunks for _, _, chunks in self._detached_values] + ([] if self._chunks is None else [self._chunks])
+        to_free += [chunks.retained for chunks in unfinished if chunks.retained is not None]
         self._chunks = None
         self._detached_values.clear()
-        del begun
-        if dropped and self._free is not None:
-            self._free(dropped)
+        del unfinished
+        if to_free and self._free is not None:
+            self._free(to_free)
         self._databases = []
         self._cursor_by_database = {}
         self._pending_cursors = self._cursors = []
 
-    def _write_batch(self, cursor: BucketCursor, count: int, bytes_max: int) -> int:
-        """Write keys of the current unit until something big turns up. Returns the cost."""
+    def _write_batch(self, cursor: BucketCursor, budget: int, bytes_max: int) -> int:
+        """Write keys of the cursor's batch until the `budget` or `bytes_max` is reached. Return the cost."""
         keys = cursor.slots[cursor.slot]
-        left = cursor.batch
+        batch = cursor.batch
         self._select_database(cursor.db_index)
-        written = 0
-        for key in list(islice(left, count)):
-            if written >= count:
+        cost = 0
+        for key in list(islice(batch, budget)):
+            if cost >= budget:
                 break
-            del left[key]
+            del batch[key]
             value = keys[key]
-            written += 1 if type(value) in STRING_TYPES else _COLLECTION_COST
+            cost += 1 if type(value) in STRING_TYPES else _COLLECTION_COST
             self.keys_written += 1
             if self._write_key(cursor, key, value, cursor.expires.get(key), bytes_max):
                 break
-        return written
+        return cost
 
-    def _write_native_batch(self, cursor: TableCursor, count: int, bytes_max: int) -> int:
-        """The same out of a native table, which writes what is usual by itself: much of that costs as a key here."""
+    def _write_native_batch(self, cursor: TableCursor, budget: int, bytes_max: int) -> int:
+        """Have the native engine write keys up to the `budget`, encoding in Python one that it declines. Return the cost."""
         assert cursor.table_snapshot is not None
         self._select_database(cursor.db_index)
-        data, written, rest = cursor.table_snapshot.encode_keys(
-            self._native_options, count * _NATIVE_KEYS_PER_COST, _NATIVE_BYTES, self._eviction_info is not None
+        data, written, stopped_at = cursor.table_snapshot.encode_keys(
+            self._native_options, budget * _NATIVE_KEYS_PER_COST, _NATIVE_BYTES, self._eviction_info is not None
         )
         self.keys_written += written
         self._writer.write_raw(data)
-        if rest is None:
+        if stopped_at is None:
             cursor.done = True
-        elif rest is True:
+        elif stopped_at is True:
             return written // _NATIVE_KEYS_PER_COST + 1
-        elif rest:
+        elif stopped_at:
             self.keys_written += 1
-            self._write_key(cursor, *rest, bytes_max)
+            self._write_key(cursor, *stopped_at, bytes_max)
             return written // _NATIVE_KEYS_PER_COST + _COLLECTION_COST
         else:
-            return written // _NATIVE_KEYS_PER_COST + 64  # it looked at many words
+            return written // _NATIVE_KEYS_PER_COST + 64  # It scanned a long stretch of the table.
         return written // _NATIVE_KEYS_PER_COST + 1
 
     def _write_key(
         self, cursor: BucketCursor | TableCursor, key: bytes, value: Value, expire_ms: int | None, bytes_max: int
     ) -> bool:
-        """Write a key, or begin to. Whether that is enough for this time."""
+        """Write one key, or start writing it in chunks. Return whether the current slice should end."""
         if type(value) in STRING_TYPES and not _is_large(value):
             self._writer.write_raw(self._encode_eviction_info(cursor, key))
             self._writer.write_key(key, value, expire_ms)
@@ -288,41 +293,47 @@ class IncrementalSnapshot:
         return self._chunks is not None or self._writer.pending >= bytes_max
 
     def _encode_eviction_info(self, cursor: BucketCursor | TableCursor, key: bytes) -> bytes:
+        """Return the LRU or LFU prefix of `key`, or b"" if none is recorded."""
         return b"" if self._eviction_info is None else self._eviction_info(cursor.db_index, cursor.data, key)
 
     def _write_chunks(self, bytes_max: int) -> int:
-        """Go on with the value that is written in pieces, and at its end with what had to wait for it. The cost in keys."""
+        """Continue the chunked value until `bytes_max` bytes are pending, and return the cost in keys.
+
+        When the value is complete, the output that was deferred for it follows.
+        """
         assert self._chunks is not None
-        for piece in self._chunks:
-            if not piece and bytes_max < _UNLIMITED:
+        for chunk in self._chunks:
+            if not chunk and bytes_max < _UNLIMITED:
                 return _EMPTY_CHUNK_COST
-            self._writer.write_raw(piece)
+            self._writer.write_raw(chunk)
             if self._writer.pending >= bytes_max:
                 return 1
-        ended, self._chunks = self._chunks.retained, None
+        retained, self._chunks = self._chunks.retained, None
         self._release_chunked_key()
-        if ended is not None and self._free is not None:
-            self._free([ended])  # Its key may have gone meanwhile.
-        held, self._deferred_output = self._deferred_output, []
-        for number, data in held:
-            self._write_to_database(number, data)
+        if retained is not None and self._free is not None:
+            self._free([retained])  # Its key may have been deleted meanwhile.
+        deferred, self._deferred_output = self._deferred_output, []
+        for db_index, data in deferred:
+            self._write_to_database(db_index, data)
         return 1
 
     def _release_chunked_key(self) -> None:
-        """What is left of the value that is written in pieces depends on its key no more."""
+        """Let commands change the chunked key freely, because the remaining chunks do not depend on it."""
         if self._chunked_key is not None and self._chunked_slot >= 0:
             cursor, key = self._chunked_key
             cursor.claim(self._chunked_slot, key)
         self._chunked_key, self._chunked_slot = None, -1
 
-    def _write_to_database(self, number: int, data: bytes) -> None:
-        self._select_database(number)
+    def _write_to_database(self, db_index: int, data: bytes) -> None:
+        """Output the encoded `data` for database `db_index`, selecting that database first if necessary."""
+        self._select_database(db_index)
         self._writer.write_raw(data)
 
-    def _select_database(self, number: int) -> None:
-        if number == self._selected:
+    def _select_database(self, db_index: int) -> None:
+        """Write the SELECT opcode if `db_index` is not the current database, with a size hint on its first use."""
+        if db_index == self._selected:
             return
-        self._selected = number
-        self._writer.write_select(number)
-        if sizes := self._sizes.pop(number, None):
+        self._selected = db_index
+        self._writer.write_select(db_index)
+        if sizes := self._sizes.pop(db_index, None):
             self._writer.write_resize(*sizes)

@@ -1,8 +1,8 @@
-"""How far a walk has come in one database, and which keys are still to come while everything changes.
+"""Snapshot cursors: track which keys of a database a snapshot has yet to write, while the database changes.
 
-In plain Python it is known without a note per key: slots before the current one are done. A slot with many keys is dealt
-into buckets by the hash of the key first, and only the keys of the current bucket are listed one by one. In the native
-engine each key knows whether it was written.
+The Python engine needs no per-key mark. Slots before the current one are done; a slot with many keys is first split
+into buckets by key hash, and only the keys of the current bucket (the batch) are listed individually. In the native
+engine, each key has a bit that says whether it was written.
 """
 
 from __future__ import annotations
@@ -19,21 +19,21 @@ if NATIVE:
     from hashslot.node.engine.native.core import KeyspaceSnapshot
 
 _BATCH_MAX = 1024
-"""Keys listed one by one at a time. Bigger slots are dealt into buckets of about this size."""
+"""The most keys in a batch. Larger slots are split into buckets of about this size."""
 _BUCKETED_KEYS_PER_COST = 8
-"""Dealing a key into its bucket costs about an eighth of writing it."""
+"""Putting a key into its bucket costs about an eighth of writing it."""
 _LIST_SLICE = 1 << 15
-"""Keys of a big slot that are listed at a time: some tenths of a millisecond."""
+"""Keys of a large slot that are listed in one step, which takes a few tenths of a millisecond."""
 
 
 class _DictKeyLister:
-    """The keys of one big dict, listed slice by slice while it changes.
+    """Lists the keys of one large dict in slices, while the dict changes.
 
-    A dict keeps insertion order: what was there when the listing began keeps its order, deletions move it towards the
-    start, what is new comes behind it. So after `changes` deletions at most, the first key that is not listed yet is at
-    most that many places further in front than it was; and likewise seen from the end. Some keys are listed twice. To
-    reach a place in a dict takes a walk from one of its ends: the first half is listed from the start, the other from the
-    end, and while nothing changes one iterator goes on.
+    A dict keeps insertion order: the original keys keep their order, deletions shift them towards the start, and new
+    keys go at the end. So after at most `changes` deletions, the first unlisted key has moved at most that many
+    positions, and the same holds when counting from the end. Some keys are listed twice. Reaching a position in a dict
+    means iterating from one of its ends, so the first half is listed from the start and the second from the end, and
+    the iterator is reused while nothing changes.
     """
 
     __slots__ = ("_back", "_from_front", "_front", "_iterator", "changes", "found")
@@ -41,14 +41,14 @@ class _DictKeyLister:
     def __init__(self) -> None:
         self.found: list[bytes] = []
         self.changes = 0
-        """How many keys may have been removed since the last slice."""
+        """An upper bound on the keys deleted since the last slice."""
         self._front = 0
         self._back = 0
         self._from_front = True
         self._iterator: Iterator[bytes] | None = None
 
     def list_more(self, keys: Keys) -> bool:
-        """List some more. False when all were listed."""
+        """Append the next slice of `keys` to `found`. Return False when all have been listed."""
         changes, self.changes = self.changes, 0
         if changes:
             self._iterator = None
@@ -57,18 +57,18 @@ class _DictKeyLister:
         size = len(keys)
         if self._front + self._back >= size:
             return False
-        in_front = self._from_front
+        from_front = self._from_front
         count = _LIST_SLICE + 2 * changes
         if self._iterator is None:
-            place = self._front if in_front else self._back
-            self._iterator = islice(keys if in_front else reversed(keys), place, None)
+            position = self._front if from_front else self._back
+            self._iterator = islice(keys if from_front else reversed(keys), position, None)
         before = len(self.found)
         try:
             self.found += islice(self._iterator, count)
-        except RuntimeError:  # DEBUG POPULATE adds keys behind everybody's back: go on behind what was found
+        except RuntimeError:  # DEBUG POPULATE adds keys without notifying snapshots: resume after those found.
             self._iterator = None
         listed = len(self.found) - before
-        if in_front:
+        if from_front:
             self._front += listed
             if self._front >= size // 2:
                 self._from_front = False
@@ -79,7 +79,7 @@ class _DictKeyLister:
 
 
 class _TableKeyLister:
-    """The same of a native table, whose iterators know where they are, whatever changes: keys come in order of hash."""
+    """Lists the keys of a native table in slices. Its iterators run in hash order and stay valid across changes."""
 
     __slots__ = ("_iterator", "changes", "found")
 
@@ -89,7 +89,7 @@ class _TableKeyLister:
         self._iterator: Iterator[bytes] | None = None
 
     def list_more(self, keys: Keys) -> bool:
-        """List some more. False when all were listed."""
+        """Append the next slice of `keys` to `found`. Return False when all have been listed."""
         if self._iterator is None:
             self._iterator = iter(keys)
         before = len(self.found)
@@ -98,7 +98,10 @@ class _TableKeyLister:
 
 
 class BucketCursor:
-    """Where the walk stands in one database. `number` is its name in the RDB, whatever SWAPDB makes of it."""
+    """A snapshot's position in one database, without per-key marks.
+
+    `db_index` is the database number written to the RDB; a later SWAPDB does not affect it.
+    """
 
     __slots__ = (
         "batch",
@@ -124,21 +127,21 @@ class BucketCursor:
         self.slots: Sequence[Keys] = self.data.by_slot
         self.expires = self.data.expiry_times
         self.detached = False
-        """The database has lost all its keys since: what it had is held by nobody else, and does not change."""
+        """The database was flushed. Only this cursor still holds the old keys, and they cannot change."""
         self.done = not len(self.data)
         self.slot = -1
         self.batch: dict[bytes, None] = {}
         self.lister: _DictKeyLister | _TableKeyLister | None = None
-        """Keys of the current slot that are still to be dealt into buckets."""
+        """Keys of the current slot that have yet to be put into buckets."""
         self.listing_done = False
         self.buckets: list[list[bytes]] = []
         self.bucket = 0
         self.mask = 0
         self.claimed: dict[int, set[bytes]] = {}
-        """By slot: keys ahead of the walk that need no more writing: written before a change, or new."""
+        """By slot: keys ahead of the cursor that it must skip, because they were written early or are new."""
 
     def is_ahead(self, slot: int, key: bytes) -> bool:
-        """Whether the walk has still to write `key`, were it there from the start."""
+        """Return whether the cursor has yet to reach the position of `key`, whether or not the key exists."""
         if self.done or slot != self.slot:
             return not self.done and slot > self.slot
         if self.lister is not None:
@@ -147,23 +150,23 @@ class BucketCursor:
         return bucket > self.bucket or (bucket == self.bucket and key in self.batch)
 
     def claim(self, slot: int, key: bytes) -> bool:
-        """Whether `key` is the caller's to write now. The walk will leave it out from then on."""
+        """Return whether the caller must write `key` now, because the cursor has not. If so, the cursor will skip it."""
         if not self.is_ahead(slot, key):
             return False
-        early = self.claimed.setdefault(slot, set())
-        if key in early:
+        claimed = self.claimed.setdefault(slot, set())
+        if key in claimed:
             return False
-        early.add(key)
+        claimed.add(key)
         if slot == self.slot:
             self.batch.pop(key, None)
         return True
 
     def mark_written(self, key: bytes) -> None:
-        """A key in `left` is being written."""
+        """Remove `key` from `batch`, because the caller is writing it."""
         del self.batch[key]
 
     def advance(self) -> int:
-        """List the next keys to write in `left`. Returns the cost in keys; at the end `done` is set."""
+        """Take one step towards filling `batch` with the next keys, and return the cost in keys. Sets `done` at the end."""
         if self.lister is not None:
             return self._fill_buckets()
         self.bucket += 1
@@ -174,13 +177,13 @@ class BucketCursor:
         self.claimed.pop(self.slot, None)
         self.buckets = []
         self.mask = self.bucket = 0
-        slot = next((at for at in range(self.slot + 1, len(self.slots)) if self.slots[at]), -1)
+        slot = next((index for index in range(self.slot + 1, len(self.slots)) if self.slots[index]), -1)
         if slot < 0:
             self.done = True
             self.claimed.clear()
             return 1
-        for at in range(self.slot + 1, slot):
-            self.claimed.pop(at, None)
+        for index in range(self.slot + 1, slot):
+            self.claimed.pop(index, None)
         self.slot = slot
         keys = self.slots[slot]
         if len(keys) <= _BATCH_MAX:
@@ -193,94 +196,102 @@ class BucketCursor:
         return 1
 
     def _fill_buckets(self) -> int:
+        """List more keys of a large slot or, once all are listed, distribute some into buckets. Return the cost in keys."""
         assert self.lister is not None
         if not self.listing_done:
             self.listing_done = not self.lister.list_more(self.slots[self.slot])
             return _BATCH_MAX
         buckets, mask, found = self.buckets, self.mask, self.lister.found
-        some = found[-_BATCH_MAX:]
+        keys = found[-_BATCH_MAX:]
         del found[-_BATCH_MAX:]
-        for key in some:
+        for key in keys:
             buckets[hash(key) & mask].append(key)
         if not found:
             self.lister = None
             self.bucket = -1
-        return len(some) // _BUCKETED_KEYS_PER_COST + 1
+        return len(keys) // _BUCKETED_KEYS_PER_COST + 1
 
     def _set_batch(self, keys: Iterable[bytes]) -> None:
+        """Make `keys` the current batch, except those that were already claimed."""
         self.batch = dict.fromkeys(keys)
-        if early := self.claimed.get(self.slot):
-            for key in early.intersection(self.batch):
+        if claimed := self.claimed.get(self.slot):
+            for key in claimed.intersection(self.batch):
                 del self.batch[key]
 
     def release(self) -> list[Any]:
-        """What is nobody's but the cursor's, after a flush. It holds it no longer."""
-        held = [self.data] if self.detached else []
+        """Detach from the database. Return the data that only this cursor held (after a flush), for the caller to free."""
+        to_free = [self.data] if self.detached else []
         self.data.snapshot_count -= 1
         self.data = _EMPTY_KEYSPACE
         self.slots, self.expires, self.done = [], {}, True
-        return held
+        return to_free
 
 
 _EMPTY_KEYSPACE: Any = DictKeyspace(0)
 
 
 class TableCursor:
-    """The same in a database of the native engine, where each key knows whether it was written."""
+    """A snapshot's position in a database of the native engine, where each key is marked when it is written."""
 
     __slots__ = ("data", "db_index", "detached", "done", "expires", "slots", "table_snapshot")
 
-    def __init__(self, database: Database, walk: KeyspaceSnapshot | None) -> None:
+    def __init__(self, database: Database, table_snapshot: KeyspaceSnapshot | None) -> None:
         self.db_index = database.index
         self.data: Any = database.data
         self.slots: Sequence[Keys] = database.slots
         self.expires = database.expires
-        self.table_snapshot = walk
+        self.table_snapshot = table_snapshot
         self.detached = False
-        self.done = walk is None
+        self.done = table_snapshot is None
 
     def claim(self, slot: int, key: bytes) -> bool:
-        """Whether `key` is the caller's to write now. The walk will leave it out from then on."""
+        """Return whether the caller must write `key` now, because the cursor has not. If so, the cursor will skip it."""
         return self.table_snapshot is not None and self.table_snapshot.claim(slot, key)
 
     def release(self) -> list[Any]:
-        """What there is to free: all data after a flush, or what a walk that broke off has to put in order."""
-        walk, self.table_snapshot, self.done = self.table_snapshot, None, True
-        if walk is None or (walk.end() and not self.detached):
+        """Detach from the database, and return what the caller must free incrementally.
+
+        That is all the old data after a flush, or an unfinished table snapshot whose marks must still be reset.
+        """
+        table_snapshot, self.table_snapshot, self.done = self.table_snapshot, None, True
+        if table_snapshot is None or (table_snapshot.end() and not self.detached):
             return []
-        return [self.data if self.detached else walk]
+        return [self.data if self.detached else table_snapshot]
 
 
 class SlotCursor(TableCursor):
-    """The same for a walk over some slots, one after the other, to which what changes in those ahead is no concern."""
+    """A native cursor over selected slots, in order. It takes each slot as it is on arrival, not as it was at the start."""
 
     __slots__ = ("_created_keys", "_remaining_slots", "batch", "slot")
 
-    def __init__(self, database: Database, walk: KeyspaceSnapshot, slots: Iterable[int]) -> None:
-        super().__init__(database, walk)
+    def __init__(self, database: Database, table_snapshot: KeyspaceSnapshot, slots: Iterable[int]) -> None:
+        super().__init__(database, table_snapshot)
         self.slot = -1
         self.batch: dict[bytes, None] = {}
-        """Keys of the current slot that were listed and not taken."""
+        """Keys of the current slot that were listed but not yet written."""
         self._remaining_slots = iter(sorted(slots))
         self._created_keys: dict[int, dict[bytes, None]] = {}
-        """By slot ahead: keys that were made there. To the tables all that is made during a walk is dealt with."""
+        """Keys created in slots ahead, by slot. The native tables treat keys created during a snapshot
+        as already written.
+        """
 
     def record_if_new(self, slot: int, key: bytes) -> None:
-        """A key of a slot ahead is about to change, or to be made."""
+        """Remember `key` if it is about to be created in a slot ahead, so that the cursor still visits it."""
         if key not in self.slots[slot]:
             self._created_keys.setdefault(slot, {})[key] = None
 
     def claim(self, slot: int, key: bytes) -> bool:
+        """Return whether the caller must write `key` now, because the cursor has not. If so, the cursor will skip it."""
         listed = slot == self.slot and self.batch.pop(key, self) is None
         new = slot in self._created_keys and self._created_keys[slot].pop(key, self) is None
         return super().claim(slot, key) or listed or new
 
     def mark_written(self, key: bytes) -> None:
-        """A key in `left` is being written."""
+        """Remove `key` from `batch`, because the caller is writing it."""
         self.claim(self.slot, key)
 
     def advance(self) -> int:
-        """List the next keys to write in `left`. Returns the cost in keys; at the end `done` is set."""
+        """Fill `batch` with the next keys or move to the next slot, and return the cost in keys. Sets `done` at the end."""
         assert self.table_snapshot is not None
         if self.slot >= 0:
             keys = self.table_snapshot.pending_keys_in_slot(self.slot, _BATCH_MAX)
@@ -297,18 +308,25 @@ class SlotCursor(TableCursor):
 
 
 def create_cursor(database: Database) -> BucketCursor | TableCursor:
-    """A cursor at the beginning. The native engine has marks for three walks at a time; more go without."""
+    """Return a cursor at the start of `database`.
+
+    The native engine has marks for three concurrent snapshots; further ones use a `BucketCursor`.
+    """
     if not NATIVE:
         return BucketCursor(database)
-    walk = KeyspaceSnapshot.begin(database.data) if len(database.data) else None
-    return TableCursor(database, walk) if walk is not None or not len(database.data) else BucketCursor(database)
+    table_snapshot = KeyspaceSnapshot.begin(database.data) if len(database.data) else None
+    return (
+        TableCursor(database, table_snapshot)
+        if table_snapshot is not None or not len(database.data)
+        else BucketCursor(database)
+    )
 
 
 def create_slot_cursor(database: Database, slots: Iterable[int]) -> BucketCursor | SlotCursor:
-    """A cursor that goes through these slots alone."""
-    walk = KeyspaceSnapshot.begin(database.data) if NATIVE and len(database.data) else None
-    if walk is not None:
-        return SlotCursor(database, walk, slots)
-    cursor, wanted, nothing = BucketCursor(database), set(slots), Keys()
-    cursor.slots = [keys if slot in wanted else nothing for slot, keys in enumerate(database.slots)]
+    """Return a cursor that visits only `slots` of `database`."""
+    table_snapshot = KeyspaceSnapshot.begin(database.data) if NATIVE and len(database.data) else None
+    if table_snapshot is not None:
+        return SlotCursor(database, table_snapshot, slots)
+    cursor, wanted, no_keys = BucketCursor(database), set(slots), Keys()
+    cursor.slots = [keys if slot in wanted else no_keys for slot, keys in enumerate(database.slots)]
     return cursor

@@ -1,8 +1,8 @@
-"""An RDB file on its way to disk: whole under its name, or not there at all. I/O: files, and a thread that waits for them.
+"""Write an RDB file atomically. Performs I/O: files, and a thread that writes them.
 
-Written beside its place under a name of this process, forced to disk, renamed, and the folder forced too: after a crash
-at any moment the name holds the old content or the new. A disk that is busy keeps whoever writes waiting, and forcing
-hundreds of megabytes takes a while: so a save in the background leaves all that to a thread.
+The data goes to a temporary file named after this process, which is fsynced and renamed; then the directory is fsynced.
+After a crash at any moment, the file has either the old or the new content. A busy disk blocks writers, and fsyncing
+hundreds of megabytes is slow, so a background save leaves all of this to a thread.
 """
 
 from __future__ import annotations
@@ -19,32 +19,33 @@ from hashslot.node.persistence.files import fsync_directory
 
 _TEMPORARY_NAME = re.compile(r"temp-(\d+)(?:-\d+)?\.rdb")
 _FSYNC_EVERY_BYTES = 8 << 20
-"""So many bytes are forced at a time: all at once, they would hold up whoever else waits for the disk."""
+"""Fsync after this many bytes. One large fsync at the end would stall other users of the disk."""
 _numbers = count()
 
 
 class SnapshotFile:
-    """One attempt to write a file. Every method: OSError when the system refuses.
+    """One attempt to write an RDB file. Any method may raise OSError.
 
-    `write` and `finish` keep the caller waiting. Or else: `write_soon` and `finish_soon`, until `finished`.
+    Use either the blocking `write` and `commit`, or `write_in_background` and `commit_in_background` followed by
+    polling `is_committed`.
     """
 
     def __init__(self, path: Path) -> None:
         self._path = path
         self._temporary = path.with_name(f"temp-{os.getpid()}-{next(_numbers)}.rdb")
-        self._file = open(self._temporary, "wb", buffering=0)  # noqa: SIM115 - open for as long as the save lasts
+        self._file = open(self._temporary, "wb", buffering=0)  # noqa: SIM115 - stays open while saving
         self._unsynced = 0
         self._thread: threading.Thread | None = None
         self._queue: SimpleQueue[bytes | None] = SimpleQueue()
         self._queued = self._written = 0
-        """Bytes that the thread was given, and those that it has written."""
+        """The bytes handed to the thread, and the bytes that it has written."""
         self._error: BaseException | None = None
         self._lock = threading.Lock()
-        """For what both may do: give up, rename, and clean up behind that."""
+        """Guards aborting, renaming and cleaning up, which both threads may do."""
         self._aborted = self._thread_done = False
 
     def write(self, data: bytes) -> None:
-        """Append."""
+        """Append `data` to the temporary file, blocking until it is written."""
         rest = memoryview(data)
         while rest:
             rest = rest[self._file.write(rest) or 0 :]
@@ -54,7 +55,7 @@ class SnapshotFile:
             self._unsynced = 0
 
     def commit(self) -> None:
-        """Force it to disk and give it its name. Returns when that has happened."""
+        """Fsync the file and rename it into place, unless it was aborted. Blocks until that is durable."""
         os.fsync(self._file.fileno())
         with self._lock:
             if self._aborted:
@@ -63,17 +64,17 @@ class SnapshotFile:
             os.replace(self._temporary, self._path)
         fsync_directory(self._path.parent)
 
-    # By a thread --------------------------------------------------------------------------------------------------
+    # Writing in a thread ----------------------------------------------------------------------------------------------
 
     @property
     def unwritten_bytes(self) -> int:
-        """How many bytes the thread has still to write. What went wrong there is raised here."""
+        """The number of bytes that the thread has yet to write. Raises the thread's error, if it had one."""
         if self._error is not None:
             raise self._error
         return self._queued - self._written
 
     def write_in_background(self, data: bytes) -> None:
-        """Let the thread append this."""
+        """Queue `data` for the writer thread, starting the thread if necessary."""
         if self._thread is None:
             self._thread = threading.Thread(target=self._run_writer_thread, name="save", daemon=True)
             self._thread.start()
@@ -81,11 +82,11 @@ class SnapshotFile:
         self._queue.put(data)
 
     def commit_in_background(self) -> None:
-        """`finish`, behind all that `write_soon` was given: `finished` tells how far it is."""
+        """Have the thread `commit` after the queued data. Poll `is_committed` for the result."""
         self._queue.put(None)
 
     def is_committed(self) -> bool:
-        """Whether what `finish_soon` asked for is done. What went wrong is raised here."""
+        """Return whether the background commit has finished. Raises the thread's error, if it had one."""
         if not self._thread_done:
             return False
         if self._error is not None:
@@ -93,13 +94,14 @@ class SnapshotFile:
         return True
 
     def _run_writer_thread(self) -> None:
+        """Write queued data until told to commit or abort."""
         try:
             while not self._aborted and (data := self._queue.get()) is not None:
                 self.write(data)
                 self._written += len(data)
             if not self._aborted:
                 self.commit()
-        except BaseException as error:  # for the one who waits: nothing else says that the file is not there
+        except BaseException as error:  # Raised in the main thread, which has no other way to learn of the failure.
             self._error = error
         with self._lock:
             self._thread_done = True
@@ -107,7 +109,7 @@ class SnapshotFile:
                 self._remove_temporary()
 
     def abort(self) -> None:
-        """Give up: from here on the file does not get its name. What a thread is just doing is not waited for."""
+        """Ensure that the file is never renamed into place, and have it deleted. Does not wait for the thread."""
         with self._lock:
             self._aborted = True
             if self._thread is None or self._thread_done:
@@ -119,17 +121,17 @@ class SnapshotFile:
         self._temporary.unlink(missing_ok=True)
 
 
-def remove_stale_temp_files(folder: Path) -> None:
-    """Remove what processes that are no more have left half written in this folder."""
-    with suppress(OSError):  # It may not be ours to look into.
-        for name in os.listdir(folder):
-            found = _TEMPORARY_NAME.fullmatch(name)
-            if found is not None and not _is_other_process_alive(int(found.group(1))):
-                (folder / name).unlink(missing_ok=True)
+def remove_stale_temp_files(directory: Path) -> None:
+    """Delete the temporary RDB files that dead processes left in `directory`."""
+    with suppress(OSError):  # The directory may not be readable.
+        for name in os.listdir(directory):
+            match = _TEMPORARY_NAME.fullmatch(name)
+            if match is not None and not _is_other_process_alive(int(match.group(1))):
+                (directory / name).unlink(missing_ok=True)
 
 
 def _is_other_process_alive(pid: int) -> bool:
-    """Whether a process other than this one has that id."""
+    """Return whether `pid` belongs to a running process other than this one."""
     if pid == os.getpid():
         return False
     try:

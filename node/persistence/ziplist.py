@@ -1,7 +1,8 @@
-"""Ziplists and zipmaps, what small collections were before listpacks: read, never written.
+"""Ziplists and zipmaps, the encodings of small collections before listpacks. They are read but never written.
 
-A ziplist: total bytes (4), offset of the last entry (4), count (2, 65535 for "count them"), all little-endian; entries;
-0xFF. An entry: length of the one before, encoding, data. A zipmap (hashes before Redis 2.6): count, pairs, 0xFF.
+A ziplist is its total bytes (4), the offset of its last entry (4) and its count (2, 65535 if unknown), all
+little-endian, then the entries and 0xFF. An entry is the previous entry's length, an encoding and the data. A zipmap
+(hashes before Redis 2.6) is a count, the pairs and 0xFF.
 """
 
 from __future__ import annotations
@@ -16,9 +17,9 @@ _INT_SIZES = {0xC0: 2, 0xD0: 4, 0xE0: 8, 0xF0: 3, 0xFE: 1}
 
 
 def decode(data: bytes) -> list[bytes]:
-    """The items of a ziplist, integers as their decimal digits.
+    """Return the items of a ziplist, with integers as their decimal digits.
 
-    Errors: RdbError unless all lengths, back lengths, the count and the offset of the last entry are consistent.
+    Raises: RdbError if a length, the count or the offset of the last entry is inconsistent.
     """
     last = len(data) - 1
     if last < _HEADER.size:
@@ -52,7 +53,10 @@ def decode(data: bytes) -> list[bytes]:
 
 
 def _decode_entry(data: bytes, pos: int) -> tuple[int, int, bytes | None]:
-    """Start and stop of the entry's data and, for an integer, its digits. The stop may lie behind the data."""
+    """Return the start and end of the data of the entry at `pos` and, for an integer, its digits.
+
+    The end may be beyond the end of `data`.
+    """
     head = data[pos]
     if head < 0x40:
         return pos + 1, pos + 1 + head, None
@@ -70,7 +74,7 @@ def _decode_entry(data: bytes, pos: int) -> tuple[int, int, bytes | None]:
 
 
 def decode_zipmap(data: bytes) -> list[bytes]:
-    """Fields and values of a zipmap in turn. Errors: RdbError when a length or the count is wrong."""
+    """Return the alternating fields and values of a zipmap. Raises RdbError if a length or the count is wrong."""
     last = len(data) - 1
     if last < 1 or data[last] != 0xFF:
         raise RdbError("zipmap: too short, or the end mark is missing")

@@ -1,1 +1,1 @@
-"""Replication: the stream and its backlog, the primary's side, the replica's side."""
+"""Replication: the stream and its backlog, the primary's side and the replica's side."""

@@ -1,4 +1,4 @@
-"""How a replica runs a command of its primary's stream."""
+"""Apply one command of the primary's stream on a replica."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ log = logging.getLogger("hashslot")
 
 
 def apply_replicated_command(node: Node, client: Client, args: list[bytes]) -> None:
-    """Run one command as our primary's, which gets no reply: it would take one for a request.
+    """Execute `args` as the primary's `client`. No reply is sent, because the primary would take it for a request.
 
-    An error means that our data and the primary's may differ.
+    Errors are logged, not raised. They mean that this replica's data may differ from the primary's.
     """
     client.last_seen_ms = node.now_ms
     client.commands += 1
@@ -32,6 +32,6 @@ def apply_replicated_command(node: Node, client: Client, args: list[bytes]) -> N
             args[0].decode("utf-8", "replace"),
         )
         return
-    except Exception:  # a fault of ours must not cost the link: the offset has to stay in step with the stream
+    except Exception:  # A bug must not break the link: the offset has to stay in step with the stream.
         log.exception("Internal error while applying %r of the replication stream", args[0][:64])
         node.context.discard_effects()

@@ -1,10 +1,10 @@
-"""The last bytes of the replication stream, so that a replica whose link broke gets only what it missed."""
+"""The replication backlog: the newest bytes of the stream, so that a reconnecting replica gets only what it missed."""
 
 from __future__ import annotations
 
 
 class Backlog:
-    """A ring of the newest `size` bytes of the stream.
+    """A ring buffer with the newest `size` bytes of the stream.
 
     Offsets count the stream's bytes from 1, as PSYNC does: a replica that has processed `n` bytes asks for `n + 1`.
     """
@@ -15,27 +15,27 @@ class Backlog:
         "end_offset",
         "length",
         "size",
-    )  # The native engine appends, too: `backlog_add` in counted.h.
+    )  # The native engine appends too: see `backlog_add`.
 
     def __init__(self, size: int, offset: int) -> None:
-        """size: bytes kept, at least 1. offset: how many bytes the stream has had before the first one kept."""
+        """Create an empty backlog with a capacity of `size` bytes (at least 1) for a stream that is at `offset`."""
         self.size = size
-        """How many bytes it can keep."""
+        """The capacity in bytes."""
         self._ring = bytearray()
-        """Grows with the stream until it has this size: most streams are short."""
+        """Grows with the stream up to `size`, because most streams are short."""
         self._write_index = 0
         self.end_offset = offset
-        """Offset of the newest byte."""
+        """The offset of the newest byte."""
         self.length = 0
-        """How many bytes are there to give."""
+        """The number of bytes stored."""
 
     @property
     def first_offset(self) -> int:
-        """Offset of the oldest byte kept; one more than `end` when there is none."""
+        """The offset of the oldest stored byte, or `end_offset + 1` if the backlog is empty."""
         return self.end_offset - self.length + 1
 
     def append(self, data: bytes) -> None:
-        """The stream went on with these bytes."""
+        """Add `data` to the end, overwriting the oldest bytes if the backlog is full."""
         ring = self._ring
         size = self.size
         self.end_offset += len(data)
@@ -44,21 +44,21 @@ class Backlog:
             ring[:] = data[-size:]
             self._write_index = 0
             return
-        room = size - self._write_index
-        if len(data) <= room:
+        until_wrap = size - self._write_index
+        if len(data) <= until_wrap:
             ring[self._write_index : self._write_index + len(data)] = data
             self._write_index = (self._write_index + len(data)) % size
         else:
-            ring[self._write_index :] = data[:room]
-            self._write_index = len(data) - room
-            ring[: self._write_index] = data[room:]
+            ring[self._write_index :] = data[:until_wrap]
+            self._write_index = len(data) - until_wrap
+            ring[: self._write_index] = data[until_wrap:]
 
     def has_offset(self, offset: int) -> bool:
-        """Whether everything from byte `offset` on is here. The byte that comes next counts as held."""
+        """Return whether all bytes from `offset` on are stored. The offset of the next byte to arrive also counts."""
         return self.first_offset <= offset <= self.end_offset + 1
 
     def read_from(self, offset: int) -> bytes:
-        """All bytes from byte `offset` on. `holds(offset)` must be true."""
+        """Return all bytes from `offset` on. Raises ValueError unless `has_offset(offset)`."""
         count = self.end_offset + 1 - offset
         if not 0 <= count <= self.length:
             raise ValueError(f"bytes from {offset} on are not in the backlog")
@@ -68,11 +68,11 @@ class Backlog:
         return bytes(self._ring[start:] + self._ring[: self._write_index])
 
     def resize(self, size: int) -> None:
-        """Keep another number of bytes from now on (CONFIG SET repl-backlog-size); the newest stay."""
+        """Change the capacity (CONFIG SET repl-backlog-size), keeping the newest bytes."""
         if size == self.size:
             return
-        kept = min(self.length, size)
-        self._ring = bytearray(self.read_from(self.end_offset + 1 - kept))
+        retained = min(self.length, size)
+        self._ring = bytearray(self.read_from(self.end_offset + 1 - retained))
         self.size = size
-        self._write_index = kept % size
-        self.length = kept
+        self._write_index = retained % size
+        self.length = retained

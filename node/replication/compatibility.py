@@ -1,13 +1,14 @@
-"""What replicas of other kinds can follow, and what must not be sent to them. Pure.
+"""Which commands and values a Redis or Valkey replica supports, and what must not be sent to it. No I/O.
 
-A stream is the same bytes for everybody, and a real server passes over a command that it does not know: it logs that, and
-its data is another's from then on. A transaction with such a command in it is dropped whole. So whoever lacks what a
-command takes is disconnected before it comes, and must begin anew with a full sync, which in turn does not begin while
-there are values that the replica can not read. It stays what it was, and tries again until they are gone.
+All replicas get the same stream. Redis and Valkey log and skip a command that they do not know, and their data silently
+diverges; a transaction that contains one is dropped entirely. So a replica that lacks a command is disconnected before
+the command is sent, and needs a full sync. That is refused while the dataset has values that the replica cannot read:
+it keeps its old data and retries until they are gone.
 
-Fields of hashes that expire are the exception: a replica that does not know them gets the hash without, and hears when they
-go, so its data is right as long as it is a replica. What tells their times is left out by it, alone; therefore it must stand
-outside of transactions where such a replica follows (`units`). The same holds for what streams remember of producers.
+Hash field expiry is an exception. A replica without it gets the hash without expiry times, and gets a deletion when a
+field expires, so its data is correct as long as it stays a replica. It skips the commands that set the expiry times, so
+these must be sent outside transactions while it is connected (`split_skippable_commands`). The same applies to the
+producer state of streams.
 """
 
 from __future__ import annotations
@@ -29,28 +30,28 @@ if TYPE_CHECKING:
     from hashslot.node.replication.connected_replica import ReplicaCapabilities
 
 HASHSLOT_CAPABILITY = b"hashslot"
-"""What a replica of our own kind says with REPLCONF capa; real primaries pass over capabilities that they do not know."""
+"""What a hashslot replica announces with REPLCONF capa. Redis and Valkey ignore unknown capabilities."""
 
 
 class FeatureLevel(IntEnum):
-    """What a replica must know to follow a command; who knows one of these knows those before."""
+    """The features that a replica needs to apply a command. Each level includes the lower ones."""
 
     BASIC = 0
-    """Every server has it."""
+    """Supported by every server."""
     PRODUCERS = 1
-    """What streams remember of producers. Who does not know it leaves the command out, without harm if it stands alone."""
+    """The producer state of streams. A replica may skip these commands harmlessly, except inside a transaction."""
     FIELD_EXPIRY = 2
-    """Fields that expire: likewise."""
+    """Hash field expiry. These commands may be skipped in the same way."""
     NEWER_COMMANDS = 3
-    """What Redis 7.0 does not have, and Valkey 9 has."""
+    """Commands that Valkey 9 has and Redis 7.0 lacks."""
     MODULES = 4
-    """Values of modules' types, JSON, filters, sketches; and arrays, which only Redis 8.8 has."""
+    """Module types (JSON, filters, sketches), and arrays, which only Redis 8.8 has."""
     LEGACY_VALUES = 5
-    """Filters and sketches by hashes that only nodes of our own kind know."""
+    """Filters and sketches with legacy hash functions, which only hashslot supports."""
 
 
 _NEWER_COMMANDS = frozenset({b"hsetex", b"hgetex", b"hgetdel", b"delifeq", b"msetex"})
-"""Only a primary of another kind sends these: ours tells of their effects."""
+"""Only a Redis or Valkey primary sends these. A hashslot primary propagates their effects instead."""
 _FIELD_EXPIRY_COMMANDS = frozenset({b"hexpire", b"hexpireat", b"hpexpire", b"hpexpireat", b"hpersist"})
 
 _PRODUCER_COMMANDS = frozenset({b"xidmprecord", b"xcfgset"})
@@ -58,7 +59,7 @@ _LEVEL_IN_TRANSACTION = {
     FeatureLevel.PRODUCERS: FeatureLevel.MODULES,
     FeatureLevel.FIELD_EXPIRY: FeatureLevel.NEWER_COMMANDS,
 }
-"""What it takes to know what may be left out alone."""
+"""The level required for a skippable command when it is part of a transaction."""
 
 _ARRAY_COMMANDS = frozenset({b"arset", b"armset", b"ardel", b"ardelrange", b"arinsert", b"arring", b"arseek"})
 
@@ -72,95 +73,99 @@ _LEVEL_BY_COMMAND = {
 }
 _RESTORE_COMMANDS = frozenset({b"restore", b"restore-asking"})
 _MODULE_PAYLOAD_PREFIXES = (bytes((TAG_MODULE_2,)), bytes((TAG_ARRAY,)))
-"""Of payloads with such values."""
+"""The first bytes of DUMP payloads that hold module values or arrays."""
 
 CommandGroup = Sequence[tuple[int, Args]]
-"""Commands that take effect together, each with the number of its database."""
+"""Commands that take effect atomically, each with its database index."""
 
 
 def required_level(args: Args) -> FeatureLevel:
-    """What a replica must know to follow this command of the stream."""
-    need = _required_level_by_name(args[0])
-    if need is None:
+    """Return the feature level that a replica needs to apply the command `args`."""
+    level = _required_level_by_name(args[0])
+    if level is None:
         if len(args) < 4 or not args[3].startswith(_MODULE_PAYLOAD_PREFIXES):
             return FeatureLevel.BASIC
         return FeatureLevel.LEGACY_VALUES if args[3].startswith(LEGACY_PAYLOAD_PREFIXES) else FeatureLevel.MODULES
-    return need
+    return level
 
 
-@lru_cache(maxsize=1024)  # Every write asks.
+@lru_cache(maxsize=1024)  # Called for every write.
 def _required_level_by_name(name: bytes) -> FeatureLevel | None:
-    """None: it depends on the payload."""
+    """Return the feature level for the command `name`, or None for RESTORE, where it depends on the payload."""
     name = name.lower()
-    if b"." in name:  # Every module's commands have one, and nothing else has.
+    if b"." in name:  # Only module commands have a dot in their name.
         return FeatureLevel.MODULES
     return None if name in _RESTORE_COMMANDS else _LEVEL_BY_COMMAND.get(name, FeatureLevel.BASIC)
 
 
 def highest_required_level(commands: Sequence[Args]) -> tuple[FeatureLevel, Args]:
-    """What a replica must know to follow these, which take effect together, and for the sake of which of them: it drops all
-    of a transaction when there is one that it does not know."""
+    """Return the feature level needed to apply `commands` atomically, and the command that needs it.
+
+    A replica drops a whole transaction if it does not know one of its commands.
+    """
     if len(commands) == 1:
         return required_level(commands[0]), commands[0]
 
-    def together(args: Args) -> FeatureLevel:
-        need = required_level(args)
-        return _LEVEL_IN_TRANSACTION.get(need, need)
+    def level_in_transaction(args: Args) -> FeatureLevel:
+        level = required_level(args)
+        return _LEVEL_IN_TRANSACTION.get(level, level)
 
-    found = max(commands, key=together)
-    return together(found), found
+    command = max(commands, key=level_in_transaction)
+    return level_in_transaction(command), command
 
 
-def split_skippable_commands(unit: CommandGroup) -> Iterator[CommandGroup]:
-    """The same in parts, of which each that some leave out is one command."""
+def split_skippable_commands(group: CommandGroup) -> Iterator[CommandGroup]:
+    """Split `group` in order, so that each command that some replicas skip is in a group of its own."""
     part: list[tuple[int, Args]] = []
-    for one in unit:
-        if required_level(one[1]) not in _LEVEL_IN_TRANSACTION:
-            part.append(one)
+    for entry in group:
+        if required_level(entry[1]) not in _LEVEL_IN_TRANSACTION:
+            part.append(entry)
             continue
         if part:
             yield part
             part = []
-        yield [one]
+        yield [entry]
     if part:
         yield part
 
 
-def supported_level(announced: ReplicaCapabilities, foreign_have_modules: bool) -> FeatureLevel:
-    """What a replica knows, by what it has said of itself.
+def supported_level(capabilities: ReplicaCapabilities, foreign_have_modules: bool) -> FeatureLevel:
+    """Return the feature level of a replica, judging by its REPLCONF `capabilities`.
 
-    foreign_have_modules: the setting `foreign-replicas-have-modules`. One that told no port, or wants the payload alone,
-    is a tool that takes the data as it is.
+    `foreign_have_modules` is the setting `foreign-replicas-have-modules`. A client that announced no port, or wants
+    only the payload, is taken to be a tool that accepts any data.
     """
-    if announced.is_hashslot or announced.rdb_only or not announced.port:
+    if capabilities.is_hashslot or capabilities.rdb_only or not capabilities.port:
         return FeatureLevel.LEGACY_VALUES
     if foreign_have_modules:
         return FeatureLevel.MODULES
-    return FeatureLevel.NEWER_COMMANDS if supports_field_expiry(announced.rdb_version) else FeatureLevel.BASIC
+    return FeatureLevel.NEWER_COMMANDS if supports_field_expiry(capabilities.rdb_version) else FeatureLevel.BASIC
 
 
 class UnsupportedKeyTracker:
-    """The value that was last found in the way of replicas that can not read it."""
+    """Remembers the last key seen with a module value, which may prevent a full sync to Redis or Valkey."""
 
     def __init__(self) -> None:
         self._last_key: tuple[int, bytes] | None = None
 
     def remember(self, database: int, key: bytes) -> None:
-        """There is, or will be in a moment, such a value."""
+        """Record that `key` holds, or is about to hold, a module value."""
         self._last_key = database, key
 
-    def describe_blocking_key(self, databases: Sequence[Database], known: FeatureLevel) -> str:
-        """What is in the way of replicas that know so much, in words; "" when nothing is that we know of."""
+    def describe_blocking_key(self, databases: Sequence[Database], level: FeatureLevel) -> str:
+        """Describe the remembered key if it still holds a value that replicas at `level` cannot read;
+        otherwise return "".
+        """
         if self._last_key is None:
             return ""
-        number, key = self._last_key
-        database = databases[number]
+        db_index, key = self._last_key
+        database = databases[db_index]
         value = database.slots[database.get_slot(key)].get(key)
         if type(value) not in MODULE_CLASSES:
             self._last_key = None
             return ""
-        old = is_legacy_value(value)
-        if known >= (FeatureLevel.LEGACY_VALUES if old else FeatureLevel.MODULES):
+        is_legacy = is_legacy_value(value)
+        if level >= (FeatureLevel.LEGACY_VALUES if is_legacy else FeatureLevel.MODULES):
             return ""
-        made = ", which only hashslot reads until it is made anew" if old else ""
-        return f"{VALUE_TYPES[type(value)].name} at '{key.decode('utf-8', 'backslashreplace')}'{made}"
+        hint = ", which only hashslot reads until it is made anew" if is_legacy else ""
+        return f"{VALUE_TYPES[type(value)].name} at '{key.decode('utf-8', 'backslashreplace')}'{hint}"

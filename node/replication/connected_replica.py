@@ -1,4 +1,4 @@
-"""A replica as its primary sees it."""
+"""The state that a primary keeps for each replica."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 class ReplicaPhase(Enum):
-    """How far a replica is. The values are what INFO calls it."""
+    """A replica's sync progress. The values are the state names in INFO."""
 
     WAITING = "wait_bgsave"
     SENDING = "send_bulk"
@@ -24,7 +24,7 @@ class ReplicaPhase(Enum):
 
 
 class ReplicaCapabilities(Struct):
-    """What a client has said with REPLCONF before it asks for the data."""
+    """What a client has announced with REPLCONF before PSYNC."""
 
     port: int = 0
     ip: str = ""
@@ -32,36 +32,38 @@ class ReplicaCapabilities(Struct):
     psync2: bool = False
     version: str | None = None
     is_hashslot: bool = False
-    """It is a node of our own kind."""
+    """The replica is a hashslot node."""
     setslot: bool = False
-    """It notes CLUSTER SETSLOT when it comes in the stream."""
+    """The replica accepts CLUSTER SETSLOT in the replication stream."""
     rdb_channel: bool = False
-    """It can take the payload by a connection of its own, as Redis can from 8.0 on, which tells no version."""
+    """The replica can take the payload over a second connection. This identifies Redis 8.0 and later, which send no
+    version.
+    """
     rdb_only: bool = False
     without_keys: bool = False
 
     @property
     def rdb_version(self) -> int:
-        """The newest RDB version that it reads and we write."""
+        """The newest RDB version that the replica reads and this node writes."""
         if self.is_hashslot or (
             self.version is None and self.rdb_channel
-        ):  # Valkey's has no room for what Redis has added since.
+        ):  # Valkey's version cannot hold what Redis has added since.
             return RDB_VERSION_FIELD_EXPIRY
         return rdb_version_for_replica(self.version)
 
 
 def supports_replicated_setslot(version: str) -> bool:
-    """Whether replicas of this version take CLUSTER SETSLOT from the stream: Valkey from 8.0 on."""
+    """Return whether replicas that announce `version` accept CLUSTER SETSLOT in the stream (Valkey 8.0 and later)."""
     major = version.partition(".")[0]
     return major.isdigit() and int(major) >= 8
 
 
 class ConnectedReplica:
-    """One replica. Offsets are bytes of the stream, times unix ms, sizes bytes.
+    """One replica of this node. Offsets and sizes are in bytes, and times in monotonic milliseconds.
 
-    wants: what PSYNC asked for, (replication id, offset of the first byte wanted); None for SYNC, which gets no reply
-    line, sends no acknowledgements and so is never timed out. streaming: the stream goes straight to the client;
-    until then it is kept in `held`. link: its transport.
+    `psync_request` is (replication ID, first offset wanted), or None for SYNC, which gets no status line, sends no
+    acknowledgements and so never times out. While `streaming` is set, the stream goes straight to the client; before
+    that it is kept in `buffered`. `link` is the connection's transport.
     """
 
     __slots__ = (
@@ -80,34 +82,36 @@ class ConnectedReplica:
         "waits_for_ack",
     )
 
-    def __init__(self, client: Client, announced: ReplicaCapabilities, wants: tuple[bytes, int] | None, now_ms: int) -> None:
+    def __init__(
+        self, client: Client, capabilities: ReplicaCapabilities, psync_request: tuple[bytes, int] | None, now_ms: int
+    ) -> None:
         self.client = client
         self.link: object = None
-        self.capabilities = announced
-        self.psync_request = wants
+        self.capabilities = capabilities
+        self.psync_request = psync_request
         self.phase = ReplicaPhase.WAITING
         self.streaming = False
         self.waits_for_ack = False
-        """The payload has no length: the stream may follow it only when the replica has seen its end."""
+        """The payload was sent without a length, so the stream may follow only after the replica has acknowledged it."""
         self.acked_offset = 0
         self.acked_ms = now_ms
         self.progress_ms = now_ms
-        """When the payload was last seen to flow."""
+        """When the transfer of the payload last made progress."""
         self.buffered: deque[bytes] = deque()
         self.buffered_bytes = 0
         self.over_soft_since_ms = 0
 
     @property
     def address(self) -> tuple[str, int]:
-        """Where others reach this replica: what it announced, or the address it comes from."""
+        """The replica's announced IP address, or else that of its connection, and its announced port."""
         return self.capabilities.ip or self.client.ip, self.capabilities.port
 
     def lag_s(self, now_ms: int) -> int:
-        """Seconds since its last acknowledgement."""
+        """Return the seconds since the replica's last acknowledgement."""
         return max(0, now_ms - self.acked_ms) // 1000
 
     def deliver(self, data: bytes) -> None:
-        """The next bytes of the stream: sent, or kept until the payload is through."""
+        """Send the next bytes of the stream, or buffer them while the payload is being sent."""
         if self.streaming:
             self.client.send(data)
         elif self.phase is not ReplicaPhase.WAITING:
@@ -115,8 +119,9 @@ class ConnectedReplica:
             self.buffered_bytes += len(data)
 
     def send_buffered(self, size: int) -> bool:
-        """The payload is through: send so much of what was kept meanwhile. Returns whether that was all: the rest follows as
-        it comes."""
+        """Send about `size` bytes of the buffered stream. Return True if none are left; later bytes are
+        then sent directly.
+        """
         parts = []
         while self.buffered and size > 0:
             parts.append(self.buffered.popleft())
@@ -129,7 +134,9 @@ class ConnectedReplica:
         return self.streaming
 
     def is_over_limit(self, limit: BufferLimit, now_ms: int) -> bool:
-        """Whether too much of the stream is kept for it (client-output-buffer-limit replica)."""
+        """Return whether the buffered stream exceeds `limit` (client-output-buffer-limit replica), and
+        time the soft limit.
+        """
         if limit.soft and self.buffered_bytes > limit.soft:
             self.over_soft_since_ms = self.over_soft_since_ms or now_ms
             if now_ms - self.over_soft_since_ms > limit.soft_seconds * 1000:

@@ -1,8 +1,8 @@
-"""A full sync's payload that waits in a file until it is whole, and then takes the place of the old data.
+"""Load a full sync through a temporary file, so that a replica never holds two datasets in memory.
 
-A node that has data must not hold it twice, so (as with Redis's `repl-diskless-load disabled`) what arrives is not read
-but written to an unnamed file. When it is whole, the old data goes and the new is loaded in turns of a few milliseconds;
-clients are answered -LOADING meanwhile. Its end no longer depends on the connection.
+As with Redis's `repl-diskless-load disabled`, the payload is written to an unnamed file as it arrives. Once it is
+complete, the old data is dropped and the new data is loaded in time slices of a few milliseconds; clients get -LOADING
+meanwhile. From then on, loading does not depend on the connection.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ BYTES_PER_SLICE = 32 * 1024
 
 
 class DiskLoad:
-    """One payload. done: called at the end with what went wrong ("" if nothing) and the stream's database."""
+    """One full sync payload that is stored in a temporary file and then loaded."""
 
     def __init__(self, node: Node, replication: Replication) -> None:
         self._node = node
@@ -37,15 +37,15 @@ class DiskLoad:
         self._on_done: Callable[[str, int], None] | None = None
         self._library_sources: list[bytes] = []
         self.imports: list[SlotImport] = []
-        """What the primary was importing: the keys are among the data, but nobody may see them yet."""
+        """Slots that the primary was importing. Their keys are in the payload, but must stay hidden."""
 
     @property
     def is_loading(self) -> bool:
-        """Whether the old data is gone and the new is on its way in."""
+        """Whether the old data has been dropped and the new data is being loaded."""
         return self._on_done is not None
 
     def write(self, data: bytes) -> str:
-        """Bytes of the payload. Returns why the disk does not take them, "" when it does."""
+        """Append payload bytes to the temporary file. Return the error message, or "" on success."""
         try:
             if self._spool is not None:
                 self._spool.write(data)
@@ -53,9 +53,12 @@ class DiskLoad:
             return error.strerror or str(error)
         return ""
 
-    def start_loading(self, done: Callable[[str, int], None]) -> None:
-        """It is whole: from here on it is our data."""
-        self._on_done = done
+    def start_loading(self, on_done: Callable[[str, int], None]) -> None:
+        """Drop the old data and start loading the complete payload.
+
+        `on_done` is called at the end with the error message ("" on success) and the stream's selected database.
+        """
+        self._on_done = on_done
         node = self._node
         self._replication.discard_data()
         self._reader.bulk_loader = make_native_key_loader(node.databases)
@@ -63,7 +66,7 @@ class DiskLoad:
         node.io.call_later(0, self._load_slice)
 
     def abort(self) -> None:
-        """Forget it. What of it was loaded is no data of anybody."""
+        """Delete the temporary file. If loading has started, also drop the partly loaded data."""
         if self._spool is None:
             return
         self._spool.close()
@@ -74,8 +77,9 @@ class DiskLoad:
             self._node.set_slow_path_flag(SlowPathFlags.LOADING, False)
 
     def _load_slice(self) -> None:
-        spool, done = self._spool, self._on_done
-        if spool is None or done is None:
+        """Load the next chunk and schedule another, or finish and call `on_done`."""
+        spool, on_done = self._spool, self._on_done
+        if spool is None or on_done is None:
             return
         error = ""
         try:
@@ -87,8 +91,8 @@ class DiskLoad:
                 return
             self._reader.close()
             self._node.libraries.replace_all(self._node.libraries.compile_all(self._library_sources))
-        except (RdbError, OSError, CommandError) as why:
-            error = str(why)
+        except (RdbError, OSError, CommandError) as exception:
+            error = str(exception)
         node = self._node
         if error:
             self.abort()
@@ -98,9 +102,10 @@ class DiskLoad:
             node.set_slow_path_flag(SlowPathFlags.LOADING, False)
             node.update_next_field_expiry()
             node.dirty += sum(map(len, node.databases))
-        done(error, self._database)
+        on_done(error, self._database)
 
     def _load_chunk(self, data: bytes) -> None:
+        """Parse a chunk of the payload and store its records. Raises RdbError if it is invalid."""
         databases = self._node.databases
         for record in self._reader.feed(data):
             if type(record) is KeyRecord:

@@ -1,6 +1,7 @@
-"""FAILOVER: a primary hands its role to one of its replicas, with nothing lost (https://redis.io/commands/failover/).
+"""FAILOVER: a standalone primary hands its role to a replica without losing writes (https://redis.io/commands/failover/).
 
-Writes wait, a replica gets to exactly our offset, then we follow it with `PSYNC ... FAILOVER`, which makes it a primary.
+Writes are paused until a replica reaches this node's exact offset. This node then connects to it with `PSYNC ...
+FAILOVER`, which promotes it.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ NONE, WAITING, IN_PROGRESS = "no-failover", "waiting-for-sync", "failover-in-pro
 
 
 class StandaloneFailover:
-    """How far a failover is. `state` is what INFO calls it; addresses are host and port."""
+    """The progress of a FAILOVER command. `state` is INFO's master_failover_state; addresses are (host, port)."""
 
     def __init__(self, node: Node, replication: Replication) -> None:
         self._node = node
@@ -34,25 +35,28 @@ class StandaloneFailover:
 
     @property
     def is_waiting_for_sync(self) -> bool:
-        """Whether a replica is to catch up: nothing may be added to the stream."""
+        """Whether the failover is waiting for a replica to catch up. Nothing may be added to the stream meanwhile."""
         return self.state == WAITING
 
     @property
     def in_progress(self) -> bool:
-        """Whether the replica is being asked to be a primary."""
+        """Whether the target replica is being asked to become the primary."""
         return self.state == IN_PROGRESS
 
     def find_replica(self, host: str, port: int) -> ConnectedReplica | None:
-        """The replica at this address, as it announced it or as it connects."""
-        for peer in self._replication.primary_side.replicas.values():
-            ip, announced_port = peer.address
-            if announced_port == port and host.lower() in (ip.lower(), peer.client.ip.lower()):
-                return peer
+        """Return the replica with this announced port and this announced or actual IP address, or None."""
+        for replica in self._replication.primary_side.replicas.values():
+            ip, announced_port = replica.address
+            if announced_port == port and host.lower() in (ip.lower(), replica.client.ip.lower()):
+                return replica
         return None
 
     def start(self, target: tuple[str, int] | None, timeout_ms: int, force: bool) -> None:
-        """Begin. target: None for whichever replica is first to have everything. timeout_ms: 0 for as long as it takes;
-        force: when the time is over, go without waiting any longer."""
+        """Pause writes and wait for `target` to catch up, or for any replica if it is None.
+
+        A `timeout_ms` of 0 waits forever. With `force`, the failover proceeds after the timeout instead of being
+        aborted.
+        """
         self._target = target
         self._deadline_ms = self._node.io.monotonic_ms() + timeout_ms if timeout_ms else 0
         self._force = force
@@ -60,11 +64,11 @@ class StandaloneFailover:
         self._node.pause_for_failover(LLONG_MAX)
         log.log(NOTICE, "FAILOVER requested to %s.", f"{target[0]}:{target[1]}" if target else "any replica")
 
-    def abort(self, why: str) -> None:
-        """Give up: this node is a primary (again)."""
+    def abort(self, reason: str) -> None:
+        """Cancel the failover, if any: become a primary again and resume writes."""
         if self.state == NONE:
             return
-        log.log(NOTICE, "Aborting failover: %s", why)
+        log.log(NOTICE, "Aborting failover: %s", reason)
         in_progress = self.state == IN_PROGRESS
         self.state = NONE
         if in_progress:
@@ -72,7 +76,7 @@ class StandaloneFailover:
         self._node.pause_for_failover(0)
 
     def tick(self, now_ms: int) -> None:
-        """Ten times a second: go when a replica has everything, or the time is over."""
+        """Hand over once a target has caught up, and handle the timeout. Called ten times a second."""
         if self.state != WAITING:
             return
         replication = self._replication
@@ -84,25 +88,28 @@ class StandaloneFailover:
             self._hand_over(self._target)
             return
         replication.flush()
-        named = [self.find_replica(*self._target)] if self._target else list(replication.primary_side.replicas.values())
+        candidates = [self.find_replica(*self._target)] if self._target else list(replication.primary_side.replicas.values())
         ready = [
-            peer for peer in named if peer and peer.phase is ReplicaPhase.ONLINE and peer.acked_offset == replication.offset
+            replica
+            for replica in candidates
+            if replica and replica.phase is ReplicaPhase.ONLINE and replica.acked_offset == replication.offset
         ]
         if ready:
             log.log(NOTICE, "Failover target %s:%d is synced, failing over.", *ready[0].address)
             self._hand_over(self._target or ready[0].address)
 
     def _hand_over(self, target: tuple[str, int]) -> None:
+        """Become a replica of `target`. The handshake's `PSYNC ... FAILOVER` promotes it."""
         self.state = IN_PROGRESS
         self._replication.follow(*target)
 
     def on_psync_accepted(self) -> None:
-        """The target is a primary now, and we are its replica: writes that waited hear so."""
+        """Complete the failover, if any, because the target has become the primary. Paused clients resume."""
         if self.state == IN_PROGRESS:
             self.state = NONE
             self._node.pause_for_failover(0)
 
     def on_psync_rejected(self) -> None:
-        """The target does not want to be a primary."""
+        """Abort the failover, if any, because the target refused to become the primary."""
         if self.state == IN_PROGRESS:
             self.abort("Failover target rejected psync request")

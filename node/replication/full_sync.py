@@ -1,7 +1,7 @@
-"""One full sync: one walk over the data, sent to all replicas that waited for it.
+"""One full sync: a single incremental snapshot, sent to all replicas that were waiting for it.
 
-Replicas that know the `$EOF:` form get the bytes as the walk makes them, so that nothing is kept. The others must be
-told a length first: for them the bytes go into a spool, and out of it when the walk is over.
+Replicas that support the `$EOF:` format get the bytes as they are produced, so nothing is stored. The others need the
+length first, so their payload is spooled, and sent when the snapshot is complete.
 """
 
 from __future__ import annotations
@@ -14,68 +14,69 @@ from hashslot.node.replication.connected_replica import ConnectedReplica, Replic
 from hashslot.node.replication.spool import Spool
 
 CONGESTED_BYTES = 64 * 1024
-"""Unsent bytes of a replica above which the walk waits for it."""
+"""The snapshot pauses while a replica has more than this many unsent bytes."""
 
 
 class FullSync:
-    """The payload's way to its replicas. `step` until it returns False.
+    """Sends one snapshot to a group of replicas. Call `step` until it returns False.
 
-    offset: where the stream was when the walk began. sent: called with each replica that has got all of its payload.
-    diskless: whether the `$EOF:` form is used at all (repl-diskless-sync). folder: where a payload waits otherwise.
+    `offset` is the replication offset of the snapshot. `on_sent` is called with each replica whose payload has been
+    sent in full. `diskless` allows the `$EOF:` format (repl-diskless-sync), and `directory` is where the payload is
+    spooled otherwise.
     """
 
     def __init__(
         self,
-        walk: IncrementalSnapshot,
-        members: list[ConnectedReplica],
-        mark: bytes,
+        snapshot: IncrementalSnapshot,
+        replicas: list[ConnectedReplica],
+        eof_mark: bytes,
         offset: int,
-        sent: Callable[[ConnectedReplica], None],
+        on_sent: Callable[[ConnectedReplica], None],
         *,
         diskless: bool = True,
         directory: str | None = None,
     ) -> None:
         self.offset = offset
-        self._snapshot = walk
-        self._eof_mark = mark
-        self._on_sent = sent
-        self._direct = [peer for peer in members if diskless and peer.capabilities.eof]
-        self._spooled = [peer for peer in members if peer not in self._direct]
+        self._snapshot = snapshot
+        self._eof_mark = eof_mark
+        self._on_sent = on_sent
+        self._direct = [replica for replica in replicas if diskless and replica.capabilities.eof]
+        self._spooled = [replica for replica in replicas if replica not in self._direct]
         self._spool = Spool(directory) if self._spooled else None
         self._position = 0
-        for peer in self._direct:
-            peer.client.send(b"$EOF:%b\r\n" % mark)
+        for replica in self._direct:
+            replica.client.send(b"$EOF:%b\r\n" % eof_mark)
 
     @property
     def replicas(self) -> list[ConnectedReplica]:
-        """Replicas whose payload is not through."""
+        """The replicas whose payload has not been fully sent."""
         return self._direct + self._spooled
 
     def waiting_replicas(self) -> list[ConnectedReplica]:
-        """Replicas that have got no byte of the payload yet: newlines tell them that we are alive."""
+        """Return the replicas that have received no payload bytes yet, and so need newlines as keepalives."""
         return [] if self._snapshot.finished else self._spooled
 
-    def remove_replica(self, peer: ConnectedReplica) -> None:
-        """This replica is gone."""
-        if peer in self._direct:
-            self._direct.remove(peer)
-        if peer in self._spooled:
-            self._spooled.remove(peer)
+    def remove_replica(self, replica: ConnectedReplica) -> None:
+        """Stop sending to a replica that has disconnected."""
+        if replica in self._direct:
+            self._direct.remove(replica)
+        if replica in self._spooled:
+            self._spooled.remove(replica)
 
     def congested_replicas(self) -> list[ConnectedReplica]:
-        """Replicas whose connection has to drain before more is sent."""
+        """Return the replicas whose output must drain before more is sent."""
         receiving = self._spooled if self._snapshot.finished else self._direct
-        return [peer for peer in receiving if peer.client.output_bytes > CONGESTED_BYTES]
+        return [replica for replica in receiving if replica.client.output_bytes > CONGESTED_BYTES]
 
     def step(self, now_ms: int) -> bool:
-        """Make and send one more slice, unless a replica has to drain first. False when all is through (or gone)."""
+        """Produce and send one slice, unless a replica is congested. Return False when no replica is left to serve."""
         if not self._direct and not self._spooled:
             self.close()
             return False
         congested = self.congested_replicas()
-        for peer in self.replicas:
-            if peer not in congested:
-                peer.progress_ms = now_ms
+        for replica in self.replicas:
+            if replica not in congested:
+                replica.progress_ms = now_ms
         if congested:
             return True
         if not self._snapshot.finished:
@@ -84,39 +85,43 @@ class FullSync:
         return self._send_spooled()
 
     def close(self) -> None:
-        """Give up: the data is free of the walk, the spool is dropped."""
+        """Stop the snapshot and delete the spool."""
         self._snapshot.close()
         if self._spool is not None:
             self._spool.close()
             self._spool = None
 
     def _distribute_chunk(self, data: bytes) -> None:
+        """Send snapshot bytes to diskless replicas and spool them for the others. After the last, start
+        sending the spool.
+        """
         if self._spool is not None and self._spooled:
             self._spool.write(data)
-        ended = self._snapshot.finished
-        for peer in self._direct:
-            peer.client.send(data + self._eof_mark if ended else data)
-        if not ended:
+        is_last = self._snapshot.finished
+        for replica in self._direct:
+            replica.client.send(data + self._eof_mark if is_last else data)
+        if not is_last:
             return
         direct, self._direct = self._direct, []
-        for peer in direct:
-            peer.waits_for_ack = True
-            self._on_sent(peer)
+        for replica in direct:
+            replica.waits_for_ack = True
+            self._on_sent(replica)
         if self._spool is not None:
-            for peer in self._spooled:
-                peer.phase = ReplicaPhase.SENDING
-                peer.client.send(b"$%d\r\n" % self._spool.size)
+            for replica in self._spooled:
+                replica.phase = ReplicaPhase.SENDING
+                replica.client.send(b"$%d\r\n" % self._spool.size)
 
     def _send_spooled(self) -> bool:
+        """Send the next slice of the spool. Return False when all of it has been sent."""
         assert self._spool is not None
         data = self._spool.read(self._position, BYTES_PER_SLICE)
         self._position += len(data)
         if data:
-            for peer in self._spooled:
-                peer.client.send(data)
+            for replica in self._spooled:
+                replica.client.send(data)
             return True
         spooled, self._spooled = self._spooled, []
-        for peer in spooled:
-            self._on_sent(peer)
+        for replica in spooled:
+            self._on_sent(replica)
         self.close()
         return False

@@ -1,4 +1,4 @@
-"""What lies above replication, as far as it is used here. For type checkers only: see `node/engine/above.py`."""
+"""What replication needs from the layers above it. For type checkers only: see `node/engine/interfaces.py`."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from hashslot.node.persistence import interfaces
 
 
 class Node(interfaces.Node, Protocol):
-    """The node that follows another, or is followed."""
+    """The node that acts as a primary or a replica."""
 
     blocking: BlockedClients
     internal_client: Client
@@ -32,7 +32,7 @@ class Node(interfaces.Node, Protocol):
 
 
 class ShutdownStatus(Protocol):
-    """`program/closing.py`: whether the process is about to end."""
+    """Whether the process is shutting down. Implemented in `node/runtime/shutdown.py`."""
 
     is_exiting: bool
 
@@ -43,7 +43,7 @@ class ShutdownStatus(Protocol):
 
 
 class SlotImports(MigrationHooks, Protocol):
-    """`migration/jobs.py`: slots that the primary is taking, of which replicas are told too."""
+    """The slot imports of a primary, which its replicas track. Implemented in `migration/jobs.py`."""
 
     def start_import(self, client: Client, name: str, source: NodeId | None, ranges: Sequence[SlotRange]) -> None: ...
     def on_full_sync(self) -> None: ...
@@ -51,7 +51,7 @@ class SlotImports(MigrationHooks, Protocol):
 
 
 class StreamRecorder(Protocol):
-    """`aof/appending.py`: keeps the stream on disk."""
+    """Stores the replication stream on disk. Implemented in `node/aof/append_only_file.py`."""
 
     @property
     def has_unflushed_data(self) -> bool: ...

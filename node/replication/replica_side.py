@@ -1,8 +1,8 @@
-"""The replica's side of a node: the handshake's events turned into data, the stream applied. No socket.
+"""The replica's side of replication: loads full syncs and applies the primary's stream. It owns no socket.
 
-A full sync is loaded into fresh databases, which take the place of the old ones when the payload is complete: for a
-node without data, and with `repl-diskless-load swapdb` for any. Else a node that has data would hold both, so the
-payload waits in a file until it is complete (`arrival.py`); then the old data goes, and the new is loaded.
+On a node without data, and always with `repl-diskless-load swapdb`, a full sync is loaded into temporary databases that
+replace the old ones when the payload is complete. Otherwise the node would hold two datasets, so the payload goes to a
+file first (`disk_load.py`); then the old data is dropped and the new data is loaded.
 """
 
 from __future__ import annotations
@@ -33,40 +33,42 @@ if TYPE_CHECKING:
 log = logging.getLogger("hashslot")
 
 COMMANDS_PER_SLICE = 256
-"""Commands of the stream applied before others have their turn."""
+"""Commands of the stream that are applied before other clients are served."""
 BYTES_PER_SLICE, _FIRST_BYTES = 16 * 1024, 1024
-"""Bytes of the payload that are loaded before others have their turn. Keys in the first ones are read in Python, since it is
-not known yet what comes."""
+"""Payload bytes that are loaded before other clients are served.
+
+The first slice is smaller: its keys are parsed in Python, because the kind of sync is not known yet.
+"""
 _EXTRA_ACKS = 10
 _RETRY_FIRST_MS = 20
 _RETRY_MAX_MS = 1000
 
 
 class ReplicaSide:
-    """One primary that is followed, over as many connections as it takes.
+    """Replicates from one primary, across any number of reconnections.
 
-    Whoever owns the socket calls `connecting`, `connected`, `received` and `lost`; `retry_ms` tells how long to wait
-    before the next attempt.
+    The socket's owner calls `on_connecting`, `on_connected`, `on_data` and `on_disconnected`. `retry_ms` is the delay
+    before its next connection attempt.
     """
 
     def __init__(self, node: Node, replication: Replication, host: str, port: int, database: Database) -> None:
-        """database: the one that the stream's next command is for, if it goes on where we are."""
+        """`database` is the stream's selected database in case of a partial resync."""
         self.host = host
         self.port = port
         self.state = "connect"
-        """What ROLE calls it: connect, connecting, handshake, sync, connected."""
+        """The link state as ROLE reports it: connect, connecting, handshake, sync or connected."""
         self.retry_ms = _RETRY_FIRST_MS
         self.client: Client | None = None
-        """The primary as a client, while the link is up."""
+        """The client that represents the primary while the link is up."""
         self.database = database
         self._node = node
         self._replication = replication
         self._session: SyncSession | None = None
         self._parser = StreamParser()
         self._unprocessed: list[bytes] = []
-        """What the connection has given and nobody has looked at yet."""
+        """Received bytes that have not been processed yet."""
         self._transaction_bytes: list[bytes] = []
-        """Bytes of a transaction of the stream whose EXEC has not come: it was not applied, and does not count."""
+        """The bytes of a transaction whose EXEC has not arrived. They do not count towards the offset yet."""
         self._transaction_commands: list[list[bytes]] = []
         self._disk_load: DiskLoad | None = None
         self._send: Callable[[bytes], None] | None = None
@@ -74,7 +76,7 @@ class ReplicaSide:
         self._read_rest: Callable[[], bytes] = bytes
         self._temp_databases: list[Database] = []
         self._library_sources: list[bytes] = []
-        """Libraries of functions in the payload."""
+        """The function libraries in the payload."""
         self._imports: list[SlotImport] = []
         self._sync: sync_session.FullResync | None = None
         self._sync_read = 0
@@ -82,38 +84,41 @@ class ReplicaSide:
         self._stopped = self._draining = False
         self._extra_acks_left = 0
         self._has_history = replication.backlog is not None
-        """Whether our data is a point of a history that the primary may know."""
+        """Whether the data has a replication ID and offset from which the primary may be able to continue."""
         self._last_io_ms = node.io.monotonic_ms()
         self._down_since_ms: int | None = None if not self._has_history else node.io.monotonic_ms()
 
     def resume_from_disk(self, database: Database, age_ms: int) -> None:
-        """Our data was loaded from a file of that age, with the point of the primary's history that it is."""
+        """Allow a partial resync from data that was loaded from a file written `age_ms` ago, with `database` selected."""
         self.database = database
         self._has_history = True
         self._down_since_ms = self._node.io.monotonic_ms() - age_ms
 
-    # From the socket's owner --------------------------------------------------------------------------------------
+    # Called by the socket's owner -------------------------------------------------------------------------------------
 
     @property
     def is_connected(self) -> bool:
-        """Whether the stream is followed."""
+        """Whether the link is up and the stream is being applied."""
         return self.state == "connected"
 
     @property
     def last_contact_ms(self) -> int | None:
-        """Unix ms at which the primary's stream was last heard, or the connection lost; None when there was none yet."""
+        """The monotonic time at which the primary last sent data or the link went down; None if it was never up."""
         return self._last_io_ms if self.is_connected else self._down_since_ms
 
     def on_connecting(self) -> None:
-        """An attempt to connect begins."""
+        """Record the start of a connection attempt."""
         self.state = "connecting"
         self._last_io_ms = self._node.io.monotonic_ms()
 
     def on_connected(
         self, send: Callable[[bytes], None], close: Callable[[], None], read_rest: Callable[[], bytes] = bytes
     ) -> None:
-        """The connection is up. `close` ends it, and calls `lost` before it returns; `read_rest` gives what has arrived
-        and was not read."""
+        """Start the handshake on a new connection.
+
+        `close` closes the connection and calls `on_disconnected` before it returns. `read_rest` returns bytes that have
+        reached the socket but were not read.
+        """
         self.state = "handshake"
         self._send, self._close, self._read_rest = send, close, read_rest
         self._last_io_ms = self._node.io.monotonic_ms()
@@ -125,6 +130,7 @@ class ReplicaSide:
         send(self._session.first_request())
 
     def _build_handshake_info(self) -> HandshakeInfo:
+        """Return what this node announces in the handshake, including the position that PSYNC asks for."""
         config = self._node.config
         replication = self._replication
         return HandshakeInfo(
@@ -140,7 +146,11 @@ class ReplicaSide:
         )
 
     def on_data(self, data: bytes) -> bool:
-        """Bytes from the primary. True when there is more to do: stop reading, call `apply` in the next turn."""
+        """Process bytes from the primary.
+
+        Return True if work remains. The caller must then stop reading, and call `process_slice` in the next event-loop
+        iteration.
+        """
         if self._session is None:
             return False
         self._last_io_ms = self._node.io.monotonic_ms()
@@ -149,18 +159,18 @@ class ReplicaSide:
         return self.process_slice()
 
     def process_slice(self) -> bool:
-        """One slice of what was received: a part of the payload, or commands of the stream. True when there is more."""
+        """Process one slice of the received bytes: part of the payload, or commands. Return True if work remains."""
         if self.is_paused and not self._draining:
             return True
         if self._apply_commands():
             return True
         if self.is_loading:
-            return True  # That takes its turns itself; what follows has to wait.
+            return True  # The disk load schedules itself; later input must wait for it.
         if not self._unprocessed or self._session is None:
             return False
         data = self._unprocessed[0]
-        loading = BYTES_PER_SLICE if self.state == "sync" else _FIRST_BYTES
-        size = len(data) if self._session.step is SyncStep.STREAM else loading
+        slice_bytes = BYTES_PER_SLICE if self.state == "sync" else _FIRST_BYTES
+        size = len(data) if self._session.step is SyncStep.STREAM else slice_bytes
         data, self._unprocessed[:1] = data[:size], [data[size:]] if len(data) > size else []
         for event in self._session.feed(data):
             self._handle_event(event)
@@ -170,11 +180,11 @@ class ReplicaSide:
 
     @property
     def is_loading(self) -> bool:
-        """Whether what has arrived is being loaded."""
+        """Whether a full sync is being loaded from its temporary file."""
         return self._disk_load is not None and self._disk_load.is_loading
 
     def on_disconnected(self, reason: str = "") -> None:
-        """The connection is down, or could not be made."""
+        """Apply what was received and reset the link, after the connection was lost or could not be made."""
         if self._stopped:
             return
         if self._session is not None and reason:
@@ -183,7 +193,7 @@ class ReplicaSide:
             self.client.send = _discard_output
             self._send = None
             if not self._node.slow_path_flags & SlowPathFlags.BUSY:
-                self._drain()  # What has reached us is not lost with the connection.
+                self._drain()  # Data that was received must not be lost with the connection.
         if self.is_connected:
             self._down_since_ms = self._node.io.monotonic_ms()
             self.retry_ms = _RETRY_FIRST_MS
@@ -195,26 +205,26 @@ class ReplicaSide:
 
     @property
     def is_paused(self) -> bool:
-        """Whether nothing may change now: a script runs on, CLIENT PAUSE holds writes, or too much waits for the disk."""
+        """Whether applying must wait: a script is busy, CLIENT PAUSE is active, or the AOF's queue is full."""
         paused, recorder = self.client is not None and self._node.pause.pauses_replication, self._replication.recorder
         return paused or bool(self._node.slow_path_flags & SlowPathFlags.BUSY) or (recorder is not None and recorder.is_full)
 
     def drain_before_promotion(self) -> None:
-        """This node takes its primary's place: what has reached it of the stream, read or not, is its data."""
+        """Apply everything that has arrived from the primary, including bytes that are still unread in the socket."""
         if self.client is not None:
             if rest := self._read_rest():
                 self._unprocessed.append(rest)
             self._drain()
 
     def _drain(self) -> None:
-        """Apply all that has been read, whatever it should wait for: after this there is no connection to give it again."""
+        """Apply all buffered input even if paused, because the primary may never send it again."""
         self._draining = True
         while self.process_slice():
             continue
         self._draining = False
 
     def stop(self) -> None:
-        """Follow no more. A second call does nothing."""
+        """Stop replicating and close the connection. Safe to call twice."""
         self._stopped = True
         close = self._close
         self._abort_disk_load()
@@ -223,7 +233,7 @@ class ReplicaSide:
             close()
 
     def _reset_connection_state(self) -> None:
-        """What was read and not applied is gone: the next PSYNC asks for it again."""
+        """Discard the connection and its unapplied input, which the next PSYNC requests again."""
         self._session = None
         self._send = self._close = None
         self._read_rest = bytes
@@ -238,20 +248,21 @@ class ReplicaSide:
             self._node.remove_client(client)
 
     def _abort_disk_load(self) -> None:
-        arrival, self._disk_load = self._disk_load, None
+        disk_load, self._disk_load = self._disk_load, None
         self._sync = None
-        if arrival is not None:
-            arrival.abort()
+        if disk_load is not None:
+            disk_load.abort()
 
     def _disconnect(self, reason: str) -> None:
-        """End the connection ourselves."""
+        """Log `reason` and close the connection to the primary."""
         log.warning("Link to master %s:%d: %s", self.host, self.port, reason)
         if self._close is not None:
             self._close()
 
-    # Events -------------------------------------------------------------------------------------------------------
+    # Session events ---------------------------------------------------------------------------------------------------
 
     def _handle_event(self, event: sync_session.SyncEvent) -> None:
+        """Act on one event of the `SyncSession`."""
         match event:
             case sync_session.SendToPrimary(data):
                 if self._send is not None:
@@ -268,8 +279,8 @@ class ReplicaSide:
                 )
             case sync_session.PayloadBytes(data, read, size):
                 self._sync_read, self._sync_size = read, size
-                arrival = self._disk_load = self._disk_load or DiskLoad(self._node, self._replication)
-                if error := arrival.write(data):
+                disk_load = self._disk_load = self._disk_load or DiskLoad(self._node, self._replication)
+                if error := disk_load.write(data):
                     self._disconnect(f"the full sync can not be kept in {self._node.config.dir} until it is whole: {error}")
             case sync_session.FullResync():
                 self._replication.failover.on_psync_accepted()
@@ -279,7 +290,8 @@ class ReplicaSide:
                 self._sync_read = self._sync_size = 0
                 self._imports, self._library_sources = [], []
                 self._temp_databases = [
-                    Database(one.index, one.clustered, self._node.config, one) for one in self._node.databases
+                    Database(database.index, database.clustered, self._node.config, database)
+                    for database in self._node.databases
                 ]
                 if self._session is not None:
                     self._session.set_bulk_loader(make_native_key_loader(self._temp_databases))
@@ -306,29 +318,32 @@ class ReplicaSide:
                     self._disconnect(reason)
 
     def _accepts_full_sync(self, replid: str, offset: int) -> bool:
-        """Whether to replace our data by the primary's. A part of our own history that it has dropped is no question."""
+        """Return whether a full sync at `offset` of the history `replid` may replace this node's data.
+
+        It always may if it is this node's own history; otherwise the cluster can object.
+        """
         replication = self._replication
         return not self._has_history or replid == replication.id or replication.accepts_history(offset)
 
     def _load_records(self, records: list[RdbRecord]) -> None:
-        """Put keys of the payload into the fresh databases."""
-        fresh = self._temp_databases
+        """Store payload records: keys in the temporary databases, and the rest for when the payload is complete."""
+        temp_databases = self._temp_databases
         for record in records:
             if type(record) is KeyRecord:
-                if record.db >= len(fresh):
-                    self._disconnect(f"the payload has a database {record.db}, we have {len(fresh)}")
+                if record.db >= len(temp_databases):
+                    self._disconnect(f"the payload has a database {record.db}, we have {len(temp_databases)}")
                     return
-                self._node.key_access.store_loaded_key(fresh[record.db], record)
+                self._node.key_access.store_loaded_key(temp_databases[record.db], record)
             elif type(record) is FunctionRecord:
                 self._library_sources.append(record.code)
             elif type(record) is SlotImport:
                 self._imports.append(record)
             elif type(record) is AuxField and record.name == b"repl-stream-db" and record.value.isdigit():
                 number = int(record.value)
-                self.database = self._node.databases[number if number < len(fresh) else 0]
+                self.database = self._node.databases[number if number < len(temp_databases) else 0]
 
     def _swap_in_temp_databases(self) -> None:
-        """The payload is complete: from here on this is our data."""
+        """Finish a full sync that was loaded in memory: replace the dataset and start applying the stream."""
         assert self._sync is not None
         node, replication = self._node, self._replication
         try:
@@ -337,9 +352,9 @@ class ReplicaSide:
             self._disconnect(f"a library of functions can not be loaded: {error.text}")
             return
         replication.adopt_history(self._sync.replid, self._sync.offset)
-        for database, fresh in zip(node.databases, self._temp_databases, strict=True):
-            database.swap(fresh)
-            node.memory.drop_database(fresh)
+        for database, temp_database in zip(node.databases, self._temp_databases, strict=True):
+            database.swap(temp_database)
+            node.memory.drop_database(temp_database)
         node.tracking.invalidate_all()
         node.update_next_field_expiry()
         node.dirty += sum(map(len, node.databases))
@@ -351,7 +366,10 @@ class ReplicaSide:
         self._register_imports(self._imports)
 
     def _on_disk_load_done(self, error: str, database: int) -> None:
-        """What waited in the file is our data now (or, with an error, there is none). The connection may be gone."""
+        """Finish a full sync that was loaded from a file. After an `error` the node has no data.
+
+        `database` is the stream's selected database. The connection may have been lost during loading.
+        """
         node, sync = self._node, self._sync
         imports = self._disk_load.imports if self._disk_load is not None else []
         self._disk_load = self._sync = None
@@ -370,12 +388,13 @@ class ReplicaSide:
             self._register_imports(imports)
 
     def _register_imports(self, imports: list[SlotImport]) -> None:
-        """Valkey tells in the payload what it is importing, as it told the replicas it had in the stream."""
+        """Track the slot imports listed in the payload, which is how a Valkey primary announces them to a new replica."""
         if self.client is not None and self._node.cluster is not None:
-            for one in imports:
-                self._node.migrations.start_import(self.client, one.name, None, one.ranges)
+            for slot_import in imports:
+                self._node.migrations.start_import(self.client, slot_import.name, None, slot_import.ranges)
 
     def _start_streaming(self) -> None:
+        """Create the client that represents the primary, mark the link as up, and send the first acknowledgement."""
         node = self._node
         client = node.new_client()
         client.mark_as_primary()
@@ -396,7 +415,9 @@ class ReplicaSide:
     # The stream ---------------------------------------------------------------------------------------------------
 
     def _apply_commands(self) -> bool:
-        """Apply commands of the stream, up to a slice of them. True when there is more to apply."""
+        """Apply up to one slice of the stream's commands and forward them to sub-replicas. Return True
+        if more may remain.
+        """
         client = self.client
         if client is None:
             return False
@@ -410,9 +431,9 @@ class ReplicaSide:
                         replication.forward(raw)
                     if len(raw) >= BYTES_PER_SLICE:
                         return True
-                if (found := parser.next_request()) is None:
+                if (request := parser.next_request()) is None:
                     return False
-                args, raw = found
+                args, raw = request
                 if args:
                     apply_replicated_command(self._node, client, args)
                 if self.client is not client:
@@ -437,36 +458,36 @@ class ReplicaSide:
         return True
 
     def send_ack(self) -> None:
-        """Tell the primary how far we are."""
+        """Send REPLCONF ACK with the current offset, and FACK with the fsynced offset if the AOF is enabled."""
         if self.client is not None and self._send is not None:
-            on_disk = [] if self._replication.recorder is None else [b"FACK", b"%d" % self._node.reply_gate.fsynced_offset]
-            self._send(resp.encode_request([b"REPLCONF", b"ACK", b"%d" % self._replication.offset, *on_disk]))
+            fack_args = [] if self._replication.recorder is None else [b"FACK", b"%d" % self._node.reply_gate.fsynced_offset]
+            self._send(resp.encode_request([b"REPLCONF", b"ACK", b"%d" % self._replication.offset, *fack_args]))
 
     def send_extra_ack(self) -> None:
-        """Ten times a second: acknowledge again while nothing has come since a full sync.
+        """Repeat the acknowledgement while no data has followed a full sync. Called ten times a second.
 
-        A primary that sends the `$EOF:` form begins the stream at our first acknowledgement, but Redis does not heed
-        one that comes before it has noticed the end of its child, and the next regular one is a second away.
+        A primary that sends the `$EOF:` format starts the stream at the first acknowledgement. Redis ignores one that
+        arrives before it has noticed its child's exit, and the next regular one is a second away.
         """
         if self._extra_acks_left and self.is_connected:
             self._extra_acks_left -= 1
             self.send_ack()
 
-    # Time, telling ------------------------------------------------------------------------------------------------
+    # Periodic work and reporting --------------------------------------------------------------------------------------
 
     def tick(self, now_ms: int) -> None:
-        """Once a second: acknowledge, and end a link that is silent for too long."""
+        """Send an acknowledgement, and close a link that was silent for longer than `repl-timeout`. Called once a second."""
         self.send_ack()
         if self._unprocessed or self.is_paused or self.is_loading:
-            self._last_io_ms = now_ms  # There is more to hear; it only has to wait.
+            self._last_io_ms = now_ms  # The primary is not silent: its data is waiting to be processed.
         silent_ms = now_ms - self._last_io_ms
         if self._session is not None and silent_ms > self._node.config.repl_timeout * 1000:
             step = self._session.step
-            what = "MASTER timeout: no data nor PING received..." if step is SyncStep.STREAM else f"Timeout ({step.value})"
-            self._disconnect(what)
+            reason = "MASTER timeout: no data nor PING received..." if step is SyncStep.STREAM else f"Timeout ({step.value})"
+            self._disconnect(reason)
 
     def info(self, now_ms: int) -> dict[str, str | int]:
-        """The fields of INFO replication that only a replica has, in Redis 7.2's order."""
+        """Return the fields of INFO replication that only a replica has, in Redis 7.2's order."""
         config = self._node.config
         syncing = self.state == "sync"
         offset = self._replication.offset
@@ -500,7 +521,7 @@ class ReplicaSide:
         return fields
 
     def role(self) -> list[resp.Reply]:
-        """The reply to ROLE."""
+        """Return the reply to ROLE."""
         offset = self._replication.offset if self.client is not None else -1
         return [b"slave", self.host.encode(), self.port, self.state.encode(), offset]
 

@@ -1,4 +1,4 @@
-"""Where a snapshot waits whose length must be known before its first byte is sent. I/O: a temporary file."""
+"""Temporary storage for a full sync's payload. Performs I/O: a temporary file."""
 
 from __future__ import annotations
 
@@ -9,26 +9,26 @@ _IN_MEMORY_MAX = 1 << 20
 
 
 class Spool:
-    """Bytes written at the end, then read from the start. Small ones stay in memory, others go to an unnamed file."""
+    """An append-only byte buffer: in memory while it is small, otherwise in an unnamed file."""
 
-    def __init__(self, folder: str | None = None) -> None:
-        """folder: where the file is to be; None for the system's place for such, which may be its memory."""
-        self._file = SpooledTemporaryFile(max_size=_IN_MEMORY_MAX, dir=folder)  # noqa: SIM115 - lives as long as the sync, see close
+    def __init__(self, directory: str | None = None) -> None:
+        """`directory` is where the file goes. None means the system's temporary directory, which may be in RAM."""
+        self._file = SpooledTemporaryFile(max_size=_IN_MEMORY_MAX, dir=directory)  # noqa: SIM115 - see close
         self.size = 0
 
     def write(self, data: bytes) -> None:
-        """Append. Errors: OSError when the disk is full."""
+        """Append `data`. Raises OSError if the disk is full."""
         self._file.seek(self.size)
         self._file.write(data)
         self._file.flush()
         self.size += len(data)
 
     def read(self, position: int, count: int) -> bytes:
-        """Up to `count` bytes from `position` on; b"" at the end."""
+        """Return up to `count` bytes from `position` on, or b"" at the end."""
         self._file.seek(position)
         return self._file.read(count)
 
     def close(self) -> None:
-        """Drop the bytes. That the disk has no room for the last of them is no matter."""
+        """Discard the contents. An error from flushing the last bytes is ignored."""
         with suppress(OSError):
             self._file.close()

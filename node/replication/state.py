@@ -1,7 +1,7 @@
-"""What a node knows of replication, without its sockets: role, ids, offset, the stream, and who follows whom.
+"""A node's replication state: role, replication IDs, offset, backlog and the stream. It owns no sockets.
 
-The stream is made here when this node is a primary (`feed`), and passed on as it came when it is a replica (`forward`).
-Its bytes go to the backlog and to the replicas in batches, one a loop turn (`flush`), encoded once for all of them.
+A primary produces the stream (`feed`), and a replica passes it on unchanged (`forward`). The bytes are encoded once,
+and go to the backlog and the replicas in one batch per event-loop iteration (`flush`).
 """
 
 from __future__ import annotations
@@ -45,52 +45,54 @@ _TICK_MS = 1000
 
 
 class Replication:
-    """Role, replication id, offset, replicas. Offsets are bytes of the stream since it began.
+    """The role, replication IDs, offset and replicas of a node. Offsets count the bytes of the stream.
 
-    The server calls `flush()` at the end of each chunk of requests while `feeding`, `tick(now_ms)` ten times a second
-    and `client_gone(client)` when a connection ends.
+    The server calls `flush` after each chunk of requests while `is_feeding`, `tick` ten times a second, and
+    `on_client_closed` when a connection ends.
     """
 
     server_version = REDIS_VERSION
-    """What we tell our primary and write into payloads."""
+    """The version written into RDB files and payloads."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
         self.id: str = random_id(node.random)
         self.second_id = NO_ID
-        """The id this stream had before this node became a primary; good for offsets up to `second_offset`."""
+        """The previous replication ID (master_replid2). It is valid for offsets up to `second_offset`."""
         self.second_offset = -1
         self.offset = 0
         self.is_feeding = False
-        """Whether writes go into the stream: on a primary, from the first replica on."""
+        """Whether writes are appended to the stream: on a primary, once it has a backlog."""
         self.backlog: Backlog | None = None
         self._pending: list[bytes] = []
         self._pending_bytes = 0
         self._selected = -1
         self._acks_requested = False
         self.offset_is_meaningful = True
-        """Whether the offset says how much data there is: not when it was loaded from a file that says nothing of it."""
+        """Whether the offset reflects how much data the node has. False after loading a file that has no offset."""
         self._loaded_database = 0
         self._loaded_age_ms = 0
         self._ticked_ms = node.io.monotonic_ms()
         self._pinged_ms = node.io.monotonic_ms()
         self.native_apply: Callable[[Client, bytes, int], int] | None = None
-        """The native engine's way to apply our primary's stream: it is given the primary as a client, bytes, and where to
-        begin, and tells how far it came. None in plain Python."""
+        """The native engine's function for applying the primary's stream, or None in the Python engine.
+
+        It takes the primary's client, a buffer and a start index, and returns the index at which it stopped.
+        """
         self.recorder: StreamRecorder | None = None
-        """Who keeps the stream on disk, while there is an append-only file."""
+        """The AOF, while it is enabled."""
         self.primary_side = PrimarySide(node, self)
-        """Our replicas."""
+        """Manages this node's replicas."""
         self.failover = StandaloneFailover(node, self)
         self.writable_replica_expiry = WritableReplicaExpiry(node)
         self.replica_side: ReplicaSide | None = None
-        """Our primary; None when this node is one itself."""
+        """The link to this node's primary, or None if this node is a primary."""
         self.on_link_up: Callable[[], None] = lambda: None
-        """Called when our primary's stream begins to be followed. A cluster wants to know at once."""
-        self.on_replica_ack: Callable[[ConnectedReplica], None] = lambda peer: None
-        """Called when a replica that follows the stream has said how much of it it has. A cluster may want to know."""
+        """Called when the link to the primary comes up, so that the cluster can react at once."""
+        self.on_replica_ack: Callable[[ConnectedReplica], None] = lambda replica: None
+        """Called when an online replica acknowledges an offset. Set by the cluster."""
         self.accepts_history: Callable[[int], bool] = lambda offset: True
-        """Whether our data may be replaced by another history's, which ends at this offset. A cluster may object."""
+        """Returns whether a full sync of another history, at the given offset, may replace the data. Set by the cluster."""
         node.config.on_change("repl-backlog-size", self._resize_backlog)
         for name in ("min-replicas-to-write", "min-replicas-max-lag"):
             node.config.on_change(name, self._on_limits_changed)
@@ -99,65 +101,74 @@ class Replication:
     # The stream ---------------------------------------------------------------------------------------------------
 
     def feed(self, database: int, args: Args) -> None:
-        """Append a command, which changed this database, to the stream. Only while `feeding`."""
+        """Append the command `args`, which modified `database`, to the stream. Call only while `is_feeding`."""
         self._select(database)
         data = resp.encode_request(args)
-        if (need := required_level(args)) > FeatureLevel.FIELD_EXPIRY:
-            self._require_level(need, args, database, len(data))
+        if (level := required_level(args)) > FeatureLevel.FIELD_EXPIRY:
+            self._require_level(level, args, database, len(data))
         self._append(data)
         self._node.context.client.write_offset = self.offset
 
     def feed_encoded(self, database: int, data: bytes) -> int:
-        """Append requests that the native engine has run: commands that every replica knows, on one database. Only while
-        `feeding`. Returns the offset before them."""
+        """Append encoded commands that the native engine ran on `database`, and return the offset before them.
+
+        Every replica must support the commands. Call only while `is_feeding`.
+        """
         self._select(database)
         before = self.offset
         self._append(data)
         return before
 
     def _select(self, database: int) -> None:
+        """Append SELECT if the stream has another database selected."""
         if database != self._selected:
             self._selected = database
             self._append(resp.encode_request([b"SELECT", b"%d" % database]))
 
-    def feed_atomic(self, unit: CommandGroup) -> None:
-        """Append commands that take effect together. Only while `feeding`."""
-        if len(unit) < 2:
-            for database, args in unit:
+    def feed_atomic(self, group: CommandGroup) -> None:
+        """Append commands that take effect atomically, wrapped in MULTI and EXEC. Call only while `is_feeding`.
+
+        If a replica would drop the transaction because of a skippable command, that command is sent separately.
+        """
+        if len(group) < 2:
+            for database, args in group:
                 self.feed(database, args)
             return
-        need, command = highest_required_level([args for _, args in unit])
-        if not self.primary_side.all_support(need):
-            for part in split_skippable_commands(unit):
+        level, command = highest_required_level([args for _, args in group])
+        if not self.primary_side.all_support(level):
+            for part in split_skippable_commands(group):
                 self._feed_transaction(part)
             return
-        self._feed_transaction(unit)
-        if need:
-            self._require_level(need, command, unit[0][0], 0)
+        self._feed_transaction(group)
+        if level:
+            self._require_level(level, command, group[0][0], 0)
 
-    def _require_level(self, need: FeatureLevel, args: Args, database: int, size: int) -> None:
-        """Replicas that can not follow what comes in the next `size` bytes get what is before, and no more."""
+    def _require_level(self, level: FeatureLevel, args: Args, database: int, size: int) -> None:
+        """Send the pending stream, then disconnect replicas below `level` before they get the next `size` bytes (`args`)."""
         if self._pending:
             self._dispatch_pending()
-        self.primary_side.require_level(need, args, database, self.offset + size)
+        self.primary_side.require_level(level, args, database, self.offset + size)
 
-    def _feed_transaction(self, unit: CommandGroup) -> None:
-        if len(unit) > 1:
-            self.feed(unit[0][0], [b"MULTI"])
-        for database, args in unit:
+    def _feed_transaction(self, group: CommandGroup) -> None:
+        """Append the commands of `group`, between MULTI and EXEC if there are several."""
+        if len(group) > 1:
+            self.feed(group[0][0], [b"MULTI"])
+        for database, args in group:
             self.feed(database, args)
-        if len(unit) > 1:
-            self.feed(unit[-1][0], [b"EXEC"])
+        if len(group) > 1:
+            self.feed(group[-1][0], [b"EXEC"])
 
     def _append(self, data: bytes) -> None:
+        """Add `data` to the pending batch and advance the offset. A large batch is dispatched at once."""
         self._pending.append(data)
         self._pending_bytes += len(data)
         self.offset += len(data)
         if self._pending_bytes > _BATCH_BYTES:
             self._dispatch_pending()
-            self._pending.append(b"")  # Whatever acknowledges it has still to wait for the end of the turn.
+            self._pending.append(b"")  # Keep the batch non-empty, so that replies still wait for the iteration's end.
 
     def _dispatch_pending(self) -> None:
+        """Pass the pending batch to the backlog, the replicas and the AOF."""
         data = self._pending[0] if len(self._pending) == 1 else b"".join(self._pending)
         self._pending.clear()
         self._pending_bytes = 0
@@ -171,12 +182,12 @@ class Replication:
 
     @property
     def has_unflushed_data(self) -> bool:
-        """Whether `flush` has anything to do, or the disk has not all of what it did."""
+        """Whether `flush` has work to do, or the AOF is holding replies for data that is not yet safe."""
         recorder = self.recorder
         return bool(self._pending) or self._acks_requested or (recorder is not None and recorder.has_unflushed_data)
 
     def flush(self) -> None:
-        """Hand to the backlog and the replicas what this loop turn has added."""
+        """Append a requested GETACK, and pass the pending batch to the backlog, the replicas and the AOF."""
         if self._acks_requested and not self._is_stream_frozen:
             self._acks_requested = False
             if self.is_feeding:
@@ -186,60 +197,62 @@ class Replication:
         self.primary_side.update_direct_links()
 
     def ping_if_stream_empty(self) -> None:
-        """A replica is in sync. A stream in which nothing has come yet begins with a PING: a replica at offset 0 is not
-        shown to a cluster's clients, since it may have no data."""
+        """Append a PING if a primary's stream is still empty. Called when a replica comes online.
+
+        A replica at offset 0 is hidden from cluster clients, because it may have no data.
+        """
         if self.is_feeding and not self.offset and self.replica_side is None:
             self._append(_PING)
 
     def forward(self, data: bytes, commands: Sequence[Args] = ()) -> None:
-        """On a replica: the primary's stream went on with these bytes, which were applied. `flush` hands them on.
+        """On a replica, append applied bytes of the primary's stream, for the backlog, sub-replicas and the AOF.
 
-        commands: what the bytes say; those of a transaction together.
+        `commands` are the parsed contents of `data`: one command, or a whole transaction.
         """
         if commands:
-            need, command = highest_required_level(commands)
-            if need > FeatureLevel.FIELD_EXPIRY:
-                self._require_level(need, command, self.stream_database, len(data))
+            level, command = highest_required_level(commands)
+            if level > FeatureLevel.FIELD_EXPIRY:
+                self._require_level(level, command, self.stream_database, len(data))
         self._append(data)
 
     @property
     def replica_count(self) -> int:
-        """How many replicas the stream goes to."""
+        """The number of replicas, including those that are still syncing."""
         return len(self.primary_side.replicas)
 
     def request_acks(self) -> None:
-        """Ask all replicas for their offset (WAIT), once for all who ask in this loop turn."""
+        """Ask all replicas for their offset (for WAIT). Requests in the same event-loop iteration share one GETACK."""
         self._acks_requested = self.is_feeding and bool(self.primary_side.replicas)
 
     def force_select(self) -> None:
-        """A full sync begins here: its replica knows of no SELECT before."""
+        """Precede the next command with SELECT, because a replica that starts a full sync has not seen the last one."""
         self._selected = -1
 
     @property
     def stream_database(self) -> int:
-        """The database that the next command of the stream is for, as far as the stream has said so."""
-        following = self.replica_side
-        if following is not None:
-            return (following.client or following).database.index
+        """The index of the database that the stream has selected."""
+        replica_side = self.replica_side
+        if replica_side is not None:
+            return (replica_side.client or replica_side).database.index
         return max(self._selected, 0)
 
-    # On disk ------------------------------------------------------------------------------------------------------
+    # Persistence ------------------------------------------------------------------------------------------------------
 
     def position(self) -> tuple[int, str, int] | None:
-        """For a file: which point of which history our data is, as (database of the stream, id, offset).
+        """Return (selected database, replication ID, offset) for saving with the data.
 
-        None when that means nothing: a primary that no replica has followed, a replica that has not synced yet.
+        Return None if there is no backlog: on a primary that never had a replica, or a replica that has not synced yet.
         """
         if self.backlog is None:
             return None
         return self.stream_database, self.id, self.offset
 
     def restore_position(self, replid: str, offset: int, database: int, age_ms: int, *, as_replica: bool) -> None:
-        """Our data, loaded from a file that was written so long ago, is this point of that history.
+        """Restore the replication position stored in a file that was written `age_ms` ago.
 
-        A replica takes it up there: it asks its primary for what comes next. A primary begins a history of its own that
-        grew out of that one, as after a promotion: replicas that have exactly this much, or less, go on with us. One
-        that has more does not: what it has and we lack would stay.
+        A replica asks its primary to continue from there. A primary starts a new history derived from the stored one,
+        as after a promotion. Replicas at or before `offset` can then resync partially. One that is ahead cannot,
+        because it would keep data that the primary lacks.
         """
         self.offset = offset
         self.backlog = Backlog(self._node.config.repl_backlog_size, offset)
@@ -255,27 +268,27 @@ class Replication:
         self.primary_side.last_seen_ms = self._node.io.monotonic_ms()
 
     def on_loading_done(self) -> None:
-        """Loading is over, or there was nothing to load: a replica may ask its primary now."""
-        following = self.replica_side
-        if following is None:
+        """Start feeding the stream or connecting to the primary, once loading at startup has finished."""
+        replica_side = self.replica_side
+        if replica_side is None:
             if self.backlog is not None and not self.is_feeding:
                 self.is_feeding = True
             return
         if self.backlog is not None:
             databases = self._node.databases
-            number = self._loaded_database
-            following.resume_from_disk(databases[number if number < len(databases) else 0], self._loaded_age_ms)
-        self._node.io.connect_to_primary(following.host, following.port)
+            db_index = self._loaded_database
+            replica_side.resume_from_disk(databases[db_index if db_index < len(databases) else 0], self._loaded_age_ms)
+        self._node.io.connect_to_primary(replica_side.host, replica_side.port)
 
     def read_backlog(self, replid: bytes, offset: int) -> bytes | None:
-        """The stream from byte `offset` on, for one who followed the history `replid`; None when we can not give it."""
+        """Return the stream from `offset` on for a replica of the history `replid`, or None if a full sync is needed."""
         known = replid == self.id.encode() or (replid == self.second_id.encode() and offset <= self.second_offset)
         if not known or self.backlog is None or not self.backlog.has_offset(offset):
             return None
         return self.backlog.read_from(offset)
 
     def set_recorder(self, recorder: StreamRecorder | None) -> None:
-        """From now on all of the stream goes to this recorder as well, with or without replicas."""
+        """Send the stream to `recorder` too (None to stop), whether or not there are replicas."""
         self.recorder = recorder
         self.primary_side.invalidate_direct_links()
         if recorder is not None and self.replica_side is None:
@@ -284,7 +297,10 @@ class Replication:
     # The backlog --------------------------------------------------------------------------------------------------
 
     def open_backlog(self) -> None:
-        """From now on the stream is kept. On a primary it begins here: what an offset meant before means nothing."""
+        """Create the backlog if there is none.
+
+        A primary also takes a new replication ID, as earlier writes were not counted.
+        """
         if self.backlog is not None:
             return
         if self.replica_side is None:
@@ -295,7 +311,9 @@ class Replication:
         self.is_feeding = self.replica_side is None
 
     def close_backlog(self) -> None:
-        """Nobody has followed us for a long time. Writes are no longer counted, so the history ends: a new id."""
+        """Free the backlog and stop feeding the stream. Writes are not counted from here on, so the
+        replication ID changes.
+        """
         self.backlog = None
         self.is_feeding = False
         self._pending.clear()
@@ -312,23 +330,20 @@ class Replication:
 
     @property
     def is_replica(self) -> bool:
-        """Whether this node follows a primary, whatever the state of the link."""
+        """Whether this node is a replica, regardless of the state of the link."""
         return self.replica_side is not None
 
     def follow(self, host: str, port: int) -> None:
-        """Be a replica of the server at this address. Our data stays until the sync with it is complete.
-
-        Nothing happens when that is what this node does already.
-        """
+        """Become a replica of `host`:`port`, unless this node already is. The data stays until the sync is complete."""
         node = self._node
-        self._acks_requested = False  # One byte more than the successor took over with, and it gives us all data anew.
+        self._acks_requested = False  # A GETACK would put this node ahead of its successor and force a full sync.
         self.flush()
-        before = self.replica_side
-        if before is not None and (before.host, before.port) == (host, port):
+        previous = self.replica_side
+        if previous is not None and (previous.host, previous.port) == (host, port):
             return
-        if before is not None:
-            before.stop()
-            database = before.database
+        if previous is not None:
+            previous.stop()
+            database = previous.database
         else:
             database = node.databases[max(self._selected, 0)]
         self.is_feeding = False
@@ -336,7 +351,7 @@ class Replication:
         node.set_slow_path_flag(SlowPathFlags.REPLICA, True)
         update_all_redirect_flags(node)
         self.refresh()
-        if not node.clustered:  # in a cluster nodes.conf knows it, and the configuration file must not
+        if not node.clustered:  # A cluster stores this in nodes.conf; it must stay out of the configuration file.
             node.config.load("replicaof", [host, str(port)])
         if not node.slow_path_flags & SlowPathFlags.LOADING:
             node.io.connect_to_primary(host, port)
@@ -344,13 +359,13 @@ class Replication:
         log.log(NOTICE, "REPLICAOF %s:%d enabled", host, port)
 
     def stop_following(self) -> None:
-        """Be a primary. Replicas that followed the same stream may go on with us: the old id stays valid up to here."""
-        following = self.replica_side
-        if following is None:
+        """Become a primary. The old replication ID stays valid up to this offset, so other replicas can resync partially."""
+        replica_side = self.replica_side
+        if replica_side is None:
             return
         node = self._node
-        following.drain_before_promotion()
-        following.stop()
+        replica_side.drain_before_promotion()
+        replica_side.stop()
         self.replica_side = None
         node.rdb_saver.can_save = not node.slow_path_flags & SlowPathFlags.LOADING
         node.io.disconnect_from_primary()
@@ -368,7 +383,7 @@ class Replication:
         log.log(NOTICE, "MASTER MODE enabled")
 
     def adopt_history(self, replid: str, offset: int) -> None:
-        """A full sync is complete: our data is this point of that history. Our own replicas have to begin anew."""
+        """Take the primary's `replid` and `offset` after a full sync. This node's own replicas must sync again."""
         self._node.migrations.on_full_sync()
         self.flush()
         self.primary_side.abort_syncs()
@@ -383,7 +398,7 @@ class Replication:
         self._node.io.call_soon(self._node.io.release_unused_memory)
 
     def discard_data(self) -> None:
-        """All our data goes, before what comes in its place is there. Until then it is no point of any history."""
+        """Drop the dataset and the backlog before a full sync is loaded. Saving is disabled until it completes."""
         node = self._node
         self.flush()
         self.primary_side.abort_syncs()
@@ -399,7 +414,7 @@ class Replication:
         node.tracking.invalidate_all()
 
     def switch_replid(self, replid: str) -> None:
-        """Our primary goes on with the history we have under another id (+CONTINUE): our replicas have to be told."""
+        """Take the new ID that the primary sent with +CONTINUE, and disconnect sub-replicas so that they learn it."""
         if replid == self.id:
             return
         self.second_id, self.second_offset = self.id, self.offset + 1
@@ -407,12 +422,12 @@ class Replication:
         self.primary_side.disconnect_all()
 
     def change_id(self) -> None:
-        """A new id, and no memory of the old one (DEBUG CHANGE-REPL-ID)."""
+        """Take a new replication ID and forget the previous ones (DEBUG CHANGE-REPL-ID)."""
         self.id = random_id(self._node.random)
         self.second_id, self.second_offset = NO_ID, -1
 
     def refresh(self) -> None:
-        """Recompute what clients may do from the state of the link."""
+        """Recompute the restrictions that depend on the role and the links, such as `replica-serve-stale-data`."""
         stale = self.replica_side is not None and not self.replica_side.is_connected
         self._node.set_slow_path_flag(SlowPathFlags.STALE, stale and not self._node.config.replica_serve_stale_data)
         self.writable_replica_expiry.refresh()
@@ -422,10 +437,10 @@ class Replication:
         self.refresh()
         return None
 
-    # Time, connections --------------------------------------------------------------------------------------------
+    # Periodic work and connections ------------------------------------------------------------------------------------
 
     def tick(self, now_ms: int) -> None:
-        """Ten times a second, or as often as wanted: what has to be done once a second is done once a second."""
+        """Run periodic work. Called about ten times a second; pings, timeouts and backlog expiry run once a second."""
         self.flush()
         self.failover.tick(now_ms)
         self.writable_replica_expiry.tick()
@@ -455,34 +470,35 @@ class Replication:
 
     @property
     def _is_stream_frozen(self) -> bool:
-        """A manual failover waits for the replica to have all of the stream, or this node ends and has saved it."""
+        """Whether nothing may be added to the stream: a manual failover is waiting, or the node has saved for shutdown."""
         return bool(self._node.pause.failover_until_ms) or self._node.shutdown.is_exiting
 
     def _can_ping(self) -> bool:
+        """Return whether a keepalive PING may be added to the stream."""
         return self.is_feeding and bool(self.primary_side.replicas) and not self._is_stream_frozen
 
     def on_client_closed(self, client: Client) -> None:
-        """A connection is down."""
+        """Remove `client` if it was a replica."""
         self.primary_side.on_client_closed(client)
 
-    # Telling ------------------------------------------------------------------------------------------------------
+    # Reporting --------------------------------------------------------------------------------------------------------
 
     def info(self) -> dict[str, str | int]:
-        """The fields of INFO replication, in Redis 7.2's order."""
+        """Return the fields of INFO replication, in Redis 7.2's order."""
         node = self._node
         now_ms = node.io.monotonic_ms()
         fields: dict[str, str | int] = {"role": "slave" if self.replica_side else "master"}
         if self.replica_side is not None:
             fields |= self.replica_side.info(now_ms)
-        peers = self.primary_side.replicas
-        fields |= {"connected_slaves": len(peers), "replicas_waiting_psync": 0}  # A full sync takes one connection.
+        replicas = self.primary_side.replicas
+        fields |= {"connected_slaves": len(replicas), "replicas_waiting_psync": 0}  # A full sync uses a single connection.
         if node.config.min_replicas_to_write and node.config.min_replicas_max_lag:
             fields["min_slaves_good_slaves"] = self.primary_side.count_good_replicas(now_ms)
-        for number, peer in enumerate(peers.values()):
-            ip, port = peer.address
-            lag_s = peer.lag_s(now_ms) if peer.phase.value == "online" else 0
-            facts = f"state={peer.phase.value},offset={peer.acked_offset},lag={lag_s}"
-            fields[f"slave{number}"] = f"ip={ip},port={port},{facts}"
+        for number, replica in enumerate(replicas.values()):
+            ip, port = replica.address
+            lag_s = replica.lag_s(now_ms) if replica.phase.value == "online" else 0
+            status = f"state={replica.phase.value},offset={replica.acked_offset},lag={lag_s}"
+            fields[f"slave{number}"] = f"ip={ip},port={port},{status}"
         backlog = self.backlog
         fields |= {
             "master_failover_state": self.failover.state,
@@ -498,9 +514,9 @@ class Replication:
         return fields
 
     def role(self) -> list[resp.Reply]:
-        """The reply to ROLE."""
+        """Return the reply to ROLE."""
         if self.replica_side is not None:
             return self.replica_side.role()
-        online = [peer for peer in self.primary_side.replicas.values() if peer.phase.value == "online"]
-        replicas = [[*(str(part).encode() for part in peer.address), b"%d" % peer.acked_offset] for peer in online]
+        online = [replica for replica in self.primary_side.replicas.values() if replica.phase.value == "online"]
+        replicas = [[*(str(part).encode() for part in replica.address), b"%d" % replica.acked_offset] for replica in online]
         return [b"master", self.offset, replicas]

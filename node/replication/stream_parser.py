@@ -1,8 +1,8 @@
-"""The replication stream as a replica reads it: requests, and exactly which bytes each one took.
+"""Parse the replication stream into requests, together with the exact bytes of each.
 
-The offset that a replica reports counts the bytes of whole commands it has applied, so the parser gives out the bytes
-of each, which also go to the replica's own replicas. It trusts its peer as far as a replica trusts its primary: sizes
-are bounded only by what a server may send.
+A replica's offset counts the bytes of the complete commands that it has applied, and it forwards those same bytes to
+its own replicas. The input is trusted as a replica trusts its primary: sizes are limited only by what a server may
+send.
 """
 
 from __future__ import annotations
@@ -18,10 +18,10 @@ _BULK_MAX = 1 << 40
 
 
 class StreamParser:
-    """Bytes in, `(args, those bytes)` out, one command at a time.
+    """An incremental parser that returns `(args, raw bytes)` for one request at a time.
 
-    Empty lines, inline commands and `*0` are requests too: `args` is then empty or what the line says; their bytes
-    count like any other.
+    Empty lines, inline commands and `*0` are requests too, and their bytes count like any others. `args` is then empty
+    or the line's tokens.
     """
 
     def __init__(self) -> None:
@@ -33,34 +33,39 @@ class StreamParser:
 
     @property
     def buffered_bytes(self) -> int:
-        """Bytes that were fed and are not yet given out as part of a request."""
+        """The number of bytes that were fed but not yet returned as part of a request."""
         return len(self._data) - self._position + self._new_bytes
 
     @property
     def missing_bytes(self) -> int:
-        """So many bytes have to come at least before there is another request."""
+        """The minimum number of bytes that must still arrive before another request is complete."""
         return max(0, self._need - self.buffered_bytes)
 
     def feed(self, chunk: bytes) -> None:
-        """Bytes have come."""
+        """Add `chunk` to the input."""
         self._new_chunks.append(chunk)
         self._new_bytes += len(chunk)
 
     def next_request(self) -> tuple[Args, bytes] | None:
-        """The next whole request, None when more bytes are needed. ProtocolError when the bytes are no request."""
+        """Return the next complete request, or None if more bytes are needed.
+
+        Raises: ProtocolError if the input is not a valid request.
+        """
         if self._new_chunks and (self._position >= len(self._data) or self._need > len(self._data) - self._position):
             self._merge_chunks()
         if len(self._data) - self._position < self._need:
             return None
-        found = self._parse_request()
-        if found is None and self._new_chunks:
+        request = self._parse_request()
+        if request is None and self._new_chunks:
             self._merge_chunks()
-            found = self._parse_request()
-        return found
+            request = self._parse_request()
+        return request
 
     def consume_with(self, reader: Callable[[bytes, int], int]) -> bytes:
-        """Let `reader` go on: it gets the bytes and where to begin, and tells behind which request it has stopped. Returns
-        what it has read."""
+        """Let `reader` consume complete requests straight from the buffer, and return the bytes that it consumed.
+
+        `reader` gets the buffer and a start index, and returns the index after the last request that it handled.
+        """
         if self._new_chunks and (self._position >= len(self._data) or self._need > len(self._data) - self._position):
             self._merge_chunks()
         if len(self._data) - self._position < self._need:
@@ -71,6 +76,7 @@ class StreamParser:
         return self._consume([], end)[1]
 
     def _merge_chunks(self) -> None:
+        """Join the new chunks to the buffer, but only once there are enough bytes to make progress."""
         if len(self._data) - self._position + self._new_bytes < self._need:
             return
         self._new_chunks.insert(0, self._data[self._position :] if self._position else self._data)
@@ -79,6 +85,7 @@ class StreamParser:
         self._new_bytes = self._position = 0
 
     def _parse_request(self) -> tuple[Args, bytes] | None:
+        """Parse and consume one request at the current position. Return None if it is incomplete."""
         data = self._data
         start = self._position
         end = data.find(b"\n", start)
@@ -88,28 +95,32 @@ class StreamParser:
             return self._consume(data[start:end].split(), end + 1)
         count = _parse_length(data[start + 1 : end], _ARGS_MAX)
         args: Args = []
-        at = end + 1
+        position = end + 1
         for _ in range(count):
-            end = data.find(b"\n", at)
+            end = data.find(b"\n", position)
             if end < 0:
-                return self._wait_for_more(at, len(data) + 1)
-            if data[at] != 0x24:
-                raise ProtocolError(f"expected '$', got '{chr(data[at])}'")
-            size = _parse_length(data[at + 1 : end], _BULK_MAX)
-            at = end + 1 + size + 2
-            if at > len(data):
-                return self._wait_for_more(end, at)
-            args.append(data[end + 1 : at - 2])
-        return self._consume(args, at)
+                return self._wait_for_more(position, len(data) + 1)
+            if data[position] != 0x24:
+                raise ProtocolError(f"expected '$', got '{chr(data[position])}'")
+            size = _parse_length(data[position + 1 : end], _BULK_MAX)
+            position = end + 1 + size + 2
+            if position > len(data):
+                return self._wait_for_more(end, position)
+            args.append(data[end + 1 : position - 2])
+        return self._consume(args, position)
 
-    def _wait_for_more(self, line: int, need_until: int) -> tuple[Args, bytes] | None:
-        """More bytes are needed, up to this position; a line that goes on for ever is no request."""
-        if len(self._data) - line > _LINE_MAX and need_until == len(self._data) + 1:
+    def _wait_for_more(self, line_start: int, need_until: int) -> tuple[Args, bytes] | None:
+        """Record that the buffer must reach index `need_until` before parsing can continue, and return None.
+
+        Raises: ProtocolError if the unterminated line at `line_start` is too long.
+        """
+        if len(self._data) - line_start > _LINE_MAX and need_until == len(self._data) + 1:
             raise ProtocolError("too big count or line in the replication stream")
         self._need = need_until - self._position
         return None
 
     def _consume(self, args: Args, end: int) -> tuple[Args, bytes]:
+        """Advance to index `end`, and return `args` with the bytes passed over."""
         raw = self._data[self._position : end]
         self._position = end
         self._need = 1
@@ -117,7 +128,7 @@ class StreamParser:
 
 
 def _parse_length(text: bytes, limit: int) -> int:
-    """The decimal number of a header line, which ends in CR."""
+    """Parse the number in a `*` or `$` header; `text` ends in CR. Raises ProtocolError if it is invalid or above `limit`."""
     digits = text[:-1]
     if text[-1:] != b"\r" or not digits.isdigit() or len(digits) > 13 or int(digits) > limit:
         raise ProtocolError("invalid length in the replication stream")

@@ -1,11 +1,11 @@
-"""The replica's half of the handshake and of the payload: bytes in, events out. No socket, no clock, no data.
+"""The replica's handshake and payload transfer as a state machine: bytes in, events out. No sockets, clocks or data.
 
-    session = Session(...)
-    transport.write(session.begin())
+    session = SyncSession(...)
+    transport.write(session.first_request())
     for event in session.feed(chunk): ...
 
-The steps are those of Redis's `syncWithMaster`: PING, AUTH, REPLCONF (what we are), PSYNC, then the payload in one of
-its two forms, `$<length>` or `$EOF:<mark>` (https://redis.io/docs/management/replication/), and the stream behind it.
+The steps are those of Redis's `syncWithMaster`: PING, AUTH, REPLCONF and PSYNC; then the payload, as `$<length>` or
+`$EOF:<mark>` (https://redis.io/docs/management/replication/); then the command stream.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _MARK_SIZE = 40
 
 
 class SyncStep(Enum):
-    """What is awaited."""
+    """What the session expects next from the primary."""
 
     PING = "ping"
     AUTH = "auth"
@@ -38,9 +38,9 @@ class SyncStep(Enum):
 
 
 class HandshakeInfo(Struct, frozen=True):
-    """What a replica tells of itself, and what it wants.
+    """What a replica announces in the handshake.
 
-    replid, offset: the history it has and the first byte it misses; "?" and -1 when it has none.
+    `replid` and `offset` are its replication ID and the first byte that it lacks, or "?" and -1 if it has no history.
     """
 
     port: int
@@ -51,32 +51,32 @@ class HandshakeInfo(Struct, frozen=True):
     replid: str = "?"
     offset: int = -1
     failover: bool = False
-    """The primary is a replica of ours still, and is to be a primary from now on (FAILOVER)."""
+    """Send `PSYNC ... FAILOVER`, which promotes the other side, until now a replica of this node."""
     relaxed: bool = False
-    """Take a payload of a version that is newer than those that are known (`rdb-version-check`)."""
+    """Accept a payload with an RDB version newer than the known ones (`rdb-version-check`)."""
 
 
 class SendToPrimary(Struct, frozen=True):
-    """Send these bytes to the primary."""
+    """Bytes to send to the primary."""
 
     data: bytes
 
 
 class FullResync(Struct, frozen=True):
-    """The primary gives everything: a payload follows, the data at `offset` of the history `replid`."""
+    """The primary starts a full sync. Its payload is the dataset at `offset` of the history `replid`."""
 
     replid: str
     offset: int
 
 
 class PartialResync(Struct, frozen=True):
-    """The primary gives what is missing. `replid` is its history's id now; "" when it did not say."""
+    """The primary continues from its backlog. `replid` is its current replication ID, or "" if it sent none."""
 
     replid: str
 
 
 class PayloadRecords(Struct, frozen=True):
-    """Some of the payload. `size`: of the whole, 0 when unknown; `read`: bytes so far."""
+    """Parsed records of the payload. `read` counts the bytes so far, and `size` is the total, or 0 if unknown."""
 
     records: list[RdbRecord]
     read: int
@@ -84,7 +84,7 @@ class PayloadRecords(Struct, frozen=True):
 
 
 class PayloadBytes(Struct, frozen=True):
-    """Some of the payload, as it is. `size`: of the whole, 0 when unknown; `read`: bytes so far."""
+    """Unparsed bytes of the payload. `read` counts the bytes so far, and `size` is the total, or 0 if unknown."""
 
     data: bytes
     read: int
@@ -92,21 +92,21 @@ class PayloadBytes(Struct, frozen=True):
 
 
 class PayloadComplete(Struct, frozen=True):
-    """The payload is whole; if it was read on the way, its checksum is right."""
+    """The payload is complete. If it was parsed while it arrived, its checksum has been verified."""
 
 
 class StreamData(Struct, frozen=True):
-    """Bytes of the stream."""
+    """Bytes of the command stream."""
 
     data: bytes
 
 
 class SyncFailed(Struct, frozen=True):
-    """Nothing more can come of this connection: close it, try again later."""
+    """The session has failed: close the connection and retry later."""
 
     reason: str
     refused: bool = False
-    """The primary does not want to sync us, and said so."""
+    """The primary explicitly rejected PSYNC."""
 
 
 SyncEvent = (
@@ -115,40 +115,40 @@ SyncEvent = (
 
 
 class _PayloadState(Struct, kw_only=True):
-    """Where we are in the payload. length: -1 in the form with a mark."""
+    """Progress through the payload. `length` is -1 in the `$EOF:` format."""
 
     length: int = -1
     mark: bytes = b""
     read: int = 0
     tail: bytes = b""
-    """In the form with a mark, when it is passed on as it is: the last bytes, which may be the mark."""
+    """For a raw payload in the `$EOF:` format: the last bytes received, which are held back because they may be the mark."""
     reader: RdbReader
 
 
 class SyncSession:
-    """One connection to a primary, from its first byte to its last.
+    """The protocol state of one connection to a primary.
 
-    as_it_is: the payload is not to be read on the way, but given out as `Received`.
+    With `raw_payload`, the payload is not parsed but emitted as `PayloadBytes`.
     """
 
-    def __init__(self, introduction: HandshakeInfo, *, raw_payload: bool = False) -> None:
+    def __init__(self, info: HandshakeInfo, *, raw_payload: bool = False) -> None:
         self.step = SyncStep.PING
         self._raw_payload = raw_payload
-        self._info = introduction
+        self._info = info
         self._buffer = b""
         self._awaited_replies: list[str] = []
         self._payload = _PayloadState(reader=RdbReader(relaxed=self._info.relaxed))
 
     def first_request(self) -> bytes:
-        """What to send as soon as the connection is up."""
+        """Return the request to send as soon as the connection is up (PING)."""
         return resp.encode_request([b"PING"])
 
-    def set_bulk_loader(self, taker: BulkKeyLoader | None) -> None:
-        """Let keys of the payload be taken right out of its bytes: they are not among the records of `Loaded`."""
-        self._payload.reader.bulk_loader = taker
+    def set_bulk_loader(self, loader: BulkKeyLoader | None) -> None:
+        """Have `loader` load keys straight from the payload's bytes. Those keys do not appear in `PayloadRecords`."""
+        self._payload.reader.bulk_loader = loader
 
     def feed(self, data: bytes) -> list[SyncEvent]:
-        """What these bytes mean. After `Failed` nothing more does."""
+        """Consume bytes from the primary and return the resulting events. There are no events after `SyncFailed`."""
         events: list[SyncEvent] = []
         if self.step is SyncStep.STREAM:
             return [StreamData(data)]
@@ -158,7 +158,7 @@ class SyncSession:
         return events
 
     def _consume_buffer(self, events: list[SyncEvent]) -> bool:
-        """Go one step on; False when that takes more bytes."""
+        """Process buffered bytes for the current step, appending to `events`. Return False if no progress is possible."""
         if self.step is SyncStep.FAILED:
             return False
         if self.step is SyncStep.STREAM:
@@ -172,13 +172,14 @@ class SyncSession:
         return True
 
     def _fail(self, reason: str, events: list[SyncEvent]) -> None:
+        """Enter the failed state and emit `SyncFailed`."""
         self.step = SyncStep.FAILED
         events.append(SyncFailed(reason))
 
-    # Lines --------------------------------------------------------------------------------------------------------
+    # Reply lines ------------------------------------------------------------------------------------------------------
 
     def _consume_line(self, events: list[SyncEvent]) -> bool:
-        """Handle one line; False when it is not whole. Empty lines are signs of life."""
+        """Handle the next line, or return False if it is incomplete. Empty lines are keepalives."""
         line, found, rest = self._buffer.partition(b"\n")
         if not found:
             if len(line) > _LINE_MAX:
@@ -191,6 +192,7 @@ class SyncSession:
         return True
 
     def _dispatch_line(self, text: str, events: list[SyncEvent]) -> None:
+        """Pass the reply line `text` to the handler of the current step."""
         if self.step is SyncStep.PING:
             self._on_ping_reply(text, events)
         elif self.step in (SyncStep.AUTH, SyncStep.REPLCONF):
@@ -201,28 +203,34 @@ class SyncSession:
             self._on_payload_header(text, events)
 
     def _on_ping_reply(self, text: str, events: list[SyncEvent]) -> None:
-        """A primary that wants a password answers PING with an error: that one is alive too."""
+        """Check the reply to PING, then send AUTH and REPLCONF.
+
+        An authentication error also shows that the primary is alive.
+        """
         if not text.startswith(("+", "-NOAUTH", "-NOPERM", "-ERR operation not permitted")):
             self._fail(f"Error reply to PING from master: '{text}'", events)
             return
         requests: list[list[bytes]] = []
-        me = self._info
-        if me.password:
-            user = [me.user.encode()] if me.user else []
-            requests.append([b"AUTH", *user, me.password.encode("utf-8", "surrogateescape")])
+        info = self._info
+        if info.password:
+            user = [info.user.encode()] if info.user else []
+            requests.append([b"AUTH", *user, info.password.encode("utf-8", "surrogateescape")])
             self._awaited_replies.append("AUTH")
-        requests.append([b"REPLCONF", b"listening-port", b"%d" % me.port])
-        if me.ip:
-            requests.append([b"REPLCONF", b"ip-address", me.ip.encode()])
+        requests.append([b"REPLCONF", b"listening-port", b"%d" % info.port])
+        if info.ip:
+            requests.append([b"REPLCONF", b"ip-address", info.ip.encode()])
         capabilities = (b"eof", b"psync2", b"setslot", HASHSLOT_CAPABILITY)
-        requests.append([b"REPLCONF", *(word for one in capabilities for word in (b"capa", one))])
-        requests.append([b"REPLCONF", b"version", me.version.encode()])
+        requests.append([b"REPLCONF", *(arg for capability in capabilities for arg in (b"capa", capability))])
+        requests.append([b"REPLCONF", b"version", info.version.encode()])
         self._awaited_replies += ["REPLCONF"] * (len(requests) - len(self._awaited_replies))
         self.step = SyncStep.REPLCONF
         events.append(SendToPrimary(b"".join(map(resp.encode_request, requests))))
 
     def _on_setup_reply(self, text: str, events: list[SyncEvent]) -> None:
-        """A wrong password ends it; what a primary does not know of REPLCONF is no harm, as in Redis."""
+        """Handle a reply to AUTH or REPLCONF, and send PSYNC after the last one.
+
+        An authentication error fails the session. Other REPLCONF errors are ignored, as in Redis.
+        """
         awaited = self._awaited_replies.pop(0)
         if awaited == "AUTH" and text.startswith("-"):
             self._fail(f"Unable to AUTH to MASTER: {text}", events)
@@ -232,18 +240,21 @@ class SyncSession:
             return
         if not self._awaited_replies:
             self.step = SyncStep.PSYNC
-            me = self._info
-            failover = [b"FAILOVER"] if me.failover else []
-            events.append(SendToPrimary(resp.encode_request([b"PSYNC", me.replid.encode(), b"%d" % me.offset, *failover])))
+            info = self._info
+            failover = [b"FAILOVER"] if info.failover else []
+            events.append(
+                SendToPrimary(resp.encode_request([b"PSYNC", info.replid.encode(), b"%d" % info.offset, *failover]))
+            )
 
     def _on_psync_reply(self, text: str, events: list[SyncEvent]) -> None:
-        words = text.split()
-        if words[0] == "+FULLRESYNC" and len(words) >= 3 and len(words[1]) == 40 and words[2].isdigit():
+        """Handle +FULLRESYNC or +CONTINUE. Any other reply fails the session."""
+        tokens = text.split()
+        if tokens[0] == "+FULLRESYNC" and len(tokens) >= 3 and len(tokens[1]) == 40 and tokens[2].isdigit():
             self.step = SyncStep.HEADER
-            events.append(FullResync(words[1], int(words[2])))
-        elif words[0] == "+CONTINUE" and self._info.replid != "?":
+            events.append(FullResync(tokens[1], int(tokens[2])))
+        elif tokens[0] == "+CONTINUE" and self._info.replid != "?":
             self.step = SyncStep.STREAM
-            events.append(PartialResync(words[1] if len(words) > 1 and len(words[1]) == 40 else ""))
+            events.append(PartialResync(tokens[1] if len(tokens) > 1 and len(tokens[1]) == 40 else ""))
         else:
             self.step = SyncStep.FAILED
             events.append(SyncFailed(f"the primary can not sync us now: {text}", refused=True))
@@ -251,6 +262,7 @@ class SyncSession:
     # Payload ------------------------------------------------------------------------------------------------------
 
     def _on_payload_header(self, text: str, events: list[SyncEvent]) -> None:
+        """Parse the line that precedes the payload: `$<length>` or `$EOF:<mark>`."""
         payload = self._payload
         if text.startswith("$EOF:") and len(text) == 5 + _MARK_SIZE:
             payload.mark = text[5:].encode()
@@ -262,6 +274,7 @@ class SyncSession:
         self.step = SyncStep.PAYLOAD
 
     def _consume_payload(self, chunk: bytes, events: list[SyncEvent]) -> None:
+        """Parse or pass on a `chunk` of the payload, and detect the payload's end."""
         payload = self._payload
         reader = payload.reader
         if payload.length >= 0:
@@ -286,20 +299,25 @@ class SyncSession:
             self._check_end_by_mark(events)
 
     def _emit_raw_payload(self, chunk: bytes, events: list[SyncEvent]) -> None:
-        """Give out bytes of the payload. A mark is known by standing where nothing follows it: the stream waits for us."""
+        """Emit `chunk` as `PayloadBytes`, without the EOF mark.
+
+        The mark is recognized only at the end of the input. That suffices, because the primary sends nothing more until
+        it is acknowledged.
+        """
         payload = self._payload
         if payload.length >= 0:
             events.append(PayloadBytes(chunk, payload.read, payload.length))
-            ended = payload.read == payload.length
+            is_complete = payload.read == payload.length
         else:
             chunk = payload.tail + chunk
-            ended = chunk.endswith(payload.mark)
+            is_complete = chunk.endswith(payload.mark)
             payload.tail = chunk[-_MARK_SIZE:]
             events.append(PayloadBytes(chunk[:-_MARK_SIZE], payload.read - len(payload.tail), 0))
-        if ended:
+        if is_complete:
             self._complete_payload(events)
 
     def _check_end_by_length(self, events: list[SyncEvent]) -> None:
+        """Complete a length-prefixed payload if all its bytes have arrived. Fail if bytes follow the end of the RDB."""
         payload = self._payload
         if payload.reader.leftover:
             self._fail("the payload is longer than its RDB", events)
@@ -307,15 +325,17 @@ class SyncSession:
             self._complete_payload(events)
 
     def _check_end_by_mark(self, events: list[SyncEvent]) -> None:
+        """Complete a `$EOF:` payload if the mark follows the end of the RDB; otherwise fail."""
         payload = self._payload
-        found = payload.reader.leftover
-        if found[:_MARK_SIZE] != payload.mark:
+        trailer = payload.reader.leftover
+        if trailer[:_MARK_SIZE] != payload.mark:
             self._fail("the payload does not end with its mark", events)
             return
-        self._buffer = found[_MARK_SIZE:]
+        self._buffer = trailer[_MARK_SIZE:]
         self._complete_payload(events)
 
     def _complete_payload(self, events: list[SyncEvent]) -> None:
+        """Emit `PayloadComplete` and switch to the command stream."""
         self._payload = _PayloadState(reader=RdbReader(relaxed=self._info.relaxed))
         self.step = SyncStep.STREAM
         events.append(PayloadComplete())

@@ -1,6 +1,7 @@
-"""Keys to which clients of a writable replica have given a deadline: the replica has to remove them itself.
+"""Expire the keys whose expiry time was set by clients of a writable replica.
 
-Of all others the primary says when they are gone (replica-read-only; Redis does the same since 4.0).
+The primary does not know of these, so the replica must delete them itself, as Redis does since 4.0 (see
+replica-read-only). All other keys expire when the primary says so.
 """
 
 from __future__ import annotations
@@ -14,11 +15,13 @@ if TYPE_CHECKING:
     from hashslot.node.replication.interfaces import Node
 
 _KEYS_PER_TICK = 1000
-"""Keys looked at ten times a second."""
+"""Keys checked per tick (ten ticks a second)."""
 
 
 class WritableReplicaExpiry:
-    """Those of one node. An observer of its changes, as long as it is a replica that takes writes."""
+    """Tracks and expires the keys with a locally set expiry time. Observes key changes while the node is a writable
+    replica.
+    """
 
     def __init__(self, node: Node) -> None:
         self._node = node
@@ -30,54 +33,55 @@ class WritableReplicaExpiry:
         return len(self._keys)
 
     def refresh(self) -> None:
-        """The node's role, or the setting, may be another."""
+        """Start or stop observing key changes, according to the node's role and `replica-read-only`."""
         self._set_observing(self._node.replication.is_replica and not self._node.config.replica_read_only)
 
     def _on_read_only_changed(self, value: bool) -> str | None:
         self._set_observing(self._node.replication.is_replica and not value)
         return None
 
-    def _set_observing(self, wanted: bool) -> None:
-        if wanted == self._is_observing:
+    def _set_observing(self, observe: bool) -> None:
+        """Register or unregister as an observer of the node's key changes."""
+        if observe == self._is_observing:
             return
-        self._is_observing = wanted
-        if wanted:
+        self._is_observing = observe
+        if observe:
             self._node.observers.append(self)
         else:
             self._node.observers.remove(self)
         if not self._node.replication.is_replica:
-            self._keys.clear()  # A primary removes whatever has a deadline.
+            self._keys.clear()  # A primary expires all keys itself.
 
     # Observer -----------------------------------------------------------------------------------------------------
 
     def on_key_changed(self, database: Database, event: str, key: bytes) -> None:
-        """What a client did here makes a key with a deadline ours, what the primary did makes it the primary's."""
+        """Track `key` if a local client changed it and it has an expiry time; otherwise stop tracking it."""
         if key in database.expires and not self._node.context.client.is_primary:
             self._keys[database.index, key] = None
         else:
             self._keys.pop((database.index, key), None)
 
     def on_database_replaced(self, database: Database, by: Database | None) -> None:
-        """All keys of a database go."""
-        self._keys = {(number, key): None for number, key in self._keys if number != database.index}
+        """Forget the tracked keys of `database`, whose contents are being replaced."""
+        self._keys = {(db_index, key): None for db_index, key in self._keys if db_index != database.index}
 
-    # Time ---------------------------------------------------------------------------------------------------------
+    # Periodic work ----------------------------------------------------------------------------------------------------
 
     def tick(self) -> None:
-        """Remove those whose time has come, and look at so many at most."""
+        """Check a limited number of tracked keys, and delete those that have expired."""
         node = self._node
         if not self._keys or node.slow_path_flags & SlowPathFlags.LOADING:
             return
         context = node.context
         context.client = node.internal_client
-        for number, key in [one for one, _ in zip(self._keys, range(_KEYS_PER_TICK), strict=False)]:
-            del self._keys[number, key]
-            database = node.databases[number]
-            deadline_ms = database.expires.get(key)
-            if deadline_ms is None:
+        for db_index, key in [entry for entry, _ in zip(self._keys, range(_KEYS_PER_TICK), strict=False)]:
+            del self._keys[db_index, key]
+            database = node.databases[db_index]
+            expire_at_ms = database.expires.get(key)
+            if expire_at_ms is None:
                 continue
-            if deadline_ms > node.now_ms:
-                self._keys[number, key] = None  # At the end: others are looked at first.
+            if expire_at_ms > node.now_ms:
+                self._keys[db_index, key] = None  # Move it to the end, so that other keys are checked first.
                 continue
             context.select_slot(database, database.get_slot(key))
             context.expire(key)

@@ -1,4 +1,4 @@
-"""Nodes in process end with their test."""
+"""Closes the in-process nodes after each test."""
 
 from __future__ import annotations
 
@@ -11,6 +11,6 @@ from tests.aof.nodes import close_all_nodes
 
 @pytest.fixture(autouse=True)
 def nodes_end() -> Iterator[None]:
-    """Each node has a file open."""
+    """Close the AOF that each node of the test has open."""
     yield
     close_all_nodes()

@@ -1,4 +1,4 @@
-"""Nodes with an append-only file, in process: they begin in a folder as a server does, and end when nobody asks."""
+"""In-process nodes with an AOF. They start from a directory like a server, and stop without a clean shutdown."""
 
 from __future__ import annotations
 
@@ -15,72 +15,72 @@ from tests.replication.world import World, WorldNode, plain
 Content = dict[tuple[int, bytes], tuple[Any, int | None]]
 
 
-def dataset(member: WorldNode) -> Content:
-    """Everything in its databases, in a form that compares."""
+def dataset(server: WorldNode) -> Content:
+    """Return the node's keys, values and expiry times in a comparable form."""
     return {
         (database.index, key): (plain(value) if isinstance(value, Hash | Set) else dump(value), database.expires.get(key))
-        for database in member.node.databases
+        for database in server.node.databases
         for keys in database.slots
         for key, value in keys.items()
     }
 
 
 class StartupFailed(Exception):
-    """The node does not start; the text is what its log says."""
+    """The node failed to start. The message is the error that it would log."""
 
 
 _started: list[WorldNode] = []
 
 
 def close_all_nodes() -> None:
-    """Close the files of all nodes, as the end of their processes would."""
+    """Close the files of all nodes, as the exit of their processes would."""
     while _started:
         _started.pop().node.aof.writer.discard()
 
 
-def start(folder: Path, world: World | None = None, port: int = 7000, **settings: str) -> WorldNode:
-    """A node in this folder. NotLoaded."""
+def start(directory: Path, world: World | None = None, port: int = 7000, **settings: str) -> WorldNode:
+    """Start a node with the AOF enabled in `directory`. Raises StartupFailed if its data cannot be loaded."""
     world = world or World()
-    member = world.node(port)
-    for name, value in {"dir": str(folder), "appendonly": "yes", **settings}.items():
-        member.node.config.load(name.replace("_", "-"), value.split(" "))
+    server = world.node(port)
+    for name, value in {"dir": str(directory), "appendonly": "yes", **settings}.items():
+        server.node.config.load(name.replace("_", "-"), value.split(" "))
     ended: list[LoadError | None] = []
-    replay = AofLoader(member.node, member.node.aof.directory, ended.append)
-    if member.node.config.appendonly and replay.prepare():
+    replay = AofLoader(server.node, server.node.aof.directory, ended.append)
+    if server.node.config.appendonly and replay.prepare():
         replay.start()
     else:
-        loading = RdbLoader(member.node, member.node.rdb_saver.path, ended.append)
+        loading = RdbLoader(server.node, server.node.rdb_saver.path, ended.append)
         loading.prepare()
         loading.start()
     world.until(lambda: bool(ended))
     if ended[0] is not None:
         raise StartupFailed(str(ended[0]))
-    _started.append(member)
-    if member.node.config.appendonly:
-        member.node.aof.start()
-    member.node.replication.on_loading_done()
-    return member
+    _started.append(server)
+    if server.node.config.appendonly:
+        server.node.aof.start()
+    server.node.replication.on_loading_done()
+    return server
 
 
-def tick(member: WorldNode) -> None:
-    """What a server does ten times a second."""
-    member.world.advance(100)
-    member.node.aof.tick(member.world.now_ms, member.world.now_ms)
+def tick(server: WorldNode) -> None:
+    """Advance the clock by 100 ms and run the AOF's periodic work."""
+    server.world.advance(100)
+    server.node.aof.tick(server.world.now_ms, server.world.now_ms)
 
 
-def write(member: WorldNode, *args: object) -> bool:
-    """A request, and whether its reply leaves at once."""
-    member.run(*args)
-    tail = member.node.aof.writer
-    return not (tail.is_holding_replies() and tail.must_hold_client(member.client))
+def write(server: WorldNode, *args: object) -> bool:
+    """Run a request, and return whether its reply may be sent without waiting for the disk."""
+    server.run(*args)
+    tail = server.node.aof.writer
+    return not (tail.is_holding_replies() and tail.must_hold_client(server.client))
 
 
-def rewrite(member: WorldNode) -> None:
-    """BGREWRITEAOF, to its end."""
-    member.run("BGREWRITEAOF")
-    member.world.until(lambda: member.node.aof.current_rewrite is None)
-    member.world.advance(2)
+def rewrite(server: WorldNode) -> None:
+    """Run BGREWRITEAOF and wait for it to finish."""
+    server.run("BGREWRITEAOF")
+    server.world.until(lambda: server.node.aof.current_rewrite is None)
+    server.world.advance(2)
 
 
-def list_aof_directory(folder: Path) -> list[str]:
-    return sorted(path.name for path in (folder / "appendonlydir").iterdir())
+def list_aof_directory(directory: Path) -> list[str]:
+    return sorted(path.name for path in (directory / "appendonlydir").iterdir())

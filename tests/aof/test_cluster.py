@@ -1,4 +1,4 @@
-"""Clusters with append-only files: all nodes are killed at once, and nothing that was acknowledged is gone."""
+"""A cluster with AOFs loses no acknowledged write when all nodes are killed at once."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ WRITERS = 4
 
 
 def write_until_disconnected(port: int, number: int, acknowledged: dict[str, int]) -> None:
-    """Set keys all over the cluster until it is gone."""
+    """Set keys across the cluster until it goes down, recording each acknowledged value."""
     count = max(acknowledged.values(), default=0)
     with RedisCluster(host="127.0.0.1", port=port, socket_timeout=5) as client:
         try:
@@ -30,24 +30,26 @@ def write_until_disconnected(port: int, number: int, acknowledged: dict[str, int
             return
 
 
-def all_acknowledged_beyond(acknowledged: list[dict[str, int]], least: int) -> bool:
-    return all(max(one.values(), default=0) > least for one in acknowledged)
+def all_acknowledged_beyond(acknowledged: list[dict[str, int]], minimum: int) -> bool:
+    return all(max(values.values(), default=0) > minimum for values in acknowledged)
 
 
 @pytest.mark.real
-def test_all_nodes_are_killed_at_once(tmp_path: Path) -> None:
-    """`hashslot up --dir` with what it does by default: three times in a row."""
+def test_acknowledged_writes_survive_killing_all_nodes(tmp_path: Path) -> None:
+    """Uses the defaults of `hashslot up --dir`, three times in a row."""
     acknowledged: list[dict[str, int]] = [{} for _ in range(WRITERS)]
     port = None
-    for turn in range(3):
+    for round_number in range(3):
         with UpProcess("--dir", str(tmp_path / "cluster"), port=port) as cluster:
             port = cluster.port
             with RedisCluster(host="127.0.0.1", port=port) as client:
                 for known in acknowledged:
                     for key, value in known.items():
                         found = client.get(key)
-                        assert found is not None and int(found) >= value, f"start {turn}: {key} is {found}, not {value}"
-            if turn == 2:
+                        assert found is not None and int(found) >= value, (
+                            f"start {round_number}: {key} is {found}, not {value}"
+                        )
+            if round_number == 2:
                 assert cluster.finish() == 0
                 return
             threads = [
@@ -55,7 +57,7 @@ def test_all_nodes_are_killed_at_once(tmp_path: Path) -> None:
             ]
             for thread in threads:
                 thread.start()
-            until(partial(all_acknowledged_beyond, acknowledged, 150 * (turn + 1)), "written")
+            until(partial(all_acknowledged_beyond, acknowledged, 150 * (round_number + 1)), "written")
             launcher = psutil.Process(cluster.process.pid)
             for process in [launcher, *launcher.children(recursive=True)]:
                 process.suspend()

@@ -1,4 +1,4 @@
-"""Each call that the append-only file makes to the disk fails in every way: the next start has what was acknowledged."""
+"""Fail each of the AOF's disk calls in every way, and check that a restart finds all acknowledged writes."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.persistence.faults import FaultCase, FaultyDisk, every_fault
 from tests.replication.world import WorldNode
 
 pytestmark = pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
-"""Of files that are dropped after a crash."""
+"""Files are left open after a simulated crash."""
 
 LONG = os.environ.get("HASHSLOT_FAULTS") == "all"
 STEPS, _REWRITES = (8, (1, 4)) if LONG else (3, (1,))
@@ -24,7 +24,7 @@ STEPS, _REWRITES = (8, (1, 4)) if LONG else (3, (1,))
 
 @dataclass
 class AofProgress:
-    """Step n sets a key to n. acknowledged: the newest step whose reply has left; tried: the last that was run."""
+    """Step n sets a key to n. `acknowledged` is the last step whose reply was sent, and `tried` the last one run."""
 
     acknowledged: int = -1
     tried: int = -1
@@ -34,127 +34,129 @@ class AofProgress:
         self.acknowledged = max(self.acknowledged, step)
 
 
-def write_step(disk: FaultyDisk, member: WorldNode, notes: AofProgress, step: int) -> None:
-    """Write, and go on when that is acknowledged. While writes are refused the disk is sick; it is well after a while."""
-    tail = member.node.aof.writer
-    notes.tried = step
+def write_step(disk: FaultyDisk, server: WorldNode, progress: AofProgress, step: int) -> None:
+    """Write step `step` and wait until it is acknowledged. If writes are refused, the disk is healed after a while."""
+    tail = server.node.aof.writer
+    progress.tried = step
     for _ in range(200):
         try:
-            member.run("MULTI")
-            member.run("SET", f"k{step}", step)
-            member.run("SET", "last", step)
-            member.run("EXEC")
+            server.run("MULTI")
+            server.run("SET", f"k{step}", step)
+            server.run("SET", "last", step)
+            server.run("EXEC")
             break
         except CommandError as error:
-            notes.refused.append(error.text)
-            member.client.transaction = None
-            member.client.slow_path_flags = 0
+            progress.refused.append(error.text)
+            server.client.transaction = None
+            server.client.slow_path_flags = 0
             disk.heal()
-            tick(member)
+            tick(server)
     else:
         raise AssertionError("the disk is well, and writes are refused")
     if tail.is_holding_replies():
-        tail.call_when_safe(lambda: notes.acknowledge(step))
+        tail.call_when_safe(lambda: progress.acknowledge(step))
     else:
-        notes.acknowledge(step)
+        progress.acknowledge(step)
     for _ in range(200):
-        if notes.acknowledged >= step:
+        if progress.acknowledged >= step:
             return
-        if member.node.aof.write_error:
+        if server.node.aof.write_error:
             disk.heal()
-        tick(member)
+        tick(server)
     raise AssertionError("the disk is well, and replies wait")
 
 
 def write_and_rewrite(policy: str) -> object:
-    def scenario(disk: FaultyDisk, notes: AofProgress) -> None:
+    def scenario(disk: FaultyDisk, progress: AofProgress) -> None:
         try:
-            member = start(disk.directory, appendfsync=policy)
+            server = start(disk.directory, appendfsync=policy)
         except OSError:
-            return  # It does not start, and says so.
+            return  # Startup failed with an error, which is acceptable.
         for step in range(STEPS):
             if step in _REWRITES:
-                member.world.until(lambda: member.node.aof.current_rewrite is None)
-                member.run("BGREWRITEAOF")
-            write_step(disk, member, notes, step)
-        member.world.until(lambda: member.node.aof.current_rewrite is None)
-        member.world.advance(3)
+                server.world.until(lambda: server.node.aof.current_rewrite is None)
+                server.run("BGREWRITEAOF")
+            write_step(disk, server, progress, step)
+        server.world.until(lambda: server.node.aof.current_rewrite is None)
+        server.world.advance(3)
 
     return scenario
 
 
-def create_legacy_aof(folder: Path) -> None:
-    """As servers before Redis 7 had it."""
-    (folder / "appendonly.aof").write_bytes(
+def create_legacy_aof(directory: Path) -> None:
+    """Write a single-file AOF, as servers before Redis 7 did."""
+    (directory / "appendonly.aof").write_bytes(
         resp.encode_request([b"SELECT", b"0"]) + resp.encode_request([b"SET", b"before", b"1"])
     )
 
 
-def create_rdb_file(folder: Path) -> None:
-    member = start(folder, appendonly="no")
-    member.run("SET", "before", 1)
-    member.run("SAVE")
+def create_rdb_file(directory: Path) -> None:
+    server = start(directory, appendonly="no")
+    server.run("SET", "before", 1)
+    server.run("SAVE")
     close_all_nodes()
 
 
-def create_truncated_aof(folder: Path) -> None:
-    """As a kill leaves it."""
-    member = start(folder)
-    member.run("SET", "before", 1)
-    path = member.node.aof.directory.file_path(member.node.aof.directory.manifest.increments[-1])
+def create_truncated_aof(directory: Path) -> None:
+    """Write an AOF that ends in the middle of a request, as after a kill."""
+    server = start(directory)
+    server.run("SET", "before", 1)
+    path = server.node.aof.directory.file_path(server.node.aof.directory.manifest.increments[-1])
     close_all_nodes()
     path.write_bytes(path.read_bytes() + resp.encode_request([b"SET", b"half", b"1"])[:-5])
 
 
-def start_and_write(disk: FaultyDisk, notes: AofProgress) -> None:
+def start_and_write(disk: FaultyDisk, progress: AofProgress) -> None:
     try:
-        member = start(disk.directory, appendfsync="always")
+        server = start(disk.directory, appendfsync="always")
     except (StartupFailed, OSError):
-        return  # It does not start, and says so.
+        return  # Startup failed with an error, which is acceptable.
     for step in range(2):
-        write_step(disk, member, notes, step)
-    member.world.until(lambda: member.node.aof.current_rewrite is None)
-    member.world.advance(3)
+        write_step(disk, server, progress, step)
+    server.world.until(lambda: server.node.aof.current_rewrite is None)
+    server.world.advance(3)
 
 
-def enable_aof_at_runtime(disk: FaultyDisk, notes: AofProgress) -> None:
-    """CONFIG SET appendonly yes: from its end on it is as if it had always been on."""
-    member = start(disk.directory, appendonly="no", appendfsync="always")
-    member.run("CONFIG", "SET", "appendonly", "yes")
+def enable_aof_at_runtime(disk: FaultyDisk, progress: AofProgress) -> None:
+    """Run CONFIG SET appendonly yes. Once its rewrite ends, writes are as safe as if the AOF had always been on."""
+    server = start(disk.directory, appendonly="no", appendfsync="always")
+    server.run("CONFIG", "SET", "appendonly", "yes")
     for _ in range(200):
-        disk.heal() if member.node.aof.consecutive_failures else None
-        tick(member)
-        if member.node.aof.current_rewrite is None and not member.node.aof.consecutive_failures:
+        disk.heal() if server.node.aof.consecutive_failures else None
+        tick(server)
+        if server.node.aof.current_rewrite is None and not server.node.aof.consecutive_failures:
             break
     for step in range(2):
-        write_step(disk, member, notes, step)
-    member.world.advance(3)
+        write_step(disk, server, progress, step)
+    server.world.advance(3)
 
 
 def check_recovery(case: FaultCase, keeps_without_power: bool, before: bool = False) -> None:
-    notes: AofProgress = case.notes
-    for name, folder in case.directories_after_restart():
-        found = dataset(start(folder))
+    progress: AofProgress = case.notes
+    for name, directory in case.directories_after_restart():
+        found = dataset(start(directory))
         close_all_nodes()
-        assert not before or found.pop((0, b"before"), None) is not None, f"{name}: {notes}, found {found}"
-        least = notes.acknowledged if keeps_without_power or "killed" in name else -1
+        assert not before or found.pop((0, b"before"), None) is not None, f"{name}: {progress}, found {found}"
+        least = progress.acknowledged if keeps_without_power or "killed" in name else -1
         steps = [key for _, key in found if key != b"last"]
-        state = f"{name}: {notes}, found {found}"
-        assert len(steps) in range(least + 1, notes.tried + 2), state
+        state = f"{name}: {progress}, found {found}"
+        assert len(steps) in range(least + 1, progress.tried + 2), state
         assert {(0, b"k%d" % step) for step in range(len(steps))} == {(0, key) for key in steps}, state
 
 
 @pytest.mark.parametrize(("policy", "lasting"), [("always", False), ("always", True), ("everysec", False)])
-def test_every_call(policy: str, lasting: bool, tmp_path_factory: pytest.TempPathFactory) -> None:
+def test_acknowledged_writes_survive_a_fault_in_any_disk_call(
+    policy: str, lasting: bool, tmp_path_factory: pytest.TempPathFactory
+) -> None:
     cases = 0
     place = tmp_path_factory.mktemp("disk")
     for case in every_fault(place, write_and_rewrite(policy), AofProgress, persistent=lasting):  # type: ignore[arg-type]
         cases += 1
         check_recovery(case, keeps_without_power=policy == "always")
-        notes: AofProgress = case.notes
-        if not case.disk.crashed and notes.tried >= 0:
-            assert notes.acknowledged == STEPS - 1
-            assert all(text.startswith("MISCONF Errors writing to the AOF file") for text in notes.refused)
+        progress: AofProgress = case.notes
+        if not case.disk.crashed and progress.tried >= 0:
+            assert progress.acknowledged == STEPS - 1
+            assert all(text.startswith("MISCONF Errors writing to the AOF file") for text in progress.refused)
     assert cases > 30
 
 
@@ -167,10 +169,10 @@ def test_every_call(policy: str, lasting: bool, tmp_path_factory: pytest.TempPat
         (create_rdb_file, enable_aof_at_runtime),
     ],
 )
-def test_every_call_of_a_beginning(
+def test_existing_data_survives_a_fault_while_the_aof_is_set_up(
     left: Callable[[Path], None], scenario: Callable[[FaultyDisk, AofProgress], None], tmp_path: Path
 ) -> None:
-    """What was there before is not lost either, whether it is taken over or cut."""
+    """Data from before is kept, whether its file is upgraded, linked or truncated."""
     cases, before = 0, tmp_path / "before"
     before.mkdir()
     left(before)

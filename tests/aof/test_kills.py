@@ -1,6 +1,6 @@
-"""kill -9 at random moments, under load and while the file is rewritten: the next start has what was acknowledged.
+"""kill -9 at random moments, under load and during rewrites: a restart finds every acknowledged write.
 
-`HASHSLOT_KILLS=200 pytest -s tests/aof/test_kills.py` for as many rounds of each policy; each prints what it came to.
+`HASHSLOT_KILLS=200 pytest -s tests/aof/test_kills.py` runs that many rounds per policy, and prints the results.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ pytestmark = pytest.mark.timeout(60 + 5 * ROUNDS)
 
 
 class CounterWriter(threading.Thread):
-    """Counts a key up, with some requests on their way at a time, until the connection breaks."""
+    """Writes increasing values to one key, in pipelines, until the connection breaks."""
 
     def __init__(self, port: int, number: int, value: int) -> None:
         super().__init__()
@@ -33,7 +33,7 @@ class CounterWriter(threading.Thread):
         self.depth = 1 if number % 2 else 20
         self.sent = self.acknowledged = value
         self.at: dict[int, float] = {}
-        """When the last values were acknowledged."""
+        """When the most recent values were acknowledged."""
         self._socket = socket.create_connection(("127.0.0.1", port), 10)
 
     def run(self) -> None:
@@ -57,15 +57,15 @@ class CounterWriter(threading.Thread):
             self._socket.close()
 
 
-def write_and_kill(server: ServerProcess, source: random.Random, values: list[int]) -> list[CounterWriter]:
-    """Write, and kill the server in the middle of it."""
+def write_and_kill(server: ServerProcess, rng: random.Random, values: list[int]) -> list[CounterWriter]:
+    """Start the writers, kill the server while they run, and return them."""
     writers = [CounterWriter(server.port, number, value) for number, value in enumerate(values)]
     for writer in writers:
         writer.start()
-    time.sleep(source.uniform(0.05, 0.4))
-    if source.random() < 0.5:
+    time.sleep(rng.uniform(0.05, 0.4))
+    if rng.random() < 0.5:
         server.client.bgrewriteaof()
-        time.sleep(source.uniform(0, 0.05))
+        time.sleep(rng.uniform(0, 0.05))
     server.kill()
     for writer in writers:
         writer.join()
@@ -74,9 +74,9 @@ def write_and_kill(server: ServerProcess, source: random.Random, values: list[in
 
 @pytest.mark.real
 @pytest.mark.parametrize("policy", ["always", "everysec"])
-def test_kill(policy: str, tmp_path: Path) -> None:
-    """With either policy nothing is lost: replies wait at least for the file, and that outlives the process."""
-    source = random.Random(_SEED)
+def test_acknowledged_writes_survive_kill_9(policy: str, tmp_path: Path) -> None:
+    """With either policy, replies wait at least for the write to the file, which outlives the process."""
+    rng = random.Random(_SEED)
     values = [0] * WRITERS
     options = ("--appendonly", "yes", "--appendfsync", policy)
     acknowledged = lost = 0
@@ -84,7 +84,7 @@ def test_kill(policy: str, tmp_path: Path) -> None:
         with start("hashslot", tmp_path, *options, in_place=True) as server:
             found = [int(value or 0) for value in server.client.mget([f"writer:{at}" for at in range(WRITERS)])]
             assert number == 0 or found == values, "a second start has other data than the first"
-            writers = write_and_kill(server, source, values)
+            writers = write_and_kill(server, rng, values)
         with start("hashslot", tmp_path, *options, in_place=True) as server:
             found = [int(value or 0) for value in server.client.mget([writer.key for writer in writers])]
             server.kill()

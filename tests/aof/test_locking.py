@@ -1,4 +1,4 @@
-"""An append-only file has one server that writes it, and nobody who mends it meanwhile."""
+"""The AOF lock: only one server writes an AOF, and it cannot be repaired meanwhile."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ from tests.forked import fork
 from tests.servers import free_port, start
 
 
-def read_aof_files(folder: Path) -> dict[str, bytes]:
-    return {path.name: path.read_bytes() for path in (folder / "appendonlydir").iterdir()}
+def read_aof_files(directory: Path) -> dict[str, bytes]:
+    return {path.name: path.read_bytes() for path in (directory / "appendonlydir").iterdir()}
 
 
 @pytest.mark.real
-def test_a_second_server_in_the_same_folder(tmp_path: Path) -> None:
-    """It is easily started there: `dir` is where one stands."""
+def test_second_server_cannot_use_the_same_aof(tmp_path: Path) -> None:
+    """This is an easy mistake, because `dir` defaults to the working directory."""
     on = ("--appendonly", "yes")
     with start("hashslot", tmp_path, *on, in_place=True) as server:
         server.client.set("k", 1)
@@ -51,8 +51,8 @@ def test_a_second_server_in_the_same_folder(tmp_path: Path) -> None:
 
 
 @pytest.mark.skipif(os.name != "posix", reason="there are no such locks")
-def test_where_there_are_no_locks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """As on some network file systems: that is no other server."""
+def test_lock_succeeds_on_a_file_system_without_locks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Some network file systems have no locks, which must not be mistaken for another server."""
     with acquire_lock(tmp_path / "lock"), pytest.raises(LockHeldError):
         acquire_lock(tmp_path / "lock")
 
@@ -64,10 +64,10 @@ def test_where_there_are_no_locks(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
         acquire_lock(tmp_path / "lock").close()
 
 
-def test_the_disk_is_kept_up_to_date_while_a_script_runs(tmp_path: Path) -> None:
-    member = start_member(tmp_path)
-    member.run("SET", "k", 1)
-    member.node.set_slow_path_flag(SlowPathFlags.BUSY, True)
+def test_aof_is_fsynced_while_a_script_is_busy(tmp_path: Path) -> None:
+    server = start_member(tmp_path)
+    server.run("SET", "k", 1)
+    server.node.set_slow_path_flag(SlowPathFlags.BUSY, True)
     for _ in range(11):
-        tick(member)
-    assert member.node.aof.writer.synced == member.node.aof.writer.appended
+        tick(server)
+    assert server.node.aof.writer.synced == server.node.aof.writer.appended

@@ -1,4 +1,4 @@
-"""Folders of real servers open here, and ours there, with functions; and their checker has nothing to say."""
+"""AOF directories, including functions, load in both directions between hashslot and real servers."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ OPTIONS = ("--appendonly", "yes", "--aof-timestamp-enabled", "yes")
 
 
 def write_sample_data(client: Any, mark: str) -> None:
-    """Something of each kind, as commands that have to be told by their effects."""
-    with client.pipeline() as unit:
-        unit.set(f"{mark}:s", mark, ex=1000)
-        unit.incr("count")
-        unit.execute()
+    """Write a value of each type, using commands that must be propagated as their effects."""
+    with client.pipeline() as transaction:
+        transaction.set(f"{mark}:s", mark, ex=1000)
+        transaction.incr("count")
+        transaction.execute()
     client.rpush(f"{mark}:l", *range(300))
     client.sadd(f"{mark}:set", *range(100))
     client.spop(f"{mark}:set", 10)
@@ -34,7 +34,7 @@ def write_sample_data(client: Any, mark: str) -> None:
 
 
 def read_dataset(client: Any) -> dict[bytes, Any]:
-    """All keys, by what commands tell of them."""
+    """Return all keys and values, as read through commands."""
     readers = {
         b"string": client.get, b"list": lambda key: client.lrange(key, 0, -1), b"set": client.smembers,
         b"zset": lambda key: client.zrange(key, 0, -1, withscores=True), b"hash": client.hgetall, b"stream": client.xrange,
@@ -49,22 +49,22 @@ def rewrite_and_wait(server: ServerProcess) -> None:
 
 
 @pytest.mark.parametrize("kind", ["redis", "valkey", "redis8"])
-def test_there_and_back(kind: str, tmp_path: Path) -> None:
-    """Ours, the other, ours: each rewrites, adds something, and is killed."""
+def test_aof_round_trips_through_a_real_server(kind: str, tmp_path: Path) -> None:
+    """hashslot, the real server and hashslot again each rewrite the AOF, add data and are killed."""
     expected: dict[bytes, Any] = {}
-    for turn, server_kind in enumerate(("hashslot", kind, "hashslot")):
+    for round_number, server_kind in enumerate(("hashslot", kind, "hashslot")):
         with start(server_kind, tmp_path, *OPTIONS, in_place=True) as server:
-            if turn:
+            if round_number:
                 assert read_dataset(server.client) == expected
-            write_sample_data(server.client, f"before{turn}")
+            write_sample_data(server.client, f"before{round_number}")
             rewrite_and_wait(server)
-            write_sample_data(server.client, f"behind{turn}")
+            write_sample_data(server.client, f"behind{round_number}")
             expected = read_dataset(server.client)
-            assert len(expected) == 2 + 14 * (turn + 1)
+            assert len(expected) == 2 + 14 * (round_number + 1)
             server.kill()
 
 
-def test_the_checker_of_redis_finds_nothing(tmp_path: Path) -> None:
+def test_redis_check_aof_accepts_our_files(tmp_path: Path) -> None:
     program = shutil.which("redis-check-aof")
     if program is None:
         pytest.skip("redis-check-aof is missing: apt-get install redis-tools")

@@ -1,4 +1,4 @@
-"""A replica with an append-only file: what it follows is in there, and it goes on with that after a restart."""
+"""A replica's AOF records the primary's stream, and lets the replica resume after a restart."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from tests.aof.nodes import dataset, start, tick
 from tests.replication.world import World, WorldNode, follow
 
 
-def start_pair(folder: Path, world: World) -> tuple[WorldNode, WorldNode]:
-    """A primary with data, and its replica, which had other data; each with a file of its own."""
+def start_pair(directory: Path, world: World) -> tuple[WorldNode, WorldNode]:
+    """Return a primary with data and its replica, which had other data before. Each has its own AOF."""
     for name in ("primary", "replica"):
-        (folder / name).mkdir(exist_ok=True)
-    primary, replica = start(folder / "primary", world, 7000), start(folder / "replica", world, 7001)
+        (directory / name).mkdir(exist_ok=True)
+    primary, replica = start(directory / "primary", world, 7000), start(directory / "replica", world, 7001)
     for number in range(200):
         primary.run("SET", f"k{number}", number)
     replica.run("SET", "other", "data")
@@ -24,7 +24,7 @@ def start_pair(folder: Path, world: World) -> tuple[WorldNode, WorldNode]:
     return primary, replica
 
 
-def test_a_full_sync_begins_a_new_base(tmp_path: Path) -> None:
+def test_full_sync_starts_a_new_base(tmp_path: Path) -> None:
     world = World()
     primary, replica = start_pair(tmp_path, world)
     primary.run("SELECT", 3)
@@ -36,8 +36,8 @@ def test_a_full_sync_begins_a_new_base(tmp_path: Path) -> None:
     assert dataset(start(tmp_path / "replica")) == dataset(replica) == dataset(primary)
 
 
-def test_until_then_the_old_data_is_there(tmp_path: Path) -> None:
-    """Killed before the new base is written, it starts with what it had: a point of another history."""
+def test_old_aof_is_kept_until_the_new_base_is_written(tmp_path: Path) -> None:
+    """A replica that is killed before the new base is complete starts with its old data and its old history."""
     world = World()
     (tmp_path / "replica").mkdir()
     replica = start(tmp_path / "replica", world, 7001)
@@ -58,7 +58,7 @@ def test_until_then_the_old_data_is_there(tmp_path: Path) -> None:
     assert len(dataset(start(tmp_path / "replica"))) == 2, "it is a primary, and keeps what it is told"
 
 
-def test_after_a_restart_it_needs_no_full_sync(tmp_path: Path) -> None:
+def test_restarted_replica_needs_no_full_sync(tmp_path: Path) -> None:
     world = World()
     primary, replica = start_pair(tmp_path, world)
     world.until(lambda: replica.node.aof.current_rewrite is None)
@@ -67,31 +67,31 @@ def test_after_a_restart_it_needs_no_full_sync(tmp_path: Path) -> None:
     replica.node.replication.stop_following()
     (tmp_path / "again").mkdir()
     (tmp_path / "replica" / "appendonlydir").rename(tmp_path / "again" / "appendonlydir")
-    again = start(tmp_path / "again", world, 7001)
-    assert again.node.replication.offset <= primary.node.replication.offset
-    assert again.node.replication.second_id == primary.node.replication.id, "it knows whose history it has"
+    restarted = start(tmp_path / "again", world, 7001)
+    assert restarted.node.replication.offset <= primary.node.replication.offset
+    assert restarted.node.replication.second_id == primary.node.replication.id, "it knows whose history it has"
 
 
-def test_primary_goes_on_with_its_replicas(tmp_path: Path) -> None:
-    """It is killed, and has all that it had told: its replica takes up the stream where it was."""
+def test_restarted_primary_keeps_its_replication_position(tmp_path: Path) -> None:
+    """The killed primary has everything that it propagated, so its replica can resync partially."""
     world = World()
     primary, replica = start_pair(tmp_path, world)
     offset = primary.node.replication.offset
-    again = start(tmp_path / "primary", World(), 7000)
-    assert again.node.replication.offset == offset == replica.node.replication.offset
-    assert again.node.replication.second_id == replica.node.replication.id
+    restarted = start(tmp_path / "primary", World(), 7000)
+    assert restarted.node.replication.offset == offset == replica.node.replication.offset
+    assert restarted.node.replication.second_id == replica.node.replication.id
 
 
-def test_replicas_tell_what_their_disk_has(tmp_path: Path) -> None:
+def test_replicas_report_their_fsynced_offset_for_waitaof(tmp_path: Path) -> None:
     world = World()
     primary, replica = start_pair(tmp_path, world)
     world.until(lambda: replica.node.aof.current_rewrite is None)
     primary.run("SET", "a", 1)
-    waits = primary.run_deferred("WAITAOF", 1, 1, 0)
+    reply = primary.run_deferred("WAITAOF", 1, 1, 0)
     for _ in range(40):
         tick(primary)
         tick(replica)
-    assert waits.ready and waits.value == [1, 1]
+    assert reply.ready and reply.value == [1, 1]
     replica.run("CONFIG", "SET", "appendonly", "no")
     primary.run("SET", "a", 2)
     late = primary.run_deferred("WAITAOF", 0, 1, 500)
@@ -100,8 +100,8 @@ def test_replicas_tell_what_their_disk_has(tmp_path: Path) -> None:
     assert late.value == [1, 0]
 
 
-def test_a_slow_disk_holds_the_stream_up(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A replica can refuse nothing: it reads no more than it can keep, and what comes waits at its primary."""
+def test_slow_disk_makes_a_replica_stop_reading_the_stream(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A replica cannot refuse writes, so it reads only what it can queue, and the rest waits at the primary."""
     monkeypatch.setattr("hashslot.node.aof.append_only_file._QUEUED_MAX", 10_000)
     world = World()
     primary, replica = start_pair(tmp_path, world)
@@ -123,11 +123,11 @@ def test_a_slow_disk_holds_the_stream_up(tmp_path: Path, monkeypatch: pytest.Mon
     assert dataset(replica) == dataset(primary)
 
 
-def test_who_takes_over_appends_its_own_writes(tmp_path: Path) -> None:
+def test_promoted_replica_appends_its_own_writes(tmp_path: Path) -> None:
     world = World()
     _, replica = start_pair(tmp_path, world)
     world.until(lambda: replica.node.aof.current_rewrite is None)
     replica.run("REPLICAOF", "NO", "ONE")
     replica.run("SET", "mine", 1)
-    again = start(tmp_path / "replica")
-    assert again.run("GET", "mine") == b"1" and dataset(again) == dataset(replica)
+    restarted = start(tmp_path / "replica")
+    assert restarted.run("GET", "mine") == b"1" and dataset(restarted) == dataset(replica)

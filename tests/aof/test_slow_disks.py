@@ -1,4 +1,4 @@
-"""A disk that takes long, one that is full, and one that has lost something."""
+"""The AOF on a slow disk, a full disk, and a disk that has lost data."""
 
 from __future__ import annotations
 
@@ -19,19 +19,19 @@ from tests.servers import start as start_server
 
 
 @pytest.mark.parametrize("sync_ms", [5, 700, 3000, 20_000])
-def test_everysec_lacks_two_seconds_at_most(sync_ms: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """However long a sync takes: what was acknowledged and is not on disk was acknowledged within two seconds."""
+def test_everysec_is_at_most_two_seconds_behind(sync_ms: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """However long an fsync takes, every acknowledged write that is not fsynced is at most two seconds old."""
     world = World()
-    member = start(tmp_path, world)
-    tail = member.node.aof.writer
+    server = start(tmp_path, world)
+    tail = server.node.aof.writer
 
     def in_thread(work: Callable[[], None], then: Callable[[], None]) -> None:
         work()
         world.later(sync_ms if getattr(work, "data", b"") is None else 1, then)
 
-    monkeypatch.setattr(member, "run_in_thread", in_thread)
+    monkeypatch.setattr(server, "run_in_thread", in_thread)
     answered: list[tuple[int, int]] = []
-    """When, and what the disk must have for it."""
+    """Acknowledgement times, each with the position that must be fsynced to cover it."""
     waits = False
     longest_ms = 0
 
@@ -43,9 +43,9 @@ def test_everysec_lacks_two_seconds_at_most(sync_ms: int, tmp_path: Path, monkey
     for now in range(12_000):
         world.step()
         if now % 100 == 0:
-            member.node.aof.tick(world.now_ms, world.now_ms)
+            server.node.aof.tick(world.now_ms, world.now_ms)
         if now % 10 == 0 and not waits:
-            member.run("SET", "k", now)
+            server.run("SET", "k", now)
             waits = tail.is_holding_replies()
             if waits:
                 tail.call_when_safe(lambda position=tail.appended: release(position))  # type: ignore[misc]
@@ -58,25 +58,25 @@ def test_everysec_lacks_two_seconds_at_most(sync_ms: int, tmp_path: Path, monkey
     assert bool(tail.delayed_fsyncs) == (sync_ms > 800)
 
 
-def test_who_was_answered_reads_on(tmp_path: Path) -> None:
-    """The file had the write, so it was acknowledged. Its client need not wait for the disk, which does not get it."""
+def test_acknowledged_client_can_read_after_fsync_fails(tmp_path: Path) -> None:
+    """Its write reached the file and was acknowledged, so the client need not wait for the failing disk."""
     with FaultyDisk(tmp_path) as disk:
-        member = start(tmp_path)
-        assert write(member, "SET", "k", 1)
+        server = start(tmp_path)
+        assert write(server, "SET", "k", 1)
         disk.at, disk.kind, disk.persistent = len(disk.calls), "error", True
-        while not member.node.aof.write_error:
-            tick(member)
-        assert write(member, "GET", "k") and member.error("SET", "k", 2).startswith("MISCONF")
+        while not server.node.aof.write_error:
+            tick(server)
+        assert write(server, "GET", "k") and server.error("SET", "k", 2).startswith("MISCONF")
 
 
 @pytest.mark.real
-def test_a_damaged_file_ends_the_start(tmp_path: Path) -> None:
-    """With exit status 1, and a line that names file and offset; nothing is changed."""
-    member = start(tmp_path)
+def test_corrupt_aof_aborts_startup(tmp_path: Path) -> None:
+    """The exit status is 1, the log names the file and the offset, and nothing is changed."""
+    server = start(tmp_path)
     for key in "abc":
-        member.run("SET", key, "value")
-    folder = member.node.aof.directory
-    path = folder.file_path(folder.manifest.increments[-1])
+        server.run("SET", key, "value")
+    directory = server.node.aof.directory
+    path = directory.file_path(directory.manifest.increments[-1])
     damaged = path.read_bytes().replace(b"$1\r\nb\r\n", b"#1\r\nb\r\n")
     path.write_bytes(damaged)
     log = tmp_path / "log"
@@ -90,8 +90,8 @@ def test_a_damaged_file_ends_the_start(tmp_path: Path) -> None:
 @pytest.mark.real
 @pytest.mark.skipif(not hasattr(resource, "prlimit"), reason="the system has no prlimit")
 @pytest.mark.parametrize("policy", ["always", "everysec"])
-def test_a_process_goes_on_when_there_is_room_again(policy: str, tmp_path: Path) -> None:
-    """Its files may not grow for a while: a write that was run is answered when it is kept, others are refused."""
+def test_server_accepts_writes_again_when_space_is_available(policy: str, tmp_path: Path) -> None:
+    """While files cannot grow, an executed write is answered only once it is stored, and other writes are refused."""
     with start_server("hashslot", tmp_path, "--appendonly", "yes", "--appendfsync", policy, in_place=True) as server:
         client, endless = server.client, resource.RLIM_INFINITY
         client.set("a", "x" * 1000)

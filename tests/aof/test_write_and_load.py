@@ -1,4 +1,4 @@
-"""What is in the file is what was written: cut at every byte it is a prefix of that, with all that was acknowledged."""
+"""Writing and loading the AOF. Truncated at any byte, it loads a prefix of the writes with all that were acknowledged."""
 
 from __future__ import annotations
 
@@ -22,29 +22,29 @@ HISTORY = [
 ]  # fmt: skip
 
 
-def run_history(member: WorldNode) -> list[tuple[int, Content]]:
-    """Run HISTORY with `appendfsync always`. Returns how long the last file was after each step, and what the data was."""
-    path = member.node.aof.directory.file_path(member.node.aof.directory.manifest.increments[-1])
-    steps = [(path.stat().st_size, dataset(member))]
+def run_history(server: WorldNode) -> list[tuple[int, Content]]:
+    """Run HISTORY with `appendfsync always`. Return the size of the last file and the dataset after each step."""
+    path = server.node.aof.directory.file_path(server.node.aof.directory.manifest.increments[-1])
+    steps = [(path.stat().st_size, dataset(server))]
     for line in HISTORY:
         for request in line.split("|"):
-            member.run(*request.split(" "))
-        assert member.node.aof.writer.is_holding_replies()
-        member.world.advance(3)
-        assert member.node.aof.writer.safe_position == member.node.aof.writer.appended
-        steps.append((path.stat().st_size, dataset(member)))
+            server.run(*request.split(" "))
+        assert server.node.aof.writer.is_holding_replies()
+        server.world.advance(3)
+        assert server.node.aof.writer.safe_position == server.node.aof.writer.appended
+        steps.append((path.stat().st_size, dataset(server)))
     return steps
 
 
-def test_cut_at_every_byte(tmp_path: Path) -> None:
-    """The last increment ends anywhere: what loads is the state after the last whole step, so all that was acknowledged."""
-    member = start(tmp_path, appendfsync="always")
+def test_aof_truncated_at_any_byte_loads_the_last_complete_step(tmp_path: Path) -> None:
+    """That state includes every acknowledged write."""
+    server = start(tmp_path, appendfsync="always")
     for _ in range(3):
-        member.run("SET", "before", "1")
-    rewrite(member)
-    steps = run_history(member)
-    folder = member.node.aof.directory
-    path = folder.file_path(folder.manifest.increments[-1])
+        server.run("SET", "before", "1")
+    rewrite(server)
+    steps = run_history(server)
+    directory = server.node.aof.directory
+    path = directory.file_path(directory.manifest.increments[-1])
     whole = path.read_bytes()
     world = World()
     for size in range(len(whole) + 1):
@@ -56,132 +56,132 @@ def test_cut_at_every_byte(tmp_path: Path) -> None:
         close_all_nodes()
 
 
-def test_times_are_absolute(tmp_path: Path) -> None:
+def test_expiry_times_are_stored_as_absolute_times(tmp_path: Path) -> None:
     world = World()
-    member = start(tmp_path, world)
-    member.run("SET", "k", "v", "EX", 10)
-    member.run("SET", "gone", "v", "PX", 100)
-    member.run("SET", "kept", "v", "PX", 100)
-    member.run("PERSIST", "kept")
+    server = start(tmp_path, world)
+    server.run("SET", "k", "v", "EX", 10)
+    server.run("SET", "gone", "v", "PX", 100)
+    server.run("SET", "kept", "v", "PX", 100)
+    server.run("PERSIST", "kept")
     world.advance(5000)
-    again = start(tmp_path, world, 7001)
-    assert again.run("PTTL", "k") == member.run("PTTL", "k") < 5000
-    assert again.run("GET", "gone") is None and again.run("GET", "kept") == b"v"
+    restarted = start(tmp_path, world, 7001)
+    assert restarted.run("PTTL", "k") == server.run("PTTL", "k") < 5000
+    assert restarted.run("GET", "gone") is None and restarted.run("GET", "kept") == b"v"
 
 
-def test_a_key_that_lives_on_is_not_dropped_from_the_base(tmp_path: Path) -> None:
-    """Its time is over when the file is loaded, but what follows the base says that it has none."""
+def test_expired_key_in_the_base_is_kept_if_later_persisted(tmp_path: Path) -> None:
+    """The key has expired by the time the base is loaded, but a later PERSIST removes its expiry time."""
     world = World()
-    member = start(tmp_path, world)
-    member.run("SET", "k", "v", "PX", 500)
-    rewrite(member)
-    member.run("PERSIST", "k")
+    server = start(tmp_path, world)
+    server.run("SET", "k", "v", "PX", 500)
+    rewrite(server)
+    server.run("PERSIST", "k")
     world.advance(1000)
     assert start(tmp_path, world).run("GET", "k") == b"v"
 
 
-def test_rewriting_while_everything_changes(tmp_path: Path) -> None:
-    """The base is of one moment, and what comes meanwhile is behind it."""
-    source = random.Random(5)
-    member = start(tmp_path)
+def test_rewrite_under_concurrent_writes_loses_nothing(tmp_path: Path) -> None:
+    """The base is a point-in-time snapshot, and concurrent writes follow it."""
+    rng = random.Random(5)
+    server = start(tmp_path)
     for number in range(3000):
-        member.run("SET", f"k{number}", number)
+        server.run("SET", f"k{number}", number)
     for _ in range(3):
-        member.run("BGREWRITEAOF")
-        assert "already in progress" in member.error("BGREWRITEAOF")
-        while member.node.aof.current_rewrite is not None:
+        server.run("BGREWRITEAOF")
+        assert "already in progress" in server.error("BGREWRITEAOF")
+        while server.node.aof.current_rewrite is not None:
             for _ in range(50):
-                member.run("INCR", f"k{source.randrange(4000)}")
-                member.run("RPUSH", f"l{source.randrange(50)}", source.random())
-            member.world.step()
-        member.world.advance(2)
+                server.run("INCR", f"k{rng.randrange(4000)}")
+                server.run("RPUSH", f"l{rng.randrange(50)}", rng.random())
+            server.world.step()
+        server.world.advance(2)
         assert len(list_aof_directory(tmp_path)) == 3, list_aof_directory(tmp_path)
-    assert dataset(start(tmp_path)) == dataset(member)
+    assert dataset(start(tmp_path)) == dataset(server)
 
 
-def test_it_is_rewritten_when_it_has_grown(tmp_path: Path) -> None:
-    member = start(tmp_path, auto_aof_rewrite_min_size="10000")
+def test_aof_is_rewritten_automatically_when_it_has_grown(tmp_path: Path) -> None:
+    server = start(tmp_path, auto_aof_rewrite_min_size="10000")
     for number in range(300):
-        member.run("SET", "k", number)
-    tick(member)
-    assert member.node.aof.current_rewrite is None
+        server.run("SET", "k", number)
+    tick(server)
+    assert server.node.aof.current_rewrite is None
     for number in range(300):
-        member.run("SET", "k", number)
-    tick(member)
-    assert member.node.aof.current_rewrite is not None
-    member.world.wait_until(lambda: member.node.aof.current_rewrite is None)
-    assert member.node.aof.total_size < 500 and start(tmp_path).run("GET", "k") == b"299"
+        server.run("SET", "k", number)
+    tick(server)
+    assert server.node.aof.current_rewrite is not None
+    server.world.wait_until(lambda: server.node.aof.current_rewrite is None)
+    assert server.node.aof.total_size < 500 and start(tmp_path).run("GET", "k") == b"299"
 
 
-def test_switched_on_and_off(tmp_path: Path) -> None:
-    member = start(tmp_path, appendonly="no")
-    member.run("SET", "before", 1)
-    assert member.run("CONFIG", "SET", "appendonly", "yes") == OK
-    member.run("SET", "meanwhile", 1)
-    member.world.until(lambda: member.node.aof.current_rewrite is None)
-    member.run("SET", "behind", 1)
+def test_appendonly_can_be_toggled_at_runtime(tmp_path: Path) -> None:
+    server = start(tmp_path, appendonly="no")
+    server.run("SET", "before", 1)
+    assert server.run("CONFIG", "SET", "appendonly", "yes") == OK
+    server.run("SET", "meanwhile", 1)
+    server.world.until(lambda: server.node.aof.current_rewrite is None)
+    server.run("SET", "behind", 1)
     assert len(dataset(start(tmp_path))) == 3
-    assert member.run("CONFIG", "SET", "appendonly", "no") == OK
-    member.run("SET", "off", 1)
-    member.world.advance(5)
+    assert server.run("CONFIG", "SET", "appendonly", "no") == OK
+    server.run("SET", "off", 1)
+    server.world.advance(5)
     assert len(dataset(start(tmp_path))) == 3
-    assert member.run("CONFIG", "SET", "appendonly", "yes") == OK
-    member.world.until(lambda: member.node.aof.current_rewrite is None)
-    member.run("SET", "on", 1)
-    assert dataset(start(tmp_path)) == dataset(member)
+    assert server.run("CONFIG", "SET", "appendonly", "yes") == OK
+    server.world.until(lambda: server.node.aof.current_rewrite is None)
+    server.run("SET", "on", 1)
+    assert dataset(start(tmp_path)) == dataset(server)
 
 
-def test_replies_wait_for_the_disk_or_the_file(tmp_path: Path) -> None:
-    """With `always` for the sync that follows, one for all that came before it; else for nothing while syncs are quick."""
-    member = start(tmp_path, appendfsync="always")
+def test_replies_wait_for_fsync_only_with_appendfsync_always(tmp_path: Path) -> None:
+    """With `always`, one fsync releases all earlier replies. Otherwise replies do not wait while fsyncs are quick."""
+    server = start(tmp_path, appendfsync="always")
     left: list[int] = []
-    tail = member.node.aof.writer
-    member.world.advance(3)
+    tail = server.node.aof.writer
+    server.world.advance(3)
     for number in range(3):
-        assert not write(member, "SET", "k", number)
+        assert not write(server, "SET", "k", number)
         tail.call_when_safe(lambda number=number: left.append(number))
     assert left == []
-    member.world.step()
+    server.world.step()
     assert left == [0], "the first sync began when there was nothing else"
-    member.world.step()
+    server.world.step()
     assert left == [0, 1, 2]
-    member.run("CONFIG", "SET", "appendfsync", "everysec")
-    assert write(member, "SET", "k", 4)
+    server.run("CONFIG", "SET", "appendfsync", "everysec")
+    assert write(server, "SET", "k", 4)
 
 
-def test_who_has_waited_for_the_disk(tmp_path: Path) -> None:
-    member = start(tmp_path, appendfsync="no")
-    member.run("SET", "k", 1)
-    waits = member.run_deferred("WAITAOF", 1, 0, 1000)
-    member.world.until(lambda: waits.ready, 100)
-    assert waits.value == [1, 0]
-    assert member.run("WAITAOF", 1, 0, 0) == [1, 0] and member.run("WAITAOF", 0, 0, 0) == [1, 0]
-    late = member.run_deferred("WAITAOF", 1, 1, 50)
-    member.world.advance(100)
+def test_waitaof_returns_once_the_write_is_fsynced(tmp_path: Path) -> None:
+    server = start(tmp_path, appendfsync="no")
+    server.run("SET", "k", 1)
+    reply = server.run_deferred("WAITAOF", 1, 0, 1000)
+    server.world.until(lambda: reply.ready, 100)
+    assert reply.value == [1, 0]
+    assert server.run("WAITAOF", 1, 0, 0) == [1, 0] and server.run("WAITAOF", 0, 0, 0) == [1, 0]
+    late = server.run_deferred("WAITAOF", 1, 1, 50)
+    server.world.advance(100)
     assert late.value == [1, 0]
-    assert "value must between 0 and 1" in member.error("WAITAOF", 2, 0, 0)
-    member.run("CONFIG", "SET", "appendonly", "no")
-    assert "appendonly is disabled" in member.error("WAITAOF", 1, 0, 0)
+    assert "value must between 0 and 1" in server.error("WAITAOF", 2, 0, 0)
+    server.run("CONFIG", "SET", "appendonly", "no")
+    assert "appendonly is disabled" in server.error("WAITAOF", 1, 0, 0)
 
 
-def test_an_old_file_is_taken_over(tmp_path: Path) -> None:
-    """Servers before Redis 7 had one file in `dir`, with or without an RDB file at its beginning."""
+def test_legacy_single_file_aof_is_upgraded(tmp_path: Path) -> None:
+    """Servers before Redis 7 kept one file in `dir`, with or without an RDB preamble."""
     (tmp_path / "appendonly.aof").write_bytes(b"*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n")
-    member = start(tmp_path)
-    assert member.run("GET", "k") == b"v" and not (tmp_path / "appendonly.aof").exists()
+    server = start(tmp_path)
+    assert server.run("GET", "k") == b"v" and not (tmp_path / "appendonly.aof").exists()
     assert "appendonly.aof" in list_aof_directory(tmp_path)
-    member.run("SET", "k", "w")
+    server.run("SET", "k", "w")
     assert start(tmp_path).run("GET", "k") == b"w"
 
 
-def test_an_rdb_file_begins_it(tmp_path: Path) -> None:
-    """Whoever adds `appendonly yes` to a server that had save points finds all data, where Redis starts without any."""
-    member = start(tmp_path, appendonly="no")
-    member.run("SET", "k", "v")
-    member.run("SAVE")
-    again = start(tmp_path)
-    again.run("SET", "l", "w")
-    assert dataset(start(tmp_path)) == dataset(again) != {}
+def test_rdb_file_becomes_the_base_when_there_is_no_aof(tmp_path: Path) -> None:
+    """Adding `appendonly yes` to a server with an RDB file keeps its data, whereas Redis starts empty."""
+    server = start(tmp_path, appendonly="no")
+    server.run("SET", "k", "v")
+    server.run("SAVE")
+    restarted = start(tmp_path)
+    restarted.run("SET", "l", "w")
+    assert dataset(start(tmp_path)) == dataset(restarted) != {}
 
 
 @pytest.mark.parametrize(
@@ -193,12 +193,12 @@ def test_an_rdb_file_begins_it(tmp_path: Path) -> None:
         (lambda data: data.replace(b"*3\r\n$3\r\nSET\r\n$1\r\nb", b"+3\r\n$3\r\nSET\r\n$1\r\nb"), "no request begins here"),
     ],
 )
-def test_what_is_damaged_is_named_and_left(change: object, says: str, tmp_path: Path) -> None:
-    member = start(tmp_path)
+def test_corrupt_aof_is_reported_and_left_unchanged(change: object, says: str, tmp_path: Path) -> None:
+    server = start(tmp_path)
     for key in "abc":
-        member.run("SET", key, "value")
-    folder = member.node.aof.directory
-    path = folder.file_path(folder.manifest.increments[-1])
+        server.run("SET", key, "value")
+    directory = server.node.aof.directory
+    path = directory.file_path(directory.manifest.increments[-1])
     data = path.read_bytes()
     at = data.index(b"*3\r\n$3\r\nSET\r\n$1\r\nb")
     damaged = change(data)  # type: ignore[operator]
@@ -210,35 +210,35 @@ def test_what_is_damaged_is_named_and_left(change: object, says: str, tmp_path: 
     assert path.read_bytes() == damaged
 
 
-def test_a_machine_that_stopped_may_leave_zeros(tmp_path: Path) -> None:
-    member = start(tmp_path)
-    member.run("SET", "k", "v")
-    folder = member.node.aof.directory
-    with folder.file_path(folder.manifest.increments[-1]).open("ab") as file:
+def test_trailing_zeros_after_a_power_loss_are_ignored(tmp_path: Path) -> None:
+    server = start(tmp_path)
+    server.run("SET", "k", "v")
+    directory = server.node.aof.directory
+    with directory.file_path(directory.manifest.increments[-1]).open("ab") as file:
         file.write(bytes(100_000))
-    assert dataset(start(tmp_path)) == dataset(member)
+    assert dataset(start(tmp_path)) == dataset(server)
 
 
-def test_while_the_disk_is_full_others_are_served(tmp_path: Path) -> None:
-    """Writes are refused, and what was not kept is not acknowledged; reads go on, and writes do when there is room."""
+def test_full_disk_refuses_writes_but_serves_reads(tmp_path: Path) -> None:
+    """An unwritten write is not acknowledged, and writes resume when there is space again."""
     answered: list[str] = []
     with FaultyDisk(tmp_path) as disk:
-        member = start(tmp_path)
-        tail = member.node.aof.writer
-        assert write(member, "SET", "k", 1)
+        server = start(tmp_path)
+        tail = server.node.aof.writer
+        assert write(server, "SET", "k", 1)
         disk.at, disk.kind, disk.persistent = len(disk.calls), "full", True
-        assert not write(member, "SET", "k", 2), "nobody is told that this is kept"
+        assert not write(server, "SET", "k", 2), "nobody is told that this is kept"
         tail.call_when_safe(lambda: answered.append("OK"))
-        other = member.node.new_client()
+        other = server.node.new_client()
         for _ in range(30):
-            assert member.error("SET", "k", 3) == "MISCONF Errors writing to the AOF file: No space left on device"
-            assert member.run("GET", "k", client=other) == b"2" and not tail.must_hold_client(other)
-            assert tail.is_holding_replies() and tail.must_hold_client(member.client)
-            tick(member)
+            assert server.error("SET", "k", 3) == "MISCONF Errors writing to the AOF file: No space left on device"
+            assert server.run("GET", "k", client=other) == b"2" and not tail.must_hold_client(other)
+            assert tail.is_holding_replies() and tail.must_hold_client(server.client)
+            tick(server)
         assert answered == []
         disk.heal()
         for _ in range(11):
-            tick(member)
+            tick(server)
         assert answered == ["OK"]
-        assert write(member, "SET", "k", 5)
-    assert dataset(start(tmp_path)) == dataset(member)
+        assert write(server, "SET", "k", 5)
+    assert dataset(start(tmp_path)) == dataset(server)

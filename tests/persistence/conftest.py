@@ -1,4 +1,4 @@
-"""Real servers, started once per run: the judges of what these bytes mean."""
+"""Real Redis and Valkey servers, started once per run, as the reference for the RDB format."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from tests.servers import ServerProcess, start
 
 
 def start_real(kind: str, directory: Path, *options: str) -> ServerProcess:
-    """A real server with its files in `directory`, which it loads first."""
+    """Start a real server that loads and keeps its files in `directory`."""
     return start(kind, directory, "--enable-debug-command", "yes", *options, in_place=True)
 
 
 @pytest.fixture(scope="session", params=["redis", "valkey"])
 def real(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
-    """Each kind of server in turn, empty at first and shared by all tests: use FLUSHALL."""
+    """Yield each kind of server in turn. It is shared by all tests, so use FLUSHALL."""
     with start_real(request.param, tmp_path_factory.mktemp(request.param)) as server:
         yield server

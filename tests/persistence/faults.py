@@ -1,16 +1,16 @@
-"""A disk that fails: every call that writes below one folder can be made to go wrong, in process, one after the other.
+"""In-process disk fault injection: fails each call that writes below one directory, one call per run.
 
-    for case in every_fault(tmp_path, scenario, Notes):     # runs scenario(disk, Notes()) for each call and kind of fault
-        for name, folder in case.left():                    # what a restart would find there
+    for case in every_fault(tmp_path, scenario, Progress):        # runs scenario(disk, Progress()) per call and fault
+        for name, directory in case.directories_after_restart():  # what a restart would find
             ...
 
-A scenario writes below `disk.folder` and notes what it was acknowledged. While it runs, `open` and the functions of `os`
-that change files are replaced; whatever lies outside of that folder is let be. Faults are errors (EIO, or ENOSPC in the
-middle of a write), writes that take less than they were given, and crashes. After a crash no call does anything any more:
-the process is dead, and what would run on in it (`finally`, other threads) leaves no trace.
+A scenario writes below `disk.directory` and records what was acknowledged. While it runs, `open` and the `os` functions
+that modify files are replaced; paths outside the directory are unaffected. The faults are errors (EIO, or ENOSPC in the
+middle of a write), short writes, and crashes. After a crash no call has any effect, so code that would not run in a
+dead process (`finally`, other threads) leaves no trace.
 
-A process that was killed leaves all that it wrote. A machine that loses power leaves what was forced to disk, and anything
-between nothing and all of the rest: both ends of that are tried, and names that outlive the bytes which they stand for.
+A killed process leaves everything that it wrote. A power loss leaves what was fsynced, and anything from none to all of
+the rest. Both extremes are tested, as well as directory entries that survive without their data.
 """
 
 from __future__ import annotations
@@ -37,33 +37,34 @@ _CHANGES = os.O_WRONLY | os.O_RDWR
 
 
 class Crash(BaseException):
-    """The process is no more."""
+    """The simulated process has crashed."""
 
 
 @dataclass
 class _DurableState:
-    """What is on the disk for certain. data: by inode. names: by folder, the inode that each name leads to."""
+    """What is certain to be on disk: file contents by inode, and each directory's names with their inodes."""
 
     data: dict[int, bytes] = field(default_factory=dict)
     names: dict[Path, dict[str, int]] = field(default_factory=dict)
 
 
 class FaultyDisk:
-    """The files below `folder`, within `with`. at: the number of the call that fails, from 0 on; kind: in which way.
+    """A context manager that intercepts writes below `directory`.
 
-    lasting: every later call of that name fails too, until `heal`.
+    Call number `at` (from 0) fails in the way that `kind` names. With `persistent`, later calls of the same name fail
+    too, until `heal`.
     """
 
-    def __init__(self, folder: Path, at: int = -1, kind: FaultKind = "error", *, persistent: bool = False) -> None:
-        self.directory = folder
+    def __init__(self, directory: Path, at: int = -1, kind: FaultKind = "error", *, persistent: bool = False) -> None:
+        self.directory = directory
         self.at, self.kind, self.persistent = at, kind, persistent
         self.calls: list[str] = []
-        """What was called, in order: the names of system calls."""
+        """The names of the system calls made, in order."""
         self.crashed = False
         self._broken = ""
         self._handles: set[int] = set()
         self._synced_files: list[IO[bytes]] = []
-        """Every file that was forced, open, so that no other one gets its inode."""
+        """Every fsynced file, kept open so that its inode is not reused."""
         self._durable = _DurableState()
         self._real = {name: getattr(os, name) for name in _CALLS}
         self._real_open = io.open
@@ -84,17 +85,19 @@ class FaultyDisk:
             file.close()
 
     def heal(self) -> None:
-        """The disk is well again."""
+        """Stop injecting faults."""
         self.at, self._broken = -1, ""
 
-    # Calls ----------------------------------------------------------------------------------------------------------
+    # Intercepted calls ------------------------------------------------------------------------------------------------
 
     def _is_watched(self, first: Any) -> bool:
+        """Return whether `first`, a path or file descriptor, is below the watched directory."""
         if isinstance(first, int):
             return first in self._handles
         return Path(os.fsdecode(first)).absolute().is_relative_to(self.directory)
 
     def _make_replacement(self, name: str) -> Callable[..., Any]:
+        """Return a wrapper of `os.<name>` that injects faults and tracks what is durable."""
         real = self._real[name]
 
         def called(first: Any, *more: Any, **options: Any) -> Any:
@@ -110,7 +113,7 @@ class FaultyDisk:
             size = self._inject_fault(name, len(data))
             if name == "write":
                 return self._after_write(real(first, data[:size]), len(data))
-            found = None if "sync" in name else real(first, *more, **options)  # `left` knows what was forced.
+            found = None if "sync" in name else real(first, *more, **options)  # Durability is only simulated.
             if name == "open":
                 self._handles.add(found)
             elif name in ("fsync", "fdatasync"):
@@ -121,7 +124,7 @@ class FaultyDisk:
         return called
 
     def _inject_fault(self, name: str, size: int = 0) -> int:
-        """One more call. How many bytes of a write are taken; what ends it in another way is raised."""
+        """Record a call, and raise its fault if one is due. Return how many of a write's `size` bytes to accept."""
         if self.crashed:
             raise Crash
         number = len(self.calls)
@@ -138,9 +141,9 @@ class FaultyDisk:
             raise OSError(errno.EIO, os.strerror(errno.EIO))
         return (size + 1) // 2 if self.kind == "short" else size // 2
 
-    def _after_write(self, done: int, asked: int) -> int:
-        """A write took `done` bytes of what was asked."""
-        if done < asked:
+    def _after_write(self, done: int, requested: int) -> int:
+        """Return `done`, the bytes that a write of `requested` bytes stored, or complete the fault of a partial write."""
+        if done < requested:
             if self.kind == "crash":
                 self._crash()
             if self.kind == "full":
@@ -152,7 +155,7 @@ class FaultyDisk:
         raise Crash
 
     def _open(self, file: Any, mode: str = "r", buffering: int = -1, *texts: Any, **options: Any) -> IO[Any]:
-        """`open`: what is written to our files goes through `_Raw`."""
+        """Replace `open`, so that writes to watched files go through `_FaultyRawFile`."""
         changes = any(letter in mode for letter in "wax+")
         ours = file in self._handles if isinstance(file, int) else self._is_watched(file)
         if not ours or not changes:
@@ -167,52 +170,55 @@ class FaultyDisk:
         return buffered if "b" in mode else io.TextIOWrapper(buffered, *texts, **options)
 
     def write(self, take: Callable[[memoryview], int], data: Any) -> int:
-        """A write of a file object."""
+        """Perform a file object's write of `data` through `take`, subject to faults."""
         view = memoryview(data).cast("B")
         return self._after_write(take(view[: self._inject_fault("write", len(view))]), len(view))
 
     def truncate(self) -> None:
-        """A file object is about to be cut."""
+        """Record a file object's truncation, subject to faults."""
         self._inject_fault("ftruncate")
 
-    # What lasts -----------------------------------------------------------------------------------------------------
+    # Durability -------------------------------------------------------------------------------------------------------
 
     def _find_paths(self, handle: int) -> list[Path]:
-        """Where an open file is: nowhere when it was removed."""
+        """Return the paths of an open file, which are none if it was deleted."""
         wanted = os.fstat(handle).st_ino
         return [path for path in [self.directory, *self.directory.rglob("*")] if path.lstat().st_ino == wanted]
 
     def _mark_durable(self, path: Path) -> None:
+        """Record the current contents of the file or directory at `path` as fsynced."""
         status = path.lstat()
         if stat.S_ISDIR(status.st_mode):
-            self._durable.names[path] = {one.name: one.lstat().st_ino for one in path.iterdir()}
+            self._durable.names[path] = {entry.name: entry.lstat().st_ino for entry in path.iterdir()}
         elif stat.S_ISREG(status.st_mode):
             if status.st_ino not in self._durable.data:
                 self._synced_files.append(self._real_open(path, "rb"))
             with self._real_open(path, "rb") as file:
                 self._durable.data[status.st_ino] = file.read()
 
-    def files_after_power_loss(self, names_last: bool) -> dict[Path, bytes]:
-        """The files after a loss of power, of whose bytes only what was forced is there. names_last: names are as they were
-        given last, and not as they were when their folder was forced."""
+    def files_after_power_loss(self, keep_latest_names: bool) -> dict[Path, bytes]:
+        """Return the files after a power loss, with only their fsynced bytes.
+
+        With `keep_latest_names`, directories have their latest entries instead of the fsynced ones.
+        """
         found: dict[Path, bytes] = {}
-        folders = [self.directory]
-        for folder in folders:
-            names = {one.name: one.lstat().st_ino for one in folder.iterdir()} if folder.exists() else {}
-            if not names_last or not folder.exists():
-                names = self._durable.names.get(folder, {})
+        directories = [self.directory]
+        for directory in directories:
+            names = {entry.name: entry.lstat().st_ino for entry in directory.iterdir()} if directory.exists() else {}
+            if not keep_latest_names or not directory.exists():
+                names = self._durable.names.get(directory, {})
             for name, inode in names.items():
                 if inode in self._durable.data:
-                    found[folder / name] = self._durable.data[inode]
-                elif folder / name in self._durable.names or (folder / name).is_dir():
-                    folders.append(folder / name)
+                    found[directory / name] = self._durable.data[inode]
+                elif directory / name in self._durable.names or (directory / name).is_dir():
+                    directories.append(directory / name)
                 else:
-                    found[folder / name] = b""
+                    found[directory / name] = b""
         return found
 
 
 class _FaultyRawFile(io.FileIO):
-    """A file that is written without a buffer, through the disk that may fail."""
+    """An unbuffered file whose writes go through a `FaultyDisk`."""
 
     def __init__(self, disk: FaultyDisk, file: Any, mode: str, closefd: bool) -> None:
         self._disk = disk
@@ -231,45 +237,49 @@ class _FaultyRawFile(io.FileIO):
 
 @dataclass
 class FaultCase:
-    """One run with one fault. notes: whatever the scenario noted before it ended."""
+    """One run with one fault. `notes` is what the scenario recorded before it ended."""
 
     disk: FaultyDisk
     notes: Any
     call: str
-    """Which call failed: its number, its name, and how."""
+    """The call that failed: its number, its name and the kind of fault."""
 
     def directories_after_restart(self) -> Iterator[tuple[str, Path]]:
-        """Folders as a restart would find them, each with a name for messages. After an error the process lives, and may be
-        killed or lose its power later: so these are looked at for every kind of fault."""
-        folder = self.disk.directory
-        for name, names_last in (("power lost", False), ("power lost, names kept", True)):
-            other = folder.with_name(f"{folder.name}-{'names' if names_last else 'power'}")
+        """Yield (description, directory) for each state that a restart could find.
+
+        A process that survives an error may still be killed or lose power later, so all states apply to every kind of
+        fault.
+        """
+        directory = self.disk.directory
+        for name, keep_latest_names in (("power lost", False), ("power lost, names kept", True)):
+            other = directory.with_name(f"{directory.name}-{'names' if keep_latest_names else 'power'}")
             other.mkdir()
-            for path, data in self.disk.files_after_power_loss(names_last).items():
-                place = other / path.relative_to(folder)
-                place.parent.mkdir(parents=True, exist_ok=True)
-                place.write_bytes(data)
+            for path, data in self.disk.files_after_power_loss(keep_latest_names).items():
+                root = other / path.relative_to(directory)
+                root.parent.mkdir(parents=True, exist_ok=True)
+                root.write_bytes(data)
             yield f"{self.call}, {name}", other
             shutil.rmtree(other)
-        yield f"{self.call}, killed", folder
+        yield f"{self.call}, killed", directory
 
 
 def every_fault(
-    place: Path,
+    root: Path,
     scenario: Callable[[FaultyDisk, Any], None],
     new_notes: Callable[[], Any],
     *,
     persistent: bool = False,
     before: Path | None = None,
 ) -> Iterator[FaultCase]:
-    """Run a scenario once for each call that it makes to its disk and each way in which that can fail.
+    """Run `scenario` once for each disk call that it makes and each way in which that call can fail.
 
-    scenario(disk, notes): works below `disk.folder`, and notes what it was told. A fault may end it with Crash, and with no
-    other exception. new_notes: makes the notes of one run. before: the folder is a copy of this one; else it is empty.
+    `scenario(disk, notes)` works below `disk.directory` and records acknowledgements in `notes`, which `new_notes`
+    creates for each run. A fault may end it with Crash, but with no other exception. The directory starts as a copy of
+    `before`, or empty.
     """
-    folder = place / "whole"
-    _prepare_directory(folder, before)
-    with FaultyDisk(folder) as disk:
+    directory = root / "whole"
+    _prepare_directory(directory, before)
+    with FaultyDisk(directory) as disk:
         scenario(disk, new_notes())
     calls = disk.calls
     assert calls, "the scenario writes nothing"
@@ -277,21 +287,22 @@ def every_fault(
         for kind in KINDS:
             if kind in _ONLY_WRITES and name != "write":
                 continue
-            folder = place / f"{number}-{kind}"
-            _prepare_directory(folder, before)
+            directory = root / f"{number}-{kind}"
+            _prepare_directory(directory, before)
             notes = new_notes()
-            with FaultyDisk(folder, number, kind, persistent=persistent) as disk:
+            with FaultyDisk(directory, number, kind, persistent=persistent) as disk:
                 try:
                     scenario(disk, notes)
                 except Crash:
                     assert disk.crashed
             assert disk.calls[number] == name, "the scenario does not do the same each time"
             yield FaultCase(disk, notes, f"call {number} ({name}): {kind}")
-            shutil.rmtree(folder)
+            shutil.rmtree(directory)
 
 
-def _prepare_directory(folder: Path, before: Path | None) -> None:
+def _prepare_directory(directory: Path, before: Path | None) -> None:
+    """Create `directory`, as a copy of `before` if that is given."""
     if before is None:
-        folder.mkdir()
+        directory.mkdir()
     else:
-        shutil.copytree(before, folder)
+        shutil.copytree(before, directory)

@@ -1,5 +1,5 @@
 # ruff: noqa: E501
-"""Probabilistic values as they were saved before RedisBloom's form was known here, with what they answer."""
+"""Probabilistic values in the legacy layout, which predates RedisBloom compatibility, with their expected replies."""
 
 from __future__ import annotations
 
@@ -86,4 +86,4 @@ LEGACY_PAYLOADS: dict[str, tuple[bytes, list[str]]] = {
         ],
     ),
 }
-"""By type: a payload of DUMP, and the replies to the requests of `test_probabilistic.ASKING`."""
+"""By type: a DUMP payload, and the replies to the queries in `test_probabilistic`."""

@@ -1,7 +1,7 @@
-"""Payloads of every type, to be damaged. They are the same in every run, so that a seed brings a damaged one back.
+"""DUMP payloads of every type, for fuzzing. They are identical in every run, so that a seed reproduces a failure.
 
-Big sets and hashes are written in order of hash, which is another one in each process: so a process of its own makes them,
-which is told what to hash with.
+Large sets and hashes are written in hash order, which differs between processes, so a subprocess with a fixed hash seed
+builds the payloads.
 """
 
 from __future__ import annotations
@@ -29,15 +29,15 @@ _MODULES = [
 
 
 def _dump_all_types(config: dict[str, str]) -> list[bytes]:
-    """Payloads of every type as a node with these settings writes them."""
+    """Return payloads of every type, as a node with the settings `config` writes them."""
     node = Harness(settings=config)
-    words = [b"a", b"12", b"-70000", b"x" * 30, b"y" * 100, b"", b"9223372036854775807", noise(70), b"z" * 5000]
+    elements = [b"a", b"12", b"-70000", b"x" * 30, b"y" * 100, b"", b"9223372036854775807", noise(70), b"z" * 5000]
     node.run("SET", "s1", "x" * 3000)
     node.run("SET", "s2", "12345")
     node.run("SET", "s3", noise(500))
     node.run("PFADD", "s4", *range(3000))
     for count in (1, 8, 200):
-        some = [words[at % len(words)] + (b"%d" % at if at >= len(words) else b"") for at in range(count)]
+        some = [elements[at % len(elements)] + (b"%d" % at if at >= len(elements) else b"") for at in range(count)]
         node.run("RPUSH", f"l{count}", *some)
         node.run("SADD", f"e{count}", *some)
         node.run("SADD", f"i{count}", *EDGE_INTS[:count])
@@ -50,7 +50,7 @@ def _dump_all_types(config: dict[str, str]) -> list[bytes]:
         node.run("XGROUP", "CREATE", f"x{count}", "h", "$")
         node.run("XREADGROUP", "GROUP", "g", "ann", "COUNT", 7, "STREAMS", f"x{count}", ">")
         node.run("XDEL", f"x{count}", "1-2", "2-1")
-    node.run("ARSET", "a1", 0, *words, "1.5", "-0.25")
+    node.run("ARSET", "a1", 0, *elements, "1.5", "-0.25")
     node.run("ARINSERT", "a2", "x", "7")
     for at, name in enumerate("abcdef"):
         node.run("VADD", "v1", "VALUES", 2, at, 1, name, "SETATTR", '{"a":1}')
@@ -70,7 +70,7 @@ def _dump_all_types(config: dict[str, str]) -> list[bytes]:
 
 
 def build_payloads() -> list[bytes]:
-    """All types in every encoding, those included that no server writes any more, without footers."""
+    """Return payloads without footers for every type and encoding, including those that no server writes any more."""
     large = {
         "hash-max-listpack-entries": "2", "zset-max-listpack-entries": "2", "set-max-intset-entries": "2",
         "set-max-listpack-entries": "2", "list-max-listpack-size": "3", "stream-node-max-entries": "5",
@@ -99,7 +99,7 @@ def _encode_long_string(data: bytes) -> bytes:
 
 @cache
 def payloads() -> list[bytes]:
-    """What `made` says in a process with known hashes."""
+    """Return the result of `build_payloads` from a subprocess with a fixed hash seed."""
     command, environment = [sys.executable, "-m", "tests.persistence.payloads"], {**os.environ, "PYTHONHASHSEED": "0"}
     done = subprocess.run(command, cwd=_ROOT, env=environment, stdout=subprocess.PIPE, check=True)
     found: list[bytes] = pickle.loads(done.stdout)

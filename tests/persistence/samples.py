@@ -22,19 +22,19 @@ NEARLY_INTS = [b"", b"-", b"-0", b"00", b"01", b"+1", b" 1", b"1 ", b"1_0", b"92
 
 
 def noise(length: int, seed: int = 1) -> bytes:
-    """Bytes that do not compress."""
+    """Return reproducible bytes that do not compress."""
     return random.Random(seed).randbytes(length)
 
 
 def texts() -> list[bytes]:
-    """Strings that are no canonical integers, around every length at which the form changes."""
+    """Return strings that are not canonical integers, around every length at which the encoding changes."""
     lengths = [1, 11, 12, 19, 20, 21, 22, 63, 64, 65, 127, 128, 4095, 4096, 16382, 16383, 16384, 70000]
     plain = [b"x" * n for n in lengths] + [noise(n, n) for n in lengths]
     return [text for text in plain if not text.isdigit()] + NEARLY_INTS
 
 
 def hashes() -> list[Hash]:
-    """Hashes on both sides of the listpack limits, with every form of listpack entry."""
+    """Return hashes on both sides of the listpack limits, with every form of listpack entry."""
     edge = {b"f%d" % i: b"%d" % v for i, v in enumerate(EDGE_INTS)}
     return [
         Hash({b"f": b"v"}),
@@ -51,13 +51,13 @@ def hashes() -> list[Hash]:
 
 
 def seal(body: bytes, version: int = 10) -> bytes:
-    """`body` (tag and value) as a DUMP payload with a right checksum."""
+    """Return `body` (tag and value) as a DUMP payload with a valid checksum."""
     data = body + version.to_bytes(2, "little")
     return data + crc64(data).to_bytes(8, "little")
 
 
 def ziplist(items: list[bytes]) -> bytes:
-    """A ziplist written by hand: strings in their three forms, integers in all of theirs."""
+    """Encode `items` as a ziplist, using all three string forms and every integer form."""
     body = b""
     previous = 0
     tail = 10
@@ -86,7 +86,7 @@ def _ziplist_entry(item: bytes) -> bytes:
 
 
 def zipmap(pairs: dict[bytes, bytes]) -> bytes:
-    """A zipmap written by hand, with three unused bytes after every second value."""
+    """Encode `pairs` as a zipmap, with three unused bytes after every second value."""
 
     def size(text: bytes) -> bytes:
         return bytes((len(text),)) if len(text) < 254 else b"\xfe" + struct.pack("<I", len(text))

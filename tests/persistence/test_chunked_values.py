@@ -1,4 +1,4 @@
-"""Big streams and documents in pieces: the bytes of a moment, however much is written before the value changes."""
+"""Large streams and JSON documents that are saved in chunks are a point-in-time copy, whenever they change."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def make_document() -> tuple[Harness, Any]:
 
 
 def load_single_value(data: bytes) -> Any:
-    """The one value in an RDB."""
+    """Return the only value in the RDB `data`."""
     reader = RdbReader()
     records = reader.feed(data)
     reader.close()
@@ -84,7 +84,7 @@ def small_pieces() -> Any:
 
 @pytest.mark.parametrize("what", CHANGES)
 @pytest.mark.parametrize("steps", [0, 1, 2, 5, 20, 10_000])
-def test_what_changes_in_the_middle_is_written_as_it_was(what: str, steps: int) -> None:
+def test_value_changed_midway_is_saved_as_it_was(what: str, steps: int) -> None:
     make, changes, read = CHANGES[what]
     node, value = make()
     before, expected = dump(value, OPTIONS), node.run(*read)
@@ -108,13 +108,13 @@ def test_what_changes_in_the_middle_is_written_as_it_was(what: str, steps: int) 
 
 
 @pytest.mark.parametrize("what", CHANGES)
-def test_a_payload_in_pieces_is_the_value(what: str) -> None:
-    """What MIGRATE sends; a document's text is not compressed there."""
+def test_chunked_dump_restores_the_same_value(what: str) -> None:
+    """This is what MIGRATE sends. It leaves a document's text uncompressed."""
     _, value = CHANGES[what][0]()
     assert dump(restore(b"".join(dump_chunks(value, OPTIONS))), OPTIONS) == dump(value, OPTIONS)
 
 
-def test_the_text_of_a_document_in_pieces_is_its_text() -> None:
+def test_json_text_chunks_join_to_the_full_text() -> None:
     _, value = make_document()
-    pieces = list(json_types.serialize_chunks(value.root))
-    assert b"".join(pieces) == json_types.serialize(value.root) and len(pieces) > 100
+    chunks = list(json_types.serialize_chunks(value.root))
+    assert b"".join(chunks) == json_types.serialize(value.root) and len(chunks) > 100

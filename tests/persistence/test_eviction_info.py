@@ -1,4 +1,4 @@
-"""When keys were used, or how often, is told in RDB files as by real servers, where a policy goes by it."""
+"""RDB files store LRU idle times or LFU frequencies as real servers do, if the eviction policy uses them."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ from tests.servers import start
 MINUTE_MS = 60_000
 
 
-def make_filled_node(policy: str, folder: Path) -> Harness:
-    """A node with a string, a big list and a key with a deadline, used one after the other."""
-    redis = Harness(settings={"maxmemory-policy": policy, "dir": str(folder), "save": ""})
+def make_filled_node(policy: str, directory: Path) -> Harness:
+    """Return a node with a string, a large list and a key with a TTL, accessed one after the other."""
+    redis = Harness(settings={"maxmemory-policy": policy, "dir": str(directory), "save": ""})
     redis.node.set_time(time.time_ns() // 1_000_000 - 10 * MINUTE_MS)
     redis.node.key_access.tick()
     redis.run("SET", "text", "x")
@@ -48,7 +48,7 @@ def test_idle_times_are_written_and_read(tmp_path: Path) -> None:
     assert [again.run("OBJECT", "IDLETIME", key) for key in ("text", "list", "due")] == [600, 600, 300]
 
 
-def test_without_such_a_policy_there_are_none(tmp_path: Path) -> None:
+def test_no_eviction_info_is_written_without_an_lru_or_lfu_policy(tmp_path: Path) -> None:
     redis = make_filled_node("noeviction", tmp_path)
     assert redis.run("SAVE") == "OK"
     assert all(record.idle_s is None and record.freq is None for record in read_key_records(tmp_path / "dump.rdb").values())
@@ -56,16 +56,16 @@ def test_without_such_a_policy_there_are_none(tmp_path: Path) -> None:
 
 @pytest.mark.real
 @pytest.mark.parametrize("policy", ["allkeys-lru", "allkeys-lfu"])
-def test_a_real_server_reads_ours_and_we_its(tmp_path: Path, policy: str) -> None:
-    ask = ("OBJECT", "IDLETIME" if policy.endswith("lru") else "FREQ")
+def test_eviction_info_round_trips_through_a_real_server(tmp_path: Path, policy: str) -> None:
+    command = ("OBJECT", "IDLETIME" if policy.endswith("lru") else "FREQ")
     redis = make_filled_node(policy, tmp_path)
-    ours = [redis.run(*ask, key) for key in ("text", "list", "due")]
+    ours = [redis.run(*command, key) for key in ("text", "list", "due")]
     redis.run("SAVE")
     options = ("--maxmemory-policy", policy, "--dbfilename", "dump.rdb")
     with start("valkey", tmp_path, *options, in_place=True) as real:
-        theirs = [real.client.execute_command(*ask, key) for key in ("text", "list", "due")]
+        theirs = [real.client.execute_command(*command, key) for key in ("text", "list", "due")]
         assert all(abs(one - other) <= 2 for one, other in zip(ours, theirs, strict=True)), (ours, theirs)
         real.client.execute_command("SAVE")
     with start("hashslot", tmp_path, *options, in_place=True) as again:
-        back = [again.client.execute_command(*ask, key) for key in ("text", "list", "due")]
+        back = [again.client.execute_command(*command, key) for key in ("text", "list", "due")]
         assert all(abs(one - other) <= 30 for one, other in zip(ours, back, strict=True)), (ours, back)

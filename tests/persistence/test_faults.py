@@ -1,4 +1,4 @@
-"""Each call that a snapshot or nodes.conf makes to the disk fails in every way: the next start has what was acknowledged."""
+"""Fail each disk call of an RDB save or a nodes.conf write in every way: a restart finds what was acknowledged."""
 
 from __future__ import annotations
 
@@ -19,77 +19,79 @@ from tests.persistence.test_rdb_files import info, saving_node, wait_for_save
 from tests.replication.world import World, load
 
 pytestmark = pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
-"""Of files that are dropped after a crash."""
+"""Files are left open after a simulated crash."""
 
 CONTENTS = [{b"k%d" % number: b"%d of %d" % (number, version) for number in range(3 + version)} for version in range(4)]
 
 
 @dataclass
 class SaveProgress:
-    """acknowledged: the newest version of CONTENTS that was said to be on disk, -1 for none; tried: the last one."""
+    """`acknowledged` is the newest version of CONTENTS reported as saved (-1 for none), and `tried` the
+    last one attempted.
+    """
 
     acknowledged: int = -1
     tried: int = -1
     refused: list[str] = field(default_factory=list)
 
 
-def load_dataset(folder: Path) -> dict[bytes, Any]:
-    """What a node that starts in this folder has."""
-    return {key: value for (_, key), (value, _) in load(folder / "dump.rdb").content().items()}
+def load_dataset(directory: Path) -> dict[bytes, Any]:
+    """Return the data of a node that starts in `directory`."""
+    return {key: value for (_, key), (value, _) in load(directory / "dump.rdb").content().items()}
 
 
-def save_versions(disk: FaultyDisk, notes: SaveProgress) -> None:
-    """SAVE and BGSAVE in turn, each of more data. What can not be saved is tried again when the disk is well."""
+def save_versions(disk: FaultyDisk, progress: SaveProgress) -> None:
+    """Alternate SAVE and BGSAVE with a growing dataset. A failed save is retried after the disk is healed."""
     world = World()
-    member = saving_node(world, disk.directory, "3600", "1")
+    server = saving_node(world, disk.directory, "3600", "1")
     for version, content in enumerate(CONTENTS):
         for key, value in content.items():
-            member.run("SET", key, value)
-        notes.tried = version
+            server.run("SET", key, value)
+        progress.tried = version
         for _ in range(2):
             if version % 2:
-                member.run("BGSAVE")
-                wait_for_save(world, member)
+                server.run("BGSAVE")
+                wait_for_save(world, server)
             else:
                 try:
-                    member.run("SAVE")
+                    server.run("SAVE")
                 except CommandError as error:
                     assert error.text == "ERR"
-            if info(member)["rdb_last_bgsave_status"] == "ok":
+            if info(server)["rdb_last_bgsave_status"] == "ok":
                 break
-            notes.refused.append(member.error("SET", "k0", "refused"))
+            progress.refused.append(server.error("SET", "k0", "refused"))
             disk.heal()
         else:
             raise AssertionError("the disk is well, and nothing is saved")
-        notes.acknowledged = version
-        assert member.run("SET", "k0", content[b"k0"]) == "OK"
+        progress.acknowledged = version
+        assert server.run("SET", "k0", content[b"k0"]) == "OK"
 
 
 def assert_snapshot_intact(case: FaultCase) -> None:
-    """Of a snapshot: the version that was acknowledged, or the one that was being written when the process ended."""
-    notes: SaveProgress = case.notes
-    for name, folder in case.directories_after_restart():
-        found = load_dataset(folder)
-        allowed = [CONTENTS[at] if at >= 0 else {} for at in {notes.acknowledged, notes.tried}]
-        assert found in allowed, f"{name}: {notes}, found {found}"
+    """Assert that the RDB file holds the acknowledged version, or the one being written when the process ended."""
+    progress: SaveProgress = case.notes
+    for name, directory in case.directories_after_restart():
+        found = load_dataset(directory)
+        allowed = [CONTENTS[version] if version >= 0 else {} for version in {progress.acknowledged, progress.tried}]
+        assert found in allowed, f"{name}: {progress}, found {found}"
 
 
-def test_snapshots(tmp_path: Path) -> None:
+def test_rdb_file_survives_a_fault_in_any_disk_call(tmp_path: Path) -> None:
     cases = 0
     for case in every_fault(tmp_path, save_versions, SaveProgress, persistent=True):
         cases += 1
         assert_snapshot_intact(case)
-        notes: SaveProgress = case.notes
+        progress: SaveProgress = case.notes
         if not case.disk.crashed:
-            assert notes.acknowledged == len(CONTENTS) - 1
-            assert all(text.startswith("MISCONF") for text in notes.refused)
-            assert bool(notes.refused) == (case.disk.kind != "short"), case.call
+            assert progress.acknowledged == len(CONTENTS) - 1
+            assert all(text.startswith("MISCONF") for text in progress.refused)
+            assert bool(progress.refused) == (case.disk.kind != "short"), case.call
             assert [path.name for path in case.disk.directory.iterdir()] == ["dump.rdb"], f"{case.call}: something is left"
     assert cases > 40
 
 
-def test_nodes_conf(tmp_path: Path) -> None:
-    """The first state, then one with another epoch. The caller goes on only when the file is there (`Bus.carry_out`)."""
+def test_nodes_conf_survives_a_fault_in_any_disk_call(tmp_path: Path) -> None:
+    """Saves one state, then one with a new epoch. The caller continues only once the file is written."""
     cluster = make_single_node_cluster()
     states = [cluster.saved_state()]
     cluster.operations.bump_epoch(START_MS)
@@ -97,68 +99,68 @@ def test_nodes_conf(tmp_path: Path) -> None:
     texts = [format_nodes_conf(state) for state in states]
     assert texts[0] != texts[1]
 
-    def save(disk: FaultyDisk, notes: SaveProgress) -> None:
+    def save(disk: FaultyDisk, progress: SaveProgress) -> None:
         for version, text in enumerate(texts):
-            notes.tried = version
+            progress.tried = version
             try:
                 write_atomically(disk.directory / "nodes.conf", text)
             except OSError:
                 return
-            notes.acknowledged = version
+            progress.acknowledged = version
 
     for case in every_fault(tmp_path, save, SaveProgress):
-        notes: SaveProgress = case.notes
-        for name, folder in case.directories_after_restart():
-            path = folder / "nodes.conf"
+        progress: SaveProgress = case.notes
+        for name, directory in case.directories_after_restart():
+            path = directory / "nodes.conf"
             found = path.read_bytes() if path.exists() else b""
-            allowed = [texts[at] if at >= 0 else b"" for at in {notes.acknowledged, notes.tried}]
-            assert found in allowed, f"{name}: {notes}, found {found!r}"
+            allowed = [texts[version] if version >= 0 else b"" for version in {progress.acknowledged, progress.tried}]
+            assert found in allowed, f"{name}: {progress}, found {found!r}"
             if found:
                 parse_nodes_conf(found)
 
 
-def test_the_disk_finds_what_is_written_carelessly(tmp_path: Path) -> None:
-    """Without forcing the file, or its name, something is lost: the harness has to see that."""
+def test_faulty_disk_detects_a_missing_fsync(tmp_path: Path) -> None:
+    """Data is lost if the file or its directory is not fsynced, and the harness must notice that."""
 
-    def careless(disk: FaultyDisk, notes: SaveProgress) -> None:
+    def careless(disk: FaultyDisk, progress: SaveProgress) -> None:
         path = disk.directory / "file"
         for version in range(2):
-            notes.tried = version
+            progress.tried = version
             with suppress(OSError):
                 (disk.directory / "new").write_bytes(b"version %d" % version)
                 (disk.directory / "new").replace(path)
-                notes.acknowledged = version
+                progress.acknowledged = version
 
     found = {
-        (name.split(", ", 1)[1], (folder / "file").read_bytes() if (folder / "file").exists() else None)
+        (name.split(", ", 1)[1], (directory / "file").read_bytes() if (directory / "file").exists() else None)
         for case in every_fault(tmp_path, careless, SaveProgress)
         if case.disk.crashed
-        for name, folder in case.directories_after_restart()
+        for name, directory in case.directories_after_restart()
     }
     assert ("power lost, names kept", b"") in found, "a name without its bytes"
     assert ("power lost", None) in found, "acknowledged, and gone"
     assert ("killed", b"version 0") in found
 
 
-def test_after_a_crash_nothing_is_written(tmp_path: Path) -> None:
-    folder = tmp_path / "disk"
-    folder.mkdir()
-    with FaultyDisk(folder, at=2, kind="crash") as disk:
-        file = (folder / "file").open("wb", buffering=0)
+def test_faulty_disk_writes_nothing_after_a_crash(tmp_path: Path) -> None:
+    directory = tmp_path / "disk"
+    directory.mkdir()
+    with FaultyDisk(directory, at=2, kind="crash") as disk:
+        file = (directory / "file").open("wb", buffering=0)
         file.write(b"one")
         with pytest.raises(Crash):
             file.write(b"four")
         with pytest.raises(Crash):
             file.write(b"more")
         with pytest.raises(Crash):
-            (folder / "file").unlink()
+            (directory / "file").unlink()
     file.close()
     assert disk.calls == ["open", "write", "write"]
-    assert (folder / "file").read_bytes() == b"onefo"
+    assert (directory / "file").read_bytes() == b"onefo"
 
 
-def test_what_a_thread_could_not_write_is_heard_of(tmp_path: Path) -> None:
-    """However much still waits for it."""
+def test_writer_thread_error_is_raised_to_the_caller(tmp_path: Path) -> None:
+    """This holds however much data is still queued."""
     file = SnapshotFile(tmp_path / "dump.rdb")
     file._file.close()
     file.write_in_background(b"data")

@@ -1,4 +1,4 @@
-"""Deadlines of hash fields in RDB: which version has them, who reads it, and that they come back from each."""
+"""Hash field expiry times in each RDB version, and Valkey's slot import records."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from hashslot.node.types.hash import FieldExpiries, Hash
 
 
 @pytest.mark.parametrize("fields", [1, 3, 5000])
-def test_deadlines_of_fields_in_each_version(fields: int) -> None:
-    """Whole and in pieces; versions before 12 have none."""
+def test_field_expiry_round_trips_in_versions_that_support_it(fields: int) -> None:
+    """Saved at once and in chunks. Versions before 12 drop the expiry times."""
     names = [b"field%d" % number for number in range(fields)]
-    value = Hash({name: b"value" * (at % 9) for at, name in enumerate(names)})
-    value.expiries = FieldExpiries({name: 4102444800000 + at for at, name in enumerate(names) if at % 2 == 0})
+    value = Hash({name: b"value" * (index % 9) for index, name in enumerate(names)})
+    value.expiries = FieldExpiries({name: 4102444800000 + index for index, name in enumerate(names) if index % 2 == 0})
     expected = dict(value.expiries.by_field)
     for version in (10, 11, 12, 80):
         writer = RdbWriter(SaveOptions(version=version))
@@ -38,14 +38,14 @@ def test_deadlines_of_fields_in_each_version(fields: int) -> None:
             assert found == (expected if version >= 12 else {})
 
 
-def test_slots_that_valkey_was_importing() -> None:
-    """Opcode 0xF3: a name of 40 characters, a count, and so many first and last slots; whole or byte by byte."""
+def test_valkey_slot_import_record_is_read() -> None:
+    """Opcode 0xF3: a 40-character name, a count, and that many slot ranges. Fed at once and byte by byte."""
     head, name = b"VALKEY080", b"n" * 40
     blob = head + b"\xf3" + encode_string(name, False) + encode_length(2)
     blob += b"".join(encode_length(slot) for slot in (0, 99, 16000, 16383)) + b"\xfe\x00\xff" + bytes(8)
     for size in (1, len(blob)):
         reader = RdbReader()
-        records = [record for at in range(0, len(blob), size) for record in reader.feed(blob[at : at + size])]
+        records = [record for index in range(0, len(blob), size) for record in reader.feed(blob[index : index + size])]
         reader.close()
         found = [one for one in records if isinstance(one, SlotImport)]
         assert found == [SlotImport(name.decode(), [(0, 99), (16000, 16383)])]
@@ -55,7 +55,7 @@ NAME = b"n" * 40
 
 
 @pytest.mark.parametrize("damage", [(b"n", 1, 0, 1), (NAME, 1, 5, 4), (NAME, 1, 0, 16384), (NAME, 16385, 0, 1)])
-def test_imports_that_cannot_be(damage: tuple[bytes, int, int, int]) -> None:
+def test_invalid_slot_import_record_is_rejected(damage: tuple[bytes, int, int, int]) -> None:
     name, *numbers = damage
     with pytest.raises(RdbError, match="import of slots"):
         RdbReader().feed(b"VALKEY080\xf3" + encode_string(name, False) + b"".join(map(encode_length, numbers)))

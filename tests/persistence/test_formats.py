@@ -18,7 +18,7 @@ from hashslot.node.persistence.primitives import RdbCursor, encode_int, encode_l
 from tests.persistence import samples
 
 
-def test_checksum_is_the_one_of_the_format() -> None:
+def test_crc64_matches_the_reference_value() -> None:
     assert crc64(b"123456789") == 0xE9C6D914C4B8D9CA
     assert crc64(b"6789", crc64(b"12345")) == 0xE9C6D914C4B8D9CA
 
@@ -35,14 +35,14 @@ def test_canonical_integers(value: int) -> None:
 
 
 @pytest.mark.parametrize("value", samples.EDGE_INTS)
-def test_integers_come_back(value: int) -> None:
+def test_integers_round_trip(value: int) -> None:
     assert RdbCursor(encode_int(value)).read_string_or_int() == value
     assert RdbCursor(encode_string(b"%d" % value, True)).read_string_or_int() == value
     assert RdbCursor(encode_string(b"%d" % value, True)).read_string() == b"%d" % value
 
 
 @pytest.mark.parametrize("compress", [True, False])
-def test_texts_come_back(compress: bool) -> None:
+def test_strings_round_trip(compress: bool) -> None:
     for text in samples.texts():
         cursor = RdbCursor(encode_string(text, compress))
         assert cursor.read_string() == text
@@ -50,7 +50,7 @@ def test_texts_come_back(compress: bool) -> None:
 
 
 @pytest.mark.parametrize("n", [0, 63, 64, 16383, 16384, (1 << 32) - 1, 1 << 32, (1 << 64) - 1])
-def test_lengths_come_back(n: int) -> None:
+def test_lengths_round_trip(n: int) -> None:
     encoded = encode_length(n)
     assert RdbCursor(encoded).read_length() == n
     for cut in range(len(encoded)):
@@ -65,7 +65,7 @@ def test_a_claim_of_2_to_the_60_bytes_is_refused(claim: bytes) -> None:
         RdbCursor(claim + bytes(20)).read_string()
 
 
-def test_lzf_bomb_is_refused_before_memory_is_taken() -> None:
+def test_lzf_bomb_is_refused_before_allocating() -> None:
     with pytest.raises(RdbError, match="cannot decompress"):
         RdbCursor(b"\xc3\x05" + encode_length(1 << 31) + bytes(5)).read_string()
 
@@ -106,13 +106,13 @@ entries = st.lists(st.one_of(st.binary(max_size=80), st.integers(-(1 << 63), (1 
 
 
 @given(entries)
-def test_listpacks_and_ziplists_come_back(items: list[bytes]) -> None:
+def test_listpacks_and_ziplists_round_trip(items: list[bytes]) -> None:
     assert listpack.decode(listpack.encode(items)) == items
     assert ziplist.decode(samples.ziplist(items)) == items
 
 
 @pytest.mark.parametrize("size", [63, 64, 125, 126, 127, 128, 253, 254, 4095, 4096, 16378, 16382, 16384, 70000, 2097151])
-def test_long_entries_come_back(size: int) -> None:
+def test_long_entries_round_trip(size: int) -> None:
     items = [b"a", samples.noise(size), b"b"]
     assert listpack.decode(listpack.encode(items)) == items
     assert ziplist.decode(samples.ziplist(items)) == items
@@ -134,7 +134,7 @@ def test_zipmaps() -> None:
 
 
 @given(st.sets(st.integers(-(1 << 63), (1 << 63) - 1)))
-def test_intsets_come_back(values: set[int]) -> None:
+def test_intsets_round_trip(values: set[int]) -> None:
     ordered = tuple(sorted(values))
     assert intset.decode(intset.encode(ordered)) == ordered
 
@@ -158,7 +158,7 @@ Decoder = Callable[[bytes], object]
     ],
     ids=["listpack", "ziplist", "zipmap", "intset"],
 )
-def test_damage_is_an_rdb_error_or_another_value(decode: Decoder, blob: bytes) -> None:
+def test_damaged_blob_raises_rdb_error_or_decodes(decode: Decoder, blob: bytes) -> None:
     refused = 0
     for cut in range(len(blob)):
         with pytest.raises(RdbError):

@@ -1,4 +1,4 @@
-"""Full syncs over a socket, without our replication code: their RDB stream into the reader, ours into their replica."""
+"""Full sync payloads over a socket, without our replication code: read a real server's, and send ours to a real replica."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ REPLID = "0123456789abcdef0123456789abcdef01234567"
 
 
 def sync_from(server: ServerProcess, handshake: bytes, chunk: int) -> tuple[list[RdbRecord], RdbReader, bytes]:
-    """Ask `server` for a full sync; the records, the reader, and the line that announced the payload."""
+    """Request a full sync from `server`. Return the records, the reader, and the payload's header line."""
     port = server.client.connection_pool.connection_kwargs["port"]
     with socket.create_connection(("127.0.0.1", port), timeout=10) as link:
         stream = link.makefile("rb")
         for step in handshake.splitlines(keepends=True):
             link.sendall(step)
             assert stream.readline() == b"+OK\r\n"
-        link.sendall(b"PSYNC ? -1\r\n")  # Refused while a reply is still under way, so only now.
+        link.sendall(b"PSYNC ? -1\r\n")  # PSYNC is refused while another reply is pending.
         assert stream.readline().startswith(b"+FULLRESYNC ")
         line = stream.readline()
         while line == b"\n":
@@ -41,9 +41,9 @@ def sync_from(server: ServerProcess, handshake: bytes, chunk: int) -> tuple[list
 
 @pytest.mark.parametrize("capability", [b"eof", b"psync2"])
 @pytest.mark.parametrize("announce", [b"", b"REPLCONF version 255.255.255\r\n"])
-def test_their_stream_is_read(real: ServerProcess, capability: bytes, announce: bytes) -> None:
+def test_full_sync_from_a_real_server_is_read(real: ServerProcess, capability: bytes, announce: bytes) -> None:
     if real.kind == "redis" and announce:
-        announce = b""  # Redis 7.0 does not know the option; its stream is the same.
+        announce = b""  # Redis 7.0 lacks the option, and sends the same payload.
     client = real.client
     client.flushall()
     client.config_set("repl-diskless-sync", "yes")
@@ -63,12 +63,12 @@ def test_their_stream_is_read(real: ServerProcess, capability: bytes, announce: 
         assert reader.leftover[:40] == line[5:]
         if real.kind == "valkey":
             assert records[0].version == (80 if announce else 11)
-    else:  # Written to disk first, in the server's own version whatever the replica said.
+    else:  # Saved to disk first, in the server's own version, whatever the replica announced.
         assert int(line[1:]) == reader.offset
 
 
 def serve(listener: socket.socket, seen: list[str | None]) -> None:
-    """Be a primary for one replica: answer its handshake, then send an RDB in the version it can read."""
+    """Act as the primary of one replica: answer its handshake, then send an RDB in a version that it reads."""
     link, _ = listener.accept()
     with link:
         link.settimeout(10)
@@ -93,16 +93,16 @@ def serve(listener: socket.socket, seen: list[str | None]) -> None:
         writer.write_key(b"h", Hash({b"f": b"1", b"g": b"long" * 30}))
         mark = b"e" * 40
         link.sendall(b"+FULLRESYNC " + REPLID.encode() + b" 0\r\n$EOF:" + mark + b"\r\n" + writer.finish() + mark)
-        stream.read(1)  # The first REPLCONF ACK: until then a replica may look for the mark at the end of what it reads.
+        stream.read(1)  # Wait for the first ACK: until then a replica may expect the mark at the end of a read.
         stream.readline()
         request = b"*3\r\n$3\r\nSET\r\n$4\r\ndone\r\n$1\r\n1\r\n"
         link.sendall(request)
         while (line := stream.readline()) and line.strip() != b"%d" % len(request):
-            continue  # Until it has acknowledged that, or its end.
+            continue  # Until the replica acknowledges that or disconnects.
 
 
 @pytest.mark.parametrize("name", ["redis", "valkey"])
-def test_our_stream_is_taken_by_their_replica(name: str, tmp_path: Path) -> None:
+def test_real_replica_loads_our_full_sync(name: str, tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         listener.settimeout(10)
         seen: list[str | None] = []

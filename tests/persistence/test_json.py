@@ -1,4 +1,4 @@
-"""JSON documents in DUMP and RDB files: a module's value, with the id that RedisJSON's have; damaged ones are refused."""
+"""JSON documents in DUMP payloads and RDB files: module values with RedisJSON's ID. Damaged ones are rejected."""
 
 from __future__ import annotations
 
@@ -37,8 +37,8 @@ def restore_document(payload: bytes) -> object:
     return value.root
 
 
-def test_the_id() -> None:
-    """Nine characters of six bits, and ten bits for the version: worked out by hand for the first and last."""
+def test_module_id_encodes_name_and_version() -> None:
+    """Nine 6-bit characters and a 10-bit version. The first and last characters are checked explicitly."""
     number = encode_module_id(TYPE_NAME, 3)
     assert number >> 58 == 17  # R
     assert number >> 10 & 63 == 11  # L
@@ -49,17 +49,17 @@ def test_the_id() -> None:
 
 @given(VALUES)
 @settings(max_examples=200, deadline=None)
-def test_there_and_back(value: object) -> None:
+def test_documents_round_trip(value: object) -> None:
     assert is_equal(restore_document(dump(Json(value))), value)
 
 
-def test_the_bytes() -> None:
+def test_payload_holds_the_compact_json_text() -> None:
     document = Json({"a": [1, 2.5, None], "b": "é"})
     assert dump(document)[10:-10] == b"\x05" + b"\x1b" + '{"a":[1,2.5,null],"b":"é"}'.encode() + b"\x00"
     assert dump(Json(5))[10:-10] == b"\x05\xc0\x05\x00"
 
 
-def test_an_older_version_has_an_index_behind_it() -> None:
+def test_version_2_with_index_fields_is_read() -> None:
     assert restore_document(module_payload(TYPE_NAME, 2, text_item(b"[1]"), b"\x02\x00", b"\x00")) == [1]
     index = text_item(b"index") + text_item(b"path")
     assert restore_document(module_payload(TYPE_NAME, 2, text_item(b"[1]"), b"\x02\x01", index, b"\x00")) == [1]
@@ -84,13 +84,13 @@ def test_an_older_version_has_an_index_behind_it() -> None:
         module_payload(TYPE_NAME, 3, b"\x05\xc3\x05\x80\xff\xff\xff\xff12345", b"\x00"),
     ],
 )
-def test_what_is_refused(payload: bytes) -> None:
+def test_invalid_payload_is_rejected(payload: bytes) -> None:
     with pytest.raises(PayloadError, match="Bad data format"):
         restore(payload)
 
 
 def test_damage_is_refused_or_harmless() -> None:
-    """Every byte changed and every cut: an error, or a document that can be written again."""
+    """Each changed byte or truncation gives an error, or a document that can be dumped again."""
     rng = random.Random(7)
     body = dump(Json({"list": [{"n": number, "s": "text " * 9} for number in range(20)]}))[:-10]
     for _ in range(3000):
@@ -105,7 +105,7 @@ def test_damage_is_refused_or_harmless() -> None:
         dump(value)
 
 
-def test_it_arrives_in_pieces() -> None:
+def test_truncated_document_asks_for_more_data() -> None:
     body = dump(Json({"a": "x" * 300}))[1:-10]
     load = LOADERS[7]
     assert load is not None
@@ -117,8 +117,8 @@ def test_it_arrives_in_pieces() -> None:
 
 
 @pytest.mark.real
-def test_a_real_server_knows_the_name_and_the_frame(tmp_path: Path) -> None:
-    """It has no such module, and says by name whose value it cannot load; its checker walks through the frame."""
+def test_real_server_parses_the_module_name_and_framing(tmp_path: Path) -> None:
+    """Redis lacks the module and names it in its error; its RDB checker can skip over the value."""
     payload = dump(Json({"a": [1, 2.5, None], "b": "é" * 100}))
     with start("redis", tmp_path, "--loglevel", "verbose") as real:
         with pytest.raises(redis.ResponseError, match="Bad data format"):

@@ -1,4 +1,4 @@
-"""Lists and sets as bytes: every encoding that ever was, damage under a right checksum, real servers both ways."""
+"""RDB encodings of lists and sets: every historical encoding, damage with a valid checksum, and real servers both ways."""
 
 from __future__ import annotations
 
@@ -27,15 +27,15 @@ LIMITS = Harness().node.config
 
 
 def make_list(elements: list[bytes]) -> List:
-    made = List()
-    made.push(elements, False, LIMITS)
-    return made
+    value = List()
+    value.push(elements, False, LIMITS)
+    return value
 
 
 def make_set(members: list[bytes]) -> Set:
-    made = Set.create_for(members[0], len(members), LIMITS)
-    made.update(members, LIMITS)
-    return made
+    value = Set.create_for(members[0], len(members), LIMITS)
+    value.update(members, LIMITS)
+    return value
 
 
 EDGES = [b"%d" % number for number in samples.EDGE_INTS]
@@ -68,7 +68,7 @@ def plain(value: Any) -> Any:
 
 @pytest.mark.parametrize("compress", [True, False])
 @pytest.mark.parametrize("version", [10, 11])
-def test_values_come_back(compress: bool, version: int) -> None:
+def test_values_round_trip(compress: bool, version: int) -> None:
     options = SaveOptions(compress=compress, version=version)
     for value in [*LISTS, *SETS]:
         restored: Any = restore(dump(value, options))
@@ -117,7 +117,7 @@ def test_every_encoding_is_read(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", [*OLD, *NEW])
-def test_every_encoding_means_the_same_to_them(real: ServerProcess, name: str) -> None:
+def test_real_servers_decode_every_encoding_alike(real: ServerProcess, name: str) -> None:
     body, expected = (OLD | NEW)[name]
     if real.kind == "redis" and name in NEW:
         pytest.skip("Redis 7.0 has no listpacks in sets")
@@ -161,14 +161,14 @@ def restored_encoding(body: bytes) -> str:
         b"\x14" + _listpack(b"5", b"5"),
     ],
 )
-def test_bad_data(body: bytes) -> None:
+def test_invalid_payload_is_rejected(body: bytes) -> None:
     with pytest.raises(PayloadError, match=BAD_DATA):
         restore(samples.seal(body))
 
 
 @pytest.mark.parametrize("name", [*OLD, *NEW])
-def test_damage_under_a_right_checksum(name: str) -> None:
-    """Whatever a damaged payload holds, it is refused or is a list or set like any other."""
+def test_damage_with_a_valid_checksum_is_rejected_or_harmless(name: str) -> None:
+    """A damaged payload is rejected, or yields a fully usable list or set."""
     body = (OLD | NEW)[name][0]
     bad = 0
     rng = random.Random(3)
@@ -190,7 +190,7 @@ def test_damage_under_a_right_checksum(name: str) -> None:
 
 
 def put(client: Any, key: bytes, value: Any) -> None:
-    """The same value there, made by commands."""
+    """Create `value` at `key` on a real server, using commands."""
     client.delete(key)
     if isinstance(value, List):
         client.rpush(key, *value.elements())
@@ -198,7 +198,7 @@ def put(client: Any, key: bytes, value: Any) -> None:
         client.sadd(key, *value.members())
 
 
-def test_dump_there_and_here(real: ServerProcess) -> None:
+def test_dump_and_restore_match_real_servers(real: ServerProcess) -> None:
     client = real.client
     client.config_set("rdbcompression", "no")
     plain_options = SaveOptions(compress=False)
@@ -228,11 +228,11 @@ def our_digest(value: Any) -> str:
 
 
 @pytest.mark.parametrize("step", [1, 777, 1 << 20])
-def test_a_file_that_arrives_in_pieces(step: int) -> None:
+def test_rdb_file_is_read_in_chunks_of_any_size(step: int) -> None:
     writer = RdbWriter(SaveOptions())
     writer.write_header(build_aux_fields("7.2.4", 1700000000, 1 << 20, False, (0, "0123456789" * 4, 1234)))
     writer.write_select(0)
-    values = [one for one in [*LISTS, *SETS] if step > 1 or len(one) < 200]
+    values = [value for value in [*LISTS, *SETS] if step > 1 or len(value) < 200]
     for number, value in enumerate(values):
         writer.write_key(b"%d" % number, value, None)
     data = writer.finish()
@@ -246,8 +246,8 @@ def test_a_file_that_arrives_in_pieces(step: int) -> None:
     assert [plain(record.value) for record in keys] == [plain(value) for value in values]
 
 
-def test_a_full_sync_has_them_as_they_were() -> None:
-    """A command changes each of them while the walk is under way; the walk has them as they were when it began."""
+def test_snapshot_keeps_lists_and_sets_as_they_were() -> None:
+    """A command changes each value during the snapshot, which still holds the values from its start."""
     from hashslot.node.persistence.snapshot import IncrementalSnapshot
 
     redis = Harness()
@@ -260,11 +260,11 @@ def test_a_full_sync_has_them_as_they_were() -> None:
             redis.run("SADD", name, *(f"m{at}" if number % 4 else at for at in range(number * 30 + 1)))
         value: Any = redis.node.databases[0].get_mapping(name)[name]
         expected[name] = plain(value)
-    walk = IncrementalSnapshot(redis.node.databases, SaveOptions())
+    snapshot = IncrementalSnapshot(redis.node.databases, SaveOptions())
     data = b""
     number = 59
-    while not walk.finished:
-        data += walk.step(1, 2000)
+    while not snapshot.finished:
+        data += snapshot.step(1, 2000)
         key = f"k{number % 60}"
         redis.run(*(("LPUSH", key, "late") if number % 2 else ("SADD", key, "late")))
         redis.run(*(("LREM", key, 0, 3) if number % 2 else ("SPOP", key)))

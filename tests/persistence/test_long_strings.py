@@ -1,4 +1,4 @@
-"""What a command does to a long string is no work of its length, not even while a snapshot writes it."""
+"""The cost of a command on a long string does not grow with its length, even while a snapshot is writing it."""
 
 from __future__ import annotations
 
@@ -21,16 +21,16 @@ SIZE = 8 << 20
 TEXT = bytes(range(256)) * (SIZE >> 8)
 
 
-def execute(client: ClientTransport, *words: bytes) -> bytes:
-    client.protocol.data_received(resp.encode_request(list(words)))
+def execute(client: ClientTransport, *args: bytes) -> bytes:
+    client.protocol.data_received(resp.encode_request(list(args)))
     return client.take()
 
 
-def peak_allocation(client: ClientTransport, words: list[bytes]) -> int:
-    """How many bytes of memory a request takes at most, but for tables of the native engine, where no long string is."""
+def peak_allocation(client: ClientTransport, args: list[bytes]) -> int:
+    """Return the peak Python memory that a request allocates. Native tables are not traced, but hold no long strings."""
     tracemalloc.start()
     try:
-        assert execute(client, *words)[:1] not in (b"", b"-")
+        assert execute(client, *args)[:1] not in (b"", b"-")
         return tracemalloc.get_traced_memory()[1]
     finally:
         tracemalloc.stop()
@@ -44,19 +44,20 @@ def peak_allocation(client: ClientTransport, words: list[bytes]) -> int:
         "EXPIRE k 100", "RENAME k l", "GETRANGE k 5 9", "STRLEN k",
     ],
 )  # fmt: skip
-def test_it_is_not_copied(request_text: str, begun: bool) -> None:
+def test_long_string_is_not_copied_during_a_snapshot(request_text: str, begun: bool) -> None:
     stage = SocketlessServer(None, 1_000)
     client, database = ClientTransport(stage), stage.node.databases[0]
     execute(client, b"SET", b"k", TEXT[:-1])
-    execute(client, b"APPEND", b"k", TEXT[-1:])  # This makes room for more. In plain Python the first change makes a copy.
-    walk = IncrementalSnapshot([database], SaveOptions(compress=False))
-    data = walk.step(1, 1)
+    # Reserves spare capacity. In the Python engine, the first change makes a copy.
+    execute(client, b"APPEND", b"k", TEXT[-1:])
+    snapshot = IncrementalSnapshot([database], SaveOptions(compress=False))
+    data = snapshot.step(1, 1)
     while begun and len(data) < 1000:
-        data += walk.step(1, 1)
+        data += snapshot.step(1, 1)
     assert peak_allocation(client, [word.encode() for word in request_text.split()]) < SIZE // 4
     slices = 0
-    while not walk.finished:
-        data += (piece := walk.step(100, 100_000))
+    while not snapshot.finished:
+        data += (piece := snapshot.step(100, 100_000))
         slices += 1
         assert len(piece) < 300_000
     reader = RdbReader()
@@ -65,7 +66,7 @@ def test_it_is_not_copied(request_text: str, begun: bool) -> None:
 
 
 @pytest.mark.skipif(not NATIVE, reason="in plain Python the process is measured")
-def test_it_counts_as_used_at_once() -> None:
+def test_long_string_counts_as_used_memory_at_once() -> None:
     stage = SocketlessServer(None, 1_000)
     client, memory = ClientTransport(stage), stage.node.memory
     before = memory.used
@@ -77,14 +78,14 @@ def test_it_counts_as_used_at_once() -> None:
     assert abs(heap_usage()[0] - live) < 10_000, "it is in no table"
 
 
-def test_it_is_compressed_in_slices() -> None:
+def test_long_string_is_compressed_in_slices() -> None:
     stage = SocketlessServer(None, 1_000)
     client, database = ClientTransport(stage), stage.node.databases[0]
     execute(client, b"SET", b"k", TEXT)
-    walk = IncrementalSnapshot([database], SaveOptions())
-    parts = [walk.step(256, 100_000)]
-    while not walk.finished:
-        parts.append(walk.step(256, 100_000))
+    snapshot = IncrementalSnapshot([database], SaveOptions())
+    parts = [snapshot.step(256, 100_000)]
+    while not snapshot.finished:
+        parts.append(snapshot.step(256, 100_000))
     assert sum(map(len, parts)) < SIZE // 10 and len(parts) > SIZE >> 18
     reader = RdbReader()
     assert [record.value for record in reader.feed(b"".join(parts)) if isinstance(record, KeyRecord)] == [TEXT]

@@ -1,4 +1,4 @@
-"""What the native engine writes into an RDB and reads out of it by itself is what the encodings in Python define."""
+"""The native engine's RDB encoder and decoder agree with the Python encodings."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ SCORES += ["4611686018427387904"]
 
 
 def requests() -> Iterator[list[object]]:
-    """Keys at the edges of every form."""
+    """Yield commands that create keys at the boundaries of every encoding."""
     for number, text in enumerate([*TEXTS, b"y" * 70_000, noise(20_000)]):
         yield ["SET", b"string:%d" % number, text]
         yield ["HSET", b"hash:%d" % number, "field", text, text, "value"]
@@ -61,21 +61,21 @@ def make_filled_node(**settings: str) -> Harness:
 
 
 def save_to_bytes(redis: Harness, options: SaveOptions) -> bytes:
-    walk = IncrementalSnapshot(redis.node.databases, options)
+    snapshot = IncrementalSnapshot(redis.node.databases, options)
     data = b""
-    while not walk.finished:
-        data += walk.step(100, 10_000)
+    while not snapshot.finished:
+        data += snapshot.step(100, 10_000)
     return data
 
 
 @pytest.mark.parametrize("version", [10, 11, 12, 80])
 @pytest.mark.parametrize("compress", [True, False])
-def test_what_is_written(version: int, compress: bool) -> None:
+def test_native_writer_matches_the_python_encodings(version: int, compress: bool) -> None:
     redis = make_filled_node()
     options = SaveOptions(version=version, compress=compress)
     data = save_to_bytes(redis, options)
     reader = RdbReader()
-    keys = [one.key for one in reader.feed(data) if isinstance(one, KeyRecord)]
+    keys = [record.key for record in reader.feed(data) if isinstance(record, KeyRecord)]
     reader.close()
     database = redis.node.databases[0]
     assert sorted(keys) == sorted(database.data.keys())
@@ -90,8 +90,8 @@ def test_what_is_written(version: int, compress: bool) -> None:
 
 
 @pytest.mark.parametrize("settings", [{}, {"set_max_listpack_entries": "2", "list_max_listpack_size": "3"}])
-def test_what_is_read(settings: dict[str, str]) -> None:
-    """By the native engine as far as it goes, and the rest in Python; beside all of it in Python."""
+def test_native_reader_matches_the_python_loaders(settings: dict[str, str]) -> None:
+    """Loads natively with Python as the fallback, and compares with loading everything in Python."""
     data = save_to_bytes(make_filled_node(), SaveOptions())
     both = []
     for native in (True, False):
@@ -106,13 +106,13 @@ def test_what_is_read(settings: dict[str, str]) -> None:
 
         if native:
             reader.bulk_loader = take
-        source = random.Random(1)
+        rng = random.Random(1)
         at = 0
         while at < len(data):
-            size = source.choice((10, 1000, 30_000))
-            for one in reader.feed(data[at : at + size]):
-                if isinstance(one, KeyRecord):
-                    database.store(one.key, one.value, one.expire_ms)
+            size = rng.choice((10, 1000, 30_000))
+            for record in reader.feed(data[at : at + size]):
+                if isinstance(record, KeyRecord):
+                    database.store(record.key, record.value, record.expire_ms)
             at += size
         reader.close()
         assert taken > 300 or not native
@@ -122,7 +122,7 @@ def test_what_is_read(settings: dict[str, str]) -> None:
     assert both[0] == both[1]
 
 
-def test_a_key_that_is_there_or_expired_is_left_to_python() -> None:
+def test_existing_or_expired_key_is_left_to_python() -> None:
     redis = Harness()
     redis.run("SET", "there", 1)
     keyspace = redis.node.databases[0].data
@@ -136,25 +136,25 @@ def test_a_key_that_is_there_or_expired_is_left_to_python() -> None:
 
 
 def test_damaged_bytes_break_nothing() -> None:
-    """They are refused, or make keys that can be used. HASHSLOT_FUZZ_ROUNDS: how many of them."""
+    """Damaged bytes are rejected or yield usable keys. HASHSLOT_FUZZ_ROUNDS sets the number of cases."""
     redis = make_filled_node()
     redis.run("DEL", *[key for key in redis.run("KEYS", "*") if len(redis.run("DUMP", key)) > 2000])  # type: ignore
     data = bytearray(save_to_bytes(redis, SaveOptions(compress=False)))
     data += save_to_bytes(redis, SaveOptions())[9:]
-    source = random.Random(FUZZ_SEED)
+    rng = random.Random(FUZZ_SEED)
     print(f"HASHSLOT_FUZZ_SEED={FUZZ_SEED}")
     for _ in range(int(os.environ.get("HASHSLOT_FUZZ_ROUNDS", "5"))):
         harness = Harness()
         keyspace = harness.node.databases[0].data
         damaged = bytearray(data)
         for _ in range(len(data) // 300):
-            damaged[source.randrange(len(data))] = source.choice((0, 1, 0x7F, 0x80, 0xC3, 0xFF, source.randrange(256)))
+            damaged[rng.randrange(len(data))] = rng.choice((0, 1, 0x7F, 0x80, 0xC3, 0xFF, rng.randrange(256)))
         at, text = 0, bytes(damaged)
         while at < len(text):
-            end = min(len(text), at + source.choice((20, 500, 100_000)))
+            end = min(len(text), at + rng.choice((20, 500, 100_000)))
             stopped, _ = load_rdb_keys(keyspace, text, at, end, None)
             assert at <= stopped <= end
-            at = stopped + source.randrange(1, 40)
+            at = stopped + rng.randrange(1, 40)
         for key in list(keyspace.keys()):
             harness.run("DUMP", key)
             harness.run("OBJECT", "ENCODING", key)

@@ -1,4 +1,4 @@
-"""DUMP payloads by themselves: they come back, and damage never gives another error than Redis's two."""
+"""DUMP payloads round-trip, and damage produces only Redis's two error messages."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.persistence import samples
 
 
 @pytest.mark.parametrize("compress", [True, False])
-def test_values_come_back(compress: bool) -> None:
+def test_values_round_trip(compress: bool) -> None:
     options = SaveOptions(compress=compress)
     for text in samples.texts():
         assert restore(dump(text, options)) == text
@@ -51,7 +51,7 @@ def test_version_is_the_lowest_that_reads_it() -> None:
     ("version", "fine"),
     [(1, True), (11, True), (12, True), (80, True), (17, True), (81, True), (18, False), (79, False), (82, False)],
 )
-def test_versions(version: int, fine: bool) -> None:
+def test_only_known_payload_versions_are_accepted(version: int, fine: bool) -> None:
     sealed = samples.seal(b"\x00\x05hello", version)
     if fine:
         assert restore(sealed) == b"hello"
@@ -91,7 +91,7 @@ def test_footer_is_checked() -> None:
         b"\x00\xc3\x05\x81\x10" + bytes(7) + bytes(5),
     ],
 )
-def test_bad_data(body: bytes) -> None:
+def test_invalid_payload_is_rejected(body: bytes) -> None:
     with pytest.raises(PayloadError, match=BAD_DATA):
         restore(samples.seal(body))
 
@@ -115,7 +115,7 @@ BODIES = {
 
 
 @pytest.mark.parametrize("name", BODIES)
-def test_damage_under_a_right_checksum(name: str) -> None:
+def test_damage_with_a_valid_checksum_is_rejected_or_harmless(name: str) -> None:
     body = BODIES[name][:-10]
     restore(samples.seal(body))
     for cut in range(1, len(body)):

@@ -1,4 +1,4 @@
-"""The reader and the writer by themselves: any split, any damage, any opcode."""
+"""`RdbReader` and `RdbWriter` in isolation: any chunking, any damage, any opcode."""
 
 from __future__ import annotations
 
@@ -31,12 +31,12 @@ from tests.seeds import FUZZ_SEED
 
 
 def plain(value: object) -> object:
-    """A value in a form that compares."""
+    """Return `value` in a comparable form."""
     return ("hash", value.as_mapping()) if isinstance(value, Hash) else value
 
 
 def content(records: list[RdbRecord]) -> list[object]:
-    """The records in a form that compares."""
+    """Return `records` in a comparable form."""
     return [(r.db, r.key, plain(r.value), r.expire_ms, r.idle_s, r.freq) if isinstance(r, KeyRecord) else r for r in records]
 
 
@@ -57,7 +57,7 @@ def read(data: bytes, step: int | None = None) -> list[RdbRecord]:
 
 
 def small_file() -> bytes:
-    """Every opcode and every type that is understood, in a few hundred bytes."""
+    """Return an RDB of a few hundred bytes with every supported opcode and type."""
     pairs = {b"a": b"1", b"bc": b"x" * 30, b"": b"-70000"}
     flat = [text for pair in pairs.items() for text in pair]
     writer = RdbWriter(SaveOptions(limits=EncodingLimits(hash_max_listpack_entries=2)))
@@ -82,7 +82,7 @@ def small_file() -> bytes:
     return writer.finish()
 
 
-def test_every_record() -> None:
+def test_every_record_type_is_read() -> None:
     records = read(small_file())
     assert records[0] == RdbHeader("REDIS", 11)
     assert records[1] == AuxField(b"redis-ver", b"7.2.4")
@@ -156,7 +156,7 @@ def test_every_changed_byte_is_an_error_or_a_value(fix_checksum: bool) -> None:
                 records = reader.feed(damaged)
                 reader.close()
                 accepted += 1
-                # Without a right checksum only an older version, or an end mark before zeros, is believed.
+                # Without a valid checksum, only an older version or an end opcode followed by zeros is accepted.
                 assert fix_checksum or records[-1] == EndOfFile(checksum_verified=False)
             except RdbError as error:
                 assert error.offset is not None
@@ -167,7 +167,7 @@ def test_every_changed_byte_is_an_error_or_a_value(fix_checksum: bool) -> None:
 
 
 def damage(data: bytes, rng: random.Random) -> bytes:
-    """`data` with some bytes changed, put in, taken out or repeated, lengths by preference."""
+    """Return `data` with some bytes changed, inserted, removed or repeated, favouring lengths."""
     out = bytearray(data)
     lies = [b"\x81" + rng.randbytes(8), b"\x80" + rng.randbytes(4), b"\xc3"]
     lies += [b"\xfe\xff\xff\xff\xff", b"\xf0\xff\xff\xff\x7f"]
@@ -188,8 +188,8 @@ def damage(data: bytes, rng: random.Random) -> bytes:
     return bytes(out)
 
 
-def test_random_damage_under_a_right_checksum() -> None:
-    """HASHSLOT_FUZZ_ROUNDS and HASHSLOT_FUZZ_SEED make it longer or repeat it."""
+def test_random_damage_with_a_valid_checksum_is_rejected_or_harmless() -> None:
+    """HASHSLOT_FUZZ_ROUNDS sets the number of cases, and HASHSLOT_FUZZ_SEED repeats a run."""
     print(f"HASHSLOT_FUZZ_SEED={FUZZ_SEED}")
     rng = random.Random(FUZZ_SEED)
     data = small_file()[:-9]
@@ -211,7 +211,7 @@ def test_random_damage_under_a_right_checksum() -> None:
         tracemalloc.stop()
 
 
-def test_a_file_without_checksum_is_taken_and_says_so() -> None:
+def test_file_without_checksum_is_accepted_as_unverified() -> None:
     data = small_file()[:-8] + bytes(8)
     assert read(data)[-1] == EndOfFile(checksum_verified=False)
     assert read(b"REDIS0003\xfe\x00\x00\x01a\x01b\xff")[-1] == EndOfFile(checksum_verified=False)
@@ -265,7 +265,7 @@ def test_hashes_with_wrong_fields(value: bytes) -> None:
         read(sealed(value))
 
 
-def test_empty_hashes_are_passed_over_with_their_expiry() -> None:
+def test_empty_hashes_are_skipped_with_their_expiry() -> None:
     reader = RdbReader()
     empty = b"\x10\x01k" + encode_string(listpack.encode([]), False)
     records = reader.feed(sealed(b"\xfc" + bytes(8) + empty + b"\x04\x01k\x00" + encode_key(b"k", 1, None)))
@@ -285,7 +285,7 @@ def test_empty_hashes_are_passed_over_with_their_expiry() -> None:
         b"\xfb\x81\x10" + bytes(7) + b"\x81\x10" + bytes(7),
     ],
 )
-def test_claims_take_no_memory(claim: bytes) -> None:
+def test_huge_declared_lengths_allocate_no_memory(claim: bytes) -> None:
     tracemalloc.start()
     try:
         reader = RdbReader()
@@ -298,7 +298,7 @@ def test_claims_take_no_memory(claim: bytes) -> None:
         tracemalloc.stop()
 
 
-def test_a_big_hash_is_read_once_and_its_bytes_are_let_go() -> None:
+def test_large_hash_is_parsed_once_without_buffering_its_bytes() -> None:
     fields = {b"field:%06d" % i: b"value:%06d" % i for i in range(30000)}
     data = sealed(encode_key(b"big", Hash(fields), None))
     reader = RdbReader()
@@ -311,7 +311,7 @@ def test_a_big_hash_is_read_once_and_its_bytes_are_let_go() -> None:
     assert held < 1100
 
 
-def test_a_big_string_is_put_together_once() -> None:
+def test_large_string_is_joined_once() -> None:
     text = samples.noise(8 << 20)
     data = sealed(encode_key(b"big", text, None))
     reader = RdbReader()
@@ -323,21 +323,21 @@ def test_a_big_string_is_put_together_once() -> None:
 
 
 @pytest.mark.parametrize("value", [*samples.hashes(), b"x" * 100, 5], ids=lambda v: type(v).__name__)
-def test_pieces_are_the_whole(value: object) -> None:
-    pieces = list(KeyChunks(b"key", value, 1893456000123))
-    assert b"".join(pieces) == encode_key(b"key", value, 1893456000123)
+def test_key_chunks_join_to_the_encoded_key(value: object) -> None:
+    chunks = list(KeyChunks(b"key", value, 1893456000123))
+    assert b"".join(chunks) == encode_key(b"key", value, 1893456000123)
     assert next(KeyChunks(b"key", value, None))[:1] != b"\xfc"
 
 
-def test_a_big_hash_comes_in_many_pieces() -> None:
+def test_large_hash_is_encoded_in_many_chunks() -> None:
     value = Hash({b"field:%06d" % i: b"value:%06d" % i for i in range(30000)})
-    pieces = list(KeyChunks(b"key", value, None))
-    assert len(pieces) > 10
-    assert max(map(len, pieces)) < 40000
-    assert b"".join(pieces) == encode_key(b"key", value, None)
+    chunks = list(KeyChunks(b"key", value, None))
+    assert len(chunks) > 10
+    assert max(map(len, chunks)) < 40000
+    assert b"".join(chunks) == encode_key(b"key", value, None)
 
 
-def test_slices_of_the_writer_are_one_file() -> None:
+def test_writer_slices_join_to_a_valid_file() -> None:
     writer = RdbWriter(SaveOptions(version=10, compress=False))
     writer.write_header()
     taken = [writer.take_output()]
@@ -359,12 +359,12 @@ def test_a_class_without_encoding_is_refused() -> None:
         encode_key(b"k", 1.5, None)
 
 
-def test_a_module_opcode_that_is_unknown() -> None:
+def test_unknown_module_opcode_is_rejected() -> None:
     with pytest.raises(RdbError, match="module opcode 9"):
         read(sealed(b"\xf7" + encode_length(77) + b"\x02\x01\x09"))
 
 
-def test_an_opcode_that_is_unknown() -> None:
+def test_unknown_opcode_is_rejected() -> None:
     with pytest.raises(RdbError, match="unknown: 240"):
         read(sealed(b"\xf0\x00"))
     with pytest.raises(RdbError, match="release candidate"):

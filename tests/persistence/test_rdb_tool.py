@@ -1,4 +1,4 @@
-"""`hashslot rdb`: files of every kind, whole and damaged, as a person or a program asks for them."""
+"""`hashslot rdb`: valid and damaged files of every kind, with text and JSON output."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ from tests.persistence.conftest import start_real
 from tests.persistence.test_native_keys import make_filled_node, save_to_bytes
 
 
-def run(*words: object, stdin: bytes | None = None) -> Result:
-    return CliRunner().invoke(main, ["rdb", *map(os.fspath, map(str, words))], input=stdin)
+def run(*args: object, stdin: bytes | None = None) -> Result:
+    return CliRunner().invoke(main, ["rdb", *map(os.fspath, map(str, args))], input=stdin)
 
 
 def sample() -> Harness:
@@ -49,7 +49,7 @@ def test_json_is_valid_whatever_keys_hold(tmp_path: Path) -> None:
     path.write_bytes(save_to_bytes(sample(), SaveOptions(version=12)))
     result = run("json", path)
     assert result.exit_code == 0, result.output
-    found: dict[Any, Any] = {str(one["key"]): one for one in json.loads(result.stdout_bytes)}
+    found: dict[Any, Any] = {str(entry["key"]): entry for entry in json.loads(result.stdout_bytes)}
     assert found["text"] == {"db": 0, "key": "text", "type": "string", "value": "caf\u00e9"}
     odd = found["{'base64': '//4='}"]
     assert odd["value"] == {"base64": "AIA="} and odd["expires_ms"] > 5000
@@ -65,7 +65,7 @@ def test_json_is_valid_whatever_keys_hold(tmp_path: Path) -> None:
     assert len(lines) == len(found) and [json.loads(line) for line in lines] == list(found.values())
 
 
-def test_everything_at_the_edges_is_json_too(tmp_path: Path) -> None:
+def test_values_at_encoding_boundaries_give_valid_json(tmp_path: Path) -> None:
     redis = make_filled_node()
     path = tmp_path / "dump.rdb"
     path.write_bytes(save_to_bytes(redis, SaveOptions()))
@@ -83,7 +83,7 @@ def test_info_names_types_and_the_biggest_keys(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("pack", [bytes, gzip.compress, bz2.compress, lzma.compress])
 def test_compressed_files_and_standard_input(pack: Any, tmp_path: Path) -> None:
-    """What a file is called says nothing, and its name may be any."""
+    """The format is detected from the contents, and the file may have any name."""
     data = pack(save_to_bytes(sample(), SaveOptions()))
     odd = tmp_path / "d\u00fcmp of\n[red]today .gz.rdb"
     odd.write_bytes(data)
@@ -94,22 +94,22 @@ def test_compressed_files_and_standard_input(pack: Any, tmp_path: Path) -> None:
         assert result.exit_code == 1 and "standard input" in result.output, result.output
 
 
-def test_every_damage_is_told_with_its_place(tmp_path: Path) -> None:
+def test_any_damage_is_reported_with_its_offset(tmp_path: Path) -> None:
     data = save_to_bytes(sample(), SaveOptions())
     path = tmp_path / "dump.rdb"
-    for at in range(0, len(data), 7):
-        damaged = data[:at] + bytes((data[at] ^ 0x55,)) + data[at + 1 :]
+    for offset in range(0, len(data), 7):
+        damaged = data[:offset] + bytes((data[offset] ^ 0x55,)) + data[offset + 1 :]
         path.write_bytes(damaged)
         result = run("check", path)
-        assert result.exit_code == 1 and f"{path} is damaged at byte " in result.stderr, (at, result.output)
+        assert result.exit_code == 1 and f"{path} is damaged at byte " in result.stderr, (offset, result.output)
         assert path.read_bytes() == damaged
-        path.write_bytes(data[:at])
+        path.write_bytes(data[:offset])
         result = run("json", path)
         assert result.exit_code == 1 and f"{path} is damaged at byte " in result.stderr
         json.loads(result.stdout_bytes)
 
 
-def test_what_is_no_rdb(tmp_path: Path) -> None:
+def test_input_that_is_not_rdb_is_rejected(tmp_path: Path) -> None:
     assert run("check", tmp_path / "missing").exit_code == 2
     assert "neither REDIS nor VALKEY" in run("check", "-", stdin=b"*2\r\n$6\r\nSELECT\r\n").stderr
     assert "zstd -dc" in run("check", "-", stdin=b"\x28\xb5\x2f\xfd...").stderr
@@ -130,7 +130,7 @@ def test_files_of_real_servers(kind: str, tmp_path: Path) -> None:
     files = list(tmp_path.rglob("dump.rdb"))
     result = run("json", files[0])
     assert result.exit_code == 0, result.output
-    found = {one["key"]: one["value"] for one in json.loads(result.stdout_bytes)}
+    found = {entry["key"]: entry["value"] for entry in json.loads(result.stdout_bytes)}
     assert found["text"] == "x" * 500 and sorted(found["hash"])[0] == ["f0", "0"]
     assert found["list"] == [str(number) for number in range(5000)] and len(found["set"]) == 101
     assert found["zset"][-1] == ["m199", 49.75] and found["stream"]["entries"][0][1] == [["f", "v"]]

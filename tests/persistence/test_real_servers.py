@@ -1,4 +1,4 @@
-"""Against redis-server and valkey-server: their bytes here, ours there, and files in both directions."""
+"""DUMP payloads and RDB files are exchanged with redis-server and valkey-server in both directions."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def put(client: Any, key: bytes, value: object) -> None:
 
 
 def get(client: Any, key: bytes) -> object:
-    """What the server holds, as we would hold it."""
+    """Return the value of `key` on a real server."""
     if client.type(key) == b"hash":
         return client.hgetall(key)
     return client.get(key)
@@ -50,12 +50,12 @@ def plain(value: object) -> object:
 
 
 def has_lzf(payload: bytes) -> bool:
-    """Whether a payload's bytes depend on which LZF compressor wrote them."""
+    """Return whether `payload` may contain LZF data, whose bytes depend on the compressor."""
     return b"\xc3" in payload[:-10]
 
 
 @pytest.mark.parametrize("compress", [True, False])
-def test_long_strings_written_in_pieces(real: ServerProcess, compress: bool) -> None:
+def test_real_servers_restore_chunked_long_strings(real: ServerProcess, compress: bool) -> None:
     real.client.flushall()
     random_text = random.Random(1).randbytes(300_000)
     for text in (b"some text " * 100_000, random_text * 3, b"x" * 200_000 + random_text + b"y" * 300_001):
@@ -66,7 +66,7 @@ def test_long_strings_written_in_pieces(real: ServerProcess, compress: bool) -> 
 
 
 @pytest.mark.parametrize("compress", ["yes", "no"])
-def test_dump_there_and_here(real: ServerProcess, compress: str) -> None:
+def test_dump_and_restore_match_real_servers(real: ServerProcess, compress: str) -> None:
     client = real.client
     client.flushall()
     client.config_set("rdbcompression", compress)
@@ -100,10 +100,10 @@ def test_dump_there_and_here(real: ServerProcess, compress: str) -> None:
     assert packed
 
 
-def test_lzf_bytes_are_theirs_too(real: ServerProcess) -> None:
-    """Not needed for RESTORE, but it makes payloads comparable: the library finds the same matches as the servers.
+def test_lzf_output_matches_real_servers(real: ServerProcess) -> None:
+    """RESTORE does not need this, but it makes payloads comparable: the library finds the same matches as the servers.
 
-    The two differ only in when they give up, in about one of fifty strings that barely compress.
+    The two differ only in when they give up, for about one in fifty strings that barely compress.
     """
     if not lzf.AVAILABLE:
         pytest.skip("pip install python-neo-lzf to run this test")
@@ -134,7 +134,7 @@ OLD = {
 
 
 @pytest.mark.parametrize("name", OLD)
-def test_old_encodings_mean_the_same(real: ServerProcess, name: str) -> None:
+def test_real_servers_decode_old_encodings_alike(real: ServerProcess, name: str) -> None:
     client = real.client
     client.flushall()
     payload = samples.seal(OLD[name], 6)
@@ -143,9 +143,9 @@ def test_old_encodings_mean_the_same(real: ServerProcess, name: str) -> None:
 
 
 def test_damaged_payloads_are_judged_alike(real: ServerProcess) -> None:
-    """What a real server refuses (checking in depth) we refuse; what we take means the same there.
+    """We reject what a real server rejects with deep sanitization, and what we accept has the same value there.
 
-    We refuse more: values that do not use up their payload, and listpacks whose inner lengths disagree.
+    We also reject values that do not fill their payload, and listpacks with inconsistent inner lengths.
     """
     client = real.client
     client.flushall()
@@ -171,13 +171,13 @@ def test_damaged_payloads_are_judged_alike(real: ServerProcess) -> None:
 def read(data: bytes, step: int) -> list[RdbRecord]:
     reader = RdbReader()
     records: list[RdbRecord] = []
-    for at in range(0, len(data), step):
-        records += reader.feed(data[at : at + step])
+    for start in range(0, len(data), step):
+        records += reader.feed(data[start : start + step])
     reader.close()
     return records
 
 
-def test_their_file_is_read(real: ServerProcess) -> None:
+def test_rdb_file_of_a_real_server_is_read(real: ServerProcess) -> None:
     client = real.client
     client.flushall()
     expected: dict[tuple[int, bytes], tuple[object, int | None]] = {}
@@ -206,7 +206,7 @@ def test_their_file_is_read(real: ServerProcess) -> None:
 
 @pytest.mark.parametrize("version", [10, 11])
 @pytest.mark.parametrize("name", ["redis", "valkey"])
-def test_our_file_is_loaded(name: str, version: int, tmp_path: Path) -> None:
+def test_real_server_loads_our_rdb_file(name: str, version: int, tmp_path: Path) -> None:
     if (name, version) == ("redis", 11):
         with pytest.raises(AssertionError, match="Can't handle RDB format version 11"):
             start_real(name, tmp_path, *_file(tmp_path, 11))

@@ -1,4 +1,4 @@
-"""What Redis 7.4's candidates, Redis 8.6 to 8.12 and Valkey 9.2 write, put together by hand from its description."""
+"""The formats of the Redis 7.4 release candidates, Redis 8.6 to 8.12 and Valkey 9.2, assembled from their descriptions."""
 
 from __future__ import annotations
 
@@ -38,9 +38,9 @@ def rdb(body: bytes, magic: bytes = b"REDIS0017") -> bytes:
 
 
 def values(data: bytes, step: int = 1 << 20, relaxed: bool = False) -> dict[bytes, object]:
-    """What a file holds, read in pieces of `step` bytes."""
+    """Return the keys and values of the RDB `data`, fed in chunks of `step` bytes."""
     reader = RdbReader(relaxed=relaxed)
-    records = [record for at in range(0, len(data), step) for record in reader.feed(data[at : at + step])]
+    records = [record for start in range(0, len(data), step) for record in reader.feed(data[start : start + step])]
     reader.close()
     return {record.key: record.value for record in records if isinstance(record, KeyRecord)}
 
@@ -64,7 +64,7 @@ HASHES = {
 
 @pytest.mark.parametrize("name", HASHES)
 @pytest.mark.parametrize("step", [1, 1 << 20])
-def test_hashes(name: str, step: int) -> None:
+def test_recent_hash_encodings_are_read(name: str, step: int) -> None:
     tag, body = HASHES[name]
     wanted = (BOTH, {b"a": MS} if tag < 24 else {})
     assert content(restore(samples.seal(bytes((tag,)) + body, 17))) == wanted
@@ -72,7 +72,7 @@ def test_hashes(name: str, step: int) -> None:
 
 
 @pytest.mark.parametrize("step", [1, 1 << 20])
-def test_hashes_whose_fields_are_named_once_in_the_file(step: int) -> None:
+def test_hashes_with_a_shared_template_are_read(step: int) -> None:
     body = b"\xf2\x05\x02" + text(b"a") + text(b"bc")
     body += b"\x1e" + text(b"one") + packed(b"5", b"1", b"2") + b"\x20" + text(b"two") + b"\x05" + b"\x01x" + b"\x01y"
     found = values(rdb(body), step)
@@ -95,18 +95,18 @@ def test_valkey_gives_the_same_tags_to_other_types() -> None:
 @pytest.mark.parametrize(
     ("tag", "name"), [(33, "a compressed bitmap"), (35, "a set whose members expire"), (99, "unknown: 99")]
 )
-def test_what_can_not_be_read_is_named_by_key_and_type(tag: int, name: str) -> None:
+def test_unsupported_value_error_names_key_and_type(tag: int, name: str) -> None:
     with pytest.raises(RdbError, match=f"the value of b'cart:7' can not be read: .*{name}"):
         values(rdb(bytes((tag,)) + text(b"cart:7") + b"\x00"))
 
 
-def test_what_redis_says_of_keys_is_passed_over() -> None:
-    facts = b"\xf3\x01abcd\x02\x07\x05\x02hi\x00"  # one module's, which calls itself abcd: a number and a string
-    assert values(rdb(b"\xf1" + facts + b"\x00\x01k\x01v"), 1) == {b"k": b"v"}
-    assert restore(samples.seal(facts + b"\x00\x01v", 13)) == b"v"
+def test_key_metadata_is_skipped() -> None:
+    metadata = b"\xf3\x01abcd\x02\x07\x05\x02hi\x00"  # Metadata of a module named abcd: a number and a string.
+    assert values(rdb(b"\xf1" + metadata + b"\x00\x01k\x01v"), 1) == {b"k": b"v"}
+    assert restore(samples.seal(metadata + b"\x00\x01v", 13)) == b"v"
 
 
-def test_versions_that_are_newer_still() -> None:
+def test_unknown_rdb_version_needs_the_relaxed_check() -> None:
     newer = rdb(b"\x00\x01k\x01v", b"REDIS0025")
     with pytest.raises(RdbError, match=r"Can't handle RDB format version 25 \(with rdb-version-check relaxed"):
         values(newer)
@@ -120,19 +120,19 @@ def test_versions_that_are_newer_still() -> None:
 # Streams --------------------------------------------------------------------------------------------------------------
 
 
-def stream(tag: int, given_back: bytes = b"") -> bytes:
-    """Two entries, both read by a consumer of a group. given_back: what type 27 has behind the consumers."""
+def stream(tag: int, released: bytes = b"") -> bytes:
+    """Return a stream whose two entries a consumer has read. `released` is what type 27 stores after the consumers."""
     redis = Harness()
     for number in ("1-0", "2-0"):
         redis.run("XADD", "s", number, "f", "v")
-    head = redis.run("DUMP", "s")[1:-11]  # without the count of groups
+    head = redis.run("DUMP", "s")[1:-11]  # Without the group count.
     one, two = (number.to_bytes(8, "big") + bytes(8) for number in (1, 2))
     times = MS.to_bytes(8, "little")
     group = text(b"g") + b"\x02\x00\x02" + b"\x02" + one + times + b"\x03" + two + times + b"\x01"
-    owned = b"\x01" + two if given_back else b"\x02" + one + two
+    owned = b"\x01" + two if released else b"\x02" + one + two
     consumer = b"\x01" + text(b"c") + times + times + owned
     producers = b"\x0a\x14\x01" + text(b"p") + b"\x01" + text(b"i") + b"\x01\x00" + b"\x05\x06"
-    return bytes((tag,)) + head + b"\x01" + group + consumer + given_back + producers
+    return bytes((tag,)) + head + b"\x01" + group + consumer + released + producers
 
 
 @pytest.mark.parametrize("step", [1, 1 << 20])
@@ -143,23 +143,23 @@ def test_streams_with_producers(step: int) -> None:
     assert list(found.groups[b"g"].consumers[b"c"].pending.iter_ids_from(0)) == [1 << 64, 2 << 64]
 
 
-def test_an_entry_that_was_given_back_is_nobodys() -> None:
+def test_released_entry_is_pending_without_a_consumer() -> None:
     found = restore(samples.seal(stream(27, b"\x01" + (1).to_bytes(8, "big") + bytes(8)), 14))
-    for again in (found, restore(dump(found)), restore(dump(found, SaveOptions(version=RDB_VERSION_OLDEST_WRITTEN)))):
-        assert isinstance(again, Stream)
-        group = again.groups[b"g"]
+    for restored in (found, restore(dump(found)), restore(dump(found, SaveOptions(version=RDB_VERSION_OLDEST_WRITTEN)))):
+        assert isinstance(restored, Stream)
+        group = restored.groups[b"g"]
         assert group.consumers.keys() == {b"c"} and group.list_nacked_ids() == [1 << 64]
         assert (group.pending.entries[1 << 64].reported_ms, group.pending.entries[1 << 64].count) == (0, 3)
         assert list(group.consumers[b"c"].pending.iter_ids_from(0)) == [2 << 64]
 
 
-def test_producers_are_kept_where_the_reader_knows_them() -> None:
+def test_producers_are_kept_if_the_rdb_version_supports_them() -> None:
     found = restore(samples.seal(stream(26), 13))
-    for again in (found, restore(dump(found))):
-        assert isinstance(again, Stream) and again.producers is not None
-        kept = again.producers
-        assert (kept.duration_s, kept.messages_max, kept.added, kept.duplicates) == (10, 20, 5, 6)
-        assert kept.by_name == {b"p": {b"i": 1 << 64}}
+    for restored in (found, restore(dump(found))):
+        assert isinstance(restored, Stream) and restored.producers is not None
+        producers = restored.producers
+        assert (producers.duration_s, producers.messages_max, producers.added, producers.duplicates) == (10, 20, 5, 6)
+        assert producers.by_name == {b"p": {b"i": 1 << 64}}
     older = dump(found, SaveOptions(legacy_values=False))
     assert older[0] < 26 and restore(older).producers is None  # type: ignore[attr-defined]
 
@@ -199,7 +199,7 @@ def test_documents_that_share_strings() -> None:
         shared(2, 2, b"\x82\xc6\x68new ones\xc7\x00"),
     ]
     written = [document(one, 5) for one in documents]
-    body = b"".join(value[:1] + text(b"%d" % at) + value[1:] for at, value in enumerate(written))
+    body = b"".join(value[:1] + text(b"%d" % start) + value[1:] for start, value in enumerate(written))
     found = [content(value) for value in values(rdb(body), 1).values()]
     assert found == [["abcdefgh"] * 2, {"abcdefgh": "something"}, ["of itself"] * 2, ["new ones"] * 2]
     with pytest.raises(PayloadError, match="Bad data format"):

@@ -1,11 +1,12 @@
-"""RESTORE of damaged payloads whose checksum is right: an error reply or a usable value, never more memory or a crash.
+"""Fuzz RESTORE with damaged payloads that have valid checksums.
 
-HASHSLOT_FUZZ_SECONDS says for how long (40 unless set, shared by both tests), HASHSLOT_FUZZ_SEED what is drawn:
+The result must be an error reply or a usable value, never a crash or unbounded memory use. HASHSLOT_FUZZ_SECONDS sets
+the duration (40 by default, shared by both tests), and HASHSLOT_FUZZ_SEED the seed:
 
     HASHSLOT_FUZZ_SECONDS=3600 python -m pytest tests/persistence/test_restore_fuzz.py --timeout 0
 
-In process each case is followed by reads and writes of what was restored; a failure names the payload. Then the same
-payloads go to a node that runs, whose memory is watched.
+In process, each restored value is then read and written, and a failure prints the payload. The payloads are also sent
+to a running node, whose memory is monitored.
 """
 
 from __future__ import annotations
@@ -29,9 +30,9 @@ from tests.servers import start
 SECONDS = float(os.environ.get("HASHSLOT_FUZZ_SECONDS", "40"))
 SEED = int(os.environ.get("HASHSLOT_FUZZ_SEED") or random.SystemRandom().randrange(1 << 32))
 CASE_SECONDS_MAX = 5.0
-"""Far more than any damaged payload of a few kilobytes should take on a machine that does other things too."""
+"""Far longer than a damaged payload of a few kilobytes should take, even on a busy machine."""
 GROWTH_BYTES_MAX = 300 * 1024 * 1024
-"""Of the node's peak: a payload may rightly unpack to its own size many times over, but not to gigabytes."""
+"""The limit on the growth of the node's peak memory. A payload may expand many times over, but not to gigabytes."""
 REFUSALS = (b"ERR Bad data format", b"ERR DUMP payload version or checksum are wrong")
 
 USES: dict[str, list[list[object]]] = {
@@ -90,13 +91,13 @@ _LENGTHS = [
     b"\x81\x7f" + b"\xff" * 7, b"\xc0\x05", b"\xc2\xff\xff\xff\x7f", b"\xc3\x05\x80\x20\x00\x00\x00", b"\xc4", b"\xff",
     b"\xc3\x04\x80\x1f\xff\xff\xff\x00a\xe0\xff\x00",
 ]  # fmt: skip
-"""Lengths as RDB writes them: small, at the edges, absurd, and compressed strings that claim to become huge."""
+"""Encoded RDB lengths: small, at boundaries, absurd, and compressed strings that claim a huge size."""
 
 _NUMBERS = [0, 1, 127, 128, 255, 0xFFFF, 0x7FFFFFFF, 0xFFFFFFFF]
 
 
 def make_damaged_payload(rng: random.Random, bodies: list[bytes]) -> bytes:
-    """One payload of `bodies`, damaged in one or a few places, or made up; sealed."""
+    """Return one of `bodies` with a few mutations, or occasionally random bytes, with a valid footer."""
     if rng.random() < 0.02:
         return seal(rng.randbytes(rng.randrange(1, 60)))
     body = bytearray(rng.choice(bodies))
@@ -130,17 +131,17 @@ def make_damaged_payload(rng: random.Random, bodies: list[bytes]) -> bytes:
 
 
 def requests_for_type(kind: str) -> list[list[object]]:
-    """Requests that read and change a value of this type under the key k."""
+    """Return requests that read and modify a value of type `kind` at the key k."""
     return USES.get(kind, []) + _AFTER
 
 
 def make_restore_request(rng: random.Random, bodies: list[bytes]) -> list[object]:
-    """A RESTORE of one of these payloads, damaged."""
+    """Return a RESTORE request with a damaged copy of one of `bodies`."""
     options: list[object] = rng.choice(([], [], ["IDLETIME", 5], ["FREQ", 7]))
     return ["RESTORE", "k", rng.choice((0, 0, 100000)), make_damaged_payload(rng, bodies), "REPLACE", *options]
 
 
-def test_in_process() -> None:
+def test_damaged_payloads_are_rejected_or_usable() -> None:
     bodies = payloads()
     node = Harness()
     seen: Counter[str] = Counter()
@@ -160,7 +161,7 @@ def test_in_process() -> None:
 
 
 def _run_case(node: Harness, request: list[object]) -> str:
-    """What came of it: "refused" or the type that was restored and then used."""
+    """Run one RESTORE and use its value. Return "refused", or the type that was restored."""
     reply = node.wire(*request)
     if reply != b"+OK\r\n":
         assert reply[1:].startswith(REFUSALS), reply
@@ -174,7 +175,7 @@ def _run_case(node: Harness, request: list[object]) -> str:
 
 
 @pytest.mark.real
-def test_a_node_that_runs(tmp_path: Path) -> None:
+def test_running_node_survives_damaged_payloads_with_bounded_memory(tmp_path: Path) -> None:
     bodies = payloads()
     rng = random.Random(f"{SEED} node")
     cases = 0
@@ -185,7 +186,7 @@ def test_a_node_that_runs(tmp_path: Path) -> None:
         while time.monotonic() < deadline:
             sent = [make_restore_request(rng, bodies) for _ in range(20)]
             uses = [use for restore in sent for use in (restore, *requests_for_type(rng.choice(list(USES))))]
-            wire.socket.sendall(b"".join(resp.encode_request([_bytes(word) for word in use]) for use in uses))
+            wire.socket.sendall(b"".join(resp.encode_request([_bytes(arg) for arg in use]) for use in uses))
             for use in uses:
                 reply = wire.read()
                 assert b"internal error" not in repr(reply).encode(), f"HASHSLOT_FUZZ_SEED={SEED}: {use}: {reply}"
@@ -199,12 +200,12 @@ def test_a_node_that_runs(tmp_path: Path) -> None:
     assert grown < GROWTH_BYTES_MAX, f"HASHSLOT_FUZZ_SEED={SEED}: the node's peak has grown by {grown >> 20} MiB"
 
 
-def _bytes(word: object) -> bytes:
-    return word if isinstance(word, bytes) else str(word).encode()
+def _bytes(arg: object) -> bytes:
+    return arg if isinstance(arg, bytes) else str(arg).encode()
 
 
 def _peak_bytes(pid: int) -> int:
-    """The most memory that a process ever held, as Linux tells; elsewhere what it holds now."""
+    """Return the peak memory of a process on Linux, and its current memory elsewhere."""
     status = Path(f"/proc/{pid}/status")
     if not status.exists():
         import psutil

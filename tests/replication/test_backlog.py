@@ -1,4 +1,4 @@
-"""The backlog gives exactly the bytes of the stream, whatever its size and however they came."""
+"""The backlog returns exactly the bytes of the stream, for any capacity and any chunking."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from hashslot.node.replication.backlog import Backlog
     chunks=st.lists(st.binary(min_size=0, max_size=60), max_size=30),
     sizes=st.lists(st.integers(1, 60), max_size=4),
 )
-def test_what_is_held_is_the_streams_end(size: int, start: int, chunks: list[bytes], sizes: list[int]) -> None:
+def test_backlog_holds_the_end_of_the_stream(size: int, start: int, chunks: list[bytes], sizes: list[int]) -> None:
     backlog = Backlog(size, start)
     stream = b""
     for number, chunk in enumerate(chunks):
@@ -42,7 +42,7 @@ def test_a_full_ring_holds_its_size() -> None:
     assert backlog.read_from(backlog.first_offset) == b"6097098099"
 
 
-def test_bytes_that_are_gone_are_refused() -> None:
+def test_reading_overwritten_bytes_raises() -> None:
     backlog = Backlog(4, 0)
     backlog.append(b"abcdef")
     with pytest.raises(ValueError, match="not in the backlog"):

@@ -1,9 +1,9 @@
-"""Links cut anywhere, any number of times: nothing is lost, nothing applied twice, and no full sync that was not due.
+"""Links break anywhere, any number of times: nothing is lost or applied twice, and no full sync happens needlessly.
 
-What is due is not taken from the code under test: a shadow keeps every byte of every node's stream, and a partial resync
-is due exactly when the replica's stream is the beginning of its primary's, the backlog still has the rest, and the
-replica has missed no more than one change of the history's id (the protocol knows two ids: the present one and the last,
-good up to where the primary was when it heard of the change).
+The expected outcome does not come from the code under test. A model keeps every byte of each node's stream, and expects
+a partial resync exactly when the replica's stream is a prefix of its primary's, the backlog still has the rest, and the
+replica has missed at most one change of the replication ID. (The protocol keeps two IDs: the current one, and the
+previous one, which is valid up to the primary's offset when it learned of the change.)
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from tests.replication.world import World, WorldNode, follow
 
 @dataclass
 class SavedStream:
-    """What a node's file holds: its stream, where that begins, where the history's id last changed, which id that was."""
+    """The model's view of a node's RDB file: the stream, its start offset, and the offset and ID of the last ID change."""
 
     stream: list[tuple[int, int]]
     base: int
@@ -37,40 +37,43 @@ class SavedStream:
 
 
 class StreamModel:
-    """What each node's stream was, byte by byte, kept beside the code under test."""
+    """An independent, byte-by-byte record of each node's replication stream."""
 
     def __init__(self, world: World) -> None:
         self.world = world
         self.streams: dict[int, list[tuple[int, int]]] = {}
-        """By port: each byte, and which write of which primary it comes from. (Two primaries may both have sent PING.)"""
+        """By port: each byte, and which primary's write it came from. (Two primaries may both have sent PING.)"""
         self.written: dict[tuple[str, int], tuple[int, int]] = {}
-        """What primaries have written, by history and place."""
+        """The bytes that primaries have written, by replication ID and offset."""
         self.parents: dict[str, str] = {}
-        """From which history one grew by a promotion."""
+        """The replication ID from which each ID was derived by a promotion."""
         self.writes = 0
         self.bases: dict[int, int] = {}
-        """The offset at which that stream begins."""
+        """The offset at which each node's recorded stream begins."""
         self.turned: dict[int, int] = {}
-        """Where each node was when its history's id last changed."""
+        """Each node's offset when its replication ID last changed."""
         self.wrong: list[str] = []
         self.partial = self.full = 0
 
     def member(self, replication: Replication) -> WorldNode:
-        return next(one for one in self.world.members.values() if one.node.replication is replication)
+        return next(candidate for candidate in self.world.members.values() if candidate.node.replication is replication)
 
-    def byte_at(self, history: str, place: int) -> tuple[int, int]:
-        """The byte of a history at a place: a history that began with a promotion is the older one up to there."""
-        while (history, place) not in self.written:
+    def byte_at(self, history: str, position: int) -> tuple[int, int]:
+        """Return the byte at `position` of `history`.
+
+        A history that began with a promotion shares its parent's earlier bytes.
+        """
+        while (history, position) not in self.written:
             history = self.parents[history]
-        return self.written[history, place]
+        return self.written[history, position]
 
     def watch(self, member: WorldNode) -> None:
-        """Note every byte of this node's stream, and judge its answers to PSYNC."""
+        """Start recording the stream of `member`, and checking its answers to PSYNC."""
         self.streams[member.port], self.bases[member.port] = [], 0
         self.instrument(member)
 
     def restarted(self, member: WorldNode, saved: SavedStream) -> None:
-        """This node is another process, with the data of a file."""
+        """Reset the model of `member`, which has restarted from the file that `saved` describes."""
         port, replication = member.port, member.node.replication
         self.streams[port], self.bases[port] = list(saved.stream), saved.base
         self.turned[port] = saved.turned
@@ -81,27 +84,30 @@ class StreamModel:
         replication._pending_bytes = 0
         replication.offset -= sum(map(len, early))
         self.instrument(member)
-        for data in early:  # Keys of the file whose time had come.
+        for data in early:  # Deletions of keys in the file that had expired.
             replication._append(data)
 
     def save(self, member: WorldNode, file: Path) -> SavedStream:
-        """Write a node's file, and remember what is in it."""
+        """Write a node's RDB file, and return the model's view of it."""
         member.save(file)
         port = member.port
-        place = member.node.replication.position()
-        return SavedStream(list(self.streams[port]), self.bases[port], self.turned.get(port, 0), place[1] if place else "")
+        position = member.node.replication.position()
+        return SavedStream(
+            list(self.streams[port]), self.bases[port], self.turned.get(port, 0), position[1] if position else ""
+        )
 
     def instrument(self, member: WorldNode) -> None:
+        """Patch the replication methods of `member`, so that they update the model."""
         replication, port = member.node.replication, member.port
         append, adopt = replication._append, replication.adopt_history
 
         def noted_append(data: bytes) -> None:
-            place, own = self.bases[port] + len(self.streams[port]), self.streams[port]
+            position, own = self.bases[port] + len(self.streams[port]), self.streams[port]
             if replication.replica_side is None:
                 self.writes += 1
-                for at, byte in enumerate(data, place):
+                for at, byte in enumerate(data, position):
                     self.written[replication.id, at] = byte, self.writes
-            own += [self.byte_at(replication.id, at) for at in range(place, place + len(data))]
+            own += [self.byte_at(replication.id, at) for at in range(position, position + len(data))]
             append(data)
 
         def noted_adopt(replid: str, offset: int) -> None:
@@ -132,14 +138,16 @@ class StreamModel:
     def wrap_psync_check(
         self, side: PrimarySide, member: WorldNode, decide: Callable[[ConnectedReplica], bool]
     ) -> Callable[[ConnectedReplica], bool]:
-        def decided(peer: ConnectedReplica) -> bool:
-            asked = peer.psync_request
-            replica = next((wire.replica.port for wire in self.world.links if wire.client is peer.client), None)
-            id_asked = asked[0].decode() if asked is not None else ""
-            is_last = id_asked == side._replication.second_id
-            known = is_last or id_asked == side._replication.id
-            going_on = decide(peer)
-            if replica is None or asked is None or asked[0] == b"?":
+        """Wrap `decide`, the primary's partial resync decision, to compare each result with the model's."""
+
+        def decided(connected: ConnectedReplica) -> bool:
+            request = connected.psync_request
+            replica = next((link.replica.port for link in self.world.links if link.client is connected.client), None)
+            requested_id = request[0].decode() if request is not None else ""
+            is_last = requested_id == side._replication.second_id
+            known = is_last or requested_id == side._replication.id
+            going_on = decide(connected)
+            if replica is None or request is None or request[0] == b"?":
                 return going_on
             own, theirs = self.streams[member.port], self.streams[replica]
             backlog = side._replication.backlog
@@ -156,18 +164,18 @@ class StreamModel:
             self.full += not going_on
             if due != going_on:
                 ids = f"{side._replication.id[:4]} {side._replication.second_id[:4]}<={side._replication.second_offset}"
-                wanted = f"{asked[0][:4].decode()} from {asked[1]}"
+                wanted = f"{request[0][:4].decode()} from {request[1]}"
                 self.wrong.append(f"{replica} of {member.port}: due {due}, missing {missing}, wanted {wanted} of {ids}")
             return going_on
 
         return decided
 
 
-def write(source: random.Random, member: WorldNode, number: int) -> None:
-    """One write whose being lost or applied twice shows in the data."""
+def write(rng: random.Random, member: WorldNode, number: int) -> None:
+    """Run a random write that changes the data visibly if it is lost or applied twice."""
     run = member.run
-    kind = source.randrange(7)
-    key = f"k{source.randrange(5)}"
+    kind = rng.randrange(7)
+    key = f"k{rng.randrange(5)}"
     if kind == 0:
         run("INCR", "n:" + key)
     elif kind == 1:
@@ -175,21 +183,21 @@ def write(source: random.Random, member: WorldNode, number: int) -> None:
     elif kind == 2:
         run("RPUSH", "l:" + key, number)
     elif kind == 3:
-        run("SELECT", source.randrange(3))
+        run("SELECT", rng.randrange(3))
     elif kind == 4:
         run("MULTI")
-        for _ in range(source.randint(1, 4)):
-            run("RPUSH", "m:" + key, number, "x" * source.randrange(40))
+        for _ in range(rng.randint(1, 4)):
+            run("RPUSH", "m:" + key, number, "x" * rng.randrange(40))
             run("INCR", "n:m")
         run("EXEC")
     elif kind == 5:
-        run("SET", "e:" + key, number, "PX", source.randint(5, 2000))
+        run("SET", "e:" + key, number, "PX", rng.randint(5, 2000))
     else:
-        run("APPEND", "b:" + key, b"\r\n*3\r\n$3\r\n" * source.randrange(20))
+        run("APPEND", "b:" + key, b"\r\n*3\r\n$3\r\n" * rng.randrange(20))
 
 
 def content(member: WorldNode) -> dict[Any, Any]:
-    """All data in a comparable form."""
+    """Return all data in a comparable form."""
     found: dict[Any, Any] = {}
     for database in member.node.databases:
         for keys in database.slots:
@@ -214,11 +222,11 @@ OPS = (
     backlog=st.sampled_from(("16kb", "1mb")),
     plan=st.lists(st.tuples(st.sampled_from(OPS), st.integers(0, 1 << 16)), min_size=12, max_size=40),
 )
-def test_cuts_at_any_place(
+def test_replicas_converge_after_links_break_at_random_points(
     seed: int, chunk: int, mode: str, diskless: str, backlog: str, plan: list[tuple[str, int]]
 ) -> None:
     note(f"seed {seed}")
-    source = random.Random(seed)
+    rng = random.Random(seed)
     world = World(seed, chunk)
     options = {
         "repl_diskless_load": mode, "repl_diskless_sync": diskless, "repl_backlog_size": backlog, "save": "",
@@ -230,17 +238,17 @@ def test_cuts_at_any_place(
         shadow.watch(member)
     primary = members[0]
     for number in range(30):
-        write(source, primary, number)
+        write(rng, primary, number)
     for member in members[1:]:
         follow(member, 7000)
     files = RdbFiles(shadow)
-    with TemporaryDirectory() as folder:
-        files.folder = Path(folder)
+    with TemporaryDirectory() as directory:
+        files.folder = Path(directory)
         for number, (what, value) in enumerate(plan):
-            primary = step(world, members, files, primary, source, what, value, 1000 + number)
+            primary = step(world, members, files, primary, rng, what, value, 1000 + number)
     world.settle()
     for number in range(5):
-        write(source, primary, 9000 + number)
+        write(rng, primary, 9000 + number)
     world.settle()
     expected = content(primary)
     for member in members:
@@ -249,53 +257,53 @@ def test_cuts_at_any_place(
 
 
 def replicate_when_loaded(world: World, member: WorldNode, port: int) -> None:
-    """Follow this one, which it may do already; but not in the middle of loading, when REPLICAOF is refused."""
+    """Run REPLICAOF for `port`, first waiting for any load to end, because REPLICAOF is refused while loading."""
     world.until(lambda: not member.node.slow_path_flags & SlowPathFlags.LOADING)
     member.run("REPLICAOF", "127.0.0.1", port)
 
 
 @dataclass
 class RdbFiles:
-    """The nodes' files, by port."""
+    """The nodes' RDB files, by port."""
 
     shadow: StreamModel
     folder: Path = Path()
     saved: dict[int, SavedStream] = field(default_factory=dict)
 
     def save(self, member: WorldNode) -> None:
-        """Unless it has nothing that a file could tell the place of."""
+        """Save `member`, unless it is loading or has no replication position."""
         if not member.node.slow_path_flags & SlowPathFlags.LOADING and member.node.replication.position() is not None:
             self.saved[member.port] = self.shadow.save(member, self.folder / f"{member.port}.rdb")
 
     def restart(self, world: World, members: list[WorldNode], member: WorldNode) -> WorldNode:
-        """A node comes back with what its file holds."""
+        """Restart `member` from its last file, and return the new node."""
         saved = self.saved[member.port]
         file = self.folder / f"{member.port}.rdb"
-        again = world.restart(member, file, lambda one: self.shadow.restarted(one, saved))
-        members[members.index(member)] = again
-        return again
+        restarted = world.restart(member, file, lambda candidate: self.shadow.restarted(candidate, saved))
+        members[members.index(member)] = restarted
+        return restarted
 
 
 def step(
-    world: World, members: list[WorldNode], files: RdbFiles, primary: WorldNode, source: random.Random, what: str, value: int,
+    world: World, members: list[WorldNode], files: RdbFiles, primary: WorldNode, rng: random.Random, what: str, value: int,
     number: int,
 ) -> WorldNode:  # fmt: skip
-    """Do one thing of the plan. Returns who is the primary now."""
+    """Perform one action of the plan, and return the current primary."""
     others = [member for member in members if member is not primary]
     chosen = others[value % len(others)]
     if what == "write":
         for _ in range(1 + value % 5):
-            write(source, primary, number)
+            write(rng, primary, number)
     elif what == "wait":
         world.advance(value % 20)
     elif what == "wait long":
         world.advance(value % 600)
     elif what in ("cut", "cut later"):
-        for wire in list(world.links):
-            if wire.replica is chosen and what == "cut":
-                wire.cut()
-            elif wire.replica is chosen:
-                wire.cut_after = len(wire.seen) + 1 + value % 400
+        for link in list(world.links):
+            if link.replica is chosen and what == "cut":
+                link.cut()
+            elif link.replica is chosen:
+                link.cut_after = len(link.seen) + 1 + value % 400
     elif what == "promote":
         following = chosen.node.replication.replica_side
         if following is None or not following.is_connected:
@@ -316,7 +324,7 @@ def step(
         return chosen
     elif what == "save":
         files.save(chosen)
-    elif what == "restart":  # With an older file a primary would be the shorter end of two histories.
+    elif what == "restart":  # From an older file, a primary would have the shorter of two histories.
         if chosen.port in files.saved and not chosen.node.slow_path_flags & SlowPathFlags.LOADING:
             files.restart(world, members, chosen)
     elif what == "stop and start":
@@ -327,23 +335,23 @@ def step(
             and not ends.node.slow_path_flags & SlowPathFlags.LOADING
             and ends.node.replication.position()
         ):
-            again = files.restart(world, members, ends)
-            return again if ends is primary else primary
+            restarted = files.restart(world, members, ends)
+            return restarted if ends is primary else primary
     elif what == "chain":
         head = others[(value + 1) % len(others)]
         behind = head.node.replication.replica_side
         if head is not chosen and behind is not None and behind.port == primary.port:
-            for member in others:  # nobody may follow in a ring
-                one = member.node.replication.replica_side
-                if one is not None and one.port == chosen.port:
+            for member in others:  # Avoid a replication cycle.
+                candidate = member.node.replication.replica_side
+                if candidate is not None and candidate.port == chosen.port:
                     return primary
             replicate_when_loaded(world, chosen, head.port)
     return primary
 
 
 @pytest.mark.parametrize("chunk", [1, 1 << 12])
-def test_a_transaction_cut_in_the_middle_is_applied_once_and_whole(chunk: int) -> None:
-    """Every offset of MULTI ... EXEC: what a replica has of it counts only when it has EXEC."""
+def test_transaction_split_by_a_broken_link_is_applied_once_and_atomically(chunk: int) -> None:
+    """Breaks the link at every offset of MULTI ... EXEC. A replica counts those bytes only once it has the EXEC."""
     lengths = 0
     cut_at = 0
     while True:
@@ -356,15 +364,15 @@ def test_a_transaction_cut_in_the_middle_is_applied_once_and_whole(chunk: int) -
         follow(replica, 7000)
         world.settle()
         world.advance(3000)
-        wire = world.links[0]
-        before = len(wire.seen)
+        link = world.links[0]
+        before = len(link.seen)
         primary.run("MULTI")
         primary.run("INCR", "n")
         primary.run("RPUSH", "l", "a", "b")
         primary.run("EXEC")
-        lengths = len(wire.down)
-        wire.cut_after = before + 1 + cut_at
-        world.until(lambda wire=wire: not wire.open or not wire.down)  # type: ignore[misc]
+        lengths = len(link.down)
+        link.cut_after = before + 1 + cut_at
+        world.until(lambda link=link: not link.open or not link.down)  # type: ignore[misc]
         seen = replica.run("GET", "n"), replica.run("LLEN", "l")
         assert seen in ((None, 0), (1, 2), (b"1", 2)), (cut_at, seen)
         world.settle()

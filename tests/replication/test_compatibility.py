@@ -1,4 +1,4 @@
-"""Replicas of other kinds: nothing reaches them that they would lose. The real one is a client that keeps what it gets."""
+"""Redis and Valkey replicas are sent nothing that they would lose. A client that records its input stands in for them."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ FIELDS = ("FIELDS", 1, "f")
 
 
 class ForeignReplica:
-    """A connection as Valkey's or Redis's replica makes it. heard: all bytes since the last `ask`."""
+    """A connection that behaves like a Valkey or Redis replica. `received` holds all bytes since the last `psync`."""
 
     def __init__(self, primary: WorldNode, version: str, *more: str) -> None:
         self.primary = primary
@@ -33,7 +33,7 @@ class ForeignReplica:
         self.client.close = self._close
         lines = ["REPLCONF listening-port 7009", "REPLCONF capa eof capa psync2", *more]
         for line in [*lines, f"REPLCONF version {version}"] if version else lines:
-            assert primary.node.run(self.client, [word.encode() for word in line.split()]) == resp.OK
+            assert primary.node.run(self.client, [arg.encode() for arg in line.split()]) == resp.OK
 
     def _receive(self, data: bytes) -> None:
         self.received += data
@@ -43,14 +43,14 @@ class ForeignReplica:
         self.primary.node.remove_client(self.client)
 
     def psync(self, world: World, replid: bytes = b"?", offset: int = -1) -> bytes:
-        """PSYNC; the first line of the answer."""
+        """Send PSYNC, and return the first line of the reply."""
         self.received = b""
         assert self.primary.node.run(self.client, [b"PSYNC", replid, b"%d" % offset]) is resp.NO_REPLY
         world.advance(2000)
         return self.received.lstrip(b"\n").partition(b"\r\n")[0]
 
     def full_sync(self, world: World) -> dict[bytes, Any]:
-        """Full sync and acknowledgement; the keys of the payload. What comes then is the stream."""
+        """Run and acknowledge a full sync, and return the payload's keys. Later bytes are the stream."""
         assert self.psync(world).startswith(b"+FULLRESYNC ")
         payload = self.received.partition(b"$EOF:")[2]
         records = RdbReader().feed(payload[42:])
@@ -60,7 +60,7 @@ class ForeignReplica:
         return {record.key: record.value for record in records if isinstance(record, KeyRecord)}
 
     def stream(self) -> list[list[bytes]]:
-        """The commands since, without what is no data."""
+        """Return the commands received since the sync, except PING and SELECT."""
         heard = RequestParser().feed(self.received) if self.received else []
         return [args for args in heard if args[0] not in (b"PING", b"SELECT")]
 
@@ -71,7 +71,7 @@ def world() -> World:
 
 
 def synced_pair(world: World) -> tuple[WorldNode, WorldNode]:
-    """A primary and a replica of ours, in sync."""
+    """Return a primary and a hashslot replica that is in sync with it."""
     primary, replica = pair(world)
     follow(replica, 7000)
     world.settle()
@@ -79,21 +79,21 @@ def synced_pair(world: World) -> tuple[WorldNode, WorldNode]:
 
 
 def psync_position(primary: WorldNode) -> tuple[bytes, int]:
-    """What a replica that has everything asks for."""
+    """Return the PSYNC arguments of a replica that is fully caught up."""
     replication = primary.node.replication
     replication.flush()
     return replication.id.encode(), replication.offset + 1
 
 
-# Values of modules' types ---------------------------------------------------------------------------------------------
+# Module values --------------------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("version", [VALKEY, REDIS_7_0])
 @pytest.mark.parametrize("make", ["JSON.SET m $ {}", "BF.ADD m x", "CF.ADD m x", "CMS.INITBYDIM m 10 2", "TOPK.RESERVE m 3",
                                   "TDIGEST.CREATE m", "ARSET m 0 x"])  # fmt: skip
-def test_no_payload_while_there_is_what_it_can_not_read(world: World, make: str, version: str) -> None:
+def test_full_sync_is_refused_while_an_unsupported_value_exists(world: World, make: str, version: str) -> None:
     primary, replica = pair(world)
-    primary.run(*make.split())  # Before there is a stream: nobody has noted it.
+    primary.run(*make.split())  # Created before there is a stream, so the key is not tracked yet.
     follow(replica, 7000)
     world.settle()
     first = ForeignReplica(primary, version)
@@ -109,58 +109,60 @@ def test_no_payload_while_there_is_what_it_can_not_read(world: World, make: str,
     assert ForeignReplica(primary, version).full_sync(world).keys() == {key for _, key in primary.content()}
 
 
-def test_it_is_cut_off_before_the_command_that_it_does_not_know(world: World) -> None:
+def test_replica_is_disconnected_before_an_unsupported_command(world: World) -> None:
     primary, replica = synced_pair(world)
-    guest = ForeignReplica(primary, VALKEY)
-    guest.full_sync(world)
+    foreign_replica = ForeignReplica(primary, VALKEY)
+    foreign_replica.full_sync(world)
     primary.run("SET", "before", 1)
     world.advance(10)
-    where = psync_position(primary)
+    position = psync_position(primary)
     primary.run("JSON.SET", "doc", "$", "[1]")
     primary.run("SET", "after", 1)
     world.settle()
-    assert guest.closed and guest.stream() == [[b"SET", b"before", b"1"]]
+    assert foreign_replica.closed and foreign_replica.stream() == [[b"SET", b"before", b"1"]]
     assert replica.content() == primary.content()
     late = ForeignReplica(primary, VALKEY)
-    assert late.psync(world, *where).startswith(b"-NOMASTERLINK "), "no partial resync past it"
+    assert late.psync(world, *position).startswith(b"-NOMASTERLINK "), "no partial resync past it"
     primary.run("DEL", "doc")
     late = ForeignReplica(primary, VALKEY)
-    assert late.psync(world, *where).startswith(b"+FULLRESYNC ")
+    assert late.psync(world, *position).startswith(b"+FULLRESYNC ")
     now = ForeignReplica(primary, VALKEY)
     assert now.psync(world, *psync_position(primary)).startswith(b"+CONTINUE"), "behind it the stream is for everybody again"
 
 
-def test_a_restored_module_value_cuts_it_off_too(world: World) -> None:
+def test_restore_of_a_module_value_disconnects_the_replica(world: World) -> None:
     primary, replica = synced_pair(world)
     primary.run("JSON.SET", "doc", "$", "[1]")
     payload = primary.run("DUMP", "doc")
     primary.run("DEL", "doc")
-    guest = ForeignReplica(primary, VALKEY)
-    guest.full_sync(world)
+    foreign_replica = ForeignReplica(primary, VALKEY)
+    foreign_replica.full_sync(world)
     primary.run("restore", "again", 0, payload)
     world.settle()
-    assert guest.closed and guest.stream() == [] and replica.content() == primary.content()
+    assert foreign_replica.closed and foreign_replica.stream() == [] and replica.content() == primary.content()
 
 
 @pytest.mark.parametrize("write", ["JSON.NUMINCRBY doc:99 $ 1", "DEL doc:99", "FLUSHALL"])
-def test_a_value_that_is_in_the_way_changes_meanwhile(world: World, monkeypatch: pytest.MonkeyPatch, write: str) -> None:
-    """Whoever changes it gets his reply; the replica does not get half of it."""
+def test_unsupported_value_can_be_changed_during_a_full_sync(
+    world: World, monkeypatch: pytest.MonkeyPatch, write: str
+) -> None:
+    """The writing client gets its reply, and the replica gets no partial value."""
     monkeypatch.setattr(full_sync, "KEYS_PER_SLICE", 1)
     primary = world.node(7000)
     for number in range(100):
         primary.run("SET", f"plain:{number}", number)
     primary.run("JSON.SET", "doc:99", "$", "1")
-    guest = ForeignReplica(primary, VALKEY)
-    assert primary.node.run(guest.client, [b"PSYNC", b"?", b"-1"]) is resp.NO_REPLY
+    foreign_replica = ForeignReplica(primary, VALKEY)
+    assert primary.node.run(foreign_replica.client, [b"PSYNC", b"?", b"-1"]) is resp.NO_REPLY
     world.advance(3)
     primary.run(*write.split())
     world.advance(3000)
-    assert guest.closed and primary.info("connected_slaves") == 0
+    assert foreign_replica.closed and primary.info("connected_slaves") == 0
     primary.run("FLUSHALL")
     ForeignReplica(primary, VALKEY).full_sync(world)
 
 
-def test_who_can_read_them_gets_them(world: World) -> None:
+def test_replicas_that_support_module_values_receive_them(world: World) -> None:
     primary, _ = synced_pair(world)
     primary.run("JSON.SET", "doc", "$", "{}")
     own = ForeignReplica(primary, VALKEY, "REPLCONF capa hashslot")
@@ -168,14 +170,14 @@ def test_who_can_read_them_gets_them(world: World) -> None:
     tool = ForeignReplica(primary, REDIS_7_0, "REPLCONF rdb-only 1")
     assert tool.psync(world).startswith(b"+FULLRESYNC ") and b"ReJSON" not in tool.received and b"doc" in tool.received
     primary.node.config.set_many({"foreign-replicas-have-modules": "yes"})
-    guest = ForeignReplica(primary, VALKEY)
-    assert b"doc" in guest.full_sync(world)
+    foreign_replica = ForeignReplica(primary, VALKEY)
+    assert b"doc" in foreign_replica.full_sync(world)
     primary.run("JSON.SET", "doc", "$", "[]")
     world.advance(10)
-    assert guest.stream() == [[b"JSON.SET", b"doc", b"$", b"[]"]] and not guest.closed
+    assert foreign_replica.stream() == [[b"JSON.SET", b"doc", b"$", b"[]"]] and not foreign_replica.closed
 
 
-def test_old_values_are_for_our_own_kind_alone(world: World) -> None:
+def test_legacy_values_are_sent_only_to_hashslot_replicas(world: World) -> None:
     primary, _ = synced_pair(world)
     primary.node.config.set_many({"foreign-replicas-have-modules": "yes"})
     primary.run("BF.ADD", "new", 1)
@@ -184,28 +186,28 @@ def test_old_values_are_for_our_own_kind_alone(world: World) -> None:
     refused = ForeignReplica(primary, VALKEY).psync(world)
     assert refused.startswith(b"-NOMASTERLINK ") and b"until it is made anew" in refused
     primary.run("DEL", "old")
-    guest = ForeignReplica(primary, VALKEY)
-    assert b"new" in guest.full_sync(world)
+    foreign_replica = ForeignReplica(primary, VALKEY)
+    assert b"new" in foreign_replica.full_sync(world)
     primary.run("RESTORE", "old", 0, LEGACY_PAYLOADS["MBbloom--"][0])
     world.settle()
-    assert guest.closed
+    assert foreign_replica.closed
 
 
-def test_a_replica_of_ours_hands_on_no_more_than_its_own_replicas_know(world: World) -> None:
+def test_replica_forwards_only_what_its_sub_replicas_support(world: World) -> None:
     primary, replica = synced_pair(world)
-    guest = ForeignReplica(replica, VALKEY)
-    guest.full_sync(world)
+    foreign_replica = ForeignReplica(replica, VALKEY)
+    foreign_replica.full_sync(world)
     primary.run("SET", "before", 1)
     primary.run("MULTI")
     primary.run("SET", "with", 1)
     primary.run("JSON.SET", "doc", "$", "1")
     primary.run("EXEC")
     world.settle()
-    assert guest.closed and guest.stream() == [[b"SET", b"before", b"1"]]
+    assert foreign_replica.closed and foreign_replica.stream() == [[b"SET", b"before", b"1"]]
     assert ForeignReplica(replica, VALKEY).psync(world).startswith(b"-NOMASTERLINK ")
 
 
-# Fields that expire ---------------------------------------------------------------------------------------------------
+# Hash field expiry ----------------------------------------------------------------------------------------------------
 
 
 def transaction(primary: WorldNode) -> None:
@@ -216,7 +218,7 @@ def transaction(primary: WorldNode) -> None:
     primary.run("EXEC")
 
 
-def test_times_of_fields_stand_alone_where_a_transaction_would_be_dropped(world: World) -> None:
+def test_field_expiry_is_sent_outside_transactions_for_old_replicas(world: World) -> None:
     primary, replica = synced_pair(world)
     old, new = ForeignReplica(primary, REDIS_7_0), ForeignReplica(primary, VALKEY)
     for one in (old, new):
@@ -230,19 +232,19 @@ def test_times_of_fields_stand_alone_where_a_transaction_would_be_dropped(world:
     assert not old.closed and replica.content() == primary.content()
 
 
-def test_a_stream_that_was_not_made_for_it_is_not_continued(world: World) -> None:
+def test_partial_resync_is_refused_over_an_unsupported_transaction(world: World) -> None:
     primary, replica = synced_pair(world)
-    where = psync_position(primary)
+    position = psync_position(primary)
     transaction(primary)
     world.settle()
     assert replica.content() == primary.content()
-    assert ForeignReplica(primary, VALKEY).psync(world, *where).startswith(b"+CONTINUE")
+    assert ForeignReplica(primary, VALKEY).psync(world, *position).startswith(b"+CONTINUE")
     old = ForeignReplica(primary, REDIS_7_0)
-    assert old.psync(world, *where).startswith(b"+FULLRESYNC ")
+    assert old.psync(world, *position).startswith(b"+FULLRESYNC ")
     assert ForeignReplica(primary, REDIS_7_0).psync(world, *psync_position(primary)).startswith(b"+CONTINUE")
 
 
-def test_who_asks_together_with_a_tool_loses_no_times(world: World) -> None:
+def test_replica_syncing_together_with_a_tool_keeps_field_expiry(world: World) -> None:
     primary, _ = synced_pair(world)
     primary.run("HSET", "h", "f", "v")
     primary.run("HPEXPIRE", "h", 10**6, *FIELDS)
@@ -254,26 +256,26 @@ def test_who_asks_together_with_a_tool_loses_no_times(world: World) -> None:
     assert own.full_sync(world)[b"h"].expiries is not None
 
 
-def test_restored_values_are_told_in_a_form_that_every_replica_reads(world: World) -> None:
+def test_restore_is_propagated_in_a_format_that_every_replica_reads(world: World) -> None:
     source = World().node(7100)
     source.run("HSET", "h", "f", "v", "g", "w")
     source.run("HPEXPIRE", "h", 10**6, *FIELDS)
     source.run("SADD", "s", "a", "b")
     source.run("SET", "t", "text")
     primary, replica = synced_pair(world)
-    guest = ForeignReplica(primary, REDIS_7_0)
-    guest.full_sync(world)
+    foreign_replica = ForeignReplica(primary, REDIS_7_0)
+    foreign_replica.full_sync(world)
     for key, options in (("h", []), ("s", ["REPLACE"]), ("t", ["ABSTTL"])):
         primary.run("RESTORE", key, 10**13 if options == ["ABSTTL"] else 5000, source.run("DUMP", key), *options)
     world.settle()
     assert replica.content() == primary.content()
-    restores = [args for args in guest.stream() if args[0] == b"RESTORE"]
+    restores = [args for args in foreign_replica.stream() if args[0] == b"RESTORE"]
     assert [args[1] for args in restores] == [b"h", b"s", b"t"] and all(args[-1] == b"ABSTTL" for args in restores)
     assert all(int.from_bytes(args[3][-10:-8], "little") <= 10 for args in restores)
-    assert [args[0] for args in guest.stream()] == [b"RESTORE", b"HPEXPIREAT", b"RESTORE", b"RESTORE"]
+    assert [args[0] for args in foreign_replica.stream()] == [b"RESTORE", b"HPEXPIREAT", b"RESTORE", b"RESTORE"]
 
 
-# What is what ---------------------------------------------------------------------------------------------------------
+# Feature levels -------------------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(("line", "need"), [
@@ -281,8 +283,8 @@ def test_restored_values_are_told_in_a_form_that_every_replica_reads(world: Worl
     ("hsetex k FIELDS 1 f v", FeatureLevel.NEWER_COMMANDS), ("Restore-Asking k 0 \7x", FeatureLevel.MODULES), ("RESTORE k 0 x", FeatureLevel.BASIC),
     ("RESTORE k", FeatureLevel.BASIC), ("ARSET k 0 x", FeatureLevel.MODULES), ("xidmprecord s p i 1-1", FeatureLevel.PRODUCERS),
 ])  # fmt: skip
-def test_what_a_command_takes(line: str, need: FeatureLevel) -> None:
-    args = [word.encode() for word in line.split(" ")]
+def test_required_level_of_commands(line: str, need: FeatureLevel) -> None:
+    args = [arg.encode() for arg in line.split(" ")]
     assert compatibility.required_level(args) is need
     both = {FeatureLevel.FIELD_EXPIRY: FeatureLevel.NEWER_COMMANDS, FeatureLevel.PRODUCERS: FeatureLevel.MODULES}.get(
         need, need
@@ -293,7 +295,7 @@ def test_what_a_command_takes(line: str, need: FeatureLevel) -> None:
     )
 
 
-def test_every_module_command_is_known_as_one() -> None:
+def test_dotted_command_names_all_belong_to_modules() -> None:
     dotted = {command.name for command in COMMANDS if "." in command.name}
     assert {name.partition(".")[0] for name in dotted} == {"json", "bf", "cf", "cms", "topk", "tdigest"}
 
@@ -303,6 +305,6 @@ def test_every_module_command_is_known_as_one() -> None:
     (ReplicaCapabilities(port=1, version="9.1.0"), FeatureLevel.NEWER_COMMANDS), (ReplicaCapabilities(port=1, is_hashslot=True), FeatureLevel.LEGACY_VALUES),
     (ReplicaCapabilities(), FeatureLevel.LEGACY_VALUES), (ReplicaCapabilities(port=1, rdb_only=True), FeatureLevel.LEGACY_VALUES),
 ])  # fmt: skip
-def test_what_a_replica_knows(announced: ReplicaCapabilities, known: FeatureLevel) -> None:
+def test_supported_level_follows_announced_capabilities(announced: ReplicaCapabilities, known: FeatureLevel) -> None:
     assert compatibility.supported_level(announced, False) is known
     assert compatibility.supported_level(announced, True) is max(known, FeatureLevel.MODULES)

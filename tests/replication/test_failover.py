@@ -1,4 +1,4 @@
-"""FAILOVER in simulated time: the role goes over at an exact offset, writes wait, and every way out leads back."""
+"""FAILOVER in simulated time: roles swap at an exact offset, writes wait, and every abort restores the primary."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def is_primary(member: WorldNode) -> bool:
 
 
 @pytest.mark.parametrize("target", [(), ("TO", "127.0.0.1", 7001)])
-def test_the_role_goes_over(target: tuple[object, ...]) -> None:
+def test_failover_swaps_the_roles(target: tuple[object, ...]) -> None:
     world = World()
     primary, replica = synced_pair(world)
     primary.run("SET", "last", "write")
@@ -47,12 +47,12 @@ def test_the_role_goes_over(target: tuple[object, ...]) -> None:
     assert primary.content() == replica.content()
 
 
-def test_a_replica_that_does_not_catch_up_ends_it() -> None:
+def test_failover_is_aborted_if_the_replica_does_not_catch_up() -> None:
     world = World()
     primary, replica = synced_pair(world)
     primary.run("SET", "k", "v")
-    for wire in world.links:
-        wire.deliver = lambda size: None  # type: ignore[method-assign]
+    for link in world.links:
+        link.deliver = lambda size: None  # type: ignore[method-assign]
     assert primary.run("FAILOVER", "TIMEOUT", 500) == "OK"
     world.advance(300)
     assert primary.info("master_failover_state") == "waiting-for-sync"
@@ -61,12 +61,12 @@ def test_a_replica_that_does_not_catch_up_ends_it() -> None:
     assert primary.run("SET", "k", "v2") == "OK"
 
 
-def test_nothing_is_added_to_the_stream_while_it_waits() -> None:
-    """Not even a PING: the replica could never be seen at exactly our offset."""
+def test_stream_is_frozen_while_failover_waits() -> None:
+    """Even a PING would keep the replica from ever being seen at the primary's exact offset."""
     world = World()
     primary, _ = synced_pair(world)
-    for wire in world.links:
-        wire.deliver = lambda size: None  # type: ignore[method-assign]
+    for link in world.links:
+        link.deliver = lambda size: None  # type: ignore[method-assign]
     primary.run("SET", "k", "v")
     primary.run("FAILOVER")
     offset = primary.node.replication.offset
@@ -77,8 +77,8 @@ def test_nothing_is_added_to_the_stream_while_it_waits() -> None:
     assert primary.node.replication.offset > offset
 
 
-def test_a_target_that_is_no_replica_of_ours_any_more_says_so() -> None:
-    """It was promoted by somebody meanwhile: it refuses, and we are the primary that we were."""
+def test_failover_is_aborted_if_the_target_was_promoted_meanwhile() -> None:
+    """The target rejects the PSYNC, and the node stays a primary."""
     world = World()
     primary, replica = synced_pair(world)
     assert primary.run("FAILOVER", "TO", "127.0.0.1", 7001, "FORCE", "TIMEOUT", 1) == "OK"
@@ -89,7 +89,7 @@ def test_a_target_that_is_no_replica_of_ours_any_more_says_so() -> None:
     assert primary.run("SET", "k", "v") == "OK"
 
 
-def test_psync_failover_is_for_a_replica_of_the_same_history() -> None:
+def test_psync_failover_requires_a_replica_with_the_same_replid() -> None:
     world = World()
     primary, replica = synced_pair(world)
     assert primary.error("PSYNC", "x", 1, "FAILOVER") == "ERR PSYNC FAILOVER can't be sent to a master."
@@ -97,7 +97,7 @@ def test_psync_failover_is_for_a_replica_of_the_same_history() -> None:
     assert not is_primary(replica)
 
 
-def test_a_cluster_has_a_failover_of_its_own() -> None:
-    for words in ((), ("ABORT",), ("TO", "127.0.0.1", 1)):
+def test_failover_command_is_refused_in_cluster_mode() -> None:
+    for args in ((), ("ABORT",), ("TO", "127.0.0.1", 1)):
         expected = "ERR FAILOVER not allowed in cluster mode. Use CLUSTER FAILOVER command instead."
-        assert Harness(clustered=True).error("FAILOVER", *words) == expected
+        assert Harness(clustered=True).error("FAILOVER", *args) == expected

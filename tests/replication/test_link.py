@@ -1,4 +1,4 @@
-"""The replica's socket at the end of its primary: whatever had arrived is applied before the connection is given up."""
+"""The replica's socket when its primary dies: everything that had arrived is applied before the connection is dropped."""
 
 from __future__ import annotations
 
@@ -20,18 +20,18 @@ from hashslot.node.settings.config import Config
 from tests.tls.certificates import CertificateSet, create_certificates
 
 RESET = struct.pack("ii", 1, 0)
-"""SO_LINGER: close with a reset, as the kernel does for a process that was killed with something unread."""
+"""SO_LINGER value that closes with a reset, as the kernel does for a killed process with unread input."""
 STREAM = bytes(range(256)) * 200
 
 
 @pytest.fixture(scope="module")
 def good(tmp_path_factory: pytest.TempPathFactory) -> CertificateSet:
-    """Certificates of both sides."""
+    """Return TLS certificates for both sides."""
     return create_certificates(tmp_path_factory.mktemp("papers"))
 
 
 class FakeReplicaSide:
-    """Stands in for `Following`: applies a little at a time."""
+    """Stands in for `ReplicaSide`, and applies a little data at a time."""
 
     retry_ms = 60_000
     is_paused = False
@@ -41,7 +41,7 @@ class FakeReplicaSide:
         self.send: Callable[[bytes], None]
         self.linked, self.over = asyncio.Event(), asyncio.Event()
         self.applied_at_disconnect = -1
-        """How much was applied when the connection was called lost."""
+        """The number of bytes applied when the connection was reported lost."""
 
     def on_connecting(self) -> None:
         pass
@@ -68,15 +68,15 @@ class FakeReplicaSide:
 
 
 async def _connect(certificates: CertificateSet | None = None) -> tuple[ReplicaLink, FakeReplicaSide, socket.socket]:
-    """certificates: talk TLS with these."""
-    follower, config = FakeReplicaSide(), Config()
+    """Connect a replica link to a local socket, over TLS if `certificates` are given."""
+    replica_side, config = FakeReplicaSide(), Config()
     if certificates is not None:
-        words = certificates.build_server_options(cluster=True)
-        for name, value in zip(words[::2], words[1::2], strict=True):
+        args = certificates.build_server_options(cluster=True)
+        for name, value in zip(args[::2], args[1::2], strict=True):
             config.load(name.removeprefix("--"), [value])
     node: Any = SimpleNamespace(
-        replication=SimpleNamespace(replica_side=follower),
-        rehearsal=SimpleNamespace(is_partitioned_from=lambda host, port: False),
+        replication=SimpleNamespace(replica_side=replica_side),
+        fault_injection=SimpleNamespace(is_partitioned_from=lambda host, port: False),
         config=config,
         set_time=lambda now_ms: None,
     )
@@ -85,54 +85,54 @@ async def _connect(certificates: CertificateSet | None = None) -> tuple[ReplicaL
 
     def accept(listener: socket.socket) -> socket.socket:
         plain = listener.accept()[0]
-        plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # What is sent is to be there at once.
+        plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # Sent data must arrive at once.
         return plain if certificates is None else create_tls_contexts(config).nodes.wrap_socket(plain, server_side=True)
 
     with socket.create_server(("127.0.0.1", 0)) as listener:
         link = ReplicaLink(node, wires, *listener.getsockname())
         link.start()
         primary = await asyncio.to_thread(accept, listener)
-        await follower.linked.wait()
-        return link, follower, primary
+        await replica_side.linked.wait()
+        return link, replica_side, primary
 
 
 @pytest.mark.parametrize("new_loop", [asyncio.new_event_loop, new_event_loop], ids=["asyncio", "uvloop"])
 @pytest.mark.parametrize("end", ["reset", "closed"])
 @pytest.mark.parametrize("encrypted", [False, True])
-def test_what_a_killed_primary_had_sent_is_applied_though_an_acknowledgement_fails(
+def test_data_from_a_killed_primary_is_applied_even_if_an_ack_fails(
     new_loop: Callable[[], asyncio.AbstractEventLoop], end: str, encrypted: bool, good: CertificateSet
 ) -> None:
-    async def scene() -> None:
-        link, follower, primary = await _connect(good if encrypted else None)
+    async def scenario() -> None:
+        link, replica_side, primary = await _connect(good if encrypted else None)
         primary.sendall(STREAM)
         if end == "reset":
             primary.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET)
         primary.close()
-        for _ in range(3):  # The first one may still go out: its answer is the reset.
-            follower.send(b"REPLCONF ACK")
+        for _ in range(3):  # The first may still succeed; it provokes the reset.
+            replica_side.send(b"REPLCONF ACK")
             await asyncio.sleep(0)
-        await follower.over.wait()
-        assert (follower.applied_at_disconnect, follower.applied) == (len(STREAM), STREAM)
+        await replica_side.over.wait()
+        assert (replica_side.applied_at_disconnect, replica_side.applied) == (len(STREAM), STREAM)
         link.close()
 
     with asyncio.Runner(loop_factory=new_loop) as runner:
-        runner.run(asyncio.wait_for(scene(), 20))
+        runner.run(asyncio.wait_for(scenario(), 20))
 
 
 @pytest.mark.parametrize("encrypted", [False, True])
-def test_who_takes_its_primarys_place_can_read_what_has_arrived(encrypted: bool, good: CertificateSet) -> None:
-    async def scene() -> None:
-        link, follower, primary = await _connect(good if encrypted else None)
+def test_replica_being_promoted_can_read_what_has_arrived(encrypted: bool, good: CertificateSet) -> None:
+    async def scenario() -> None:
+        link, replica_side, primary = await _connect(good if encrypted else None)
         primary.sendall(b"the last write")
-        assert follower.read_rest() == b"the last write" and follower.read_rest() == b""
+        assert replica_side.read_rest() == b"the last write" and replica_side.read_rest() == b""
         primary.close()
-        await follower.over.wait()
+        await replica_side.over.wait()
         link.close()
 
-    asyncio.run(asyncio.wait_for(scene(), 20))
+    asyncio.run(asyncio.wait_for(scenario(), 20))
 
 
-def test_the_other_side_hears_of_the_end_once_nothing_holds_the_socket() -> None:
+def test_peer_sees_eof_once_the_last_socket_handle_is_closed() -> None:
     one, other = socket.socketpair()
     unread = UnreadInput(SimpleNamespace(get_extra_info={"socket": one}.get))  # type: ignore[arg-type]
     other.sendall(b"x")

@@ -1,4 +1,4 @@
-"""Primary and replicas in process: data, offsets, ids, cuts, chains, promotion."""
+"""Primaries and replicas in process: data, offsets, replication IDs, broken links, chains and promotion."""
 
 from __future__ import annotations
 
@@ -33,8 +33,8 @@ def test_data_and_stream_reach_the_replica() -> None:
     assert primary.node.stats.sync_full == 1
 
 
-def test_who_writes_a_lot_waits_for_the_end_of_the_turn_too() -> None:
-    """The stream is handed on when much of it has come together; replies still leave behind all of it."""
+def test_replies_wait_for_the_flush_even_after_a_large_batch() -> None:
+    """A large batch is dispatched early, but replies are still sent only after the whole stream."""
     world = World()
     primary, replica = pair(world)
     follow(replica, 7000)
@@ -50,7 +50,7 @@ def test_who_writes_a_lot_waits_for_the_end_of_the_turn_too() -> None:
     assert replica.content() == primary.content()
 
 
-def test_what_replicas_have_is_told_to_whoever_asks_them() -> None:
+def test_replica_offsets_are_reported_when_acks_are_requested() -> None:
     world = World()
     primary, replica = pair(world)
     follow(replica, 7000)
@@ -71,8 +71,8 @@ def test_what_replicas_have_is_told_to_whoever_asks_them() -> None:
     assert replication.offset == offset, "a node that ends has saved where its stream ends"
 
 
-def test_a_payload_of_known_length(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A replica that does not know `$EOF:`: the stream that came meanwhile follows the payload at once."""
+def test_stream_follows_a_length_prefixed_payload_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """For a replica without `$EOF:` support, the buffered stream is sent without waiting for an acknowledgement."""
     monkeypatch.setattr(full_sync, "KEYS_PER_SLICE", 5)
     world = World()
     primary, _ = pair(world)
@@ -97,8 +97,8 @@ def test_a_payload_of_known_length(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("form", ["mark", "length"])
-def test_cut_at_every_byte(form: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The link is cut after n bytes, for every n: the replica ends equal, and syncs in full only where it must."""
+def test_replica_converges_after_the_link_breaks_at_any_byte(form: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The link breaks after n bytes, for every n. A full sync is repeated only where necessary."""
     if form == "length":
         monkeypatch.setattr("hashslot.node.replication.primary_side.PrimarySide.request_sync", _without_eof)
     length = payload_end = 0
@@ -107,12 +107,12 @@ def test_cut_at_every_byte(form: str, monkeypatch: pytest.MonkeyPatch) -> None:
         world = World(seed=at)
         primary, replica = world.node(7000), world.node(7001)
         primary.run("SET", "a", "1")
-        wires: list[SimulatedLink] = []
+        links: list[SimulatedLink] = []
 
-        def cut(wire: SimulatedLink, at: int = at, wires: list[SimulatedLink] = wires) -> None:
-            if not wires and at:
-                wire.cut_after = at
-            wires.append(wire)
+        def cut(link: SimulatedLink, at: int = at, links: list[SimulatedLink] = links) -> None:
+            if not links and at:
+                link.cut_after = at
+            links.append(link)
 
         world.on_connect = cut
         follow(replica, 7000)
@@ -125,9 +125,9 @@ def test_cut_at_every_byte(form: str, monkeypatch: pytest.MonkeyPatch) -> None:
         assert replica.content()[0, b"counter"][0] == b"4"
         stats = primary.node.stats
         if at == 0:
-            seen = bytes(wires[0].seen)
+            seen = bytes(links[0].seen)
             payload_end = min(at for word in (b"*1\r\n$4\r\nPING", b"*2\r\n$6\r\nSELECT") if (at := seen.find(word)) > 0)
-            length = len(wires[0].seen)
+            length = len(links[0].seen)
             assert (stats.sync_full, stats.sync_partial_ok) == (1, 0)
         elif at >= payload_end:
             assert (stats.sync_full, stats.sync_partial_ok) == (1, 1), at
@@ -145,7 +145,7 @@ def _without_eof(self: object, client: object, wants: object) -> None:
 _ASK = PrimarySide.request_sync
 
 
-def test_a_cut_in_the_stream_costs_no_full_sync() -> None:
+def test_broken_link_during_streaming_needs_no_full_sync() -> None:
     resyncs = 0
     for seed in range(30):
         world = World(seed=seed, chunk=40)
@@ -191,17 +191,19 @@ _WRITES = st.lists(
 
 @settings(max_examples=60, deadline=None)
 @given(writes=_WRITES, seed=st.integers(0, 1000), chunk=st.sampled_from([7, 200, 1 << 16]), cut_after=st.integers(0, 5000))
-def test_writes_at_any_time_end_equal(writes: list[tuple[str, int, int]], seed: int, chunk: int, cut_after: int) -> None:
+def test_replicas_converge_whenever_writes_happen(
+    writes: list[tuple[str, int, int]], seed: int, chunk: int, cut_after: int
+) -> None:
     world = World(seed=seed, chunk=chunk)
     primary, replica, third = world.node(7000), world.node(7001), world.node(7002)
     for number in range(30):
         primary.run("SET", f"k{number}", number)
-    first_wires: list[SimulatedLink] = []
+    first_links: list[SimulatedLink] = []
 
-    def cut(wire: SimulatedLink) -> None:
-        if not first_wires:
-            wire.cut_after = cut_after
-        first_wires.append(wire)
+    def cut(link: SimulatedLink) -> None:
+        if not first_links:
+            link.cut_after = cut_after
+        first_links.append(link)
 
     world.on_connect = cut
     slices = full_sync.KEYS_PER_SLICE
@@ -243,19 +245,19 @@ def write(world: World, primary: WorldNode, name: str, key: int, value: int) -> 
 
 @pytest.fixture
 def walks(monkeypatch: pytest.MonkeyPatch) -> list[int]:
-    """For how many replicas each full sync was begun, as they come."""
+    """Return a list that records the number of replicas in each full sync."""
     walks: list[int] = []
-    began = full_sync.FullSync.__init__
+    original_init = full_sync.FullSync.__init__
 
-    def counted(self: full_sync.FullSync, walk: object, members: list[object], *rest: object, **more: object) -> None:
-        walks.append(len(members))
-        began(self, walk, members, *rest, **more)  # type: ignore[arg-type]
+    def counted(self: full_sync.FullSync, snapshot: object, replicas: list[object], *rest: object, **more: object) -> None:
+        walks.append(len(replicas))
+        original_init(self, snapshot, replicas, *rest, **more)  # type: ignore[arg-type]
 
     monkeypatch.setattr(full_sync.FullSync, "__init__", counted)
     return walks
 
 
-def test_replicas_that_ask_together_share_one_walk(walks: list[int]) -> None:
+def test_replicas_that_sync_together_share_one_snapshot(walks: list[int]) -> None:
     world = World()
     primary, replica = pair(world)
     others = [world.node(7002), world.node(7003)]
@@ -270,7 +272,7 @@ def test_replicas_that_ask_together_share_one_walk(walks: list[int]) -> None:
 @pytest.mark.parametrize(("diskless", "enough", "walked", "waits"), [
     ("yes", "0", [3], True), ("yes", "3", [3], False), ("yes", "2", [2, 1], True), ("no", "0", [1, 1, 1], False),
 ])  # fmt: skip
-def test_the_first_waits_for_others_as_long_as_it_is_told(
+def test_diskless_sync_delay_waits_for_more_replicas(
     walks: list[int], diskless: str, enough: str, walked: list[int], waits: bool
 ) -> None:
     world = World()
@@ -286,14 +288,14 @@ def test_the_first_waits_for_others_as_long_as_it_is_told(
     world.settle()
     assert walks == walked
     assert (world.now_ms - began_ms > 5000) is waits
-    for wire in list(world.links):
-        wire.cut()
+    for link in list(world.links):
+        link.cut()
     cut_ms = world.now_ms
     world.settle()
     assert world.now_ms - cut_ms < 1000, "who needs no full sync waits for nobody"
 
 
-def test_a_replica_of_a_replica() -> None:
+def test_replica_of_a_replica_gets_the_stream() -> None:
     world = World(chunk=50)
     primary, middle = pair(world)
     last = world.node(7002)
@@ -312,8 +314,8 @@ def test_a_replica_of_a_replica() -> None:
         primary.run("APPEND", "log", number)
         world.advance(2)
         if number % 10 == 9:
-            for wire in list(world.links):
-                wire.cut()
+            for link in list(world.links):
+                link.cut()
     world.settle()
     assert last.content() == middle.content() == primary.content()
     assert primary.node.stats.sync_full == 1 and middle.node.stats.sync_full == 1
@@ -343,7 +345,7 @@ def test_a_promoted_replica_keeps_the_others_without_a_full_sync() -> None:
     assert other.info("master_replid2") == old_id
 
 
-def test_a_primary_that_wrote_on_alone_is_synced_in_full() -> None:
+def test_old_primary_with_diverged_writes_needs_a_full_sync() -> None:
     world = World()
     primary, replica = pair(world)
     follow(replica, 7000)
@@ -356,7 +358,7 @@ def test_a_primary_that_wrote_on_alone_is_synced_in_full() -> None:
     assert replica.node.stats.sync_full == 1
 
 
-def test_expiry_is_the_primarys() -> None:
+def test_only_the_primary_expires_keys() -> None:
     world = World()
     primary, replica = pair(world)
     primary.run("SET", "soon", "gone", "PX", 500)
@@ -378,8 +380,8 @@ def test_a_failed_sync_loses_nothing() -> None:
     replica.run("SET", "mine", "kept")
     before = replica.content()
 
-    def cut(wire: SimulatedLink) -> None:
-        wire.cut_after = 1500
+    def cut(link: SimulatedLink) -> None:
+        link.cut_after = 1500
         world.unreachable.add(7000)
 
     world.on_connect = cut
@@ -408,8 +410,8 @@ def test_a_replica_whose_disk_is_full_keeps_its_data_and_tries_again(monkeypatch
     assert replica.content() == primary.content()
 
 
-def test_who_was_replaced_has_not_a_byte_more_than_its_successor() -> None:
-    """Somebody wanted the replicas' offsets while the stream stood still for a manual failover: that wish ends with it."""
+def test_demoted_primary_is_not_ahead_of_its_successor() -> None:
+    """A GETACK that was requested while the stream was frozen for a manual failover is dropped, not appended."""
     world = World()
     primary, replica = pair(world)
     follow(replica, 7000)
@@ -428,7 +430,7 @@ def test_who_was_replaced_has_not_a_byte_more_than_its_successor() -> None:
     assert (replica.node.stats.sync_partial_ok, replica.node.stats.sync_full) == (1, 0)
 
 
-def test_while_writes_are_not_covered_no_more_are_done_and_reads_are() -> None:
+def test_unconfirmed_writes_pause_further_writes_but_not_reads() -> None:
     world = World()
     primary, _ = pair(world)
     primary.node.pause_while_unconfirmed(True)

@@ -40,7 +40,7 @@ def test_client_pause_on_a_replica_holds_the_stream(kind: str) -> None:
     assert replica.run("GET", "key:1") == b"new"
 
 
-def test_who_becomes_a_primary_during_a_pause_has_all_that_had_reached_it() -> None:
+def test_replica_promoted_during_a_pause_applies_all_it_received() -> None:
     world = World()
     primary, replica = pair(world)
     follow(replica, 7000)
@@ -101,18 +101,18 @@ def test_wait_is_for_the_clients_own_writes() -> None:
     assert primary.run("WAIT", 1, 0, client=reader) == 1
 
 
-def test_getack_is_answered_without_its_own_bytes() -> None:
+def test_getack_reply_excludes_the_getack_itself() -> None:
     world = World()
     _, replica = pair(world)
     follow(replica, 7000)
     world.settle()
-    following = replica.node.replication.replica_side
-    assert following is not None and following.client is not None
+    replica_side = replica.node.replication.replica_side
+    assert replica_side is not None and replica_side.client is not None
     sent: list[bytes] = []
-    following._send = sent.append
+    replica_side._send = sent.append
     offset = replica.node.replication.offset
     getack = resp.encode_request([b"REPLCONF", b"GETACK", b"*"])
-    following.on_data(resp.encode_request([b"PING"]) + getack + resp.encode_request([b"PING"]))
+    replica_side.on_data(resp.encode_request([b"PING"]) + getack + resp.encode_request([b"PING"]))
     assert sent == [resp.encode_request([b"REPLCONF", b"ACK", b"%d" % (offset + 14)])]
     assert replica.node.replication.offset == offset + 14 + len(getack) + 14
 
@@ -133,20 +133,20 @@ def test_too_few_replicas_refuse_writes() -> None:
     assert primary.run("SET", "k", "v") == resp.OK
 
 
-def test_a_silent_replica_is_cut() -> None:
+def test_silent_replica_is_disconnected() -> None:
     world = World()
     primary, replica = pair(world, repl_timeout="5")
     follow(replica, 7000)
     world.settle()
-    wire = world.links[0]
-    wire._to_primary = lambda data: None  # type: ignore[method-assign]
+    link = world.links[0]
+    link._to_primary = lambda data: None  # type: ignore[method-assign]
     world.advance(5500)
     assert primary.info("connected_slaves") == 1
     world.advance(1500)
-    assert not wire.open
+    assert not link.open
 
 
-def test_a_silent_primary_is_left() -> None:
+def test_replica_disconnects_from_a_silent_primary() -> None:
     world = World()
     _, replica = pair(world, repl_ping_replica_period="3600")
     replica.node.config.set_many({"repl-timeout": "5"})
@@ -171,7 +171,7 @@ def test_the_primary_pings_and_the_replica_acknowledges() -> None:
     assert int(replica.info("master_last_io_seconds_ago")) <= 2
 
 
-def test_the_backlog_goes_when_nobody_follows_for_long() -> None:
+def test_backlog_is_freed_after_repl_backlog_ttl() -> None:
     world = World()
     primary, replica = pair(world, repl_backlog_ttl="3")
     follow(replica, 7000)
@@ -190,8 +190,8 @@ def test_the_backlog_goes_when_nobody_follows_for_long() -> None:
     assert primary.node.stats.sync_full == 2
 
 
-def test_a_writable_replica_removes_what_its_own_clients_let_expire() -> None:
-    """The primary knows nothing of those; of its own keys it says itself when they are gone."""
+def test_writable_replica_expires_keys_set_by_its_own_clients() -> None:
+    """The primary does not know of those keys. Its own keys expire only when it says so."""
     world = World()
     primary, replica = pair(world)
     follow(replica, 7000)
@@ -222,23 +222,23 @@ def test_a_writable_replica_removes_what_its_own_clients_let_expire() -> None:
     assert len(replica.node.replication.writable_replica_expiry) == 0 and not replica.node.observers
 
 
-def test_a_replica_that_does_not_keep_up_while_it_syncs_is_cut() -> None:
+def test_syncing_replica_is_disconnected_at_the_output_buffer_limit() -> None:
     world = World(chunk=1)
     primary, replica = pair(world, repl_backlog_size="16kb")
     primary.node.config.set_many({"client-output-buffer-limit": "replica 4096 0 0"})
     follow(replica, 7000)
     world.until(lambda: primary.node.stats.sync_full == 1)
-    wire = world.links[0]
+    link = world.links[0]
     for _ in range(10):
         primary.run("SET", "big", "x" * 1000)
-    assert wire.open, "a replica may miss as much as the backlog holds"
+    assert link.open, "a replica may miss as much as the backlog holds"
     for _ in range(10):
         primary.run("SET", "big", "x" * 1000)
-    assert not wire.open
+    assert not link.open
     assert primary.node.stats.output_buffer_limit_disconnections == 1
 
 
-def test_the_walk_waits_for_a_slow_replica() -> None:
+def test_snapshot_waits_for_a_slow_replica() -> None:
     world = World(chunk=100)
     primary, replica = world.node(7000), world.node(7001)
     for number in range(400):
@@ -247,14 +247,14 @@ def test_the_walk_waits_for_a_slow_replica() -> None:
     most = 0
     for _ in range(3000):
         world.step()
-        most = max([most, *(len(wire.down) for wire in world.links)])
+        most = max([most, *(len(link.down) for link in world.links)])
     assert most < 4 * full_sync.BYTES_PER_SLICE
     world.chunk = 1 << 16
     world.settle()
     assert replica.content() == primary.content()
 
 
-def test_a_password() -> None:
+def test_replica_authenticates_with_masterauth() -> None:
     world = World()
     primary, replica = pair(world)
     primary.node.config.set_many({"requirepass": "secret"})
@@ -297,7 +297,7 @@ def test_role_and_info() -> None:
     ]  # fmt: skip
 
 
-def test_replicaof_says_what_is_wrong() -> None:
+def test_replicaof_error_replies() -> None:
     world = World()
     primary, replica = pair(world)
     assert replica.error("REPLICAOF", "127.0.0.1", "99999") == "ERR Invalid master port"
@@ -305,13 +305,13 @@ def test_replicaof_says_what_is_wrong() -> None:
     follow(replica, 7000)
     assert replica.run("SLAVEOF", "127.0.0.1", 7000) == "OK Already connected to specified master"
     world.settle()
-    wire = world.links[0]
+    link = world.links[0]
     with pytest.raises(CommandError, match="not valid when client is a replica"):
-        primary.run("REPLICAOF", "127.0.0.1", 7005, client=wire.client)
+        primary.run("REPLICAOF", "127.0.0.1", 7005, client=link.client)
     assert replica.node.config.format_value("replicaof") == "127.0.0.1 7000"
 
 
-def test_replconf_says_what_is_wrong() -> None:
+def test_replconf_error_replies() -> None:
     world = World()
     primary, _ = pair(world)
     assert primary.error("REPLCONF", "listening-port") == "ERR syntax error"
@@ -357,7 +357,7 @@ def test_following_the_same_primary_again_changes_nothing() -> None:
     assert replica.info("master_link_status") == "up"
 
 
-def test_a_replica_that_turns_to_another_primary_takes_its_data() -> None:
+def test_replica_switching_primaries_takes_the_new_data() -> None:
     world = World()
     _, replica = pair(world)
     other = world.node(7005)

@@ -1,4 +1,4 @@
-"""A slot that moves while its keys change: what is sent makes the same keys elsewhere, whatever comes between the slices."""
+"""Migrating slots under concurrent writes: the output recreates the same keys, whatever happens between slices."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ WANTED = sorted(key_slot(tag) for tag in TAGS[:3])
 
 
 class FakeExport:
-    """An export whose connection is there. ended: all keys were sent."""
+    """A connected export. `ended` is set when all keys have been sent."""
 
     slots = WANTED
     ended = False
@@ -36,33 +36,33 @@ class FakeExport:
         return []
 
 
-def key(source: random.Random, kind: str) -> bytes:
-    return b"{%b}%b%d" % (source.choice(TAGS), kind.encode(), source.randrange(40))
+def key(rng: random.Random, kind: str) -> bytes:
+    return b"{%b}%b%d" % (rng.choice(TAGS), kind.encode(), rng.randrange(40))
 
 
-def change(node: Harness, source: random.Random) -> None:
-    """Some request of those that tell apart what was sent too often, too early or not at all."""
-    one, other = key(source, "s"), key(source, "l")
+def change(node: Harness, rng: random.Random) -> None:
+    """Run a random write whose result reveals a key that was sent twice, too early or not at all."""
+    one, other = key(rng, "s"), key(rng, "l")
     near = one.partition(b"}")[0] + b"}"
     requests: list[tuple[Any, ...]] = [
-        ("SET", near + b"k%d" % source.randrange(40), source.randrange(1000)),
-        ("INCR", near + b"k%d" % source.randrange(40)),
-        ("SADD", one, *(source.randrange(60) for _ in range(3))),
-        ("SINTERSTORE", near + b"s%d" % source.randrange(40), one, near + b"s%d" % source.randrange(40)),
-        ("SMOVE", one, near + b"s%d" % source.randrange(40), source.randrange(60)),
-        ("RPUSH", other, source.randrange(60)),
+        ("SET", near + b"k%d" % rng.randrange(40), rng.randrange(1000)),
+        ("INCR", near + b"k%d" % rng.randrange(40)),
+        ("SADD", one, *(rng.randrange(60) for _ in range(3))),
+        ("SINTERSTORE", near + b"s%d" % rng.randrange(40), one, near + b"s%d" % rng.randrange(40)),
+        ("SMOVE", one, near + b"s%d" % rng.randrange(40), rng.randrange(60)),
+        ("RPUSH", other, rng.randrange(60)),
         ("LPOP", other),
-        ("DEL", source.choice((one, other))),
-        ("RENAME", one, near + b"s%d" % source.randrange(40)),
+        ("DEL", rng.choice((one, other))),
+        ("RENAME", one, near + b"s%d" % rng.randrange(40)),
         ("PEXPIRE", one, 1_000_000),
-        ("COPY", one, near + b"s%d" % source.randrange(40), "REPLACE"),
+        ("COPY", one, near + b"s%d" % rng.randrange(40), "REPLACE"),
     ]
-    with suppress(CommandError):  # RENAME and COPY: the key is missing, or both are the same.
-        node.run(*source.choice(requests))
+    with suppress(CommandError):  # RENAME and COPY fail if the key is missing or both keys are the same.
+        node.run(*rng.choice(requests))
 
 
 def content(node: Harness) -> dict[bytes, Any]:
-    """What is in the slots that move."""
+    """Return the contents of the migrating slots."""
     database = node.node.databases[0]
     return {
         name: (node.run("TYPE", name), sorted(node.run("SMEMBERS", name)), node.run("PEXPIRETIME", name))
@@ -74,38 +74,38 @@ def content(node: Harness) -> dict[bytes, Any]:
 
 
 @pytest.mark.parametrize("plain", [False, True])
-def test_what_is_sent_makes_the_same_keys(plain: bool, monkeypatch: pytest.MonkeyPatch) -> None:
-    source = random.Random(FUZZ_SEED)
+def test_sent_commands_recreate_the_same_keys(plain: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    rng = random.Random(FUZZ_SEED)
     print(f"HASHSLOT_FUZZ_SEED={FUZZ_SEED}")
     monkeypatch.setattr(sender, "COST_PER_SLICE", 6)
     monkeypatch.setattr(snapshot_cursors, "_BATCH_MAX", 8)
     if plain and snapshot_cursors.NATIVE:
         monkeypatch.setattr(
             snapshot_cursors, "KeyspaceSnapshot", SimpleNamespace(begin=lambda data: None)
-        )  # as when three others are under way
+        )  # As if three other snapshots were running.
     node, remains = Harness(clustered=True), LazyFreeQueue()
     monkeypatch.setattr(node.io, "call_later", lambda delay_ms, action: node.io.pending_callbacks.append(action))
     monkeypatch.setattr(node.io, "free_later", remains.add)
     for _ in range(40):
         target, sent, job = Harness(clustered=True), bytearray(), FakeExport()
         for _ in range(100):
-            change(node, source)
+            change(node, rng)
         migrations = node.node.migrations
         one = ExportSender(node.node, migrations, cast(ExportJob, job), sent.extend, lambda: 0, lambda: None)
         migrations._senders[cast(ExportJob, job)] = one
         node.node.set_slow_path_flag(SlowPathFlags.EXPORTING, True)
         one.start_snapshot()
-        left = source.choice((8, 1 << 30))  # Some are given up: the next one must find all keys again.
+        left = rng.choice((8, 1 << 30))  # Some are aborted; the next must find all keys again.
         while not job.ended and left:
             left -= 1
             later, node.io.pending_callbacks = node.io.pending_callbacks, []
             for action in later:
                 action()
-            for _ in range(source.randrange(4)):
+            for _ in range(rng.randrange(4)):
                 if not migrations.paused_slots:
-                    change(node, source)
-        for _ in range(source.randrange(20)):
-            change(node, source)
+                    change(node, rng)
+        for _ in range(rng.randrange(20)):
+            change(node, rng)
         one.flush()
         one.close()
         del migrations._senders[cast(ExportJob, job)]

@@ -1,4 +1,4 @@
-"""The walk: an RDB of one moment, whatever the commands do between its slices."""
+"""The incremental snapshot is a point-in-time RDB, whatever commands run between its slices."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ CONFIG = Config()
 
 
 def load_content(data: bytes) -> Content:
-    """What the RDB holds. AssertionError when it is not whole or has a key twice."""
+    """Return the contents of the RDB `data`, asserting that it is complete and has no duplicate keys."""
     reader = RdbReader()
     records = reader.feed(data)
     reader.close()
@@ -69,7 +69,7 @@ def content_of(databases: list[Database]) -> Content:
 
 
 class KeyspaceMutator:
-    """Does to databases what commands do, and tells the walkers as `Context` does."""
+    """Modifies databases as commands do, notifying running snapshots first."""
 
     def __init__(self, databases: list[Database]) -> None:
         self.databases = databases
@@ -85,7 +85,7 @@ class KeyspaceMutator:
         database.expires.pop(key, None)
 
     def extend(self, number: int, key: bytes, more: bytes) -> None:
-        """Changes a value in place, as APPEND and HSET do."""
+        """Modify a value in place, as APPEND and HSET do."""
         database = self.databases[number]
         self._before(database, key)
         keys = database.get_mapping(key)
@@ -149,7 +149,7 @@ _OPERATIONS = st.one_of(
 
 @pytest.fixture(autouse=True)
 def small_units(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Few keys are many here, so that the ways of big slots are gone too."""
+    """Lower the size thresholds, so that small datasets exercise the code for large slots and values."""
     monkeypatch.setattr(snapshot_cursors, "_BATCH_MAX", 4)
     monkeypatch.setattr(snapshot_cursors, "_LIST_SLICE", 3)
     monkeypatch.setattr(snapshot, "_LARGE_ELEMENTS", 30)
@@ -163,11 +163,11 @@ def small_units(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def values() -> list[Any]:
-    """One of each kind; those that have elements are big here."""
+    """Return one value of each type. The collections exceed the lowered size threshold."""
     names = [b"%d" % number for number in range(60)]
     expiring, plainly = Hash({}), Hash({})
-    for made in (expiring, plainly):
-        made.put_all([text for name in names for text in (name, b"v" * 70)], CONFIG)
+    for value in (expiring, plainly):
+        value.put_all([text for name in names for text in (name, b"v" * 70)], CONFIG)
     expiring.expiries = FieldExpiries({name: 10**12 + at for at, name in enumerate(names) if at % 3})
     listed, scored, table = List(), ZSet(), Set({}, table=True)
     listed.push([name * 400 for name in names], False, CONFIG)
@@ -197,7 +197,7 @@ def make_databases(clustered: bool, sizes: list[int]) -> list[Database]:
     keys_max=st.integers(1, 9),
     bytes_max=st.sampled_from([1, 100, 100_000]),
 )
-def test_the_snapshot_is_of_the_moment_it_began(
+def test_snapshot_holds_the_data_from_its_start(
     clustered: bool, sizes: list[int], turns: list[list[tuple[Any, ...]]], keys_max: int, bytes_max: int
 ) -> None:
     databases = make_databases(clustered, sizes)
@@ -216,7 +216,7 @@ def test_the_snapshot_is_of_the_moment_it_began(
     assert all(not database.walkers for database in databases)
 
 
-def test_two_walks_at_once_do_not_disturb_each_other() -> None:
+def test_concurrent_snapshots_are_independent() -> None:
     databases = make_databases(False, [40, 10, 0])
     writer = KeyspaceMutator(databases)
     first_expected = content_of(databases)
@@ -254,7 +254,7 @@ def test_closing_frees_the_databases() -> None:
     assert all(not database.walkers for database in databases)
 
 
-def test_without_keys_only_the_frame_is_written() -> None:
+def test_snapshot_without_keys_is_a_valid_empty_rdb() -> None:
     databases = make_databases(False, [10, 0, 0])
     walk = IncrementalSnapshot(databases, OPTIONS, [(b"redis-ver", b"7.2.0")], keys=False)
     assert load_content(walk.step(10, 1000)) == {}
@@ -262,8 +262,8 @@ def test_without_keys_only_the_frame_is_written() -> None:
 
 @pytest.mark.parametrize("kind", [Hash, List, Set, ZSet])
 @pytest.mark.parametrize("steps", [0, 1, 3])
-def test_a_big_value_that_changes_is_neither_written_at_once_nor_replaced(kind: type, steps: int) -> None:
-    """Before the walk is there and in the middle of it: what is left to write is noted, and the value stays itself."""
+def test_changed_large_value_is_neither_written_at_once_nor_replaced(kind: type, steps: int) -> None:
+    """Before or while it is being written, its remaining contents are captured, and the value keeps its identity."""
     for value in values():
         if type(value) is not kind:
             continue
@@ -285,12 +285,12 @@ def test_a_big_value_that_changes_is_neither_written_at_once_nor_replaced(kind: 
         assert load_content(data) == expected
 
 
-def test_a_flush_copies_nothing_and_what_it_dropped_is_freed_piece_by_piece() -> None:
+def test_flush_copies_nothing_and_old_data_is_freed_incrementally() -> None:
     databases = make_databases(False, [40, 30, 0])
     expected = content_of(databases)
     freed: list[Any] = []
     held = [databases[0].data, databases[1].data]
-    kind = type(held[0])  # Tables of values that were written are given back, too.
+    kind = type(held[0])  # The tables of values that were written are passed to `free` too.
     walk = IncrementalSnapshot(databases, OPTIONS, free=lambda all: freed.extend(one for one in all if type(one) is kind))
     data = walk.step(3, 1000)
     writer = KeyspaceMutator(databases)
@@ -306,8 +306,8 @@ def test_a_flush_copies_nothing_and_what_it_dropped_is_freed_piece_by_piece() ->
 
 
 @pytest.mark.parametrize("kind", [Hash, List, Set, ZSet])
-def test_what_is_dropped_while_it_is_written_is_held_by_nobody(kind: type) -> None:
-    """`Remains` frees piece by piece only what nobody else refers to."""
+def test_value_deleted_while_being_written_is_not_retained(kind: type) -> None:
+    """A value is freed incrementally only if nothing else refers to it."""
     value = next(one for one in values() if type(one) is kind)
     store = {Hash: "store", Set: "store", List: "blocks", ZSet: "_scores"}[kind]
     database = Database(0, False)
@@ -318,9 +318,9 @@ def test_what_is_dropped_while_it_is_written_is_held_by_nobody(kind: type) -> No
     assert not walk.finished
     KeyspaceMutator([database]).delete(0, b"big")
     held = getattr(value, store)
-    is_read = NATIVE and kind is Hash  # A table of the native engine is read as it is, and given back at the end.
+    is_read = NATIVE and kind is Hash  # A native table is read in place, and passed to `free` at the end.
     references = getrefcount(held)
-    assert is_read or references == 3  # the value's, the one of `held`, and the argument
+    assert is_read or references == 3  # From the value, from `held`, and the argument.
     while not walk.finished:
         walk.step(1, 1)
     assert [one for one in freed if one is held] == [held] * is_read

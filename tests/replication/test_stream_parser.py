@@ -1,4 +1,4 @@
-"""The stream's parser: whatever the chunks, the same requests and the same bytes."""
+"""The replication stream's parser returns the same requests and bytes for any chunking."""
 
 from __future__ import annotations
 
@@ -17,18 +17,18 @@ _REQUESTS = st.lists(st.lists(st.binary(max_size=40), min_size=1, max_size=5), m
 
 def _all(parser: StreamParser) -> list[tuple[list[bytes], bytes]]:
     found = []
-    while (one := parser.next_request()) is not None:
-        found.append(one)
+    while (request := parser.next_request()) is not None:
+        found.append(request)
     return found
 
 
 @given(requests=_REQUESTS, cuts=st.lists(st.integers(0, 400), max_size=12))
-def test_any_split_gives_the_same(requests: list[list[bytes]], cuts: list[int]) -> None:
+def test_any_split_gives_the_same_requests(requests: list[list[bytes]], cuts: list[int]) -> None:
     data = b"".join(map(resp.encode_request, requests))
-    places = sorted({min(cut, len(data)) for cut in cuts} | {0, len(data)})
+    boundaries = sorted({min(cut, len(data)) for cut in cuts} | {0, len(data)})
     parser = StreamParser()
     found = []
-    for start, end in pairwise(places):
+    for start, end in pairwise(boundaries):
         parser.feed(data[start:end])
         found += _all(parser)
     assert [args for args, _ in found] == requests
@@ -41,8 +41,8 @@ def test_byte_by_byte_with_empty_lines_and_inline() -> None:
     data = b"\n\r\n*1\r\n$4\r\nPING\r\nSELECT 3\r\n*0\r\n*2\r\n$3\r\nDEL\r\n$0\r\n\r\n"
     parser = StreamParser()
     found = []
-    for at in range(len(data)):
-        parser.feed(data[at : at + 1])
+    for index in range(len(data)):
+        parser.feed(data[index : index + 1])
         found += _all(parser)
     assert [args for args, _ in found] == [[], [], [b"PING"], [b"SELECT", b"3"], [], [b"DEL", b""]]
     assert b"".join(raw for _, raw in found) == data
@@ -60,14 +60,14 @@ def test_a_big_value_in_small_chunks_is_joined_once() -> None:
 
 
 @pytest.mark.parametrize("data", [b"*x\r\n", b"*1\r\n+OK\r\n", b"*1\r\n$-1\r\n", b"*1\r\n$99999999999999\r\n", b"*1\n$1\n"])
-def test_what_is_no_stream_is_refused(data: bytes) -> None:
+def test_malformed_stream_is_rejected(data: bytes) -> None:
     parser = StreamParser()
     parser.feed(data)
     with pytest.raises(ProtocolError):
         parser.next_request()
 
 
-def test_a_line_without_end_is_refused() -> None:
+def test_overlong_line_is_rejected() -> None:
     parser = StreamParser()
     with pytest.raises(ProtocolError):
         for _ in range(100):

@@ -1,4 +1,4 @@
-"""The replica's handshake and payload, without data: every split, both forms, every refusal."""
+"""The replica's handshake and payload transfer, without a dataset: any chunking, both formats, every refusal."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def eof_marked_payload() -> bytes:
 
 
 def primary_replies(payload: bytes) -> list[bytes]:
-    """What a primary sends, in the pieces between which it waits for us."""
+    """Return what a primary sends, split where it waits for the replica."""
     return [
         b"+PONG\r\n",
         b"+OK\r\n+OK\r\n-ERR Unrecognized REPLCONF option: version\r\n",
@@ -43,7 +43,7 @@ def primary_replies(payload: bytes) -> list[bytes]:
 
 
 def summary(events: list[sync_session.SyncEvent]) -> tuple[list[bytes], list[bytes], bytes, list[str]]:
-    """Keys loaded, what was sent, bytes of the stream, names of the other events."""
+    """Return the keys loaded, the requests sent, the stream bytes, and the names of the other events."""
     keys, sent, stream, names = [], [], b"", []
     for event in events:
         match event:
@@ -59,20 +59,20 @@ def summary(events: list[sync_session.SyncEvent]) -> tuple[list[bytes], list[byt
 
 
 @pytest.mark.parametrize("payload", [length_prefixed_payload(), eof_marked_payload()], ids=["length", "mark"])
-def test_every_split_gives_the_same(payload: bytes) -> None:
-    said = primary_replies(payload)
-    total = sum(map(len, said))
+def test_any_split_gives_the_same_events(payload: bytes) -> None:
+    replies = primary_replies(payload)
+    total = sum(map(len, replies))
     for first in range(1, total):
         session = SyncSession(HandshakeInfo(port=7001))
         assert session.first_request() == resp.encode_request([b"PING"])
         events: list[sync_session.SyncEvent] = []
         passed = 0
-        for piece in said:
-            cut = min(max(first - passed, 0), len(piece))
-            for part in (piece[:cut], piece[cut:]):
+        for chunk in replies:
+            cut = min(max(first - passed, 0), len(chunk))
+            for part in (chunk[:cut], chunk[cut:]):
                 if part:
                     events += session.feed(part)
-            passed += len(piece)
+            passed += len(chunk)
         keys, sent, stream, names = summary(events)
         assert keys == [b"key:%d" % number for number in range(5)], first
         assert stream == STREAM, first
@@ -82,25 +82,25 @@ def test_every_split_gives_the_same(payload: bytes) -> None:
 
 
 @pytest.mark.parametrize("payload", [length_prefixed_payload(), eof_marked_payload()], ids=["length", "mark"])
-def test_byte_by_byte(payload: bytes) -> None:
+def test_input_can_arrive_byte_by_byte(payload: bytes) -> None:
     session = SyncSession(HandshakeInfo(port=7001))
     events: list[sync_session.SyncEvent] = []
-    for piece in primary_replies(payload):
-        for at in range(len(piece)):
-            events += session.feed(piece[at : at + 1])
+    for chunk in primary_replies(payload):
+        for index in range(len(chunk)):
+            events += session.feed(chunk[index : index + 1])
     keys, _, stream, names = summary(events)
     assert len(keys) == 5
     assert stream == STREAM
     assert names == ["FullResync", "PayloadComplete"]
 
 
-def test_what_is_told_of_oneself() -> None:
+def test_handshake_sends_credentials_capabilities_and_position() -> None:
     session = SyncSession(
         HandshakeInfo(port=7001, ip="10.0.0.1", user="me", password="secret", version="7.2.0", replid=ID, offset=77)
     )
-    (told,) = session.feed(b"-NOAUTH Authentication required.\r\n")
-    assert isinstance(told, sync_session.SendToPrimary)
-    assert told.data == b"".join(
+    (event,) = session.feed(b"-NOAUTH Authentication required.\r\n")
+    assert isinstance(event, sync_session.SendToPrimary)
+    assert event.data == b"".join(
         resp.encode_request([word.encode() for word in line.split()])
         for line in [
             "AUTH me secret",
@@ -130,7 +130,7 @@ def failure(events: list[sync_session.SyncEvent]) -> str:
     return events[-1].reason
 
 
-def test_a_primary_that_does_not_want() -> None:
+def test_error_replies_from_the_primary_fail_the_session() -> None:
     session = SyncSession(HandshakeInfo(port=1, password="wrong"))
     assert "-LOADING" in failure(SyncSession(HandshakeInfo(port=1)).feed(b"-LOADING Redis is loading\r\n"))
     session.feed(b"+PONG\r\n")
@@ -143,7 +143,7 @@ def test_a_primary_that_does_not_want() -> None:
     assert "masterauth" in failure(session.feed(b"-NOAUTH Authentication required.\r\n"))
 
 
-def test_a_payload_that_is_none() -> None:
+def test_invalid_payload_fails_the_session() -> None:
     resync = b"+FULLRESYNC %b 0\r\n" % ID.encode()
     assert "no payload" in failure(session_awaiting_psync_reply().feed(resync + b"-ERR no disk\r\n"))
     assert "can not be loaded" in failure(session_awaiting_psync_reply().feed(resync + b"$20\r\nNOTREDIS0011........"))
@@ -160,10 +160,10 @@ def test_a_payload_that_is_none() -> None:
     assert "mark" in failure(session_awaiting_psync_reply().feed(resync + wrong_mark))
 
 
-def test_a_line_without_end() -> None:
+def test_overlong_line_fails_the_session() -> None:
     session = SyncSession(HandshakeInfo(port=1))
     assert "does not end" in failure(session.feed(b"+" * 70_000))
 
 
-def test_an_old_primary_continues_without_an_id() -> None:
+def test_continue_without_a_replid_is_accepted() -> None:
     assert session_awaiting_psync_reply(ID, 5).feed(b"+CONTINUE\r\n") == [sync_session.PartialResync("")]

@@ -1,4 +1,4 @@
-"""Nodes that replicate each other in simulated time, over pipes that deliver a few bytes at a time and can be cut.
+"""Nodes that replicate in simulated time, over links that deliver a few bytes at a time and can be cut.
 
 world = World(seed=1)
 primary, replica = world.node(7000), world.node(7001)
@@ -36,7 +36,7 @@ TICK_MS = 100
 
 
 def plain(value: Any) -> Any:
-    """A value in a form that compares by what a client sees."""
+    """Return `value` in a form that compares by what a client would see."""
     if isinstance(value, Hash):
         return dict(value.as_mapping()), value.expiries and value.expiries.by_field
     if isinstance(value, Set):
@@ -47,7 +47,7 @@ def plain(value: Any) -> Any:
 
 
 class SimulatedLink:
-    """One connection of a replica to a primary. Bytes wait in `up` and `down` until the world delivers them."""
+    """A replica's connection to its primary. Bytes wait in `up` and `down` until the world delivers them."""
 
     def __init__(self, world: World, replica: WorldNode, primary: WorldNode) -> None:
         self.world = world
@@ -58,7 +58,7 @@ class SimulatedLink:
         self.seen = bytearray()
         """All bytes that have reached the replica."""
         self.cut_after: int | None = None
-        """Cut when this many bytes have reached the replica."""
+        """The link is cut once this many bytes have reached the replica."""
         self.open = True
         self.busy = False
         self.client = primary.node.new_client()
@@ -66,10 +66,10 @@ class SimulatedLink:
         self.client.send = self._send_down
         self.client.close = self.close_by_primary
         self.parser = RequestParser(limited=not self.client.authenticated)
-        following = replica.node.replication.replica_side
-        assert following is not None
-        self.replica_side = following
-        following.on_connected(self._send_up, self.close_by_replica)
+        replica_side = replica.node.replication.replica_side
+        assert replica_side is not None
+        self.replica_side = replica_side
+        replica_side.on_connected(self._send_up, self.close_by_replica)
 
     def _send_down(self, data: bytes) -> None:
         if self.open:
@@ -110,7 +110,7 @@ class SimulatedLink:
         self.primary.node.replication.flush()
 
     def cut(self) -> None:
-        """The network breaks: both ends hear of it, what was on its way is lost."""
+        """Break the link: both ends are notified, and bytes in flight are lost."""
         if self.open:
             self._close()
             self._notify_primary()
@@ -118,7 +118,7 @@ class SimulatedLink:
             self.world.reconnect(self.replica, self.replica_side)
 
     def on_process_exit(self) -> None:
-        """One of the processes is no more: the other end hears of it, if it is there."""
+        """Close the link because one end's process has exited, and notify the other end."""
         if self.open:
             self._close()
             self._notify_primary()
@@ -127,14 +127,14 @@ class SimulatedLink:
                 self.world.reconnect(self.replica, self.replica_side)
 
     def close_by_primary(self) -> None:
-        """The primary closes: the replica hears of it in the next turn."""
+        """Close the link from the primary's side. The replica notices in the next step."""
         if self.open:
             self._close()
             self.world.later(0, self._notify_primary)
             self.world.later(0, lambda: self._notify_replica())
 
     def close_by_replica(self) -> None:
-        """The replica closes: its side knows at once."""
+        """Close the link from the replica's side, which notices at once."""
         if self.open:
             self._close()
             self.replica_side.on_disconnected()
@@ -157,7 +157,7 @@ class SimulatedLink:
 
 
 class WorldNode:
-    """A node in the world; implements `NodeIO` for it."""
+    """A node in the simulated world, for which this object implements `NodeIO`."""
 
     def __init__(self, world: World, port: int, settings: dict[str, str]) -> None:
         config = Config()
@@ -168,7 +168,7 @@ class WorldNode:
         self.port = port
         self.settings = settings
         self.resumed = 0
-        """How often postponed requests were let go on."""
+        """The number of times that postponed clients were resumed."""
         self.node = Node(config, self, random.Random(world.random.getrandbits(32)), world.now_ms)
         self.client = self.node.new_client()
 
@@ -178,9 +178,9 @@ class WorldNode:
         raise AssertionError("no cluster here")
 
     def connect_to_primary(self, host: str, port: int) -> None:
-        following = self.node.replication.replica_side
-        assert following is not None
-        self.world.later(0, lambda: self.world.connect(self, following))
+        replica_side = self.node.replication.replica_side
+        assert replica_side is not None
+        self.world.later(0, lambda: self.world.connect(self, replica_side))
 
     def disconnect_from_primary(self) -> None:
         pass
@@ -228,21 +228,21 @@ class WorldNode:
     # For tests
 
     def save(self, file: Path) -> None:
-        """What BGSAVE would write now."""
-        walk = self.node.rdb_saver._create_snapshot()
+        """Write to `file` what BGSAVE would write now."""
+        snapshot = self.node.rdb_saver._create_snapshot()
         data = b""
-        while not walk.finished:
-            data += walk.step(1 << 14, 1 << 20)
+        while not snapshot.finished:
+            data += snapshot.step(1 << 14, 1 << 20)
         file.write_bytes(data)
 
     def run(self, *args: object, client: Client | None = None) -> resp.Reply:
-        """One request as a chunk of its own. CommandError for an error reply."""
+        """Run one request and flush the replication stream. Raises CommandError for an error reply."""
         reply = self.node.executor.execute(client or self.client, [encode_argument(arg) for arg in args])
         self.node.replication.flush()
         return reply
 
     def error(self, *args: object) -> str:
-        """The text of the error that this request gives."""
+        """Run a request that must fail, and return its error message."""
         try:
             reply = self.run(*args)
         except CommandError as error:
@@ -250,13 +250,13 @@ class WorldNode:
         raise AssertionError(f"{args} should have failed, but answered {reply!r}")
 
     def run_deferred(self, *args: object) -> Deferred:
-        """A request whose reply comes later."""
+        """Run a request whose reply must be deferred, and return the `Deferred`."""
         reply = self.run(*args)
         assert isinstance(reply, Deferred)
         return reply
 
     def content(self) -> dict[tuple[int, bytes], tuple[Any, int | None]]:
-        """Everything in the databases."""
+        """Return all keys, values and expiry times in a comparable form."""
         return {
             (database.index, key): (plain(value), database.expires.get(key))
             for database in self.node.databases
@@ -265,12 +265,12 @@ class WorldNode:
         }
 
     def info(self, field: str) -> str | int:
-        """One field of INFO replication."""
+        """Return one field of INFO replication."""
         return self.node.replication.info()[field]
 
 
 class World:
-    """Clock, timers and pipes. `chunk`: how many bytes a delivery moves at most."""
+    """A simulated clock, timers and links. One delivery moves at most `chunk` bytes."""
 
     def __init__(self, seed: int = 1, chunk: int = 1 << 16) -> None:
         self.random = random.Random(seed)
@@ -280,35 +280,35 @@ class World:
         self.links: list[SimulatedLink] = []
         self.connections = 0
         self.unreachable: set[int] = set()
-        self.on_connect: Callable[[SimulatedLink], None] = lambda wire: None
+        self.on_connect: Callable[[SimulatedLink], None] = lambda link: None
         self._timers: list[tuple[int, int, Callable[[], None]]] = []
         self._count = 0
         self._ticked_ms = START_MS
 
     def node(self, port: int, **settings: str) -> WorldNode:
-        """A new node; settings with underscores."""
+        """Create a node. Setting names use underscores instead of hyphens."""
         named = {name.replace("_", "-"): value for name, value in settings.items()}
         member = self.members[port] = WorldNode(self, port, named)
         return member
 
-    def restart(self, member: WorldNode, file: Path, begun: Callable[[WorldNode], None]) -> WorldNode:
-        """This node's process ends, at once for everybody; another begins in its place with the data of the file.
+    def restart(self, member: WorldNode, file: Path, on_prepared: Callable[[WorldNode], None]) -> WorldNode:
+        """Kill `member`, and return a replacement that loads `file`.
 
-        begun: called when it knows how far its data is, before anybody can ask it.
+        `on_prepared` is called once the new node knows its replication position, before any other node can contact it.
         """
-        following = member.node.replication.replica_side
-        for wire in [one for one in self.links if member in (one.replica, one.primary)]:
-            wire.on_process_exit()
+        replica_side = member.node.replication.replica_side
+        for link in [candidate for candidate in self.links if member in (candidate.replica, candidate.primary)]:
+            link.on_process_exit()
         member.node.replication.replica_side = None
         again = self.members[member.port] = WorldNode(self, member.port, member.settings)
-        if following is not None:
+        if replica_side is not None:
             again.node.set_slow_path_flag(SlowPathFlags.LOADING, True)
-            again.node.replication.follow(following.host, following.port)
+            again.node.replication.follow(replica_side.host, replica_side.port)
         ended: list[LoadError | None] = []
-        loading = RdbLoader(again.node, file, ended.append)
-        loading.prepare()
-        begun(again)
-        loading.start()
+        loader = RdbLoader(again.node, file, ended.append)
+        loader.prepare()
+        on_prepared(again)
+        loader.start()
         self.until(lambda: bool(ended))
         assert ended == [None]
         again.node.replication.on_loading_done()
@@ -318,26 +318,26 @@ class World:
         self._count += 1
         heapq.heappush(self._timers, (self.now_ms + delay_ms, self._count, action))
 
-    def connect(self, replica: WorldNode, following: ReplicaSide) -> None:
-        """An attempt to connect, for as long as the replica still follows that primary."""
-        if replica.node.replication.replica_side is not following:
+    def connect(self, replica: WorldNode, replica_side: ReplicaSide) -> None:
+        """Try to connect `replica` to its primary, unless it has switched to another since."""
+        if replica.node.replication.replica_side is not replica_side:
             return
-        following.on_connecting()
-        if following.port in self.unreachable or following.port not in self.members:
-            following.on_disconnected()
-            self.reconnect(replica, following)
+        replica_side.on_connecting()
+        if replica_side.port in self.unreachable or replica_side.port not in self.members:
+            replica_side.on_disconnected()
+            self.reconnect(replica, replica_side)
             return
         self.connections += 1
-        wire = SimulatedLink(self, replica, self.members[following.port])
-        self.links.append(wire)
-        self.on_connect(wire)
+        link = SimulatedLink(self, replica, self.members[replica_side.port])
+        self.links.append(link)
+        self.on_connect(link)
 
-    def reconnect(self, replica: WorldNode, following: ReplicaSide) -> None:
-        if replica.node.replication.replica_side is following:
-            self.later(following.retry_ms, lambda: self.connect(replica, following))
+    def reconnect(self, replica: WorldNode, replica_side: ReplicaSide) -> None:
+        if replica.node.replication.replica_side is replica_side:
+            self.later(replica_side.retry_ms, lambda: self.connect(replica, replica_side))
 
     def step(self) -> None:
-        """One millisecond: timers that are due, a delivery on each wire, ten ticks a second."""
+        """Advance one millisecond: run due timers, deliver on each link, and tick the nodes ten times a second."""
         self.now_ms += 1
         for member in self.members.values():
             member.node.set_time(self.now_ms)
@@ -346,9 +346,9 @@ class World:
             due.append(heapq.heappop(self._timers)[2])
         for action in due:
             action()
-        for wire in list(self.links):
-            if wire.open:
-                wire.deliver(self.random.randint(1, self.chunk))
+        for link in list(self.links):
+            if link.open:
+                link.deliver(self.random.randint(1, self.chunk))
         if self.now_ms - self._ticked_ms >= TICK_MS:
             self._ticked_ms = self.now_ms
             for member in self.members.values():
@@ -359,32 +359,32 @@ class World:
         for _ in range(ms):
             self.step()
 
-    def until(self, holds: Callable[[], bool], limit_ms: int = 200_000) -> None:
-        """Let time pass until `holds()`; AssertionError when it does not come to that."""
+    def until(self, condition: Callable[[], bool], limit_ms: int = 200_000) -> None:
+        """Advance time until `condition()` is true. Raises AssertionError after `limit_ms`."""
         for _ in range(limit_ms):
-            if holds():
+            if condition():
                 return
             self.step()
         raise AssertionError("it did not come to that in time")
 
     def settle(self, limit_ms: int = 200_000) -> None:
-        """Until every replica is connected and has applied all that its primary has."""
+        """Advance time until every replica is connected and has caught up with its primary."""
         self.until(self._is_settled, limit_ms)
 
     def _is_settled(self) -> bool:
         for member in self.members.values():
             replication = member.node.replication
-            following = replication.replica_side
-            if following is None:
+            replica_side = replication.replica_side
+            if replica_side is None:
                 continue
-            primary = self.members[following.port].node.replication
-            if not following.is_connected or (replication.id, replication.offset) != (primary.id, primary.offset):
+            primary = self.members[replica_side.port].node.replication
+            if not replica_side.is_connected or (replication.id, replication.offset) != (primary.id, primary.offset):
                 return False
         return True
 
 
 def pair(world: World, **settings: str) -> tuple[WorldNode, WorldNode]:
-    """A primary with some data, and a node that is about to follow it."""
+    """Return a primary with some data, and an empty node to become its replica."""
     primary, replica = world.node(7000, **settings), world.node(7001)
     for number in range(50):
         primary.run("SET", f"key:{number}", f"value:{number}")
@@ -397,13 +397,13 @@ def follow(replica: WorldNode, port: int) -> None:
 
 
 def load(file: Path) -> WorldNode:
-    """A node that has started with this file."""
+    """Return a node that has loaded the RDB `file`."""
     world = World()
     member = world.node(7000)
     ended: list[LoadError | None] = []
-    loading = RdbLoader(member.node, file, ended.append)
-    loading.prepare()
-    loading.start()
+    loader = RdbLoader(member.node, file, ended.append)
+    loader.prepare()
+    loader.start()
     world.until(lambda: bool(ended))
     assert ended == [None]
     return member

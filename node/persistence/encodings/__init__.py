@@ -1,4 +1,4 @@
-"""Which types can be saved and loaded: the one list. A new type is a module here and a line in ENCODINGS."""
+"""The registry of value types that can be saved and loaded. To add one, write a module here and list it in ENCODINGS."""
 
 from __future__ import annotations
 
@@ -35,16 +35,16 @@ if NATIVE:
 _MODULES = (*bloom.MODULES, *cuckoo.MODULES, *count_min.MODULES, *top_k.MODULES, *tdigest.MODULES, *vectors.MODULES)
 
 MODULE_CLASSES = frozenset((*json.ENCODING.classes, *(module.value_class for module in _MODULES), *arrays.ENCODING.classes))
-"""Of values that are a module's elsewhere, or that only the newest servers have: who lacks either can not read them."""
+"""Classes of values that Redis and Valkey can read only with a module, or only in the newest versions."""
 
 LEGACY_PAYLOAD_PREFIXES = tuple(
     bytes((TAG_MODULE_2,)) + encode_length(module.type_id) for module in _MODULES if module.legacy
 )
-"""With what payloads of old values begin (`modules.py`)."""
+"""The first bytes of DUMP payloads that hold legacy values (see `modules.py`)."""
 
 
 def is_readable(value: Any, options: SaveOptions) -> bool:
-    """Whether a reader who is given this value has what it takes."""
+    """Return whether the reader that `options` describes supports the type of `value`."""
     return type(value) not in MODULE_CLASSES or (options.modules and (options.legacy_values or not is_legacy_value(value)))
 
 
@@ -61,9 +61,9 @@ ENCODINGS: tuple[RdbEncoding, ...] = (
 )
 
 LOADERS: list[ValueLoader | None] = [None] * 256
-"""By RDB type tag."""
+"""Indexed by RDB type tag."""
 SAVERS: dict[type, ValueSaver] = {}
-"""By the exact class of the value."""
+"""Keyed by the exact class of the value."""
 CHUNKED_SAVERS: dict[type, ChunkedSaver] = {}
 
 for _encoding in ENCODINGS:
@@ -75,7 +75,9 @@ for _encoding in ENCODINGS:
             CHUNKED_SAVERS[_class] = _encoding.save_chunked
 
 VALKEY_LOADERS = [loader if tag < hashes.TAG_HASH_VALKEY else None for tag, loader in enumerate(LOADERS)]
-"""The same for what Valkey 9 and later write: from there on the two give the same tags to other types."""
+"""The loaders for RDB data from Valkey 9 and later. From tag 22 on, Valkey and Redis use the same tags
+for different types.
+"""
 VALKEY_LOADERS[hashes.TAG_HASH_VALKEY] = hashes.load_valkey_table
 
 _UNSUPPORTED_TYPES = {
@@ -88,19 +90,18 @@ _UNSUPPORTED_TYPES = {
 _UNSUPPORTED_VALKEY_TYPES = {6: _UNSUPPORTED_TYPES[6], 23: "a path hash", 24: "a set whose members expire"}
 
 _VERSION_BY_FIRST_TAG = ((16, 10), (20, 11), (22, RDB_VERSION_VALKEY), (23, RDB_VERSION_FIELD_EXPIRY), (26, 13), (27, 14))
-"""From this tag on, values need at least this RDB version; what is older is read by every server that has RESTORE. Tag 22
-is Valkey's."""
+"""Pairs of (first tag, RDB version that it requires). Every server with RESTORE reads lower tags. Tag 22 is Valkey's."""
 _FIRST_VERSION_WITH_RESTORE = 6
 
 
-def describe_unsupported_type(tag: int, of_valkey: bool) -> str:
-    """What a value of type `tag` is that has no loader; "" when nothing is known of the type."""
-    name = (_UNSUPPORTED_VALKEY_TYPES if of_valkey else _UNSUPPORTED_TYPES).get(tag)
+def describe_unsupported_type(tag: int, is_valkey: bool) -> str:
+    """Return an error text for the type `tag`, which has no loader, or "" if the type is unknown."""
+    name = (_UNSUPPORTED_VALKEY_TYPES if is_valkey else _UNSUPPORTED_TYPES).get(tag)
     return "" if name is None else f"it is {name} (type {tag}), which is not supported"
 
 
 def min_rdb_version(tag: int) -> int:
-    """The lowest RDB version whose servers read a value of type `tag`."""
+    """Return the lowest RDB version whose servers can read a value of type `tag`."""
     version = _FIRST_VERSION_WITH_RESTORE
     for first, needed in _VERSION_BY_FIRST_TAG:
         if tag >= first:

@@ -1,5 +1,8 @@
-"""Arrays: type 28 (Redis 8.8). How many values there are, the place before the cursor if something was inserted, then each
-place with its value: an integer, a double, a short text or any, as Redis has it in memory."""
+"""Arrays: RDB type 28 (Redis 8.8).
+
+The layout is the element count, the last insert index if there was an insert, and then each index with its value. A
+value is an integer, a double, a short string or a general string, as Redis stores it in memory.
+"""
 
 from __future__ import annotations
 
@@ -20,13 +23,15 @@ _TEXT, _INTEGER, _DOUBLE, _SHORT = range(4)
 _SHORT_MAX = 7
 _INTEGER_BITS = 61
 _SPARE_BITS = 3
-"""A double has these clear: Redis uses them for something else."""
+"""These bits must be clear in a double, because Redis uses them for something else."""
 _DECIMAL_PATTERN = re.compile(rb"-?\d*\.\d*\Z")
 _LONG, _FLOAT = Struct("<q"), Struct("<d")
 _CHUNK_ELEMENTS = 512
 
 
 class _PartialArray:
+    """A partly loaded array. The constructor reads the header."""
+
     __slots__ = ("count", "cursor", "value")
 
     def __init__(self, cursor: RdbCursor) -> None:
@@ -42,24 +47,25 @@ class _PartialArray:
 
 
 def load(cursor: RdbCursor) -> Array:
-    """See `Loader`."""
-    half = cursor.partial_value
-    if not isinstance(half, _PartialArray):
-        half = cursor.partial_value = _PartialArray(cursor)
+    """Read an array (type 28). See `ValueLoader`."""
+    partial = cursor.partial_value
+    if not isinstance(partial, _PartialArray):
+        partial = cursor.partial_value = _PartialArray(cursor)
         cursor.commit()
-    value = half.value
-    while len(value) < half.count:
-        place = cursor.read_length()
+    value = partial.value
+    while len(value) < partial.count:
+        index = cursor.read_length()
         text = _read_element(cursor)
-        if place > INDEX_MAX or place < value.length:
+        if index > INDEX_MAX or index < value.length:
             raise RdbError("the places of an array are not in order")
-        value.set(place, text)
+        value.set(index, text)
         cursor.commit()
-    value.cursor = half.cursor
+    value.cursor = partial.cursor
     return value
 
 
 def _read_element(cursor: RdbCursor) -> bytes:
+    """Read one array element in any of its four forms, and return it as a string."""
     form = cursor.read_byte()
     if form in (_TEXT, _SHORT):
         return cursor.read_string()
@@ -71,12 +77,13 @@ def _read_element(cursor: RdbCursor) -> bytes:
 
 
 def _format_array_double(number: float) -> bytes:
-    """A double in an array always has a point, or an exponent."""
+    """Format a double as an array holds it: always with a decimal point or an exponent."""
     text = format_double(number)
     return text if text.strip(b"-0123456789") else text + b".0"
 
 
 def _encode_element(text: bytes, compress: bool) -> bytes:
+    """Encode one array element in the form that Redis would choose: integer, double, short string or string."""
     number = parse_int(text)
     if number is not None and -1 << _INTEGER_BITS <= number < 1 << _INTEGER_BITS:
         return b"\1" + _LONG.pack(number)
@@ -88,26 +95,28 @@ def _encode_element(text: bytes, compress: bool) -> bytes:
 
 
 def _encode_header(value: Array) -> bytes:
+    """Encode the element count and the last insert index."""
     inserted = b"\1" + encode_length(value.cursor - 1) if value.cursor else b"\0"
     return encode_length(len(value)) + inserted
 
 
-def _encode_chunks(head: bytes, rest: RemainingItems[tuple[int, bytes]], compress: bool) -> Iterator[bytes]:
+def _encode_chunks(head: bytes, remaining: RemainingItems[tuple[int, bytes]], compress: bool) -> Iterator[bytes]:
+    """Yield `head`, then the `remaining` (index, value) pairs in chunks."""
     yield head
-    while some := rest.take(_CHUNK_ELEMENTS):
-        yield b"".join([encode_length(place) + _encode_element(text, compress) for place, text in some])
+    while elements := remaining.take(_CHUNK_ELEMENTS):
+        yield b"".join([encode_length(index) + _encode_element(text, compress) for index, text in elements])
 
 
 def save(value: Array, options: SaveOptions) -> tuple[bytes, bytes]:
-    """See `Saver`."""
-    rest = RemainingItems(value.items(0, INDEX_MAX))
-    return b"\x1c", b"".join(_encode_chunks(_encode_header(value), rest, options.compress))
+    """Return the RDB type tag and the body of an array."""
+    remaining = RemainingItems(value.items(0, INDEX_MAX))
+    return b"\x1c", b"".join(_encode_chunks(_encode_header(value), remaining, options.compress))
 
 
 def save_chunked(value: Array, options: SaveOptions) -> ValueChunks:
-    """See `PiecewiseSaver`."""
-    rest = RemainingItems(value.items(0, INDEX_MAX))
-    return ValueChunks(_encode_chunks(b"\x1c" + _encode_header(value), rest, options.compress), rest.detach)
+    """Return the RDB encoding of an array in chunks, tag first."""
+    remaining = RemainingItems(value.items(0, INDEX_MAX))
+    return ValueChunks(_encode_chunks(b"\x1c" + _encode_header(value), remaining, options.compress), remaining.detach)
 
 
 ENCODING = RdbEncoding(name="array", loaders={TAG_ARRAY: load}, classes=(Array,), save=save, save_chunked=save_chunked)

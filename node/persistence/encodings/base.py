@@ -1,4 +1,4 @@
-"""What a type tells the RDB codec about itself."""
+"""The interface between the RDB codec and the encoding of each value type."""
 
 from __future__ import annotations
 
@@ -16,28 +16,37 @@ if NATIVE or TYPE_CHECKING:
     from hashslot.node.engine.native.core import FieldTable, FieldTableSnapshot
 
 ValueLoader = Callable[[RdbCursor], object]
-"""Reads one value, the tag already read. Raises RdbError, EmptyValue or NeedMore; after NeedMore it is called again at
-the cursor's mark (see Cursor). A loader that may read more than one string commits as it goes, so that a collection of
-any size is read once and not from its start for every chunk that arrives."""
+"""Reads one value whose tag has already been read.
+
+Raises RdbError, EmptyValue or NeedMoreData; after NeedMoreData it is called again at the cursor's mark (see
+`RdbCursor`). A loader that reads more than one string commits as it goes, so that a collection of any size is parsed
+once, and not from its start for every chunk that arrives.
+"""
 
 ValueSaver = Callable[[Any, SaveOptions], tuple[bytes, bytes]]
-"""The tag, as one byte, and the value's bytes."""
+"""Returns the one-byte type tag and the body of a value."""
 
 ChunkedSaver = Callable[[Any, SaveOptions], Iterator[bytes]]
-"""The same bytes, tag first, in pieces of some tens of kilobytes. The value must not change until it is exhausted; if what
-is returned is `Pieces`, until its `hold` was called."""
+"""Yields the same bytes, tag first, in chunks of some tens of kilobytes.
+
+The value must not change until the iterator is exhausted or, if it is a `ValueChunks`, until its `detach` has been
+called.
+"""
 
 T = TypeVar("T")
 
 
 class ValueChunks:
-    """Pieces of a value's bytes. hold: the value is about to change; from here on the pieces are made without it, but for
-    `held`, which nobody else may have at their end."""
+    """An iterator over the encoded chunks of a value, which can continue after the value changes.
+
+    Call `detach` just before the value changes. The remaining chunks then depend only on `retained`, of which this
+    object may be the last owner.
+    """
 
     __slots__ = ("_chunks", "detach", "retained")
 
-    def __init__(self, pieces: Iterable[bytes], detach: Callable[[], None] = lambda: None, retained: object = None) -> None:
-        self._chunks = iter(pieces)
+    def __init__(self, chunks: Iterable[bytes], detach: Callable[[], None] = lambda: None, retained: object = None) -> None:
+        self._chunks = iter(chunks)
         self.detach = detach
         self.retained = retained
 
@@ -49,50 +58,52 @@ class ValueChunks:
 
 
 def snapshot_native_table(table: object, pairs: bool) -> FieldTableSnapshot | None:
-    """Goes through a table of the native engine as it is now, whatever changes meanwhile. None for another one, or where
-    many do so already. pairs: whether its values are of interest."""
+    """Start a snapshot of the native hash or set `table` that is unaffected by later changes. `pairs` includes the values.
+
+    Return None if `table` is not a native table, or already has the maximum number of snapshots.
+    """
     return FieldTableSnapshot.begin(table, pairs) if NATIVE and isinstance(table, FieldTable) else None
 
 
 class RemainingItems(Generic[T]):
-    """What is left of a container while it is gone through. Nothing is copied unless it changes meanwhile.
+    """The items of a container that have not been encoded yet. They are copied only if the container is about to change.
 
-    A list of a dict's names takes a fifth of the memory of a copy of the dict, which is what the time goes into, and gets
-    shorter as it is gone through. copied: how to copy an item that may change itself.
+    The copy is a list: a list of a dict's keys takes a fifth of the memory of a dict copy (allocation dominates the
+    time), and it shrinks as it is consumed. `copy_item` copies an item that is itself mutable.
     """
 
     __slots__ = ("_copy_item", "_detached_items", "_items")
 
-    def __init__(self, items: Iterable[T], copied: Callable[[T], T] | None = None) -> None:
+    def __init__(self, items: Iterable[T], copy_item: Callable[[T], T] | None = None) -> None:
         self._items = iter(items)
-        self._copy_item = copied
+        self._copy_item = copy_item
         self._detached_items: list[T] | None = None
-        """What is left, backwards, once it is held."""
+        """The remaining items in reverse order, once detached."""
 
     def take(self, count: int) -> list[T]:
-        """The next items; [] when there are no more."""
-        held = self._detached_items
-        if held is None:
+        """Remove and return up to `count` items, or [] when none are left."""
+        detached = self._detached_items
+        if detached is None:
             return list(islice(self._items, count))
-        some = held[-count:]
-        some.reverse()
-        del held[-count:]
-        return some
+        items = detached[-count:]
+        items.reverse()
+        del detached[-count:]
+        return items
 
     def detach(self) -> None:
-        """The container is about to change: keep what is left of it."""
+        """Copy the remaining items, because the container is about to change."""
         if self._detached_items is None:
-            held = list(self._items if self._copy_item is None else map(self._copy_item, self._items))
-            held.reverse()
-            self._detached_items = held
+            items = list(self._items if self._copy_item is None else map(self._copy_item, self._items))
+            items.reverse()
+            self._detached_items = items
 
 
 class RdbEncoding(Struct, frozen=True):
-    """One type of value: the RDB type tags that load as it, the Python classes it is in memory, and how they are saved."""
+    """How one value type is stored: its loaders by RDB type tag, its Python classes, and its savers."""
 
     name: str
     loaders: Mapping[int, ValueLoader]
     classes: tuple[type, ...]
     save: ValueSaver
     save_chunked: ChunkedSaver | None = None
-    """For types whose values may be large; None: `save` is good enough."""
+    """Set for types whose values may be large. If None, `save` is always used."""

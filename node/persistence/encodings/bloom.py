@@ -1,5 +1,8 @@
-"""Bloom filters: items, layers, options, expansion, then each layer's numbers and bits. Old ones: the header that
-BF.SCANDUMP gives, then the bits of each layer."""
+"""Bloom filters as module values.
+
+RedisBloom's layout is the item count, layer count, options and expansion, then each layer's parameters and bits. The
+legacy layout is the header that BF.SCANDUMP returns, then the bits of each layer.
+"""
 
 from __future__ import annotations
 
@@ -13,6 +16,7 @@ _SIZE_MAX = 1 << 62
 
 
 def _to_parts(value: Bloom) -> Iterator[ModulePart]:
+    """Yield the parts of a Bloom filter in RedisBloom's layout."""
     yield from (value.items, len(value.layers), value.options, value.expansion or DEFAULT_EXPANSION)
     for layer in value.layers:
         yield from (layer.capacity, layer.error_rate, layer.hashes, layer.bits_per_item, layer.size, 0)
@@ -21,6 +25,7 @@ def _to_parts(value: Bloom) -> Iterator[ModulePart]:
 
 
 def _from_parts(parts: list[ModulePart]) -> Bloom:
+    """Build a Bloom filter from parts in RedisBloom's layout. Raises RdbError if they are invalid."""
     reader = PartReader(parts)
     reader.read_integer(0, _SIZE_MAX)
     count, options, expansion = (
@@ -38,7 +43,7 @@ def _from_parts(parts: list[ModulePart]) -> Bloom:
             )
             reader.read_double()
             size = reader.read_integer(1, _SIZE_MAX)
-            reader.read_integer(0, 0)  # Where it is another, sizes are powers of two, as RedisBloom had them before 2.2.
+            reader.read_integer(0, 0)  # If nonzero, sizes are powers of two, as in RedisBloom before 2.2.
             bits = reader.read_buffer(size // 8)
             layers.append(restore_layer(capacity, reader.read_integer(0, _SIZE_MAX), error_rate, size, hashes))
             layers[-1].bits = bits
@@ -49,12 +54,14 @@ def _from_parts(parts: list[ModulePart]) -> Bloom:
 
 
 def _to_legacy_parts(value: Bloom) -> Iterator[ModulePart]:
+    """Yield the parts of a Bloom filter in the legacy layout."""
     yield value.dump_header()
     for layer in value.layers:
         yield from split_buffer(layer.bits)
 
 
 def _from_legacy_parts(parts: list[ModulePart]) -> Bloom:
+    """Build a Bloom filter from parts in the legacy layout. Raises RdbError if they are invalid."""
     reader = PartReader(parts)
     try:
         value = Bloom.from_header(reader.read_string(), empty=False)

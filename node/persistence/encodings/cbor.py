@@ -1,7 +1,7 @@
-"""JSON documents as Redis 8.8 and later keep them: CBOR (RFC 8949), with typed arrays (RFC 8746) for lists of numbers.
+"""Decode JSON documents as Redis 8.8 and later store them: CBOR (RFC 8949), with typed arrays (RFC 8746) for numbers.
 
-Redis 8.10 writes a string that several documents share once, behind tag 6, and from then on its number, behind tag 7. A
-document begins with a byte that says which strings are meant: its own, or those of the whole RDB.
+Redis 8.10 writes a shared string once, under tag 6, and afterwards refers to it by index, under tag 7. The first byte
+of a document says which string table it uses: its own, or that of the whole RDB file.
 """
 
 from __future__ import annotations
@@ -19,26 +19,29 @@ _TAG_DEFINE, _TAG_REFERENCE = 6, 7
 _PLAIN, _RDB_TABLE, _RDB_TABLE_RESET, _OWN_TABLE = range(4)
 _BFLOAT16 = 0x10000
 _ARRAYS = {64: "B", 69: "H", 70: "I", 71: "Q", 72: "b", 77: "h", 78: "i", 79: "q", 84: "e", 85: "f", 86: "d"}
-"""Tags of typed arrays, little-endian, and the letters that `struct` has for their items."""
+"""Tags of little-endian typed arrays, and the `struct` format character of their items."""
 _SIMPLE = {20: False, 21: True, 22: None}
 _FLOATS = {25: ("e", 2), 26: ("f", 4), 27: ("d", 8)}
 _ZSTD = b"\x28\xb5\x2f\xfd"
 
 
 def decode(data: bytes) -> Any:
-    """The document in a value of version 4. RdbError when it is none."""
+    """Decode the document in a ReJSON-RL value of version 4. Raises RdbError if it is invalid."""
     if data.startswith(_ZSTD):
         raise RdbError("a JSON document is compressed with zstd, which is not supported")
     return _decode_document(data, [])
 
 
 def decode_with_string_table(data: bytes, shared: SharedTables | None) -> Any:
-    """The document in a value of version 5. shared: strings of the RDB that it stands in; None for a lone value."""
+    """Decode the document in a ReJSON-RL value of version 5. Raises RdbError if it is invalid.
+
+    `shared` holds the string table of the enclosing RDB file; it is None for a DUMP payload.
+    """
     marker = data[0] if data else -1
     if marker == _PLAIN:
         return _decode_document(data[1:], [])
     if marker == _OWN_TABLE:
-        return _decode_document(data[1:], [], defines=True)
+        return _decode_document(data[1:], [], allows_shared_strings=True)
     if marker not in (_RDB_TABLE, _RDB_TABLE_RESET):
         raise RdbError(f"a JSON document begins with {marker}")
     if shared is None:
@@ -48,13 +51,14 @@ def decode_with_string_table(data: bytes, shared: SharedTables | None) -> Any:
     if marker == _RDB_TABLE_RESET:
         shared.json_strings.clear()
     before = len(shared.json_strings)
-    value = _decode_document(data[5:], shared.json_strings, defines=True)
+    value = _decode_document(data[5:], shared.json_strings, allows_shared_strings=True)
     shared.json_strings_seen += len(shared.json_strings) - before
     return value
 
 
-def _decode_document(data: bytes, texts: list[str], defines: bool = False) -> Any:
-    reader = _CborReader(data, texts, defines)
+def _decode_document(data: bytes, strings: list[str], allows_shared_strings: bool = False) -> Any:
+    """Decode `data`, which must be exactly one CBOR item, using and extending the shared `strings` if allowed."""
+    reader = _CborReader(data, strings, allows_shared_strings)
     try:
         value = reader.read_item(0)
     except (IndexError, struct.error, UnicodeDecodeError) as error:
@@ -65,39 +69,40 @@ def _decode_document(data: bytes, texts: list[str], defines: bool = False) -> An
 
 
 class _CborReader:
-    """Reads items, one after the other. texts: strings that were defined so far."""
+    """Reads consecutive CBOR items. `strings` is the table of shared strings defined so far."""
 
-    def __init__(self, data: bytes, texts: list[str], defines: bool) -> None:
+    def __init__(self, data: bytes, strings: list[str], allows_shared_strings: bool) -> None:
         self.position = 0
         self._data = data
-        self._strings = texts
-        self._allows_shared_strings = defines
+        self._strings = strings
+        self._allows_shared_strings = allows_shared_strings
 
     def read_item(self, depth: int) -> Any:
-        """The next item and all that is in it."""
+        """Read the next item, including its children, at nesting level `depth`."""
         if depth > DOCUMENT_DEPTH_MAX:
             raise RdbError("a JSON document is too deep")
         head = self._data[self.position]
         self.position += 1
-        kind, info = head >> 5, head & 31
-        if kind == 7:
+        major_type, info = head >> 5, head & 31
+        if major_type == 7:
             return self._read_simple_value(info)
-        number = self._read_argument(info)
-        if kind == 0:
-            return number
-        if kind == 1:
-            return -1 - number
-        if kind == 3:
-            return self._read_bytes(number).decode()
-        if kind == 4:
-            return [self.read_item(depth + 1) for _ in range(number)]
-        if kind == 5:
-            return {self._read_member_name(): self.read_item(depth + 1) for _ in range(number)}
-        if kind == 6:
-            return self._read_tagged_value(number)
+        argument = self._read_argument(info)
+        if major_type == 0:
+            return argument
+        if major_type == 1:
+            return -1 - argument
+        if major_type == 3:
+            return self._read_bytes(argument).decode()
+        if major_type == 4:
+            return [self.read_item(depth + 1) for _ in range(argument)]
+        if major_type == 5:
+            return {self._read_member_name(): self.read_item(depth + 1) for _ in range(argument)}
+        if major_type == 6:
+            return self._read_tagged_value(argument)
         raise RdbError("a JSON document has bytes where a value should be")
 
     def _read_bytes(self, count: int) -> bytes:
+        """Read `count` bytes. Raises IndexError if there are fewer."""
         taken = self._data[self.position : self.position + count]
         if len(taken) < count:
             raise IndexError
@@ -105,6 +110,7 @@ class _CborReader:
         return taken
 
     def _read_argument(self, info: int) -> int:
+        """Read an item's integer argument, given the low five bits of its first byte (`info`)."""
         if info < 24:
             return info
         if info > 27:
@@ -112,6 +118,7 @@ class _CborReader:
         return int.from_bytes(self._read_bytes(1 << (info - 24)), "big")
 
     def _read_simple_value(self, info: int) -> Any:
+        """Read a boolean, null or float (major type 7). A non-finite float becomes None."""
         if info in _SIMPLE:
             return _SIMPLE[info]
         if info not in _FLOATS:
@@ -121,12 +128,14 @@ class _CborReader:
         return number if math.isfinite(number) else None
 
     def _read_member_name(self) -> str:
+        """Read the name of an object member, which must be a string."""
         name = self.read_item(DOCUMENT_DEPTH_MAX)
         if not isinstance(name, str):
             raise RdbError("a JSON document has a name that is no string")
         return name
 
     def _read_tagged_value(self, tag: int) -> Any:
+        """Read the item under `tag`: a shared string's definition, a reference to one, or a typed array."""
         if self._allows_shared_strings and tag in (_TAG_DEFINE, _TAG_REFERENCE):
             value = self.read_item(DOCUMENT_DEPTH_MAX)
             if tag == _TAG_REFERENCE:
@@ -143,9 +152,9 @@ class _CborReader:
 
 
 def _decode_typed_array(tag: int, data: bytes) -> list[Any]:
-    """A typed array as a list. Numbers of few bits are given the fewest digits that say them."""
+    """Convert a typed array to a list. Narrow floats are rounded to the fewest digits that identify them."""
     if tag == _BFLOAT16:
-        wide = b"".join(b"\0\0" + data[at : at + 2] for at in range(0, len(data), 2))
+        wide = b"".join(b"\0\0" + data[start : start + 2] for start in range(0, len(data), 2))
         return [_round_to_shortest(item, _pack_bfloat16) for (item,) in struct.iter_unpack("<f", wide)]
     letter = _ARRAYS.get(tag)
     if letter is None:
@@ -155,14 +164,14 @@ def _decode_typed_array(tag: int, data: bytes) -> list[Any]:
 
 
 def _pack_bfloat16(number: float) -> bytes:
-    """The upper half of a single float, rounded to the even one."""
+    """Encode `number` as bfloat16: the upper half of a 32-bit float, rounded to even."""
     bits = int.from_bytes(struct.pack("<f", number), "little")
     return (bits + 0x7FFF + (bits >> 16 & 1) >> 16).to_bytes(2, "little")
 
 
-def _round_to_shortest(number: float, packed: Callable[[float], bytes]) -> float | None:
-    """The number with the fewest digits that takes the same few bits."""
+def _round_to_shortest(number: float, pack: Callable[[float], bytes]) -> float | None:
+    """Return the float with the fewest digits that `pack` encodes like `number`, or None if `number` is not finite."""
     if not math.isfinite(number):
         return None
-    bits = packed(number)
-    return next((short for digits in range(1, 10) if packed(short := float(f"{number:.{digits}g}")) == bits), number)
+    bits = pack(number)
+    return next((short for digits in range(1, 10) if pack(short := float(f"{number:.{digits}g}")) == bits), number)

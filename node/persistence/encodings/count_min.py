@@ -1,5 +1,7 @@
-"""Count-min sketches: width, depth, total, then the counters row by row, 4 bytes each: in one piece, of old ones in
-several."""
+"""Count-min sketches as module values: width, depth, total, then the 4-byte counters row by row.
+
+The counters are one string in RedisBloom's layout, and several in the legacy layout.
+"""
 
 from __future__ import annotations
 
@@ -11,6 +13,7 @@ from hashslot.node.types.count_min import CELLS_MAX, CountMin, decode_array, enc
 
 
 def _to_parts(value: CountMin) -> Iterator[ModulePart]:
+    """Yield the parts of a count-min sketch, in the legacy layout if it is a legacy value."""
     yield value.width
     yield value.depth
     yield value.total
@@ -18,14 +21,17 @@ def _to_parts(value: CountMin) -> Iterator[ModulePart]:
 
 
 def _from_parts(parts: list[ModulePart]) -> CountMin:
+    """Build a count-min sketch from parts in RedisBloom's layout."""
     return _read_sketch(PartReader(parts), legacy=False)
 
 
 def _from_legacy_parts(parts: list[ModulePart]) -> CountMin:
+    """Build a count-min sketch from parts in the legacy layout."""
     return _read_sketch(PartReader(parts), legacy=True)
 
 
 def _read_sketch(reader: PartReader, *, legacy: bool) -> CountMin:
+    """Read a count-min sketch in either layout. Raises RdbError if the parts are invalid."""
     width, depth = reader.read_integer(1, CELLS_MAX), reader.read_integer(1, CELLS_MAX)
     if width * depth > CELLS_MAX:
         raise RdbError("a count-min sketch with too many counters")

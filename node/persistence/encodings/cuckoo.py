@@ -1,5 +1,8 @@
-"""Cuckoo filters: their numbers, then how many buckets each layer has, and its buckets. Old ones: the header that
-CF.SCANDUMP gives, then the buckets of each layer."""
+"""Cuckoo filters as module values.
+
+RedisBloom's layout is the filter's parameters, then each layer's bucket count and buckets. The legacy layout is the
+header that CF.SCANDUMP returns, then the buckets of each layer.
+"""
 
 from __future__ import annotations
 
@@ -14,6 +17,7 @@ _NUMBER_MAX = (1 << 63) - 1
 
 
 def _to_parts(value: Cuckoo) -> Iterator[ModulePart]:
+    """Yield the parts of a cuckoo filter in RedisBloom's layout."""
     yield from (len(value.layers), value.buckets, value.items, value.deleted)
     yield from (value.bucket_size, value.max_iterations, value.expansion)
     for layer in value.layers:
@@ -22,6 +26,7 @@ def _to_parts(value: Cuckoo) -> Iterator[ModulePart]:
 
 
 def _from_parts(parts: list[ModulePart]) -> Cuckoo:
+    """Build a cuckoo filter from parts in RedisBloom's layout. Raises RdbError if they are invalid."""
     reader = PartReader(parts)
     count = reader.read_integer(1, LAYERS_MAX)
     reader.read_integer(1, _NUMBER_MAX)
@@ -39,12 +44,14 @@ def _from_parts(parts: list[ModulePart]) -> Cuckoo:
 
 
 def _to_legacy_parts(value: Cuckoo) -> Iterator[ModulePart]:
+    """Yield the parts of a cuckoo filter in the legacy layout."""
     yield value.dump_header()
     for layer in value.layers:
         yield from split_buffer(layer)
 
 
 def _from_legacy_parts(parts: list[ModulePart]) -> Cuckoo:
+    """Build a cuckoo filter from parts in the legacy layout. Raises RdbError if they are invalid."""
     reader = PartReader(parts)
     try:
         value, sizes = Cuckoo.from_header(reader.read_string())

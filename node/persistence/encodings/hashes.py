@@ -1,9 +1,9 @@
-"""Hashes: written as a listpack (16) or a table (4), read from these and from ziplists (13) and zipmaps (9).
+"""Hashes: written as a listpack (RDB type 16) or a table (4); also read from ziplists (13) and zipmaps (9).
 
-With fields that expire they are written as Redis 7.4 does (24 and 25), for readers of RDB 12, or as Valkey 9 does (22), for
-those of its 80. Older ones get the hash without its fields' deadlines: they could not expire them, and hear of it
-when we do. Read are also 22 and 23 of Redis 7.4's candidates, of which 22 is something else than Valkey's, and 29 to 32 of
-Redis 8.10: hashes whose names of fields are in a template, with each hash or once in the file.
+A hash with field expiry times is written as in Redis 7.4 (24 and 25) for RDB version 12, and as in Valkey 9 (22) for
+version 80. Older readers get the hash without expiry times: they cannot expire fields, and get a deletion when this
+node does. Also read are types 22 and 23 of the Redis 7.4 release candidates (this 22 differs from Valkey's), and 29 to
+32 of Redis 8.10, whose field names are in a template that is stored with the hash or once per file.
 """
 
 from __future__ import annotations
@@ -44,13 +44,13 @@ _CHUNK_FIELDS = 64
 
 
 class _PartialHash:
-    """A hash table half read: how many pairs it has, and those that arrived."""
+    """A partly loaded hash: the total number of fields, and those read so far."""
 
     __slots__ = ("base_ms", "count", "expiry_times", "fields", "names")
 
     def __init__(self, count: int, base_ms: int = 0, names: Sequence[bytes] = ()) -> None:
         self.names = names
-        """Of a hash that is written without them."""
+        """The field names from a template, for a hash that is stored without them."""
         self.base_ms = base_ms
         self.expiry_times = FieldExpiries({})
         self.count = count
@@ -58,7 +58,10 @@ class _PartialHash:
 
 
 def _start_or_resume(cursor: RdbCursor, base_bytes: int = 0) -> _PartialHash:
-    """The table that is being read. Where it begins: base_bytes of the time from which deadlines count, then a count."""
+    """Return the partly loaded hash, first reading its header if this is the start of the value.
+
+    The header is a base time of `base_bytes` bytes, to which expiry times are relative, and the field count.
+    """
     table = cursor.partial_value
     if not isinstance(table, _PartialHash):
         base_ms = int.from_bytes(cursor.read_bytes(base_bytes), "little")
@@ -70,13 +73,13 @@ def _start_or_resume(cursor: RdbCursor, base_bytes: int = 0) -> _PartialHash:
 
 
 def load_table(cursor: RdbCursor) -> Hash:
-    """Type 4: a count, then that many fields and values."""
+    """Read type 4: a count, then that many fields and values."""
     table = _start_or_resume(cursor)
     fields = table.fields
-    string = cursor.read_string
+    read_string = cursor.read_string
     for _ in range(len(fields), table.count):
-        name = string()
-        value = string()
+        name = read_string()
+        value = read_string()
         if name in fields:
             raise RdbError("a hash has the same field twice")
         fields[name] = value
@@ -85,27 +88,30 @@ def load_table(cursor: RdbCursor) -> Hash:
 
 
 def _build_hash(table: _PartialHash) -> Hash:
-    """The hash when all of it has arrived."""
-    made = Hash(table.fields)
+    """Return the Hash for a fully read `table`."""
+    value = Hash(table.fields)
     if table.expiry_times.by_field:
-        made.expiries = table.expiry_times
-    return made
+        value.expiries = table.expiry_times
+    return value
 
 
 def _read_expiry_time(cursor: RdbCursor) -> int:
-    """A time in unix ms."""
+    """Read an 8-byte time in Unix milliseconds."""
     return int.from_bytes(cursor.read_bytes(_TIME_BYTES), "little")
 
 
-def _validate_expiry_time(deadline_ms: int) -> int:
-    if deadline_ms > INT64_MAX:
+def _validate_expiry_time(expire_at_ms: int) -> int:
+    """Return `expire_at_ms`. Raises RdbError if it does not fit a signed 64-bit integer."""
+    if expire_at_ms > INT64_MAX:
         raise RdbError("a field expires beyond the end of time")
-    return deadline_ms
+    return expire_at_ms
 
 
 def load_expiring_table(cursor: RdbCursor) -> Hash:
-    """Type 24: the earliest deadline, a count, then for each field the ms from there on plus 1, 0 for none; the field;
-    the value."""
+    """Read type 24: the earliest expiry time, a count, then the expiry offset, name and value of each field.
+
+    The offset is the milliseconds after the earliest expiry time plus 1, or 0 for no expiry.
+    """
     table = _start_or_resume(cursor, _TIME_BYTES)
     for _ in range(len(table.fields), table.count):
         offset_ms = cursor.read_length()
@@ -117,45 +123,46 @@ def load_expiring_table(cursor: RdbCursor) -> Hash:
 
 
 def load_expiring_table_old(cursor: RdbCursor) -> Hash:
-    """Type 22 of Redis: the same without the earliest deadline; deadlines are in unix ms, 0 for none."""
+    """Read type 22 of Redis's release candidates: like type 24, but with absolute expiry times (0 for none)."""
     table = _start_or_resume(cursor)
     for _ in range(len(table.fields), table.count):
-        deadline_ms = cursor.read_length()
+        expire_at_ms = cursor.read_length()
         name = cursor.read_string()
         value = cursor.read_string()
-        _add_field(table, name, value, deadline_ms or None)
+        _add_field(table, name, value, expire_at_ms or None)
         cursor.commit()
     return _build_hash(table)
 
 
 def load_valkey_table(cursor: RdbCursor) -> Hash:
-    """Type 22: a count, then for each a field, a value, and its deadline in ms, all ones for none."""
+    """Read Valkey's type 22: a count, then each field's name, value and expiry time (all bits set for none)."""
     table = _start_or_resume(cursor)
     for _ in range(len(table.fields), table.count):
         name = cursor.read_string()
         value = cursor.read_string()
-        deadline_ms = _read_expiry_time(cursor)
-        _add_field(table, name, value, None if deadline_ms == _NEVER else deadline_ms)
+        expire_at_ms = _read_expiry_time(cursor)
+        _add_field(table, name, value, None if expire_at_ms == _NEVER else expire_at_ms)
         cursor.commit()
     return _build_hash(table)
 
 
-def _add_field(table: _PartialHash, name: bytes, value: bytes, deadline_ms: int | None) -> None:
+def _add_field(table: _PartialHash, name: bytes, value: bytes, expire_at_ms: int | None) -> None:
+    """Add a field to `table`. Raises RdbError for a duplicate field or an invalid expiry time."""
     if name in table.fields:
         raise RdbError("a hash has the same field twice")
-    if deadline_ms is not None:
-        table.expiry_times.set(name, _validate_expiry_time(deadline_ms))
+    if expire_at_ms is not None:
+        table.expiry_times.set(name, _validate_expiry_time(expire_at_ms))
     table.fields[name] = value
 
 
 def load_listpack_ex(cursor: RdbCursor) -> Hash:
-    """Type 25: the earliest deadline, then a listpack of fields, values and deadlines in unix ms, 0 for none."""
+    """Read type 25: the earliest expiry time, then a listpack of fields, values and expiry times (0 for none)."""
     _read_expiry_time(cursor)
     return load_listpack_ex_old(cursor)
 
 
 def load_listpack_ex_old(cursor: RdbCursor) -> Hash:
-    """Type 23: the same without the earliest deadline."""
+    """Read type 23: like type 25, but without the earliest expiry time."""
     items = listpack.decode(cursor.read_string())
     if not items:
         raise EmptyValue("a hash without fields")
@@ -163,22 +170,22 @@ def load_listpack_ex_old(cursor: RdbCursor) -> Hash:
         raise RdbError("a hash has a field without a deadline")
     table = _PartialHash(len(items) // 3)
     for name, value, text in zip(items[::3], items[1::3], items[2::3], strict=True):
-        deadline_ms = parse_canonical_int(text)
-        if deadline_ms is None or deadline_ms < 0:
+        expire_at_ms = parse_canonical_int(text)
+        if expire_at_ms is None or expire_at_ms < 0:
             raise RdbError("a field's deadline is not a time")
-        _add_field(table, name, value, deadline_ms or None)
+        _add_field(table, name, value, expire_at_ms or None)
     return _build_hash(table)
 
 
 def validate_template(names: list[bytes]) -> list[bytes]:
-    """The names of fields of a template. RdbError when no hash can have them."""
+    """Return the field `names` of a hash template. Raises RdbError if there are none, or duplicates."""
     if not names or len(set(names)) < len(names):
         raise RdbError("a template of hashes has no fields, or one twice")
     return names
 
 
 def _read_inline_template(cursor: RdbCursor) -> list[bytes]:
-    """A template that stands with its hash: 0 and a listpack, or 1, a count and the names."""
+    """Read the field names stored with a hash: 0 and a listpack, or 1, a count and the names."""
     form = cursor.read_length()
     if form > 1:
         raise RdbError(f"a template of hashes in an unknown form: {form}")
@@ -187,38 +194,40 @@ def _read_inline_template(cursor: RdbCursor) -> list[bytes]:
     )
 
 
-def _find_shared_template(cursor: RdbCursor, number: int | None) -> list[bytes]:
-    names = None if cursor.shared is None or number is None else cursor.shared.templates.get(number)
+def _find_shared_template(cursor: RdbCursor, template_id: int | None) -> list[bytes]:
+    """Return the field names of the file's template `template_id`. Raises RdbError if it is undefined."""
+    names = None if cursor.shared is None or template_id is None else cursor.shared.templates.get(template_id)
     if names is None:
-        raise RdbError(f"a hash names a template that is missing: {number}")
+        raise RdbError(f"a hash names a template that is missing: {template_id}")
     return names
 
 
 def _build_from_template(names: list[bytes], values: list[bytes]) -> Hash:
+    """Return a hash that maps a template's `names` to `values`. Raises RdbError if the lengths differ."""
     if len(names) != len(values):
         raise RdbError("a hash does not fit its template")
     return Hash(dict(zip(names, values, strict=True)))
 
 
 def load_template_listpack(cursor: RdbCursor) -> Hash:
-    """Type 29: a template, then a listpack of its number and the values."""
+    """Read type 29: a template, then a listpack of its ID and the values."""
     names = _read_inline_template(cursor)
     return _build_from_template(names, listpack.decode(cursor.read_string())[1:])
 
 
 def load_template_listpack_ref(cursor: RdbCursor) -> Hash:
-    """Type 30: only the listpack."""
+    """Read type 30: a listpack of a shared template's ID and the values."""
     items = listpack.decode(cursor.read_string())
     return _build_from_template(_find_shared_template(cursor, parse_canonical_int(items[0]) if items else None), items[1:])
 
 
-def _make_template_table_loader(template: Callable[[RdbCursor], list[bytes]]) -> ValueLoader:
-    """Types 31 and 32: a template or its number, then the values."""
+def _make_template_table_loader(read_template: Callable[[RdbCursor], list[bytes]]) -> ValueLoader:
+    """Return the loader for type 31 or 32: field names, obtained with `read_template`, then one string per value."""
 
     def load(cursor: RdbCursor) -> Hash:
         table = cursor.partial_value
         if not isinstance(table, _PartialHash):
-            names = template(cursor)
+            names = read_template(cursor)
             table = cursor.partial_value = _PartialHash(len(names), names=names)
             cursor.commit()
         for name in table.names[len(table.fields) :]:
@@ -230,6 +239,8 @@ def _make_template_table_loader(template: Callable[[RdbCursor], list[bytes]]) ->
 
 
 def _make_packed_loader(decode: Callable[[bytes], list[bytes]]) -> ValueLoader:
+    """Return the loader for a hash stored as one string, which `decode` splits into alternating fields and values."""
+
     def load(cursor: RdbCursor) -> Hash:
         items = decode(cursor.read_string())
         if not items:
@@ -245,12 +256,13 @@ def _make_packed_loader(decode: Callable[[bytes], list[bytes]]) -> ValueLoader:
 
 
 def _should_write_expiry_times(value: Hash, options: SaveOptions) -> bool:
-    deadlines = value.expiries
-    return deadlines is not None and bool(deadlines.by_field) and options.version >= _VERSION_WITH_FIELD_EXPIRY
+    """Return whether the hash has field expiry times and the target RDB version can store them."""
+    expiry_times = value.expiries
+    return expiry_times is not None and bool(expiry_times.by_field) and options.version >= _VERSION_WITH_FIELD_EXPIRY
 
 
 class _RemainingFields:
-    """The fields of a hash that are not written yet, their values, and the deadlines of all."""
+    """The fields and values of a hash that have not been encoded yet, and the expiry times of all its fields."""
 
     __slots__ = ("count", "expiry_by_field", "names", "retained", "table_snapshot", "values")
 
@@ -263,36 +275,36 @@ class _RemainingFields:
         self.expiry_by_field: Mapping[bytes, int] = {} if value.expiries is None else value.expiries.by_field
 
     def take(self, count: int) -> list[tuple[bytes, bytes]]:
-        """The next fields; [] when there are no more."""
+        """Remove and return up to `count` (field, value) pairs, or [] when none are left."""
         if self.table_snapshot is not None:
             return self.table_snapshot.take(count)
         return list(zip(self.names.take(count), self.values.take(count), strict=True))
 
     def detach(self) -> None:
-        """The hash is about to change: keep what is left of it."""
+        """Copy what remains to be encoded, because the hash is about to change."""
         if self.table_snapshot is None:
             self.names.detach()
             self.values.detach()
         self.expiry_by_field = dict(self.expiry_by_field)
 
 
-def _encode_expiring_listpack(value: Hash, by_field: Mapping[bytes, int], first_ms: int, compress: bool) -> bytes:
-    """A small hash with deadlines, tag first: ordered by deadline (25)."""
+def _encode_expiring_listpack(value: Hash, by_field: Mapping[bytes, int], earliest_ms: int, compress: bool) -> bytes:
+    """Encode a small hash with expiry times as type 25, tag first, with its fields ordered by expiry time."""
     fields = value.as_mapping()
     ordered = sorted(fields, key=lambda field: by_field.get(field, _NEVER))
     items = (item for field in ordered for item in (field, fields[field], b"%d" % by_field.get(field, 0)))
-    return b"\x19" + first_ms.to_bytes(_TIME_BYTES, "little") + encode_string(listpack.encode(items), compress)
+    return b"\x19" + earliest_ms.to_bytes(_TIME_BYTES, "little") + encode_string(listpack.encode(items), compress)
 
 
 def _encode_table_chunks(
-    rest: _RemainingFields, head: bytes, entry: Callable[[bytes, bytes], Iterable[bytes]]
+    remaining: _RemainingFields, head: bytes, encode_entry: Callable[[bytes, bytes], Iterable[bytes]]
 ) -> Iterator[bytes]:
-    """A hash as a table. head: the tag and what comes before the count. entry: how a field with its value is written."""
-    parts = [head, encode_length(rest.count)]
+    """Yield a hash table in chunks: `head` (the tag and any header), the count, then each field via `encode_entry`."""
+    parts = [head, encode_length(remaining.count)]
     size = 0
-    while some := rest.take(_CHUNK_FIELDS):
-        for name, text in some:
-            parts += entry(name, text)
+    while fields := remaining.take(_CHUNK_FIELDS):
+        for name, text in fields:
+            parts += encode_entry(name, text)
             size += len(name) + len(text) + 8
             if size >= _CHUNK_BYTES:
                 yield b"".join(parts)
@@ -300,41 +312,41 @@ def _encode_table_chunks(
     yield b"".join(parts)
 
 
-def _encode_expiring_chunks(rest: _RemainingFields, first_ms: int, compress: bool) -> Iterator[bytes]:
-    """A hash with deadlines as a table (24), tag first: see `load_expiring_table`."""
+def _encode_expiring_chunks(remaining: _RemainingFields, earliest_ms: int, compress: bool) -> Iterator[bytes]:
+    """Return the chunks of a hash with expiry times as type 24, tag first. See `load_expiring_table`."""
 
-    def entry(name: bytes, text: bytes) -> tuple[bytes, bytes, bytes]:
-        deadline_ms = rest.expiry_by_field.get(name)
-        offset = encode_length(0 if deadline_ms is None else deadline_ms - first_ms + 1)
+    def encode_entry(name: bytes, text: bytes) -> tuple[bytes, bytes, bytes]:
+        expire_at_ms = remaining.expiry_by_field.get(name)
+        offset = encode_length(0 if expire_at_ms is None else expire_at_ms - earliest_ms + 1)
         return offset, encode_string(name, compress), encode_string(text, compress)
 
-    return _encode_table_chunks(rest, b"\x18" + first_ms.to_bytes(_TIME_BYTES, "little"), entry)
+    return _encode_table_chunks(remaining, b"\x18" + earliest_ms.to_bytes(_TIME_BYTES, "little"), encode_entry)
 
 
-def _encode_valkey_chunks(rest: _RemainingFields, compress: bool) -> Iterator[bytes]:
-    """The same as Valkey writes it (22), tag first: see `load_valkey_table`."""
+def _encode_valkey_chunks(remaining: _RemainingFields, compress: bool) -> Iterator[bytes]:
+    """Return the chunks of a hash with expiry times as Valkey's type 22, tag first. See `load_valkey_table`."""
 
-    def entry(name: bytes, text: bytes) -> tuple[bytes, bytes, bytes]:
-        deadline_ms = rest.expiry_by_field.get(name, _NEVER)
-        return encode_string(name, compress), encode_string(text, compress), deadline_ms.to_bytes(_TIME_BYTES, "little")
+    def encode_entry(name: bytes, text: bytes) -> tuple[bytes, bytes, bytes]:
+        expire_at_ms = remaining.expiry_by_field.get(name, _NEVER)
+        return encode_string(name, compress), encode_string(text, compress), expire_at_ms.to_bytes(_TIME_BYTES, "little")
 
-    return _encode_table_chunks(rest, b"\x16", entry)
+    return _encode_table_chunks(remaining, b"\x16", encode_entry)
 
 
-def _encode_plain_chunks(rest: _RemainingFields, compress: bool) -> Iterator[bytes]:
-    """A hash as a table (4), tag first."""
+def _encode_plain_chunks(remaining: _RemainingFields, compress: bool) -> Iterator[bytes]:
+    """Return the chunks of a hash without expiry times as type 4, tag first."""
 
-    def entry(name: bytes, text: bytes) -> tuple[bytes, bytes]:
+    def encode_entry(name: bytes, text: bytes) -> tuple[bytes, bytes]:
         return encode_string(name, compress), encode_string(text, compress)
 
-    return _encode_table_chunks(rest, b"\x04", entry)
+    return _encode_table_chunks(remaining, b"\x04", encode_entry)
 
 
 def save(value: Hash, options: SaveOptions) -> tuple[bytes, bytes]:
-    """See `Saver`."""
+    """Return the RDB type tag and the body of a hash."""
     if _should_write_expiry_times(value, options):
-        pieces = b"".join(save_chunked(value, options))
-        return pieces[:1], pieces[1:]
+        encoded = b"".join(save_chunked(value, options))
+        return encoded[:1], encoded[1:]
     fields = value.as_mapping()
     if not value.table and fits_listpack(fields, options.limits):
         packed = listpack.encode(chain.from_iterable(fields.items()))
@@ -346,22 +358,26 @@ def save(value: Hash, options: SaveOptions) -> tuple[bytes, bytes]:
 
 
 def save_chunked(value: Hash, options: SaveOptions) -> ValueChunks:
-    """See `PiecewiseSaver`."""
+    """Return the RDB encoding of a hash in chunks, tag first."""
     compress = options.compress
     compact = not value.table and fits_listpack(value.as_mapping(), options.limits)
-    deadlines = value.expiries
-    if deadlines is not None and _should_write_expiry_times(value, options):
-        first_ms = deadlines.find_next_expiry_ms() or 0
+    expiry_times = value.expiries
+    if expiry_times is not None and _should_write_expiry_times(value, options):
+        earliest_ms = expiry_times.find_next_expiry_ms() or 0
         if options.version != RDB_VERSION_VALKEY and compact:
-            return ValueChunks([_encode_expiring_listpack(value, deadlines.by_field, first_ms, compress)])
-        rest = _RemainingFields(value)
+            return ValueChunks([_encode_expiring_listpack(value, expiry_times.by_field, earliest_ms, compress)])
+        remaining = _RemainingFields(value)
         valkey = options.version == RDB_VERSION_VALKEY
-        pieces = _encode_valkey_chunks(rest, compress) if valkey else _encode_expiring_chunks(rest, first_ms, compress)
-        return ValueChunks(pieces, rest.detach, rest.retained)
+        chunks = (
+            _encode_valkey_chunks(remaining, compress)
+            if valkey
+            else _encode_expiring_chunks(remaining, earliest_ms, compress)
+        )
+        return ValueChunks(chunks, remaining.detach, remaining.retained)
     if compact:
         return ValueChunks([b"".join(save(value, options))])
-    rest = _RemainingFields(value)
-    return ValueChunks(_encode_plain_chunks(rest, compress), rest.detach, rest.retained)
+    remaining = _RemainingFields(value)
+    return ValueChunks(_encode_plain_chunks(remaining, compress), remaining.detach, remaining.retained)
 
 
 ENCODING = RdbEncoding(

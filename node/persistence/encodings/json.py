@@ -1,9 +1,9 @@
-"""JSON documents: a module's value (type 7) as Redis 8 writes it, with the id of "ReJSON-RL" and one string.
+"""JSON documents: a module value (RDB type 7) as Redis 8 writes it, with the ID of "ReJSON-RL" and one string.
 
-A module's value is its id (nine characters of 6 bits and a version of 10), then items, each behind a number that says
-its kind, then a 0 (`rdb.c`, `module.c`). Version 3 of ReJSON-RL is one string, the document's text. Version 2 has a
-number behind it, and two strings more where that is not 0. In versions 4 (Redis 8.8) and 5 the string is binary: `cbor.py`.
-Version 0, of RedisJSON 1, is a tree, and is refused like the values of other modules.
+A module value is its ID (nine 6-bit characters and a 10-bit version), then items that each follow an opcode, then a 0
+(`rdb.c`, `module.c`). Version 3 of ReJSON-RL is one string, the document's text. Version 2 adds a number, and two more
+strings if that is not 0. In versions 4 (Redis 8.8) and 5 the string is binary: see `cbor.py`. Version 0, from RedisJSON
+1, is a tree, and is rejected like the values of unknown modules.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _VERSION_WITH_INDEX = 2
 _VERSION_BINARY, _VERSION_SHARING = 4, 5
 
 _PLAIN_VALUES = 2048
-"""A document of more values is written in pieces."""
+"""A document with more values than this is written in chunks."""
 _FRAGMENTS_PER_STEP, _FRAGMENTS_PER_CHUNK = 8, 4
 _HELD_BYTES = 8 * 1024
 _END, _UNSIGNED, _STRING = 0, 2, 5
@@ -43,23 +43,23 @@ _CHARACTERS = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
 
 
 def encode_module_id(name: str, version: int) -> int:
-    """The number that stands for a module's type of nine characters, and the version of its encoding."""
+    """Return the 64-bit ID for a module type's nine-character `name` and encoding `version`."""
     number = 0
     for character in name:
         number = number << 6 | _CHARACTERS.index(character)
     return number << 10 | version
 
 
-def decode_module_id(number: int) -> tuple[str, int]:
-    """The name and version that a number stands for."""
-    return "".join(_CHARACTERS[number >> shift & 63] for shift in range(58, 9, -6)), number & 1023
+def decode_module_id(type_id: int) -> tuple[str, int]:
+    """Return the type name and the encoding version in a 64-bit module ID."""
+    return "".join(_CHARACTERS[type_id >> shift & 63] for shift in range(58, 9, -6)), type_id & 1023
 
 
 _HEADER = b"\x81" + encode_module_id(TYPE_NAME, VERSION).to_bytes(8, "big") + encode_length(_STRING)
 
 
 def load(cursor: RdbCursor) -> Json:
-    """See `Loader`."""
+    """Read a ReJSON-RL value of version 2 to 5. See `ValueLoader`."""
     name, version = decode_module_id(cursor.read_length())
     if name != TYPE_NAME or not _VERSION_WITH_INDEX <= version <= _VERSION_SHARING:
         raise RdbError(f"a value of the module type {name!r}, version {version}, is not supported")
@@ -82,20 +82,24 @@ def load(cursor: RdbCursor) -> Json:
         raise RdbError(f"a JSON document cannot be read: {error.text}") from error
 
 
-def _expect_opcode(cursor: RdbCursor, kind: int) -> None:
+def _expect_opcode(cursor: RdbCursor, expected: int) -> None:
+    """Read a module opcode. Raises RdbError unless it is `expected`."""
     found = cursor.read_length()
-    if found != kind:
-        raise RdbError(f"a JSON document has {found} where {kind} should say what follows")
+    if found != expected:
+        raise RdbError(f"a JSON document has {found} where {expected} should say what follows")
 
 
 def save(value: Json, options: SaveOptions) -> tuple[bytes, bytes]:
-    """See `Saver`."""
+    """Return the RDB type tag and the body of a JSON document."""
     return b"\x07", _HEADER + encode_string(serialize(value.root), options.compress) + b"\x00"
 
 
 def save_chunked(value: Json, options: SaveOptions) -> Iterator[bytes]:
-    """See `PiecewiseSaver`. What is big is not compressed: its length stands before it, and compressing takes longer than
-    making the text. Pieces are empty until that is made."""
+    """Return the RDB encoding of a JSON document in chunks, tag first.
+
+    The length precedes the text, so chunks are empty until a large document is fully serialized. It is not compressed,
+    because that takes longer than serializing.
+    """
     if count_values_up_to(value.root, _PLAIN_VALUES) <= _PLAIN_VALUES:
         return ValueChunks([b"".join(save(value, options))])
     text = _IncrementalJsonText(value.root)
@@ -103,8 +107,11 @@ def save_chunked(value: Json, options: SaveOptions) -> Iterator[bytes]:
 
 
 class _IncrementalJsonText:
-    """The text of a document while it is made. Once it is held, the rest is what it lacks of the text made in one go, which
-    takes a tenth of the time and makes others wait for it."""
+    """Serializes a document incrementally.
+
+    `detach` serializes it in one call instead, which takes a tenth of the time but blocks other clients, and continues
+    from the same byte.
+    """
 
     __slots__ = ("_detached", "_fragments", "_root", "_size")
 
@@ -115,32 +122,33 @@ class _IncrementalJsonText:
         self._detached = False
 
     def take(self, count: int) -> list[bytes]:
-        """The next pieces; [] when there are no more."""
-        some = list(islice(self._fragments, count))
-        self._size += sum(map(len, some))
-        return some
+        """Return up to `count` more fragments of the text, or [] when none are left."""
+        fragments = list(islice(self._fragments, count))
+        self._size += sum(map(len, fragments))
+        return fragments
 
     def detach(self) -> None:
-        """The document is about to change."""
+        """Serialize the rest at once, because the document is about to change."""
         if not self._detached:
             self._detached = True
             text = serialize(self._root)
-            self._fragments = (text[at : at + _HELD_BYTES] for at in range(self._size, len(text), _HELD_BYTES))
+            self._fragments = (text[start : start + _HELD_BYTES] for start in range(self._size, len(text), _HELD_BYTES))
             self._root = None
 
 
-def _encode_chunks(texts: _IncrementalJsonText) -> Iterator[bytes]:
-    made: list[bytes] = []
-    while some := texts.take(_FRAGMENTS_PER_STEP):
-        made += some
+def _encode_chunks(text: _IncrementalJsonText) -> Iterator[bytes]:
+    """Yield empty chunks while `text` is being serialized, then the module value in chunks."""
+    fragments: list[bytes] = []
+    while batch := text.take(_FRAGMENTS_PER_STEP):
+        fragments += batch
         yield b""
-    yield b"\x07" + _HEADER + encode_length(sum(map(len, made)))
-    made.reverse()
-    while made:
-        some = made[-_FRAGMENTS_PER_CHUNK:]
-        del made[-_FRAGMENTS_PER_CHUNK:]
-        some.reverse()
-        yield b"".join(some)
+    yield b"\x07" + _HEADER + encode_length(sum(map(len, fragments)))
+    fragments.reverse()
+    while fragments:
+        batch = fragments[-_FRAGMENTS_PER_CHUNK:]
+        del fragments[-_FRAGMENTS_PER_CHUNK:]
+        batch.reverse()
+        yield b"".join(batch)
     yield b"\x00"
 
 

@@ -1,6 +1,6 @@
-"""Lists: written as a quicklist (18), read from it and from its forerunners (1, 10, 14).
+"""Lists: written as a quicklist (RDB type 18); also read from its predecessors (1, 10, 14).
 
-A list that is one listpack is written as a quicklist of one node, as in Redis 7.2.
+A list that is a single listpack is written as a quicklist of one node, as in Redis 7.2.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _DEFAULT_FILL = -2
 
 
 class _PartialList:
-    """How many items a list has, and the nodes that arrived."""
+    """A partly loaded list: the number of nodes or elements still to read, and the nodes read so far."""
 
     __slots__ = ("nodes", "remaining")
 
@@ -36,71 +36,79 @@ class _PartialList:
 
 
 def _start_or_resume(cursor: RdbCursor) -> _PartialList:
-    half = cursor.partial_value
-    if not isinstance(half, _PartialList):
-        half = cursor.partial_value = _PartialList(cursor.read_length())
-        if half.remaining == 0:
+    """Return the partly loaded list, first reading its count if this is the start of the value."""
+    partial = cursor.partial_value
+    if not isinstance(partial, _PartialList):
+        partial = cursor.partial_value = _PartialList(cursor.read_length())
+        if partial.remaining == 0:
             raise EmptyValue("a list without elements")
         cursor.commit()
-    return half
+    return partial
 
 
 def _append_node(nodes: list[ListBlock], node: ListBlock) -> None:
-    """Take in a node. One that is near no end is sealed now: to seal all when the last has come would take long."""
+    """Append `node`, and pack the node that has just left the end region. Packing them all at the end
+    would take too long.
+    """
     nodes.append(node)
     if len(nodes) > 2 * OPEN_END_BLOCKS:
         nodes[-1 - OPEN_END_BLOCKS].seal()
 
 
 def _build_list(nodes: list[ListBlock]) -> List:
+    """Return the list made of `nodes`. Raises EmptyValue if there are none."""
     if not nodes:
         raise EmptyValue("a list without elements")
     return List.from_nodes(nodes)
 
 
 def load_elements(cursor: RdbCursor) -> List:
-    """Type 1: a count, then that many elements."""
-    half = _start_or_resume(cursor)
-    nodes = half.nodes
-    while half.remaining:
+    """Read type 1: a count, then that many elements."""
+    partial = _start_or_resume(cursor)
+    nodes = partial.nodes
+    while partial.remaining:
         element = cursor.read_string()
         if not nodes or not nodes[-1].can_insert(element, _DEFAULT_FILL):
             _append_node(nodes, ListBlock(size=LISTPACK_OVERHEAD))
         nodes[-1].unseal().append(element)
         nodes[-1].size += compute_entry_size(element)
-        half.remaining -= 1
+        partial.remaining -= 1
         cursor.commit()
     return _build_list(nodes)
 
 
 def load_ziplist(cursor: RdbCursor) -> List:
-    """Type 10: one ziplist. Redis 7.2 makes a quicklist of it, however small."""
+    """Read type 10: one ziplist. As in Redis 7.2, it becomes a quicklist however small it is."""
     elements = ziplist.decode(cursor.read_string())
     if not elements:
         raise EmptyValue("a list without elements")
     return List.from_nodes([ListBlock(elements)], stays_quicklist=True)
 
 
-def _make_quicklist_loader(read: Callable[[RdbCursor], ListBlock | None]) -> ValueLoader:
+def _make_quicklist_loader(read_node: Callable[[RdbCursor], ListBlock | None]) -> ValueLoader:
+    """Return the loader for a quicklist: a count, then that many nodes, each read with `read_node`."""
+
     def load(cursor: RdbCursor) -> List:
-        half = _start_or_resume(cursor)
-        while half.remaining:
-            node = read(cursor)
+        partial = _start_or_resume(cursor)
+        while partial.remaining:
+            node = read_node(cursor)
             if node is not None:
-                _append_node(half.nodes, node)
-            half.remaining -= 1
+                _append_node(partial.nodes, node)
+            partial.remaining -= 1
             cursor.commit()
-        return _build_list(half.nodes)
+        return _build_list(partial.nodes)
 
     return load
 
 
 def _read_ziplist_node(cursor: RdbCursor) -> ListBlock | None:
+    """Read a quicklist node of type 14. Return None if it is empty."""
     elements = ziplist.decode(cursor.read_string())
     return ListBlock(elements) if elements else None
 
 
 def _read_listpack_node(cursor: RdbCursor) -> ListBlock | None:
+    """Read a quicklist node of type 18, which is a listpack or one plain element. Return None if it is empty."""
     container = cursor.read_length()
     if container == _NODE_PLAIN:
         return ListBlock([cursor.read_string()], PLAIN)
@@ -112,29 +120,31 @@ def _read_listpack_node(cursor: RdbCursor) -> ListBlock | None:
 
 
 def _encode_node(block: ListBlock, compress: bool) -> bytes:
+    """Encode one quicklist node, as a plain element or a listpack."""
     if block.size == PLAIN:
         return b"\x01" + encode_string(block.elements()[0], compress)
     return b"\x02" + encode_string(listpack.encode(block), compress)
 
 
 def save(value: List, options: SaveOptions) -> tuple[bytes, bytes]:
-    """See `Saver`."""
+    """Return the RDB type tag and the body of a list."""
     nodes = value.nodes()
     return b"\x12", encode_length(len(nodes)) + b"".join([_encode_node(node, options.compress) for node in nodes])
 
 
-def _encode_chunks(rest: RemainingItems[ListBlock], count: int, compress: bool) -> Iterator[bytes]:
+def _encode_chunks(remaining: RemainingItems[ListBlock], count: int, compress: bool) -> Iterator[bytes]:
+    """Yield one chunk per node of a list of `count` nodes. The first chunk starts with the tag and the count."""
     head = b"\x12" + encode_length(count)
-    while some := rest.take(1):
-        yield head + _encode_node(some[0], compress)
+    while nodes := remaining.take(1):
+        yield head + _encode_node(nodes[0], compress)
         head = b""
 
 
 def save_chunked(value: List, options: SaveOptions) -> ValueChunks:
-    """See `PiecewiseSaver`: a node is a piece."""
+    """Return the RDB encoding of a list in chunks of one node each, tag first."""
     nodes = value.nodes()
-    rest = RemainingItems(nodes, ListBlock.copy)
-    return ValueChunks(_encode_chunks(rest, len(nodes), options.compress), rest.detach)
+    remaining = RemainingItems(nodes, ListBlock.copy)
+    return ValueChunks(_encode_chunks(remaining, len(nodes), options.compress), remaining.detach)
 
 
 ENCODING = RdbEncoding(

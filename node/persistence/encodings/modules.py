@@ -1,9 +1,9 @@
-"""Values of modules' types, which the probabilistic ones are, even in Redis 8. (So is JSON: see `json.py`.)
+"""The RDB framing of module values. The probabilistic types are module types even in Redis 8 (for JSON, see `json.py`).
 
-Type tag 7, then the id of the module's type (nine characters of 6 bits and a version of 10), then the value as parts,
-each with its kind in front: integers, doubles and strings, and a zero at the end. Which parts make a value is the
-module's own affair. The frame is Redis's (`rdb.c`, `module.c`), the parts are RedisBloom's: what it saves is loaded here,
-and the other way round. Values that are `old`, whose hashes it does not know, keep the form in which they were saved.
+A value is type tag 7, the module type's ID (nine 6-bit characters and a 10-bit version), a sequence of parts, and a
+zero. A part is an integer, a double or a string, preceded by an opcode; each module defines its own sequence. The
+framing is Redis's (`rdb.c`, `module.c`) and the sequences are RedisBloom's, so each side loads what the other saves.
+Legacy values use hash functions that RedisBloom lacks, and keep the layout in which they were first saved.
 """
 
 from __future__ import annotations
@@ -21,9 +21,9 @@ from hashslot.node.persistence.primitives import RdbCursor, encode_length, encod
 TAG_MODULE_2 = 7
 
 ModulePart = int | float | bytes | bytearray
-"""Integers are those of 64 bits, with or without a sign."""
+"""Integers are 64-bit, signed or unsigned."""
 ModuleParts = Iterable[ModulePart | list[int]]
-"""A list stands for so many parts that are integers, none of them below 0."""
+"""A list is shorthand for consecutive non-negative integer parts."""
 
 _LETTERS = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
 _VERSION_BITS = 10
@@ -38,11 +38,16 @@ _CHUNK_BYTES = 32 * 1024
 
 @dataclass(frozen=True, slots=True)
 class ModuleType:
-    """One module's type. name: its nine characters, which TYPE answers too. version: of the parts, 0 to 1023.
+    """How one module type is saved and loaded.
 
-    parts: of a value, in order. build: a value from parts; RdbError for wrong ones. old: whether it is for old values.
-    part: lets a value change without what `parts` gives; None where that is written at once then. held: what `parts` needs
-    to its end, and nobody else may have by then.
+    Attributes:
+        name: The type's nine characters, which TYPE also returns.
+        version: The encoding version, 0 to 1023.
+        to_parts: Yields the parts of a value, in order.
+        from_parts: Builds a value from its parts; raises RdbError if they are invalid.
+        legacy: Whether this layout is for legacy values.
+        detach: Lets a value change without affecting a running `to_parts`. If None, the rest is written at once instead.
+        get_retained: Returns what `to_parts` keeps using after `detach`, and may be the last owner of.
     """
 
     name: str
@@ -56,7 +61,7 @@ class ModuleType:
 
     @property
     def type_id(self) -> int:
-        """The id that stands in front of a value."""
+        """The 64-bit module ID that precedes each value."""
         number = 0
         for letter in self.name:
             number = number << 6 | _LETTERS.index(letter)
@@ -64,18 +69,18 @@ class ModuleType:
 
 
 def split_buffer(buffer: bytes | bytearray | memoryview) -> Iterator[bytes]:
-    """A buffer as parts of 32 KiB, so that a value of any size is written piece by piece."""
-    for at in range(0, len(buffer), _CHUNK_BYTES):
-        yield bytes(buffer[at : at + _CHUNK_BYTES])
+    """Yield `buffer` in parts of 32 KiB, so that a value of any size can be written incrementally."""
+    for start in range(0, len(buffer), _CHUNK_BYTES):
+        yield bytes(buffer[start : start + _CHUNK_BYTES])
 
 
 def is_legacy_value(value: object) -> bool:
-    """Whether a value goes by hashes that only nodes of our own kind know."""
+    """Return whether `value` is a filter or sketch with legacy hash functions, which only hashslot supports."""
     return bool(getattr(value, "legacy", False))
 
 
 class PartReader:
-    """The parts of a value one after the other, each of the type that is asked for; RdbError when it is not."""
+    """Reads the parts of a module value in order. Each method raises RdbError if the next part is not what it expects."""
 
     def __init__(self, parts: list[ModulePart]) -> None:
         self._parts = parts
@@ -88,14 +93,14 @@ class PartReader:
         return self._parts[self._index - 1]
 
     def read_integer(self, low: int, high: int) -> int:
-        """An integer from `low` to `high`."""
+        """Read an integer between `low` and `high`, inclusive."""
         part = self._next_part()
         if not isinstance(part, int) or not low <= part <= high:
             raise RdbError(f"a part of a module value is no integer from {low} to {high}")
         return part
 
     def read_integers(self, count: int) -> list[int]:
-        """So many integers, none of them below 0."""
+        """Read `count` non-negative integers."""
         found = [part for part in self._parts[self._index : self._index + count] if isinstance(part, int) and part >= 0]
         if len(found) != count:
             raise RdbError(f"a module value has not {count} integers where they have to be")
@@ -103,46 +108,44 @@ class PartReader:
         return found
 
     def read_double(self) -> float:
-        """A double."""
         part = self._next_part()
         if not isinstance(part, float):
             raise RdbError("a part of a module value is no double")
         return part
 
     def read_string(self) -> bytes:
-        """A string."""
         part = self._next_part()
         if not isinstance(part, bytes):
             raise RdbError("a part of a module value is no string")
         return part
 
     def read_buffer(self, size: int) -> bytearray:
-        """A string of so many bytes, to be changed."""
+        """Read one string of exactly `size` bytes, and return it as a mutable buffer."""
         part = self.read_string()
         if len(part) != size:
             raise RdbError(f"a buffer of a module value has {len(part)} bytes instead of {size}")
         return bytearray(part)
 
     def read_split_buffer(self, size: int) -> bytearray:
-        """What `sliced` took apart; `size` in bytes."""
-        found = bytearray()
-        while len(found) < size:
-            piece = self.read_string()
-            if not piece:
+        """Read and join strings that total `size` bytes, as written by `split_buffer`."""
+        buffer = bytearray()
+        while len(buffer) < size:
+            chunk = self.read_string()
+            if not chunk:
                 raise RdbError("a part of a module value is empty")
-            found += piece
-        if len(found) != size:
-            raise RdbError(f"a buffer of a module value has {len(found)} bytes instead of {size}")
-        return found
+            buffer += chunk
+        if len(buffer) != size:
+            raise RdbError(f"a buffer of a module value has {len(buffer)} bytes instead of {size}")
+        return buffer
 
     def expect_end(self) -> None:
-        """RdbError when there are more parts."""
+        """Raise RdbError if any parts are left."""
         if self._index != len(self._parts):
             raise RdbError("a module value has too many parts")
 
 
 def encode_part(part: ModulePart, compress: bool) -> bytes:
-    """One part with its kind in front."""
+    """Encode one part of a module value, preceded by its opcode."""
     if isinstance(part, bytes | bytearray):
         return encode_length(_STRING) + encode_string(bytes(part), compress)
     if isinstance(part, float):
@@ -152,25 +155,26 @@ def encode_part(part: ModulePart, compress: bool) -> bytes:
     return encode_length(_UNSIGNED) + encode_length(part)
 
 
-def _read_part(kind: int, cursor: RdbCursor) -> ModulePart:
-    if kind == _STRING:
+def _read_part(opcode: int, cursor: RdbCursor) -> ModulePart:
+    """Read the part of a module value that follows `opcode`."""
+    if opcode == _STRING:
         return cursor.read_string()
-    if kind == _UNSIGNED:
+    if opcode == _UNSIGNED:
         return cursor.read_length()
-    if kind == _SIGNED:
+    if opcode == _SIGNED:
         number = cursor.read_length()
         return number - (1 << 64) if number > _INT64_MAX else number
-    if kind == _DOUBLE:
+    if opcode == _DOUBLE:
         double: float = _DOUBLES.unpack(cursor.read_bytes(8))[0]
         return double
-    if kind == _FLOAT:
+    if opcode == _FLOAT:
         single: float = _FLOATS.unpack(cursor.read_bytes(4))[0]
         return single
-    raise RdbError(f"{kind} is no kind of part of a module value")
+    raise RdbError(f"{opcode} is no kind of part of a module value")
 
 
 class _PartialModuleValue:
-    """A value half read."""
+    """A partly loaded module value."""
 
     __slots__ = ("module", "parts")
 
@@ -180,37 +184,40 @@ class _PartialModuleValue:
 
 
 def make_module_encoding(modules: Iterable[ModuleType], fallback_loader: ValueLoader) -> RdbEncoding:
-    """How values of all these types are loaded and saved. There is one tag for all of them, hence one encoding.
+    """Return the encoding that loads and saves all of `modules`, which share one RDB type tag.
 
-    others: loads the values of any other module type, from its id on.
+    `fallback_loader` loads values of any other module type, starting at their ID.
     """
-    by_number = {module.type_id: module for module in modules}
-    by_class = {(module.value_class, module.legacy): module for module in by_number.values()}
+    by_id = {module.type_id: module for module in modules}
+    by_class = {(module.value_class, module.legacy): module for module in by_id.values()}
 
     def load(cursor: RdbCursor) -> object:
-        reading = cursor.partial_value
-        if not isinstance(reading, _PartialModuleValue):
+        """Read a module value. See `ValueLoader`."""
+        partial = cursor.partial_value
+        if not isinstance(partial, _PartialModuleValue):
             start = cursor.pos
             number = cursor.read_length()
-            if number not in by_number:
+            if number not in by_id:
                 cursor.pos = start
                 return fallback_loader(cursor)
-            reading = cursor.partial_value = _PartialModuleValue(by_number[number])
+            partial = cursor.partial_value = _PartialModuleValue(by_id[number])
             cursor.commit()
-        while (kind := cursor.read_length()) != _END:
-            reading.parts.append(_read_part(kind, cursor))
-            if kind == _UNSIGNED:
-                reading.parts += cursor.read_prefixed_lengths(_UNSIGNED)
+        while (opcode := cursor.read_length()) != _END:
+            partial.parts.append(_read_part(opcode, cursor))
+            if opcode == _UNSIGNED:
+                partial.parts += cursor.read_prefixed_lengths(_UNSIGNED)
             cursor.commit()
-        return reading.module.from_parts(reading.parts)
+        return partial.module.from_parts(partial.parts)
 
-    def save_piecewise(value: Any, options: SaveOptions) -> Iterator[bytes]:
+    def save_chunked(value: Any, options: SaveOptions) -> Iterator[bytes]:
+        """Return the RDB encoding of a module value in chunks, tag first."""
         module = by_class[type(value), is_legacy_value(value)]
-        made = pieces(module, module.to_parts(value), options)
-        part = module.detach
-        return made if part is None else ValueChunks(made, lambda: part(value), module.get_retained(value))
+        chunks = encode_chunks(module, module.to_parts(value), options)
+        detach = module.detach
+        return chunks if detach is None else ValueChunks(chunks, lambda: detach(value), module.get_retained(value))
 
-    def pieces(module: ModuleType, parts: ModuleParts, options: SaveOptions) -> Iterator[bytes]:
+    def encode_chunks(module: ModuleType, parts: ModuleParts, options: SaveOptions) -> Iterator[bytes]:
+        """Yield the tag, the module ID, `parts` and the end opcode, in chunks of about 32 KiB."""
         yield bytes((TAG_MODULE_2,)) + encode_length(module.type_id)
         gathered: list[bytes] = []
         unsigned = encode_length(_UNSIGNED)
@@ -234,7 +241,10 @@ def make_module_encoding(modules: Iterable[ModuleType], fallback_loader: ValueLo
         yield b"".join(gathered) + encode_length(_END)
 
     def save(value: Any, options: SaveOptions) -> tuple[bytes, bytes]:
-        whole = b"".join(save_piecewise(value, options))
-        return whole[:1], whole[1:]
+        """Return the RDB type tag and the body of a module value."""
+        data = b"".join(save_chunked(value, options))
+        return data[:1], data[1:]
 
-    return RdbEncoding("module value", {TAG_MODULE_2: load}, tuple({one for one, _ in by_class}), save, save_piecewise)
+    return RdbEncoding(
+        "module value", {TAG_MODULE_2: load}, tuple({value_class for value_class, _ in by_class}), save, save_chunked
+    )

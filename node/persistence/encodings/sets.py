@@ -1,6 +1,6 @@
-"""Sets: written as an intset (11), a listpack (20) or a table (2), and read from these.
+"""Sets: written and read as an intset (RDB type 11), a listpack (20) or a table (2).
 
-What a set is written as is the form that it has; a reader of RDB version 10 (Redis 7.0) knows no listpacks in sets and
+A set is written in the encoding that it has in memory, except that RDB version 10 (Redis 7.0) has no listpack sets and
 gets a table.
 """
 
@@ -27,7 +27,7 @@ _WIDTHS = {2: "h", 4: "i", 8: "q"}
 
 
 class _PartialSet:
-    """How many members a set has, and those that arrived."""
+    """A partly loaded set: the total number of members, and those read so far."""
 
     __slots__ = ("count", "members")
 
@@ -37,17 +37,17 @@ class _PartialSet:
 
 
 def load_table(cursor: RdbCursor) -> Set:
-    """Type 2: a count, then that many members."""
-    half = cursor.partial_value
-    if not isinstance(half, _PartialSet):
-        half = cursor.partial_value = _PartialSet(cursor.read_length())
-        if half.count == 0:
+    """Read type 2: a count, then that many members."""
+    partial = cursor.partial_value
+    if not isinstance(partial, _PartialSet):
+        partial = cursor.partial_value = _PartialSet(cursor.read_length())
+        if partial.count == 0:
             raise EmptyValue("a set without members")
         cursor.commit()
-    members = half.members
-    string = cursor.read_string
-    for _ in range(len(members), half.count):
-        member = string()
+    members = partial.members
+    read_string = cursor.read_string
+    for _ in range(len(members), partial.count):
+        member = read_string()
         if member in members:
             raise RdbError("a set has the same member twice")
         members[member] = None
@@ -56,7 +56,7 @@ def load_table(cursor: RdbCursor) -> Set:
 
 
 def load_intset(cursor: RdbCursor) -> Set:
-    """Type 11: an intset."""
+    """Read type 11: an intset."""
     data = cursor.read_string()
     numbers = intset.decode(data)
     if not numbers:
@@ -66,7 +66,7 @@ def load_intset(cursor: RdbCursor) -> Set:
 
 
 def load_listpack(cursor: RdbCursor) -> Set:
-    """Type 20: a listpack."""
+    """Read type 20: a listpack."""
     items = listpack.decode(cursor.read_string())
     if not items:
         raise EmptyValue("a set without members")
@@ -77,7 +77,7 @@ def load_listpack(cursor: RdbCursor) -> Set:
 
 
 def _encode_compact(value: Set, options: SaveOptions) -> tuple[bytes, bytes] | None:
-    """Tag and bytes of a set that is not written as a table."""
+    """Return the tag and body of a set as an intset or listpack, or None if it must be written as a table."""
     store = value.store
     if isinstance(store, array):
         return b"\x0b", encode_string(intset.encode(store, store.itemsize), options.compress)
@@ -87,33 +87,33 @@ def _encode_compact(value: Set, options: SaveOptions) -> tuple[bytes, bytes] | N
 
 
 def save(value: Set, options: SaveOptions) -> tuple[bytes, bytes]:
-    """See `Saver`."""
-    small = _encode_compact(value, options)
-    if small is not None:
-        return small
+    """Return the RDB type tag and the body of a set."""
+    compact = _encode_compact(value, options)
+    if compact is not None:
+        return compact
     members = value.members()
     compress = options.compress
     return b"\x02", encode_length(len(members)) + b"".join([encode_string(member, compress) for member in members])
 
 
 def _encode_table_chunks(take: Callable[[int], list[bytes]], count: int, compress: bool) -> Iterator[bytes]:
-    """A table in pieces, tag first."""
+    """Yield a set of `count` members as type 2 in chunks, tag first. `take(n)` supplies the next members."""
     yield b"\x02" + encode_length(count)
-    while some := take(_CHUNK_MEMBERS):
-        yield b"".join([encode_string(member, compress) for member in some])
+    while members := take(_CHUNK_MEMBERS):
+        yield b"".join([encode_string(member, compress) for member in members])
 
 
 def save_chunked(value: Set, options: SaveOptions) -> ValueChunks:
-    """See `PiecewiseSaver`."""
-    small = _encode_compact(value, options)
-    if small is not None:
-        return ValueChunks([b"".join(small)])
+    """Return the RDB encoding of a set in chunks, tag first."""
+    compact = _encode_compact(value, options)
+    if compact is not None:
+        return ValueChunks([b"".join(compact)])
     members = value.as_mapping()
-    walk = snapshot_native_table(members, False)
-    if walk is not None:
-        return ValueChunks(_encode_table_chunks(walk.take, len(members), options.compress), retained=members)
-    rest = RemainingItems(members)
-    return ValueChunks(_encode_table_chunks(rest.take, len(members), options.compress), rest.detach)
+    table_snapshot = snapshot_native_table(members, False)
+    if table_snapshot is not None:
+        return ValueChunks(_encode_table_chunks(table_snapshot.take, len(members), options.compress), retained=members)
+    remaining = RemainingItems(members)
+    return ValueChunks(_encode_table_chunks(remaining.take, len(members), options.compress), remaining.detach)
 
 
 ENCODING = RdbEncoding(

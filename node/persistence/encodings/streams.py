@@ -1,12 +1,12 @@
-"""Streams: written as types 19 (Redis 7.0) and 21 (7.2), read from these and from 15 (5.0).
+"""Streams: written as RDB types 19 (Redis 7.0), 21 (7.2), 26 (8.6) and 27 (8.8); also read from type 15 (5.0).
 
-All hold the nodes as listpacks under their first ids, then the counters, then the groups. 19 added the first id,
-the highest deleted one, the number of entries ever added and the groups' entries read; 21 a consumer's active time. As
-19 is read by more servers, 21 is written only where that time would be lost.
+Every type holds the nodes as listpacks keyed by their first IDs, then the counters, then the consumer groups. Type 19
+added the first ID, the highest deleted ID, the number of entries ever added, and each group's entries read. Type 21
+added each consumer's active time; more servers read 19, so 21 is written only if that time would be lost.
 
-26 (Redis 8.6) adds what is remembered of producers, 27 (8.8) entries that a consumer has given back, in the order in which
-that was. They are written where they would be lost. For who reads no more than 7.2 writes, what was given back is pending
-for a consumer without a name, and was delivered at time 0, so that XAUTOCLAIM finds it; and is read from that.
+Type 26 adds the producer state, and 27 the entries that consumers have released, in release order. They too are written
+only if that data would be lost. For readers of Redis 7.2's format or older, a released entry is written as pending for
+a consumer with an empty name and delivery time 0, so that XAUTOCLAIM finds it. Loading converts it back.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ _NODES_PER_STEP, _TRAILER_PARTS_PER_CHUNK = 4, 512
 
 
 class _PartialStream:
-    """A stream half read. steps: what is still to be read; each step is whole or not at all."""
+    """A partly loaded stream. `step` is the function that reads the next item, entirely or not at all; None at the end."""
 
     __slots__ = ("group", "pending", "remaining", "step", "stream", "tag")
 
@@ -49,13 +49,17 @@ class _PartialStream:
         self.stream = Stream()
         self.step: Callable[[_PartialStream, RdbCursor], None] | None = _read_node_count
         self.remaining: list[int] = []
-        """How many are left of: groups, of the group deliveries or consumers, of the consumer entries."""
+        """Items left to read at each level: nodes or groups; the group's pending entries or consumers; the consumer's
+        entries.
+        """
         self.group = ConsumerGroup(0)
         self.pending: dict[int, tuple[int, int]] = {}
-        """The group's deliveries that no consumer has claimed yet: time and count."""
+        """The group's pending entries that no consumer has listed yet: (delivery time, delivery count) by ID."""
 
 
 def _make_loader(tag: int) -> ValueLoader:
+    """Return the loader for streams of RDB type `tag`."""
+
     def load(cursor: RdbCursor) -> Stream:
         partial = cursor.partial_value
         if not isinstance(partial, _PartialStream):
@@ -69,20 +73,24 @@ def _make_loader(tag: int) -> ValueLoader:
 
 
 def _read_id(cursor: RdbCursor) -> int:
+    """Read a stream ID that is stored as two lengths."""
     ms = cursor.read_length()
     return ms << MS_SHIFT | cursor.read_length()
 
 
 def _read_time(cursor: RdbCursor) -> int:
+    """Read an 8-byte time in Unix milliseconds."""
     return int.from_bytes(cursor.read_bytes(8), "little", signed=True)
 
 
 def _read_node_count(partial: _PartialStream, cursor: RdbCursor) -> None:
+    """Read the number of listpack nodes in the stream."""
     partial.remaining = [cursor.read_length()]
     partial.step = _read_node
 
 
 def _read_node(partial: _PartialStream, cursor: RdbCursor) -> None:
+    """Read the next listpack node, or move on to the counters after the last."""
     if not partial.remaining[0]:
         partial.step = _read_counters
         return
@@ -99,6 +107,7 @@ def _read_node(partial: _PartialStream, cursor: RdbCursor) -> None:
 
 
 def _read_counters(partial: _PartialStream, cursor: RdbCursor) -> None:
+    """Read the stream's length, IDs and counters, and the number of consumer groups."""
     stream = partial.stream
     stream.length = cursor.read_length()
     stream.last_id = _read_id(cursor)
@@ -116,6 +125,7 @@ def _read_counters(partial: _PartialStream, cursor: RdbCursor) -> None:
 
 
 def _read_group(partial: _PartialStream, cursor: RdbCursor) -> None:
+    """Read the header of the next consumer group, or move on after the last group."""
     if not partial.remaining[0]:
         partial.step = _read_producers if partial.tag >= TAG_STREAM_8_6 else None
         return
@@ -137,20 +147,22 @@ def _read_group(partial: _PartialStream, cursor: RdbCursor) -> None:
 
 
 def _read_group_pending_entry(partial: _PartialStream, cursor: RdbCursor) -> None:
+    """Read the next entry of the group's pending list, or move on to its consumers after the last."""
     if not partial.remaining[1]:
         partial.remaining[1] = cursor.read_length()
         partial.step = _read_consumer
         return
-    number = int.from_bytes(cursor.read_bytes(_ID_BYTES), "big")
+    entry_id = int.from_bytes(cursor.read_bytes(_ID_BYTES), "big")
     time_ms = _read_time(cursor)
     count = cursor.read_length()
-    if number in partial.pending:
+    if entry_id in partial.pending:
         raise RdbError("stream: an entry is pending twice in one group")
-    partial.pending[number] = time_ms, count
+    partial.pending[entry_id] = time_ms, count
     partial.remaining[1] -= 1
 
 
 def _read_consumer(partial: _PartialStream, cursor: RdbCursor) -> None:
+    """Read the header of the next consumer, or validate and finish the group after the last."""
     if not partial.remaining[1]:
         if partial.tag == TAG_STREAM_8_8:
             _read_released_entries(partial, cursor)
@@ -170,40 +182,47 @@ def _read_consumer(partial: _PartialStream, cursor: RdbCursor) -> None:
 
 
 def _read_consumer_pending_entry(partial: _PartialStream, cursor: RdbCursor) -> None:
+    """Read the consumer's next pending ID and assign that entry to it, or move on to the next consumer."""
     if not partial.remaining[2]:
         partial.step = _read_consumer
         return
-    number = int.from_bytes(cursor.read_bytes(_ID_BYTES), "big")
-    delivery = partial.pending.pop(number, None)
+    entry_id = int.from_bytes(cursor.read_bytes(_ID_BYTES), "big")
+    delivery = partial.pending.pop(entry_id, None)
     if delivery is None:
         raise RdbError("stream: a consumer has an entry that its group has not, or that another has")
     group = partial.group
     consumer = group.consumers[next(reversed(group.consumers))]
     if consumer.name or delivery[0]:
-        group.assign(number, consumer, *delivery)
+        group.assign(entry_id, consumer, *delivery)
     else:
-        group.nack(number, delivery[1])
+        group.nack(entry_id, delivery[1])
     partial.remaining[2] -= 1
 
 
 def _drop_placeholder_consumer(group: ConsumerGroup) -> None:
-    """The consumer without a name is gone if it only stood for nobody."""
-    stand_in = group.consumers.get(b"")
-    if stand_in is not None and not stand_in.seen_ms and not len(stand_in.pending) and len(group.nack_consumer.pending):
+    """Remove the consumer with an empty name if it was written only to carry released entries."""
+    placeholder = group.consumers.get(b"")
+    if (
+        placeholder is not None
+        and not placeholder.seen_ms
+        and not len(placeholder.pending)
+        and len(group.nack_consumer.pending)
+    ):
         del group.consumers[b""]
 
 
 def _read_released_entries(partial: _PartialStream, cursor: RdbCursor) -> None:
-    numbers = [int.from_bytes(cursor.read_bytes(_ID_BYTES), "big") for _ in range(cursor.read_length())]
-    for number in numbers:
-        delivery = partial.pending.pop(number, None)
+    """Read the IDs of the group's released entries (type 27), which are pending but have no consumer."""
+    entry_ids = [int.from_bytes(cursor.read_bytes(_ID_BYTES), "big") for _ in range(cursor.read_length())]
+    for entry_id in entry_ids:
+        delivery = partial.pending.pop(entry_id, None)
         if delivery is None:
             raise RdbError("stream: an entry was given back that is not pending")
-        partial.group.nack(number, delivery[1])
+        partial.group.nack(entry_id, delivery[1])
 
 
 def _read_producers(partial: _PartialStream, cursor: RdbCursor) -> None:
-    """For how long and how many entries are remembered, then for each producer its entries, then two counters."""
+    """Read the producer state: its duration and size limits, each producer's entries, and two counters."""
     producers = Producers(cursor.read_length(), cursor.read_length())
     for _ in range(cursor.read_length()):
         messages = producers.by_name[cursor.read_string()] = OrderedDict()
@@ -219,8 +238,9 @@ def _read_producers(partial: _PartialStream, cursor: RdbCursor) -> None:
 # Writing --------------------------------------------------------------------------------------------------------------
 
 
-def _encode_id(number: int) -> bytes:
-    return encode_length(number >> MS_SHIFT) + encode_length(number & SEQUENCE_MASK)
+def _encode_id(entry_id: int) -> bytes:
+    """Encode a stream ID as two lengths."""
+    return encode_length(entry_id >> MS_SHIFT) + encode_length(entry_id & SEQUENCE_MASK)
 
 
 def _encode_time(time_ms: int) -> bytes:
@@ -228,20 +248,22 @@ def _encode_time(time_ms: int) -> bytes:
 
 
 def _choose_tag(stream: Stream, options: SaveOptions) -> int:
-    """The oldest type that has all there is to the stream; for replicas of other kinds (not `old`) none that is newer than
-    what they all read."""
+    """Return the oldest RDB type that preserves all of `stream`.
+
+    For Redis and Valkey replicas (`options.legacy_values` is off), it is never newer than what all of them read.
+    """
     if options.version < _VERSION_WITH_ACTIVE_TIME:
         return TAG_STREAM_7
     if options.legacy_values and any(len(group.nack_consumer.pending) for group in stream.groups.values()):
         return TAG_STREAM_8_8
     if options.legacy_values and stream.producers is not None:
         return TAG_STREAM_8_6
-    consumers = (one for group in stream.groups.values() for one in group.consumers.values())
-    return TAG_STREAM_7_2 if any(one.active_ms != one.seen_ms for one in consumers) else TAG_STREAM_7
+    consumers = (consumer for group in stream.groups.values() for consumer in group.consumers.values())
+    return TAG_STREAM_7_2 if any(consumer.active_ms != consumer.seen_ms for consumer in consumers) else TAG_STREAM_7
 
 
 def _encode_body(stream: Stream, tag: int, options: SaveOptions) -> Iterator[bytes]:
-    """The body in small parts."""
+    """Yield the body of a stream of RDB type `tag` in small parts."""
     nodes = stream.nodes()
     yield encode_length(len(nodes))
     for node in nodes:
@@ -250,11 +272,12 @@ def _encode_body(stream: Stream, tag: int, options: SaveOptions) -> Iterator[byt
 
 
 def _encode_node(node: StreamNode, compress: bool) -> tuple[bytes, bytes]:
+    """Return the encoded first ID and the encoded listpack of a stream node."""
     return encode_string(node.first.to_bytes(_ID_BYTES, "big"), False), encode_string(node.to_listpack(), compress)
 
 
 def _encode_trailer(stream: Stream, tag: int, options: SaveOptions) -> Iterator[bytes]:
-    """What stands behind the nodes."""
+    """Yield what follows a stream's nodes: its counters, consumer groups and producer state."""
     yield encode_length(stream.length) + _encode_id(stream.last_id) + _encode_id(stream.first_id)
     yield _encode_id(stream.max_deleted_id) + encode_length(stream.entries_added)
     yield encode_length(len(stream.groups))
@@ -264,24 +287,26 @@ def _encode_trailer(stream: Stream, tag: int, options: SaveOptions) -> Iterator[
         yield from _encode_producers(stream.producers or Producers(), options)
 
 
-def _encode_producers(found: Producers, options: SaveOptions) -> Iterator[bytes]:
-    yield encode_length(found.duration_s) + encode_length(found.messages_max) + encode_length(len(found.by_name))
-    for name, messages in found.by_name.items():
+def _encode_producers(producers: Producers, options: SaveOptions) -> Iterator[bytes]:
+    """Yield the encoded producer state of a stream."""
+    yield encode_length(producers.duration_s) + encode_length(producers.messages_max) + encode_length(len(producers.by_name))
+    for name, messages in producers.by_name.items():
         yield encode_string(name, options.compress) + encode_length(len(messages))
-        for message, number in messages.items():
-            yield encode_string(message, options.compress) + _encode_id(number)
-    yield encode_length(found.added) + encode_length(found.duplicates)
+        for message, entry_id in messages.items():
+            yield encode_string(message, options.compress) + _encode_id(entry_id)
+    yield encode_length(producers.added) + encode_length(producers.duplicates)
 
 
 def _encode_group(name: bytes, group: ConsumerGroup, tag: int, options: SaveOptions) -> Iterator[bytes]:
+    """Yield the encoded consumer group: its header, pending entries, consumers and released entries."""
     yield encode_string(name, options.compress) + _encode_id(group.last_id)
     yield encode_length(group.entries_read & SEQUENCE_MASK) + encode_length(len(group.pending))
-    for number in group.pending.iter_ids_from(0):
-        delivery = group.pending.entries[number]
-        yield number.to_bytes(_ID_BYTES, "big") + _encode_time(delivery.reported_ms) + encode_length(delivery.count)
-    given_back = group.list_nacked_ids()
+    for entry_id in group.pending.iter_ids_from(0):
+        delivery = group.pending.entries[entry_id]
+        yield entry_id.to_bytes(_ID_BYTES, "big") + _encode_time(delivery.reported_ms) + encode_length(delivery.count)
+    released = group.list_nacked_ids()
     consumers = group.consumers
-    if given_back and tag < TAG_STREAM_8_8:
+    if released and tag < TAG_STREAM_8_8:
         consumers = {b"": group.nack_consumer, **consumers}
     yield encode_length(len(consumers))
     for consumer_name in sorted(consumers):
@@ -289,49 +314,53 @@ def _encode_group(name: bytes, group: ConsumerGroup, tag: int, options: SaveOpti
         yield encode_string(consumer_name, options.compress) + _encode_time(consumer.seen_ms)
         if tag >= TAG_STREAM_7_2:
             yield _encode_time(consumer.active_ms)
-        numbers = list(consumer.pending.iter_ids_from(0))
+        entry_ids = list(consumer.pending.iter_ids_from(0))
         if not consumer_name and consumer is not group.nack_consumer and tag < TAG_STREAM_8_8:
-            numbers = sorted(numbers + given_back)
-        yield encode_length(len(numbers))
-        for number in numbers:
-            yield number.to_bytes(_ID_BYTES, "big")
+            entry_ids = sorted(entry_ids + released)
+        yield encode_length(len(entry_ids))
+        for entry_id in entry_ids:
+            yield entry_id.to_bytes(_ID_BYTES, "big")
     if tag == TAG_STREAM_8_8:
-        yield encode_length(len(given_back)) + b"".join(number.to_bytes(_ID_BYTES, "big") for number in given_back)
+        yield encode_length(len(released)) + b"".join(entry_id.to_bytes(_ID_BYTES, "big") for entry_id in released)
 
 
 def save(value: Stream, options: SaveOptions) -> tuple[bytes, bytes]:
-    """See `Saver`."""
+    """Return the RDB type tag and the body of a stream."""
     tag = _choose_tag(value, options)
     return bytes((tag,)), b"".join(_encode_body(value, tag, options))
 
 
 def save_chunked(value: Stream, options: SaveOptions) -> Iterator[bytes]:
-    """See `PiecewiseSaver`. To hold it, the nodes that are left are copied, which is much less work than to write them."""
-    tag = _choose_tag(value, options)
-    nodes, tail = RemainingItems(value.nodes(), StreamNode.copy), RemainingItems(_encode_trailer(value, tag, options))
+    """Return the RDB encoding of a stream in chunks, tag first.
 
-    def hold() -> None:
+    Detaching copies the remaining nodes, which is much cheaper than encoding them.
+    """
+    tag = _choose_tag(value, options)
+    nodes, trailer = RemainingItems(value.nodes(), StreamNode.copy), RemainingItems(_encode_trailer(value, tag, options))
+
+    def detach() -> None:
         nodes.detach()
-        tail.detach()
+        trailer.detach()
 
     return ValueChunks(
-        _encode_chunks(bytes((tag,)) + encode_length(value.node_count()), nodes, tail, options.compress), hold
+        _encode_chunks(bytes((tag,)) + encode_length(value.node_count()), nodes, trailer, options.compress), detach
     )
 
 
 def _encode_chunks(
-    head: bytes, nodes: RemainingItems[StreamNode], tail: RemainingItems[bytes], compress: bool
+    head: bytes, nodes: RemainingItems[StreamNode], trailer: RemainingItems[bytes], compress: bool
 ) -> Iterator[bytes]:
+    """Yield `head`, the encoded `nodes` and the `trailer`, in chunks."""
     parts, size = [head], 0
-    while some := nodes.take(_NODES_PER_STEP):
-        for node in some:
+    while batch := nodes.take(_NODES_PER_STEP):
+        for node in batch:
             parts += _encode_node(node, compress)
             size += len(parts[-1])
         if size >= _CHUNK_BYTES:
             yield b"".join(parts)
             parts, size = [], 0
-    while texts := tail.take(_TRAILER_PARTS_PER_CHUNK):
-        parts += texts
+    while trailer_parts := trailer.take(_TRAILER_PARTS_PER_CHUNK):
+        parts += trailer_parts
         yield b"".join(parts)
         parts = []
     if parts:

@@ -1,6 +1,6 @@
-"""Strings: type 0, whether they are bytes, an integer or changed in place.
+"""Strings: RDB type 0, for values held as bytes, int or bytearray.
 
-Long ones are read, compressed and written in pieces.
+Long strings are read, compressed and written in chunks.
 """
 
 from __future__ import annotations
@@ -16,46 +16,49 @@ from hashslot.node.types.string_snapshot import LONG_STRING_BYTES, StringSnapsho
 
 TAG_STRING = 0
 _COMPRESSED_MAX = 1 << 25
-"""Bytes. The compressed length stands in front, so what is compressed waits for the last piece; no more than about this."""
+"""The compressed length comes first, so compressed output is buffered to the end. Above about this size,
+none is attempted.
+"""
 _COMPRESSION_RATIO_MAX = 7 / 8
-"""A string is compressed when that makes its first piece so much smaller."""
+"""A long string is compressed if its first chunk shrinks to this fraction of its size."""
 
 
 def load(cursor: RdbCursor) -> bytes | int:
-    """The string as the keyspace holds it: an int where it is a canonical 64-bit integer, else bytes."""
+    """Read a string as the keyspace stores it: an int if it is a canonical 64-bit integer, otherwise bytes."""
     return cursor.read_string_or_int()
 
 
 def save(value: bytes | int | bytearray, options: SaveOptions) -> tuple[bytes, bytes]:
-    """See `Saver`."""
+    """Return the RDB type tag and the body of a string."""
     if isinstance(value, int):
         return b"\x00", encode_int(value)
     return b"\x00", encode_string(bytes(value), options.compress)
 
 
 def save_chunked(value: bytes | int | bytearray, options: SaveOptions) -> Iterator[bytes]:
-    """See `PiecewiseSaver`. A long string may change meanwhile."""
+    """Return the RDB encoding of a string in chunks, tag first. A long string may change during iteration."""
     if isinstance(value, int) or len(value) <= LONG_STRING_BYTES:
         return ValueChunks([b"".join(save(value, options))])
     return ValueChunks(_encode_chunks(StringSnapshot(value), options.compress))
 
 
 def _encode_chunks(text: StringSnapshot, compress: bool) -> Iterator[bytes]:
-    size, piece = len(text), text.read_chunk()
-    packed = lzf.compress(piece, int(len(piece) * _COMPRESSION_RATIO_MAX)) if compress else None
-    if packed is None or len(packed) * size // len(piece) > _COMPRESSED_MAX:
-        yield bytes((TAG_STRING,)) + encode_length(size) + piece
-        while piece := text.read_chunk():
-            yield piece
+    """Yield a long string in chunks, tag first. While it is being compressed, the chunks are empty."""
+    size, chunk = len(text), text.read_chunk()
+    packed = lzf.compress(chunk, int(len(chunk) * _COMPRESSION_RATIO_MAX)) if compress else None
+    if packed is None or len(packed) * size // len(chunk) > _COMPRESSED_MAX:
+        yield bytes((TAG_STRING,)) + encode_length(size) + chunk
+        while chunk := text.read_chunk():
+            yield chunk
         return
-    done = deque([packed])
-    while piece := text.read_chunk():
-        done.append(lzf.compress(piece, len(piece)) or lzf.encode_as_literals(piece))
-        if len(done) % 2:
+    compressed = deque([packed])
+    while chunk := text.read_chunk():
+        compressed.append(lzf.compress(chunk, len(chunk)) or lzf.encode_as_literals(chunk))
+        if len(compressed) % 2:
             yield b""
-    yield bytes((TAG_STRING,)) + encode_lzf_header(sum(map(len, done)), size) + done.popleft()
-    while done:
-        yield done.popleft()
+    yield bytes((TAG_STRING,)) + encode_lzf_header(sum(map(len, compressed)), size) + compressed.popleft()
+    while compressed:
+        yield compressed.popleft()
 
 
 ENCODING = RdbEncoding("string", {TAG_STRING: load}, (bytes, int, bytearray), save, save_chunked)

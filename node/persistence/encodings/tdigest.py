@@ -1,8 +1,12 @@
-"""T-digests: compression, least and greatest, room, numbers of centroids, how often it was compressed, weights in all, then
-the means and the weights of the centroids. Those that wait to be joined stand among the others: RedisBloom reads no others.
+"""T-digests as module values.
 
-Formerly: compression, how often it was compressed, least and greatest, then the joined centroids and those that wait, each
-as a count, the means (8 bytes each) and the weights (8 bytes each)."""
+RedisBloom's layout is the compression, minimum, maximum, capacity, centroid counts, number of compressions and total
+weights, then the means and the weights of the centroids. Unmerged centroids are written among the merged ones, because
+RedisBloom reads no others.
+
+The legacy layout is the compression, number of compressions, minimum and maximum, then the merged and the unmerged
+centroids, each as a count, the means (8 bytes each) and the weights (8 bytes each).
+"""
 
 from __future__ import annotations
 
@@ -18,6 +22,7 @@ from hashslot.node.types.tdigest import COMPRESSION_MAX, WEIGHT_MAX, TDigest
 
 
 def _to_parts(value: TDigest) -> Iterator[ModulePart]:
+    """Yield the parts of a t-digest in RedisBloom's layout."""
     centroids = value.centroids()
     yield from (float(value.compression), value.low, value.high)
     yield from (value.capacity, len(centroids), 0, value.compressions, float(value.total), 0.0)
@@ -28,6 +33,7 @@ def _to_parts(value: TDigest) -> Iterator[ModulePart]:
 
 
 def _from_parts(parts: list[ModulePart]) -> TDigest:
+    """Build a t-digest from parts in RedisBloom's layout. Raises RdbError if they are invalid."""
     reader = PartReader(parts)
     compression = reader.read_double()
     if not 1 <= compression <= COMPRESSION_MAX:
@@ -45,21 +51,22 @@ def _from_parts(parts: list[ModulePart]) -> TDigest:
     if not all(map(math.isfinite, value.means)) or not all(1 <= weight <= WEIGHT_MAX // 2 for weight in weights):
         raise RdbError("a t-digest has impossible centroids")
     value.weights = array("q", map(int, weights))
-    if count:  # An empty one says so with other bounds elsewhere.
+    if count:  # Other servers store different bounds for an empty digest.
         value.low, value.high = low, high
     return _validate_digest(reader, value)
 
 
 def _swap_if_big_endian(numbers: array[float]) -> array[float]:
-    """The same doubles, their bytes as they stand in a payload. (It is its own inverse.)"""
+    """Convert doubles between the machine's byte order and little-endian, in either direction."""
     if sys.byteorder == "big":
         numbers = numbers[:]
         numbers.byteswap()
     return numbers
 
 
-def _read_legacy_centroids(reader: PartReader, room: int) -> tuple[array[float], array[int]]:
-    count = reader.read_integer(0, room)
+def _read_legacy_centroids(reader: PartReader, capacity: int) -> tuple[array[float], array[int]]:
+    """Read the means and weights of at most `capacity` centroids in the legacy layout."""
+    count = reader.read_integer(0, capacity)
     means: array[float] = array("d")
     means.frombytes(reader.read_split_buffer(count * 8))
     means = _swap_if_big_endian(means)
@@ -70,6 +77,7 @@ def _read_legacy_centroids(reader: PartReader, room: int) -> tuple[array[float],
 
 
 def _from_legacy_parts(parts: list[ModulePart]) -> TDigest:
+    """Build a t-digest from parts in the legacy layout. Raises RdbError if they are invalid."""
     reader = PartReader(parts)
     value = TDigest(reader.read_integer(1, COMPRESSION_MAX))
     value.compressions = reader.read_integer(0, (1 << 63) - 1)
@@ -80,20 +88,21 @@ def _from_legacy_parts(parts: list[ModulePart]) -> TDigest:
 
 
 def _validate_digest(reader: PartReader, value: TDigest) -> TDigest:
-    """What was read, if that was all and it is a digest."""
+    """Set the total weight of the loaded digest and return it. Raises RdbError if it is inconsistent or parts are left."""
     reader.expect_end()
     value.total = sum(value.weights) + sum(value.unmerged_weights)
-    everything = [*value.means, *value.unmerged]
+    all_means = [*value.means, *value.unmerged]
     if list(value.means) != sorted(value.means) or value.total > WEIGHT_MAX:
         raise RdbError("the centroids of a t-digest are out of order, or too heavy")
-    if everything and not (-math.inf < value.low <= min(everything) and max(everything) <= value.high < math.inf):
+    if all_means and not (-math.inf < value.low <= min(all_means) and max(all_means) <= value.high < math.inf):
         raise RdbError("the centroids of a t-digest are outside its bounds")
-    if not everything and (value.low, value.high) != (math.inf, -math.inf):
+    if not all_means and (value.low, value.high) != (math.inf, -math.inf):
         raise RdbError("an empty t-digest has bounds")
     return value
 
 
 MODULES = (
     ModuleType("TDIS-TYPE", 0, TDigest, _to_parts, _from_parts),
-    ModuleType("TDIS-TYPE", 512, TDigest, _to_parts, _from_legacy_parts, legacy=True),  # Only read: no digest is old.
+    # Only read: no digest is a legacy value.
+    ModuleType("TDIS-TYPE", 512, TDigest, _to_parts, _from_legacy_parts, legacy=True),
 )

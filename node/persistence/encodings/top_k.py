@@ -1,7 +1,9 @@
-"""Top-k sketches: k, width, depth, decay, buckets of a fingerprint and a count, k places for the items on top, the items.
+"""Top-k sketches as module values.
 
-A place is a structure in C: fingerprint, length, a pointer, count. Nobody reads the pointer, so the first place has the dice
-there. Old sketches: the same numbers, dice, fingerprints, counts, then the items on top with their counts.
+RedisBloom's layout is k, width, depth, decay, the buckets (fingerprint and count), k heap entries, and the items. A
+heap entry is a C struct: fingerprint, length, pointer, count. No reader uses the pointer, so the first entry stores the
+random generator's state there. The legacy layout is the same four numbers, the generator's state, the fingerprints, the
+counts, and the top items with their counts.
 """
 
 from __future__ import annotations
@@ -19,17 +21,18 @@ _HEAP_ENTRY = Struct("<IIQI4x")
 
 
 def _to_parts(value: TopK) -> Iterator[ModulePart]:
+    """Yield the parts of a top-k sketch in RedisBloom's layout."""
     yield from (value.k, value.width, value.depth, value.decay)
     buckets = array("I", bytes(len(value.fingerprints) * 8))
     buckets[::2], buckets[1::2] = value.fingerprints, value.counts
     yield encode_array(buckets)
-    top = sorted((count, item) for item, count in value.top.items())  # The least comes first: so it is a heap.
+    top = sorted((count, item) for item, count in value.top.items())  # Ascending order is a valid min-heap.
     unused = value.k - len(top)
-    places = bytearray(unused * _HEAP_ENTRY.size)
+    heap_entries = bytearray(unused * _HEAP_ENTRY.size)
     for count, item in top:
-        places += _HEAP_ENTRY.pack(value.compute_fingerprint(item), len(item), 0, count)
-    places[8:16] = value.rng_state.to_bytes(8, "little")
-    yield places
+        heap_entries += _HEAP_ENTRY.pack(value.compute_fingerprint(item), len(item), 0, count)
+    heap_entries[8:16] = value.rng_state.to_bytes(8, "little")
+    yield heap_entries
     for _ in range(unused):
         yield b"\0"
     for _, item in top:
@@ -37,14 +40,15 @@ def _to_parts(value: TopK) -> Iterator[ModulePart]:
 
 
 def _from_parts(parts: list[ModulePart]) -> TopK:
+    """Build a top-k sketch from parts in RedisBloom's layout. Raises RdbError if they are invalid."""
     reader = PartReader(parts)
     value = _read_dimensions(reader)
     buckets = decode_array("I", reader.read_buffer(value.width * value.depth * 8))
     value.fingerprints, value.counts = buckets[::2], buckets[1::2]
-    places = list(_HEAP_ENTRY.iter_unpack(reader.read_buffer(value.k * _HEAP_ENTRY.size)))
-    value.legacy, value.rng_state = False, places[0][2] or INITIAL_RNG_STATE
+    heap_entries = list(_HEAP_ENTRY.iter_unpack(reader.read_buffer(value.k * _HEAP_ENTRY.size)))
+    value.legacy, value.rng_state = False, heap_entries[0][2] or INITIAL_RNG_STATE
     top: dict[bytes, int] = {}
-    for _, _, _, count in places:
+    for _, _, _, count in heap_entries:
         item = reader.read_string()
         if item[-1:] != b"\0" or item[:-1] in top:
             raise RdbError("an item of a top-k sketch is not as it should be")
@@ -56,7 +60,7 @@ def _from_parts(parts: list[ModulePart]) -> TopK:
 
 
 def _read_dimensions(reader: PartReader) -> TopK:
-    """A sketch of which only these are known."""
+    """Read k, width, depth and decay, and return a sketch in which only those are set."""
     value = TopK.__new__(TopK)
     value.k = reader.read_integer(1, K_MAX)
     value.width, value.depth = reader.read_integer(1, CELLS_MAX), reader.read_integer(1, CELLS_MAX)
@@ -67,6 +71,7 @@ def _read_dimensions(reader: PartReader) -> TopK:
 
 
 def _to_legacy_parts(value: TopK) -> Iterator[ModulePart]:
+    """Yield the parts of a top-k sketch in the legacy layout."""
     yield from (value.k, value.width, value.depth, value.decay, value.rng_state)
     yield from split_buffer(encode_array(value.fingerprints))
     yield from split_buffer(encode_array(value.counts))
@@ -77,6 +82,7 @@ def _to_legacy_parts(value: TopK) -> Iterator[ModulePart]:
 
 
 def _from_legacy_parts(parts: list[ModulePart]) -> TopK:
+    """Build a top-k sketch from parts in the legacy layout. Raises RdbError if they are invalid."""
     reader = PartReader(parts)
     value = _read_dimensions(reader)
     value.legacy = True

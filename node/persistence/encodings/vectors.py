@@ -1,7 +1,7 @@
-"""Vector sets: dimensions, number of names, how vectors are kept, the matrix if there is one, then name by name.
+"""Vector sets as module values: dimensions, element count, quantization, the projection matrix if any, then the elements.
 
-Behind a name stand its attributes, if any name has some, its vector, and a row of integers: its id and its top layer, for
-each layer the links, and the vector's length. Each link must be there from both sides.
+An element is its name, its attributes (if any element has some), its vector, and a row of integers: its ID, its top
+layer, its links in each layer, and the vector's norm. Every link must be listed from both ends.
 """
 
 from __future__ import annotations
@@ -20,8 +20,10 @@ _HAS_MATRIX, _HAS_ATTRIBUTES = 1, 2
 _KIND_BITS = 8
 _LAYERS_MAX = 255
 _WITH_FARTHEST = 1
-"""The newer of two forms: behind the links stands which is the farthest, and how far. Ours is the older, where the reader
-finds that out."""
+"""The newer of two link formats, which adds the index and distance of the farthest link.
+
+We write the older one, where the reader computes them.
+"""
 _VERSION_SHIFT = 24
 _LINKS_MAX = 4 * WIDTH_MAX
 _ULLONG_MAX: Final = (1 << 64) - 1
@@ -29,11 +31,12 @@ _NORM_AND_RANGE = Struct("<ff")
 
 
 def _to_parts(value: VectorSet) -> ModuleParts:
-    """The set may part from its names and its graph meanwhile."""
+    """Return the parts of a vector set. The graph and elements are captured now, so the set may detach from them later."""
     return _iter_parts(value, value.graph, value.by_id)
 
 
 def _iter_parts(value: VectorSet, graph: HnswGraph, nodes: dict[int, VectorElement]) -> Iterator[ModulePart | list[int]]:
+    """Yield the parts of `value`, taking its elements from `nodes` and its vectors and links from `graph`."""
     yield from (value.dimensions, len(nodes), value.max_links << _KIND_BITS | value.quantization)
     has_attributes = any(node.attributes for node in nodes.values())
     yield (_HAS_MATRIX if value.matrix else 0) | (_HAS_ATTRIBUTES if has_attributes else 0)
@@ -50,12 +53,13 @@ def _iter_parts(value: VectorSet, graph: HnswGraph, nodes: dict[int, VectorEleme
         row = [node.id, len(layers) - 1]
         for level, links in enumerate(layers):
             row += [len(links), max(len(links), value.max_links if level else 2 * value.max_links), *links]
-        most = read_int8_range(vector, value.dimensions) if value.quantization == BYTES else 0.0
-        row.append(int.from_bytes(_NORM_AND_RANGE.pack(node.norm, most), "little"))
+        max_magnitude = read_int8_range(vector, value.dimensions) if value.quantization == BYTES else 0.0
+        row.append(int.from_bytes(_NORM_AND_RANGE.pack(node.norm, max_magnitude), "little"))
         yield [len(row), *row]
 
 
 def _from_parts(parts: list[ModulePart]) -> VectorSet:
+    """Build a vector set from its parts. Raises RdbError if they are invalid or the graph is inconsistent."""
     reader = PartReader(parts)
     dimensions = reader.read_integer(1, DIMENSIONS_MAX)
     count = reader.read_integer(0, _ULLONG_MAX)
@@ -63,25 +67,25 @@ def _from_parts(parts: list[ModulePart]) -> VectorSet:
     kind, width = form & (1 << _KIND_BITS) - 1, form >> _KIND_BITS or DEFAULT_WIDTH
     if kind > BITS:
         raise RdbError(f"{kind} is no way to keep vectors")
-    has = reader.read_integer(0, _ULLONG_MAX)
+    flags = reader.read_integer(0, _ULLONG_MAX)
     value = VectorSet(kind, dimensions, width)
-    if has & _HAS_MATRIX:
+    if flags & _HAS_MATRIX:
         value.matrix = bytes(reader.read_buffer(reader.read_integer(dimensions, DIMENSIONS_MAX) * dimensions * 4))
     links: dict[int, list[list[int]]] = {}
     for _ in range(count):
-        node, vector, links_of = _read_element(reader, value, bool(has & _HAS_ATTRIBUTES))
+        node, vector, node_links = _read_element(reader, value, bool(flags & _HAS_ATTRIBUTES))
         if node.name in value.by_name or node.id in value.by_id or not node.id:
             raise RdbError("a name or an id is twice in a vector set")
         value.by_name[node.name] = value.by_id[node.id] = node
-        value.graph.add_unlinked(node.id, vector, len(links_of))
-        links[node.id] = links_of
+        value.graph.add_unlinked(node.id, vector, len(node_links))
+        links[node.id] = node_links
     reader.expect_end()
     if not value.by_id:
         raise RdbError("an empty vector set")
-    for number, links_of in links.items():
-        if not all(links.keys() >= set(some) for some in links_of):
+    for node_id, node_links in links.items():
+        if not all(links.keys() >= set(layer_links) for layer_links in node_links):
             raise RdbError("a link in a vector set leads nowhere")
-        value.graph.set_links(number, links_of)
+        value.graph.set_links(node_id, node_links)
     if not value.graph.has_symmetric_links():
         raise RdbError("a link in a vector set is not there once from both sides")
     value.last_id = max(value.by_id)
@@ -91,28 +95,28 @@ def _from_parts(parts: list[ModulePart]) -> VectorSet:
 def _read_element(
     reader: PartReader, value: VectorSet, has_attributes: bool
 ) -> tuple[VectorElement, bytes, list[list[int]]]:
-    """A name, its vector, and its links, layer by layer."""
+    """Read one element, and return its node, its vector and its links by layer."""
     name = reader.read_string()
     attributes = reader.read_string() if has_attributes else b""
     kind, dimensions = value.quantization, value.dimensions
     vector = bytes(reader.read_buffer(compute_vector_size(kind, dimensions) - (4 if kind == BYTES else 0)))
     row = reader.read_integers(reader.read_integer(2, _ULLONG_MAX))
-    number, layers, at = row[0], row[1], 2
-    room_of_farthest = layers >> _VERSION_SHIFT == _WITH_FARTHEST
+    node_id, layers, index = row[0], row[1], 2
+    farthest_fields = layers >> _VERSION_SHIFT == _WITH_FARTHEST
     links = []
     try:
         for _ in range((layers & _LAYERS_MAX) + 1):
-            size, room = row[at], row[at + 1]
-            if not size <= room <= _LINKS_MAX:
+            size, capacity = row[index], row[index + 1]
+            if not size <= capacity <= _LINKS_MAX:
                 raise RdbError("a name in a vector set has too many links")
-            links.append(row[at + 2 : at + 2 + size])
-            at += 2 + size + room_of_farthest
-        length, most = _NORM_AND_RANGE.unpack(row[at].to_bytes(8, "little"))
+            links.append(row[index + 2 : index + 2 + size])
+            index += 2 + size + farthest_fields
+        length, max_magnitude = _NORM_AND_RANGE.unpack(row[index].to_bytes(8, "little"))
     except IndexError:
         raise RdbError("a name in a vector set is not as long as it says") from None
     if kind == BYTES:
-        vector += _NORM_AND_RANGE.pack(most, 0)[:4]
-    return VectorElement(number, name, length, attributes), vector, links
+        vector += _NORM_AND_RANGE.pack(max_magnitude, 0)[:4]
+    return VectorElement(node_id, name, length, attributes), vector, links
 
 
 MODULES = (

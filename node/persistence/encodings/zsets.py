@@ -1,7 +1,7 @@
-"""Sorted sets: written as a listpack (17) or a skiplist (5), read from these, ziplists (12) and the oldest form (3).
+"""Sorted sets: written as a listpack (RDB type 17) or a skiplist (5); also read from ziplists (12) and type 3.
 
-A listpack holds members and scores in order, scores as integers or texts; a skiplist is written from its highest score
-down, as Redis does, which makes loading it there cheap.
+A listpack holds members and scores in order, with scores as integers or strings. A skiplist is written from its highest
+score down, as Redis does, which makes it cheap for Redis to load.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _CHUNK_MEMBERS = 512
 
 
 class _PartialZSet:
-    """How many members a sorted set has, those that arrived, and of a big one their order."""
+    """A partly loaded sorted set: the total number of members, those read so far and, if it is large, their order."""
 
     __slots__ = ("count", "order", "scores")
 
@@ -42,12 +42,13 @@ class _PartialZSet:
 
 
 def _read_binary_score(cursor: RdbCursor) -> float:
+    """Read a score stored as an 8-byte double."""
     score: float = _DOUBLE.unpack(cursor.read_bytes(8))[0]
     return score
 
 
 def _read_text_score(cursor: RdbCursor) -> float:
-    """A length and as many characters; three lengths stand for what has no digits."""
+    """Read a score stored as a length and that many characters. Three special lengths stand for NaN and the infinities."""
     size = cursor.read_byte()
     if size == _INFINITY:
         return float("inf")
@@ -60,23 +61,23 @@ def _read_text_score(cursor: RdbCursor) -> float:
 
 
 def _make_skiplist_loader(read_score: Callable[[RdbCursor], float]) -> ValueLoader:
-    """Types 3 and 5: a count, then that many members with their scores."""
+    """Return the loader for type 3 or 5: a count, then that many members, each followed by a score for `read_score`."""
 
     def load(cursor: RdbCursor) -> ZSet:
-        half = cursor.partial_value
-        if not isinstance(half, _PartialZSet):
-            half = cursor.partial_value = _PartialZSet(cursor.read_length())
-            if half.count == 0:
+        partial = cursor.partial_value
+        if not isinstance(partial, _PartialZSet):
+            partial = cursor.partial_value = _PartialZSet(cursor.read_length())
+            if partial.count == 0:
                 raise EmptyValue("a sorted set without members")
             cursor.commit()
-        scores, order = half.scores, half.order
-        while (start := len(scores)) < half.count:
+        scores, order = partial.scores, partial.order
+        while (start := len(scores)) < partial.count:
             if order is None:
-                stop = half.count
+                stop = partial.count
             else:
                 if start - order.member_count >= BLOCK_SIZE:
                     order.add_new_members(scores)
-                stop = min(half.count, order.member_count + BLOCK_SIZE)
+                stop = min(partial.count, order.member_count + BLOCK_SIZE)
             _read_members(cursor, scores, stop, read_score)
         if order is None:
             return ZSet.from_loaded(scores, listpack=False)
@@ -89,10 +90,10 @@ def _make_skiplist_loader(read_score: Callable[[RdbCursor], float]) -> ValueLoad
 def _read_members(
     cursor: RdbCursor, scores: dict[bytes, float], stop: int, read_score: Callable[[RdbCursor], float]
 ) -> None:
-    """Read members and their scores until there are `stop` of them."""
-    string = cursor.read_string
+    """Read members and their scores into `scores` until it has `stop` entries."""
+    read_string = cursor.read_string
     for _ in range(len(scores), stop):
-        member = string()
+        member = read_string()
         score = read_score(cursor)
         if member in scores:
             raise RdbError("a sorted set has the same member twice")
@@ -103,7 +104,7 @@ def _read_members(
 
 
 def _make_packed_loader(decode: Callable[[bytes], list[bytes]]) -> ValueLoader:
-    """Types 12 and 17: members and scores in turn."""
+    """Return the loader for type 12 or 17: one string, which `decode` splits into alternating members and scores."""
 
     def load(cursor: RdbCursor) -> ZSet:
         items = decode(cursor.read_string())
@@ -125,13 +126,14 @@ def _make_packed_loader(decode: Callable[[bytes], list[bytes]]) -> ValueLoader:
 
 
 def _encode_listpack(value: ZSet, options: SaveOptions) -> bytes:
+    """Encode a small sorted set as a listpack, without the tag."""
     members, scores = value.list_ascending()
     items = chain.from_iterable(zip(members, map(format_double, scores), strict=True))
     return encode_string(listpack.encode(items), options.compress)
 
 
 class _RemainingMembers:
-    """The members of a skiplist that are not written yet, from the highest down."""
+    """The members of a sorted set that have not been encoded yet. They are taken from the highest score down."""
 
     __slots__ = ("_detached_blocks", "_value", "count")
 
@@ -141,7 +143,7 @@ class _RemainingMembers:
         self._detached_blocks: list[tuple[list[bytes], array[float]]] | None = None
 
     def take(self) -> tuple[list[bytes], Sequence[float]]:
-        """The next ones, with their scores, ascending; none when there are no more."""
+        """Remove and return the highest remaining members and their scores, in ascending order; empty when none are left."""
         if self._detached_blocks is not None:
             return self._detached_blocks.pop() if self._detached_blocks else ([], ())
         stop = self.count
@@ -149,36 +151,36 @@ class _RemainingMembers:
         return self._value.slice(start, stop)
 
     def detach(self) -> None:
-        """The value is about to change: keep what is left of it."""
+        """Copy the remaining members, because the sorted set is about to change."""
         if self._detached_blocks is None:
             self._detached_blocks = self._value.copy_blocks(self.count)
-            self._value = ZSet()  # What is dropped is freed piece by piece only if nobody else refers to it.
+            self._value = ZSet()  # A deleted value is freed incrementally only if nothing else refers to it.
 
 
-def _encode_skiplist_chunks(rest: _RemainingMembers, options: SaveOptions) -> Iterator[bytes]:
-    """A skiplist in pieces, tag first."""
+def _encode_skiplist_chunks(remaining: _RemainingMembers, options: SaveOptions) -> Iterator[bytes]:
+    """Yield a sorted set as type 5 in chunks, tag first."""
     compress = options.compress
     pack = _DOUBLE.pack
-    yield b"\x05" + encode_length(rest.count)
-    while (some := rest.take())[0]:
-        entries = zip(reversed(some[0]), reversed(some[1]), strict=True)
+    yield b"\x05" + encode_length(remaining.count)
+    while (batch := remaining.take())[0]:
+        entries = zip(reversed(batch[0]), reversed(batch[1]), strict=True)
         yield b"".join([encode_string(member, compress) + pack(score) for member, score in entries])
 
 
 def save(value: ZSet, options: SaveOptions) -> tuple[bytes, bytes]:
-    """See `Saver`."""
+    """Return the RDB type tag and the body of a sorted set."""
     if value.is_compact:
         return b"\x11", _encode_listpack(value, options)
-    pieces = b"".join(_encode_skiplist_chunks(_RemainingMembers(value), options))
-    return pieces[:1], pieces[1:]
+    encoded = b"".join(_encode_skiplist_chunks(_RemainingMembers(value), options))
+    return encoded[:1], encoded[1:]
 
 
 def save_chunked(value: ZSet, options: SaveOptions) -> ValueChunks:
-    """See `PiecewiseSaver`."""
+    """Return the RDB encoding of a sorted set in chunks, tag first."""
     if value.is_compact:
         return ValueChunks([b"\x11" + _encode_listpack(value, options)])
-    rest = _RemainingMembers(value)
-    return ValueChunks(_encode_skiplist_chunks(rest, options), rest.detach)
+    remaining = _RemainingMembers(value)
+    return ValueChunks(_encode_skiplist_chunks(remaining, options), remaining.detach)
 
 
 ENCODING = RdbEncoding(
