@@ -38,7 +38,7 @@ def list_aof_files(path: Path) -> list[Path]:
     if path.is_dir():
         manifests = sorted([*path.glob("*.manifest"), *path.glob("*/*.manifest")])
         if len(manifests) != 1:
-            raise CorruptAofError(f"there {'are several manifests' if manifests else 'is no manifest'} in it")
+            raise CorruptAofError(f"the directory contains {'several manifests' if manifests else 'no manifest'}")
         path = manifests[0]
     if path.suffix != ".manifest":
         return [path]
@@ -68,7 +68,7 @@ def check_file(path: Path, on_progress: Callable[[int], None] = lambda size: Non
         try:
             for args, raw in _iter_requests(file, parser, on_progress):
                 if raw[:1] not in (b"*", b"#") or not args:
-                    raise CorruptAofError("no request begins here", valid_bytes)
+                    raise CorruptAofError("expected the start of a request", valid_bytes)
                 offset += len(raw)
                 count += raw[:1] == b"*"
                 depth += (args[0].lower() == b"multi") - (args[0].lower() == b"exec")
@@ -77,7 +77,9 @@ def check_file(path: Path, on_progress: Callable[[int], None] = lambda size: Non
         except ProtocolError as error:
             raise CorruptAofError(error.text, valid_bytes) from None
         if offset < path.stat().st_size or depth:
-            raise _TruncatedAofError("it ends in the middle of a " + ("transaction" if depth else "request"), valid_bytes)
+            raise _TruncatedAofError(
+                "the file ends in the middle of a " + ("transaction" if depth else "request"), valid_bytes
+            )
     return count
 
 
@@ -93,7 +95,7 @@ def _check_rdb_preamble(file: BinaryIO, parser: StreamParser, on_progress: Calla
             on_progress(len(chunk))
         reader.close()
     except RdbError as error:
-        raise CorruptAofError(f"its RDB part: {error}", 0) from None
+        raise CorruptAofError(f"invalid RDB data: {error}", 0) from None
     parser.feed(reader.leftover)
     return reader.offset
 
@@ -118,7 +120,11 @@ def aof() -> None:
 
 @aof.command()
 @click.argument("path", type=click.Path(exists=True, path_type=Path))
-@click.option("--fix", is_flag=True, help="Cut the last file off behind its last whole request. What is cut off is kept.")
+@click.option(
+    "--fix",
+    is_flag=True,
+    help="Truncate the last file after its last complete request. The removed bytes are saved to a backup file.",
+)
 def check(path: Path, fix: bool) -> None:
     """Verify an append-only file and report where it is damaged.
 
@@ -141,18 +147,20 @@ def check(path: Path, fix: bool) -> None:
                 click.echo(f"\n{file}: damaged at offset {valid_bytes}: {reason}", err=True)
                 if file != paths[-1]:
                     _exit_with_error(
-                        "Others follow it, and rest on it: only the last file can be cut off. Use a copy of the data."
+                        "Later files depend on this one, and only the last file can be truncated. Restore from a backup."
                     )
                 if not valid_bytes:
-                    _exit_with_error("Nothing before that can be kept.")
+                    _exit_with_error("There is no valid data before that offset. Restore from a backup.")
                 if not fix:
-                    _exit_with_error(f"--fix keeps the {valid_bytes} bytes before that, of {file.stat().st_size}.")
+                    _exit_with_error(
+                        f"Run with --fix to truncate the file from {file.stat().st_size} to {valid_bytes} bytes."
+                    )
                 if _is_in_use(file):
-                    _exit_with_error("A server writes it: end that first.")
+                    _exit_with_error("A running server is using this file. Stop it first.")
                 backup = _truncate_with_backup(file, valid_bytes)
-                click.echo(f"{file} has {valid_bytes} bytes now. What was behind them is in {backup}")
+                click.echo(f"{file} was truncated to {valid_bytes} bytes. The removed bytes are in {backup}")
                 return
-            click.echo(f"{file}: whole, {count} requests")
+            click.echo(f"{file}: valid, {count} requests")
 
 
 def _exit_with_error(text: str) -> None:

@@ -166,7 +166,7 @@ class AppendOnlyFile:
             return
         directory.replace_with_base(base)
         self.rewrite_scheduled = True
-        log.log(NOTICE, "The append-only file begins with %s", node.rdb_saver.path)
+        log.log(NOTICE, "Using %s as the base of the append-only file", node.rdb_saver.path)
 
     def _enable(self) -> None:
         """Start recording the replication stream."""
@@ -189,7 +189,7 @@ class AppendOnlyFile:
     def _on_appendonly_changed(self, enable: bool) -> str | None:
         """Apply CONFIG SET appendonly. Return the reason if the change is refused, otherwise None."""
         if self._node.slow_path_flags & SlowPathFlags.LOADING:
-            return "the data is still being loaded"
+            return "the dataset is still being loaded"
         if enable and not self.is_enabled:
             self._abort_rewrite()
             self._node.replication.flush()
@@ -208,7 +208,7 @@ class AppendOnlyFile:
                 self._abandon_writer()
             self._is_complete = False
             self._on_writer_changed()
-            log.log(NOTICE, "The append-only file is left as it is")
+            log.log(NOTICE, "Append-only file disabled; its files are kept on disk")
         return None
 
     def flush_on_shutdown(self) -> None:
@@ -303,7 +303,7 @@ class AppendOnlyFile:
         self._update_fsync_policy()
         if error:
             self.consecutive_failures += 1
-            log.warning("The append-only file could not be rewritten: %s. What there was goes on.", error)
+            log.warning("Background AOF rewrite failed: %s. The existing files remain in use.", error)
             return
         self.consecutive_failures = 0
         if self.is_enabled and rewrite.from_scratch:
@@ -319,7 +319,7 @@ class AppendOnlyFile:
         rewrite, self.current_rewrite = self.current_rewrite, None
         if rewrite is not None:
             rewrite.abort()
-            log.log(NOTICE, "Background append only file rewriting given up")
+            log.log(NOTICE, "Background AOF rewrite aborted")
 
     def _measure_size(self) -> None:
         """Measure the files on disk and take that as the baseline for automatic rewrites."""

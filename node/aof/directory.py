@@ -51,6 +51,7 @@ class AofDirectory:
 
     @property
     def _base_name(self) -> str:
+        """The prefix of all file names in the directory (`appendfilename`)."""
         return self._config.appendfilename
 
     @property
@@ -110,7 +111,7 @@ class AofDirectory:
         numbers = [int(match[1]) for match in map(pattern.fullmatch, names) if match]
         if numbers:
             self._last_sequence = max(numbers)
-            text = "%s has no manifest that says what the %d files of an append-only file in it are: they are left there"
+            text = "%s has no manifest; ignoring its %d AOF files and leaving them in place"
             log.warning(text, self.path, len(numbers))
 
     def _upgrade_legacy_file(self) -> None:

@@ -100,9 +100,9 @@ class AofLoader:
             self.size = sum(path.stat().st_size for path in self._paths)
             self._estimate_offset()
         except ManifestError as error:
-            self._error = LoadError(f"The manifest {self._directory.manifest_path} can not be read, {error}")
+            self._error = LoadError(f"The manifest {self._directory.manifest_path} cannot be parsed, {error}")
         except OSError as error:
-            self._error = LoadError(f"The append-only file can not be read: {error.filename}: {error.strerror}")
+            self._error = LoadError(f"The append-only file cannot be read: {error.filename}: {error.strerror}")
         node.load_progress = self
         node.set_slow_path_flag(SlowPathFlags.LOADING, True)
         log.log(NOTICE, "Loading the append-only file from %s, %d bytes", self._directory.path, self.size)
@@ -222,7 +222,7 @@ class AofLoader:
         for record in reader.feed(chunk):
             if type(record) is KeyRecord:
                 if record.db >= len(databases):
-                    raise CorruptAofError(f"it has a database {record.db}, this node has {len(databases)} (databases)")
+                    raise CorruptAofError(f"it uses database {record.db}, but `databases` is {len(databases)}")
                 self._node.key_access.store_loaded_key(databases[record.db], record)
             elif type(record) is FunctionRecord:
                 self._library_sources.append(record.code)
@@ -243,7 +243,7 @@ class AofLoader:
         try:
             libraries.replace_all(libraries.compile_all(self._library_sources))
         except CommandError as error:
-            raise CorruptAofError(f"a library of functions can not be loaded ({error.text})") from None
+            raise CorruptAofError(f"a function library cannot be loaded ({error.text})") from None
 
     # Requests -----------------------------------------------------------------------------------------------------
 
@@ -267,7 +267,7 @@ class AofLoader:
                 self._position, self._bytes_since_position = position, 0
             return True
         if raw[:1] != b"*" or not args:
-            raise CorruptAofError("no request begins here")
+            raise CorruptAofError("expected the start of a request")
         self._execute(client, args)
         self._count_applied_bytes(len(raw))
         return True
@@ -287,7 +287,7 @@ class AofLoader:
         node = self._node
         name = args[0].decode("utf-8", "backslashreplace")
         if node.commands.find_by_full_name(args[0]) is None:
-            raise CorruptAofError(f"the command {name[:64]!r} is not known")
+            raise CorruptAofError(f"the command {name[:64]!r} is unknown")
         try:
             node.executor.execute(client, args)
         except CommandError as error:
@@ -296,7 +296,7 @@ class AofLoader:
             self._failed_commands += 1
             if self._failed_commands == 1:
                 log.warning(
-                    "%s at offset %d: %s was answered with an error: %s", self._paths[0], self._file_offset, name, error.text
+                    "%s at offset %d: %s failed with an error: %s", self._paths[0], self._file_offset, name, error.text
                 )
 
     # End of a file ----------------------------------------------------------------------------------------------------
@@ -328,18 +328,18 @@ class AofLoader:
         assert self._file is not None and self._client is not None
         self._file_offset = self._valid_offset
         if any(other.stat().st_size for other in self._paths[1:]):
-            raise CorruptAofError("it ends in the middle of a request, and others follow it")
+            raise CorruptAofError("the file ends in the middle of a request, but is not the last file")
         self._file.seek(self._valid_offset)
         if not has_only_zeros_left(self._file):
             self._file.seek(self._valid_offset)
             if self._client.transaction is None and has_later_requests(self._file, self._node.commands.find_by_full_name):
-                raise CorruptAofError("this request is damaged, and others follow it")
+                raise CorruptAofError("this request is corrupt, and more requests follow it")
             if not self._node.config.aof_load_truncated:
-                raise CorruptAofError("it ends in the middle of a request (aof-load-truncated is no)")
+                raise CorruptAofError("the file ends in the middle of a request (aof-load-truncated is no)")
         self._node.watches.end(self._client)
         os.truncate(path, self._valid_offset)
         log.warning(
-            "%s ended in the middle of a request: its last %d bytes, from offset %d on, were cut off", path,
+            "%s ended in the middle of a request; truncated its last %d bytes, from offset %d", path,
             size - self._valid_offset, self._valid_offset,
         )  # fmt: skip
 
@@ -347,12 +347,13 @@ class AofLoader:
         """Convert `error` into a LoadError that names the file, the offset and the remedy."""
         path = self._paths[0]
         if isinstance(error, OSError):
-            return LoadError(f"The append-only file {path} can not be read: {error.strerror}")
+            return LoadError(f"The append-only file {path} cannot be read: {error.strerror}")
         offset = error.offset if isinstance(error, RdbError) and error.offset is not None else self._file_offset
         reason = error.reason if isinstance(error, RdbError) else str(error)
         return LoadError(
-            f"The append-only file {path} can not be loaded, at offset {offset}: {reason}. It is left as it is; to keep what is "
-            f"before that, make a copy and run `hashslot aof check --fix {self._directory.manifest_path}`"
+            f"The append-only file {path} cannot be loaded, at offset {offset}: {reason}. It was not changed; "
+            "to keep the data before that offset, make a copy and run "
+            f"`hashslot aof check --fix {self._directory.manifest_path}`"
         )
 
     def _complete_load(self) -> None:

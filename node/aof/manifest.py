@@ -98,16 +98,16 @@ def parse_manifest(data: bytes) -> Manifest:
     for number, entry in _iter_entries(normalize_text(data)):
         if entry.kind == BASE:
             if manifest.base is not None:
-                raise ManifestError(f"line {number}: there is a second base file")
+                raise ManifestError(f"line {number}: more than one base file")
             manifest = replace(manifest, base=entry)
         elif entry.kind == HISTORY:
             manifest = replace(manifest, history=(*manifest.history, entry))
         else:
             if manifest.increments and entry.sequence <= manifest.increments[-1].sequence:
-                raise ManifestError(f"line {number}: the increments are not in order")
+                raise ManifestError(f"line {number}: incremental files are out of order")
             manifest = manifest.with_increment(entry)
     if not manifest.data_files and not manifest.history:
-        raise ManifestError("line 1: it names no file")
+        raise ManifestError("line 1: the manifest lists no files")
     return manifest
 
 
@@ -122,12 +122,12 @@ def _parse_entry(line: bytes, line_number: int) -> ManifestEntry:
     """Parse one manifest line. Raises ManifestError if it is invalid."""
     tokens = split_arguments(line)
     if tokens is None or len(tokens) < 6 or len(tokens) % 2:
-        raise ManifestError(f"line {line_number}: it should be `file NAME seq NUMBER type b|i|h`")
+        raise ManifestError(f"line {line_number}: expected `file NAME seq NUMBER type b|i|h`")
     fields = dict(zip(map(bytes.lower, tokens[::2]), tokens[1::2], strict=True))
     name, sequence, kind = fields.pop(b"file", b""), fields.pop(b"seq", b""), fields.pop(b"type", b"")
     if not name or not sequence.isdigit() or kind not in (BASE, INCREMENT, HISTORY):
-        raise ManifestError(f"line {line_number}: it should be `file NAME seq NUMBER type b|i|h`")
+        raise ManifestError(f"line {line_number}: expected `file NAME seq NUMBER type b|i|h`")
     if b"/" in name:
-        raise ManifestError(f"line {line_number}: a file is named by a path, not by its name alone")
+        raise ManifestError(f"line {line_number}: a file name must not contain a directory")
     extra_fields = tuple(token for pair in fields.items() for token in pair)
     return ManifestEntry(name.decode("utf-8", "surrogateescape"), int(sequence), kind, extra_fields)

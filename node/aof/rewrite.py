@@ -91,6 +91,7 @@ class AofRewrite:
         """Run `work` in a thread, storing any OSError in `_error`, then call `then` on the event loop."""
 
         def attempt() -> None:
+            """Run `work`, and record an OSError as the rewrite's error."""
             try:
                 work()
             except OSError as error:

@@ -132,7 +132,7 @@ class AofWriter:
         self.synced_offset = 0
         """The replication offset up to which everything is fsynced."""
         self.error = ""
-        """Why the AOF cannot be written, or ""."""
+        """Why the AOF cannot be written; empty if it can."""
         self.needs_new_base = False
         """Set after a failed fsync, because the kernel may have dropped unknown data, and after the queue was discarded."""
         self.delayed_fsyncs = 0
@@ -164,9 +164,7 @@ class AofWriter:
     # Holding replies --------------------------------------------------------------------------------------------------
 
     def _safe_point(self) -> tuple[int, int]:
-        """Return the position up to which data is safe, and the replication offset up to which writes
-        may be acknowledged.
-        """
+        """Return the position up to which data is safe, and the replication offset up to which writes are."""
         if self._base_is_missing:
             return self._safe_before_reset
         if self.policy == "always":
@@ -395,7 +393,7 @@ class AofWriter:
         elif not self._sync_is_late and self.policy == "everysec" and now_ms - self._sync_started_ms > _FSYNC_GRACE_MS:
             self._sync_is_late, self._late_until, self._late_offset = True, self.appended, self._written_offset
             self.delayed_fsyncs += 1
-            log.log(NOTICE, "Syncing the append-only file takes too long (is the disk busy?): replies of writes wait.")
+            log.log(NOTICE, "AOF fsync is taking too long (disk is busy?); holding replies until it completes.")
         self.release_waiters()
 
     def flush_blocking(self) -> None:
@@ -436,7 +434,9 @@ class AofWriter:
     def _record_error(self, error: OSError, action: str) -> None:
         """Enter the error state, in which writes are refused. `action` is "written" or "synced", for the log."""
         if not self.error:
-            log.critical("The append-only file can't be %s: %s. Writes are refused until it can.", action, error.strerror)
+            log.critical(
+                "The append-only file cannot be %s: %s. Writes are refused until this is resolved.", action, error.strerror
+            )
         self.error = error.strerror or str(error)
         self._on_change()
 
@@ -450,6 +450,6 @@ class AofWriter:
     def _clear_error(self) -> None:
         """Leave the error state, so that writes are accepted again."""
         if self.error:
-            log.warning("The append-only file can be written again: writes are let in.")
+            log.warning("The append-only file can be written again; accepting writes.")
         self.error = ""
         self._on_change()

@@ -72,6 +72,7 @@ class ImportTasks:
         del self._tasks[self._node.config.cluster_slot_migration_log_max_len + 1 :]
 
         def on_reply(error: str) -> None:
+            """Fail the task if the source refused the request before any job started."""
             if error and task.job is None and task.state == "connecting":
                 self._finish_task(task, "failed", error)
 
@@ -95,6 +96,7 @@ class ImportTasks:
                 self._finish_task(task, _STATES[job.stage], job.message)
 
     def _finish_task(self, task: ImportTask, state: str, error: str) -> None:
+        """Record the final `state` and `error` of `task`, and the time at which it ended."""
         task.state, task.error, task.ended_ms = state, error, self._migrations.clock_ms()
 
     @property

@@ -1,4 +1,4 @@
-"""What migration needs from the layers above it. For type checkers only: see `node/engine/interfaces.py`."""
+"""Protocols for what migration needs from higher layers. For type checkers only: see `node/engine/interfaces.py`."""
 
 from __future__ import annotations
 

@@ -176,13 +176,19 @@ class SlotMigrations:
             self._add_job(import_job)
             self._node.databases[0].hidden.update(import_job.slots)
             log.log(
-                NOTICE, "Slot migration %s had hardly ended: its source is asked who has the slots.", import_job.display_name
+                NOTICE,
+                "Slot migration %s was accepted just before the restart; asking its source who owns the slots.",
+                import_job.display_name,
             )
         for grant in cluster.slotmap.grants.values():
             job = ExportJob.from_saved_grant(grant, cluster.myself.id, self.clock_ms())
             self._add_job(job)
             self.set_writes_paused(job.slots, True)
-            log.log(NOTICE, "Slot migration %s had been granted: its slots wait until its end is known.", job.display_name)
+            log.log(
+                NOTICE,
+                "Slot migration %s was granted before the restart; pausing writes to its slots until the outcome is known.",
+                job.display_name,
+            )
 
     def start_import(self, client: Client, name: str, source: NodeId | None, ranges: Sequence[SlotRange]) -> None:
         """Start importing `ranges` from `source` (CLUSTER SYNCSLOTS ESTABLISH).
@@ -233,6 +239,7 @@ class SlotMigrations:
             self.network.adopt_import_connection(client.id)
 
     def _add_job(self, job: MigrationJob) -> None:
+        """Put `job` first in the job list, and drop old finished jobs beyond the limit."""
         self.jobs.insert(0, job)
         self._trim_log()
 

@@ -23,8 +23,7 @@ from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.gate import Deferred
 from hashslot.node.engine.keyspace import Database
 from hashslot.node.engine.registry import Args, Command, Flag
-from hashslot.node.engine.resp import OK, Reply
-from hashslot.node.engine.resp import encode_request as encode_request
+from hashslot.node.engine.resp import OK, Reply, encode_request
 from hashslot.node.persistence.encodings import min_rdb_version
 from hashslot.node.persistence.encodings.modules import TAG_MODULE_2
 from hashslot.node.persistence.options import RDB_VERSION_FIELD_EXPIRY, SaveOptions
@@ -92,10 +91,10 @@ class _SentPayload(Struct, frozen=True):
     def rejection_hint(self) -> str:
         """The likely reason why the target rejected the payload."""
         if self.tag == TAG_MODULE_2:
-            return f"it has no module for values of type {self.kind}"
+            return f"the target has no module for values of type {self.kind}"
         if min_rdb_version(self.tag) >= RDB_VERSION_FIELD_EXPIRY:
-            return "it has no fields of hashes that expire"
-        return f"it can not read this {self.kind}"
+            return "the target does not support hash field expiry"
+        return f"the target cannot read this {self.kind}"
 
 
 class MigrateBatch:

@@ -61,7 +61,7 @@ class ExportSender:
         if key is None:
             return ""
         key_name = key.decode("utf-8", "backslashreplace")
-        return f" It was sent values of modules' types, such as '{key_name}': it must have the modules for them."
+        return f" The target was sent module values, such as '{key_name}', and needs the modules for them."
 
     def send_now(self, data: bytes) -> None:
         """Append `data` to the output and flush it."""
@@ -96,7 +96,7 @@ class ExportSender:
         limit = self._node.config.client_output_buffer_limit.replica
         if limit.hard and self._unsent() > limit.hard:
             self._migrations.step(
-                self._job, migration.JobFailure("The target does not keep up (client-output-buffer-limit)")
+                self._job, migration.JobFailure("The target cannot keep up (client-output-buffer-limit exceeded)")
             )
 
     # Snapshot ---------------------------------------------------------------------------------------------------------
@@ -119,7 +119,7 @@ class ExportSender:
         try:
             snapshot.step(COST_PER_SLICE)
         except TypeError as error:
-            self._migrations.step(self._job, migration.JobFailure(f"A key can not be sent: {error}"))
+            self._migrations.step(self._job, migration.JobFailure(f"A key cannot be sent: {error}"))
             return
         self._output += snapshot.take_output()
         self._set_paused_slot(snapshot.paused_slot)

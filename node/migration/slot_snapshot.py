@@ -26,7 +26,7 @@ _KEYS_PER_MSET = 128
 _COLLECTION_COST = 4
 """The cost of a small collection, measured in small strings."""
 _CHUNK_COST, _CHUNK_BYTES_PER_COST = 8, 12
-"""The cost of a chunk of a large value: a fixed part, plus 1 for every so many bytes."""
+"""The cost of a chunk of a large value: `_CHUNK_COST`, plus 1 per `_CHUNK_BYTES_PER_COST` bytes."""
 
 
 class SlotSnapshot:

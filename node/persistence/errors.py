@@ -27,7 +27,7 @@ class UnsupportedValueError(Exception):
     """The value at `key` in `database` has a type that the recipient of a snapshot cannot read."""
 
     def __init__(self, database: int, key: bytes) -> None:
-        super().__init__(f"there is a value of a module's type at {key!r}")
+        super().__init__(f"the replica cannot read the module value at {key!r}")
         self.database = database
         self.key = key
 

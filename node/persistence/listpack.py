@@ -142,13 +142,13 @@ def decode(data: bytes) -> list[bytes]:
             raise RdbError("listpack: an entry runs past the end")
         if size < 128:
             if data[stop] != size:
-                raise RdbError("listpack: an entry's tail differs from its length")
+                raise RdbError("listpack: an entry's backlen does not match its length")
             pos = stop + 1
         else:
             tail = _encode_backlen(size)
             pos = stop + len(tail)
             if pos > last or data[stop:pos] != tail:
-                raise RdbError("listpack: an entry's tail differs from its length")
+                raise RdbError("listpack: an entry's backlen does not match its length")
         items.append(item)
     if announced not in (_UNKNOWN_COUNT, len(items)):
         raise RdbError(f"listpack: {len(items)} entries where {announced} were announced")

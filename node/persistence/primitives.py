@@ -183,7 +183,7 @@ class RdbCursor:
             return int.from_bytes(self.read_bytes(4), "big")
         if first == 0x81:
             return int.from_bytes(self.read_bytes(8), "big")
-        raise RdbError(f"0x{first:02x} is no length")
+        raise RdbError(f"0x{first:02x} is not a valid length encoding")
 
     def read_string(self) -> bytes:
         """Read a string in any of its forms (plain, integer or LZF), and return it as bytes."""

@@ -85,6 +85,7 @@ def make_native_key_loader(
         return None
 
     def load_keys(data: bytes, position: int, end: int, db_index: int) -> int:
+        """Load keys from `data[position:end]` into database `db_index`, and return where loading stopped."""
         if db_index < len(databases):
             position, keys = load_rdb_keys(databases[db_index].data, data, position, end, now_ms)
             on_loaded(keys)
@@ -243,17 +244,17 @@ class RdbReader:
 
     def _make_value_error(self, reason: str) -> RdbError:
         """Return an RdbError that names the current key and `reason`."""
-        return RdbError(f"the value of {self._key[:128]!r} can not be read: {reason}")
+        return RdbError(f"the value of {self._key[:128]!r} cannot be read: {reason}")
 
     def _parse_header(self, head: bytes) -> RdbHeader:
         """Parse the nine-byte magic and version, and select Redis's or Valkey's loaders. Raises RdbError if unsupported."""
         magic, digits = (b"REDIS", head[5:]) if head.startswith(b"REDIS") else (head[:6], head[6:])
         if magic not in (b"REDIS", b"VALKEY") or not digits.isdigit():
-            raise RdbError("no RDB: neither REDIS nor VALKEY and a version", 0)
+            raise RdbError("not an RDB file: it starts with neither REDIS nor VALKEY and a version", 0)
         version = int(digits)
         oldest, newest = (1, NEWEST_REDIS) if magic == b"REDIS" else (VALKEY_VERSION, NEWEST_VALKEY)
         if version < oldest or (version > newest and not self._relaxed):
-            hint = " (with rdb-version-check relaxed, what is known in it is read)" if version > newest else ""
+            hint = " (with rdb-version-check relaxed, it loads if all of its types are known)" if version > newest else ""
             raise RdbError(f"Can't handle RDB format version {version}{hint}", 0)
         self.version = version
         if magic == b"VALKEY":
@@ -298,19 +299,19 @@ class RdbReader:
             name = cursor.read_string().decode("ascii", "replace")
             count = cursor.read_length()
             if len(name) != _JOB_NAME_LENGTH or count > _SLOTS:
-                raise RdbError("an import of slots without a proper name or with too many ranges")
+                raise RdbError("a slot import has an invalid name or too many ranges")
             ranges = [(cursor.read_length(), cursor.read_length()) for _ in range(count)]
             if not all(first <= last < _SLOTS for first, last in ranges):
-                raise RdbError("an import of slots that do not exist")
+                raise RdbError("a slot import has an invalid slot range")
             records.append(SlotImport(name, ranges))
         elif code == MODULE_AUX:
             cursor.read_length()
             if cursor.read_length() != 2:
-                raise RdbError("module data does not say when it belongs")
+                raise RdbError("module aux data has an invalid `when` opcode")
             cursor.read_length()
             self._in_module = True
         else:
-            raise RdbError("a function of a release candidate of Redis 7.0 (opcode 0xf6)")
+            raise RdbError("unsupported function format from a Redis 7.0 release candidate (opcode 0xf6)")
         return False
 
     def _skip_module_aux_item(self, cursor: RdbCursor) -> None:

@@ -93,14 +93,14 @@ def load_rdb_blocking(node: Node, path: Path, *, merge: bool = False) -> None:
                     if type(record) is not KeyRecord or (record.expire_ms is not None and record.expire_ms <= node.now_ms):
                         continue
                     if record.db >= len(databases):
-                        raise LoadError(f"{path} has a database {record.db}, this node has {len(databases)}")
+                        raise LoadError(f"{path} uses database {record.db}, but `databases` is {len(databases)}")
                     database = databases[record.db]
                     if record.key in database.get_mapping(record.key) and not merge:
-                        raise LoadError(f"{path} has the key {record.key[:128]!r}, which is there already")
+                        raise LoadError(f"{path} has the key {record.key[:128]!r}, which already exists")
                     node.key_access.store_loaded_key(database, record)
         reader.close()
     except (OSError, RdbError) as error:
-        raise LoadError(f"{path} can not be loaded: {error}") from error
+        raise LoadError(f"{path} cannot be loaded: {error}") from error
     finally:
         node.update_next_field_expiry()
 
@@ -208,7 +208,7 @@ class RdbLoader:
             if not self._keys_started:
                 self._before_first_key()
             if record.db >= len(databases):
-                raise LoadError(f"it has a database {record.db}, this node has {len(databases)} (databases)")
+                raise LoadError(f"it uses database {record.db}, but `databases` is {len(databases)}")
             database = databases[record.db]
             if record.expire_ms is not None and record.expire_ms <= self._node.now_ms and not self._is_replica:
                 self.expired += 1
@@ -254,12 +254,12 @@ class RdbLoader:
         try:
             libraries.replace_all(libraries.compile_all(self._library_sources))
         except CommandError as error:
-            raise LoadError(f"a library of functions can not be loaded ({error.text})") from None
+            raise LoadError(f"a function library cannot be loaded ({error.text})") from None
 
     def _complete_load(self) -> None:
         """Update the node's state and log the totals after the whole file has been loaded, and report success."""
         if self._reader.empty_keys:
-            log.log(NOTICE, "%d empty keys of the RDB file were passed over", self._reader.empty_keys)
+            log.log(NOTICE, "%d empty keys in the RDB file were skipped", self._reader.empty_keys)
         node = self._node
         node.update_next_field_expiry()
         node.rdb_saver.loaded_keys, node.rdb_saver.loaded_expired = self.keys, self.expired
@@ -278,7 +278,7 @@ class RdbLoader:
         else:
             where = f"at offset {self._reader.offset}: "
             reason = str(error)
-        text = f"The RDB file {self._path} can not be loaded, {where}{reason}. It is left as it is; move it away to start"
+        text = f"The RDB file {self._path} cannot be loaded, {where}{reason}. It was not changed; move it away to start"
         return LoadError(text + " without it.")
 
     def _clean_up_and_report(self, error: LoadError | None) -> None:

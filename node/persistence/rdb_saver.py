@@ -156,7 +156,7 @@ class RdbSaver:
         if save is None:
             return
         self._discard(save)
-        log.log(NOTICE, "Background saving given up")
+        log.log(NOTICE, "Background saving aborted")
 
     def _discard(self, save: _BackgroundSave) -> None:
         """Close the snapshot of `save` and delete its temporary file."""
@@ -252,6 +252,7 @@ class RdbSaver:
             self.start_background_save(requested=False)
 
     def _on_setting_changed(self, value: object) -> str | None:
+        """Recompute whether writes are refused after CONFIG SET of `save` or `stop-writes-on-bgsave-error`."""
         self.update_write_refusal()
         return None
 

@@ -141,9 +141,8 @@ class IncrementalSnapshot:
         if value is None or self._unsupported_error is not None:
             return
         if not is_readable(value, self._options):
-            self._unsupported_error = UnsupportedValueError(
-                cursor.db_index, key
-            )  # Raised by `step`: the writing client is not at fault.
+            # Raised by `step`: the writing client is not at fault.
+            self._unsupported_error = UnsupportedValueError(cursor.db_index, key)
             return
         eviction_info = self._encode_eviction_info(cursor, key)
         if _is_large(value):

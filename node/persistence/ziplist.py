@@ -38,7 +38,7 @@ def decode(data: bytes) -> list[bytes]:
             before = int.from_bytes(data[pos : pos + 4], "little")
             pos += 4
         if before != previous or pos >= last:
-            raise RdbError("ziplist: an entry disagrees about the length of the one before")
+            raise RdbError("ziplist: an entry's previous-entry length is wrong")
         start, stop, item = _decode_entry(data, pos)
         if start > last or stop > last:
             raise RdbError("ziplist: an entry runs past the end")

@@ -9,13 +9,14 @@ class Backlog:
     Offsets count the stream's bytes from 1, as PSYNC does: a replica that has processed `n` bytes asks for `n + 1`.
     """
 
+    # The native engine appends too: see `backlog_add`.
     __slots__ = (
         "_ring",
         "_write_index",
         "end_offset",
         "length",
         "size",
-    )  # The native engine appends too: see `backlog_add`.
+    )
 
     def __init__(self, size: int, offset: int) -> None:
         """Create an empty backlog with a capacity of `size` bytes (at least 1) for a stream that is at `offset`."""

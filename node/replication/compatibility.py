@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from hashslot.node.replication.connected_replica import ReplicaCapabilities
 
 HASHSLOT_CAPABILITY = b"hashslot"
-"""What a hashslot replica announces with REPLCONF capa. Redis and Valkey ignore unknown capabilities."""
+"""The REPLCONF capability that identifies a hashslot replica. Redis and Valkey ignore unknown capabilities."""
 
 
 class FeatureLevel(IntEnum):
@@ -107,6 +107,7 @@ def highest_required_level(commands: Sequence[Args]) -> tuple[FeatureLevel, Args
         return required_level(commands[0]), commands[0]
 
     def level_in_transaction(args: Args) -> FeatureLevel:
+        """Return the feature level that the command `args` requires inside a transaction."""
         level = required_level(args)
         return _LEVEL_IN_TRANSACTION.get(level, level)
 
@@ -167,5 +168,5 @@ class UnsupportedKeyTracker:
         is_legacy = is_legacy_value(value)
         if level >= (FeatureLevel.LEGACY_VALUES if is_legacy else FeatureLevel.MODULES):
             return ""
-        hint = ", which only hashslot reads until it is made anew" if is_legacy else ""
+        hint = ", which only hashslot can read until it is recreated" if is_legacy else ""
         return f"{VALUE_TYPES[type(value)].name} at '{key.decode('utf-8', 'backslashreplace')}'{hint}"

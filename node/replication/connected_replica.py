@@ -24,7 +24,7 @@ class ReplicaPhase(Enum):
 
 
 class ReplicaCapabilities(Struct):
-    """What a client has announced with REPLCONF before PSYNC."""
+    """The properties that a client has announced with REPLCONF before PSYNC."""
 
     port: int = 0
     ip: str = ""

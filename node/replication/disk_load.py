@@ -110,7 +110,7 @@ class DiskLoad:
         for record in self._reader.feed(data):
             if type(record) is KeyRecord:
                 if record.db >= len(databases):
-                    raise RdbError(f"it has a database {record.db}, we have {len(databases)}")
+                    raise RdbError(f"it uses database {record.db}, but `databases` is {len(databases)}")
                 self._node.key_access.store_loaded_key(databases[record.db], record)
             elif type(record) is FunctionRecord:
                 self._library_sources.append(record.code)

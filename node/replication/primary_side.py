@@ -150,7 +150,7 @@ class PrimarySide:
         for replica in list(self.replicas.values()):
             if replica.phase is not ReplicaPhase.WAITING and self.replica_level(replica) < level:
                 self._disconnect(
-                    replica, f"it does not know {args[0].decode('utf-8', 'backslashreplace')}, so it would lose data"
+                    replica, f"it does not support {args[0].decode('utf-8', 'backslashreplace')}, so it would lose data"
                 )
 
     def reset_required_levels(self) -> None:
@@ -167,11 +167,11 @@ class PrimarySide:
 
         The replica logs the NOMASTERLINK error and retries.
         """
-        text = f"a replica of this kind can not read values of modules' types, and there is {reason}"
+        text = f"this replica cannot read module values, and there is {reason}"
         if self._last_refusals.get(replica.address) != reason:
             self._last_refusals[replica.address] = reason
             log.warning(
-                "Replica %s:%d gets no data: %s. Delete or move such keys, or let the replica follow another primary. "
+                "Replica %s:%d cannot be synced: %s. Delete or move such keys, or attach the replica to another primary. "
                 "Set foreign-replicas-have-modules if it has the modules.", *replica.address, text
             )  # fmt: skip
         replica.client.send(f"-NOMASTERLINK {text}\r\n".encode())
@@ -196,7 +196,7 @@ class PrimarySide:
         for replica in list(self.replicas.values()):
             if replica.buffered and replica.is_over_limit(limit, now_ms):
                 self._node.stats.output_buffer_limit_disconnections += 1
-                self._disconnect(replica, "it does not keep up with the stream while it syncs (client-output-buffer-limit)")
+                self._disconnect(replica, "the stream buffered during its sync exceeded client-output-buffer-limit")
 
     def _disconnect(self, replica: ConnectedReplica, reason: str) -> None:
         """Log `reason` and close the connection to `replica`."""
@@ -394,7 +394,7 @@ class PrimarySide:
         """Stop all full syncs and disconnect their replicas, because the dataset is about to be replaced."""
         for sync in self._syncs:
             for replica in sync.replicas:
-                self._disconnect(replica, "our own data is replaced")
+                self._disconnect(replica, "this node's dataset is being replaced")
             sync.close()
         self._syncs.clear()
 

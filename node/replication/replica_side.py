@@ -19,7 +19,6 @@ from hashslot.node.engine.keyspace import Database
 from hashslot.node.persistence.rdb import make_native_key_loader
 from hashslot.node.persistence.records import AuxField, FunctionRecord, KeyRecord, RdbRecord, SlotImport
 from hashslot.node.replication import sync_session
-from hashslot.node.replication.apply import apply_replicated_command
 from hashslot.node.replication.disk_load import DiskLoad
 from hashslot.node.replication.stream_parser import StreamParser
 from hashslot.node.replication.sync_session import HandshakeInfo, SyncSession, SyncStep
@@ -275,13 +274,14 @@ class ReplicaSide:
                 self._load_records(records)
             case sync_session.FullResync(replid, offset) if not self._accepts_full_sync(replid, offset):
                 self._disconnect(
-                    f"it has another history, and less data: up to {offset}, we up to {self._replication.offset}"
+                    f"refusing a full sync of another history with less data "
+                    f"(master offset {offset}, local offset {self._replication.offset})"
                 )
             case sync_session.PayloadBytes(data, read, size):
                 self._sync_read, self._sync_size = read, size
                 disk_load = self._disk_load = self._disk_load or DiskLoad(self._node, self._replication)
                 if error := disk_load.write(data):
-                    self._disconnect(f"the full sync can not be kept in {self._node.config.dir} until it is whole: {error}")
+                    self._disconnect(f"cannot store the full sync payload in {self._node.config.dir}: {error}")
             case sync_session.FullResync():
                 self._replication.failover.on_psync_accepted()
                 log.log(NOTICE, "Full resync from master: %s:%d", event.replid, event.offset)
@@ -331,7 +331,7 @@ class ReplicaSide:
         for record in records:
             if type(record) is KeyRecord:
                 if record.db >= len(temp_databases):
-                    self._disconnect(f"the payload has a database {record.db}, we have {len(temp_databases)}")
+                    self._disconnect(f"the payload uses database {record.db}, but `databases` is {len(temp_databases)}")
                     return
                 self._node.key_access.store_loaded_key(temp_databases[record.db], record)
             elif type(record) is FunctionRecord:
@@ -349,7 +349,7 @@ class ReplicaSide:
         try:
             node.libraries.replace_all(node.libraries.compile_all(self._library_sources))
         except CommandError as error:
-            self._disconnect(f"a library of functions can not be loaded: {error.text}")
+            self._disconnect(f"a function library cannot be loaded: {error.text}")
             return
         replication.adopt_history(self._sync.replid, self._sync.offset)
         for database, temp_database in zip(node.databases, self._temp_databases, strict=True):
@@ -375,7 +375,7 @@ class ReplicaSide:
         self._disk_load = self._sync = None
         if error or sync is None:
             self._has_history = False
-            self._disconnect(f"the payload can not be loaded: {error}")
+            self._disconnect(f"the payload cannot be loaded: {error}")
             return
         self._replication.adopt_history(sync.replid, sync.offset)
         self._has_history = True
@@ -435,7 +435,7 @@ class ReplicaSide:
                     return False
                 args, raw = request
                 if args:
-                    apply_replicated_command(self._node, client, args)
+                    _apply_replicated_command(self._node, client, args)
                 if self.client is not client:
                     return False
                 self._transaction_bytes.append(raw)
@@ -524,6 +524,29 @@ class ReplicaSide:
         """Return the reply to ROLE."""
         offset = self._replication.offset if self.client is not None else -1
         return [b"slave", self.host.encode(), self.port, self.state.encode(), offset]
+
+
+def _apply_replicated_command(node: Node, client: Client, args: list[bytes]) -> None:
+    """Execute `args` as the primary's `client`. No reply is sent, because the primary would take it for a request.
+
+    Errors are logged, not raised. They mean that this replica's data may differ from the primary's.
+    """
+    client.last_seen_ms = node.now_ms
+    client.commands += 1
+    try:
+        node.executor.execute(client, args)
+    except CommandError as error:
+        node.stats.record_error(error.code)
+        node.stats.unexpected_error_replies += 1
+        log.critical(
+            "This replica is sending an error to its master: '%s' after processing the command '%s'",
+            error.text,
+            args[0].decode("utf-8", "replace"),
+        )
+        return
+    except Exception:  # A bug must not break the link: the offset has to stay in step with the stream.
+        log.exception("Internal error while applying %r of the replication stream", args[0][:64])
+        node.context.discard_effects()
 
 
 def _discard_output(data: bytes) -> None:

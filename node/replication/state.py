@@ -434,6 +434,7 @@ class Replication:
         self.primary_side.refresh()
 
     def _on_limits_changed(self, value: object) -> str | None:
+        """Recompute the restrictions after CONFIG SET of a `min-replicas-*` setting or `replica-serve-stale-data`."""
         self.refresh()
         return None
 

@@ -115,7 +115,7 @@ class StreamParser:
         Raises: ProtocolError if the unterminated line at `line_start` is too long.
         """
         if len(self._data) - line_start > _LINE_MAX and need_until == len(self._data) + 1:
-            raise ProtocolError("too big count or line in the replication stream")
+            raise ProtocolError("a line in the replication stream is too long")
         self._need = need_until - self._position
         return None
 

@@ -25,7 +25,7 @@ _MARK_SIZE = 40
 
 
 class SyncStep(Enum):
-    """What the session expects next from the primary."""
+    """The input that the session expects next from the primary."""
 
     PING = "ping"
     AUTH = "auth"
@@ -38,7 +38,7 @@ class SyncStep(Enum):
 
 
 class HandshakeInfo(Struct, frozen=True):
-    """What a replica announces in the handshake.
+    """The information that a replica sends in the handshake.
 
     `replid` and `offset` are its replication ID and the first byte that it lacks, or "?" and -1 if it has no history.
     """
@@ -183,7 +183,7 @@ class SyncSession:
         line, found, rest = self._buffer.partition(b"\n")
         if not found:
             if len(line) > _LINE_MAX:
-                self._fail("a line that does not end", events)
+                self._fail("a reply line is too long", events)
             return False
         self._buffer = rest
         text = line.removesuffix(b"\r").decode("utf-8", "replace")
@@ -236,7 +236,7 @@ class SyncSession:
             self._fail(f"Unable to AUTH to MASTER: {text}", events)
             return
         if text.startswith("-NOAUTH"):
-            self._fail(f"the primary wants a password (masterauth): {text}", events)
+            self._fail(f"the primary requires a password (masterauth): {text}", events)
             return
         if not self._awaited_replies:
             self.step = SyncStep.PSYNC
@@ -257,7 +257,7 @@ class SyncSession:
             events.append(PartialResync(tokens[1] if len(tokens) > 1 and len(tokens[1]) == 40 else ""))
         else:
             self.step = SyncStep.FAILED
-            events.append(SyncFailed(f"the primary can not sync us now: {text}", refused=True))
+            events.append(SyncFailed(f"the primary refused PSYNC: {text}", refused=True))
 
     # Payload ------------------------------------------------------------------------------------------------------
 
@@ -289,7 +289,7 @@ class SyncSession:
             if payload.length >= 0 and payload.read == payload.length:
                 reader.close()
         except RdbError as error:
-            self._fail(f"the payload can not be loaded: {error}", events)
+            self._fail(f"the payload cannot be loaded: {error}", events)
             return
         if records or reader.bulk_loader is not None:
             events.append(PayloadRecords(records, payload.read, max(payload.length, 0)))

@@ -29,7 +29,7 @@ def test_valid_aof_passes_by_directory_manifest_or_file(tmp_path: Path) -> None:
     path = write_valid_aof(tmp_path)
     for target in (tmp_path, path.parent, path.parent / "appendonly.aof.manifest", path):
         result = run_check(str(target))
-        assert result.exit_code == 0 and f"{path}: whole, 7 requests" in result.output, result.output
+        assert result.exit_code == 0 and f"{path}: valid, 7 requests" in result.output, result.output
 
 
 @pytest.mark.parametrize(("lost", "keys", "reason"), [(1, 3, "transaction"), (150, 1, "request")])
@@ -51,7 +51,7 @@ def test_fix_refuses_damage_that_truncation_cannot_repair(tmp_path: Path) -> Non
     data = base.read_bytes()
     base.write_bytes(data[:-9] + b"x" + data[-8:])
     result = run_check("--fix", str(tmp_path))
-    assert result.exit_code == 1 and str(base) in result.output and "Others follow it" in result.output
+    assert result.exit_code == 1 and str(base) in result.output and "Later files depend on this one" in result.output
     assert base.read_bytes() == data[:-9] + b"x" + data[-8:]
     (tmp_path / "empty").mkdir()
-    assert "there is no manifest in it" in run_check(str(tmp_path / "empty")).output
+    assert "the directory contains no manifest" in run_check(str(tmp_path / "empty")).output

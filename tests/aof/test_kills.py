@@ -83,7 +83,7 @@ def test_acknowledged_writes_survive_kill_9(policy: str, tmp_path: Path) -> None
     for number in range(ROUNDS):
         with start("hashslot", tmp_path, *options, in_place=True) as server:
             found = [int(value or 0) for value in server.client.mget([f"writer:{at}" for at in range(WRITERS)])]
-            assert number == 0 or found == values, "a second start has other data than the first"
+            assert number == 0 or found == values, "a second restart loaded different data than the first"
             writers = write_and_kill(server, rng, values)
         with start("hashslot", tmp_path, *options, in_place=True) as server:
             found = [int(value or 0) for value in server.client.mget([writer.key for writer in writers])]

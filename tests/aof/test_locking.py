@@ -43,7 +43,7 @@ def test_second_server_cannot_use_the_same_aof(tmp_path: Path) -> None:
         with last.open("ab") as file:
             file.write(b"*3\r\n")
         said = CliRunner().invoke(aof, ["check", "--fix", str(tmp_path)])
-        assert said.exit_code == 1 and "A server writes it" in said.output, said.output
+        assert said.exit_code == 1 and "A running server is using this file" in said.output, said.output
         server.kill()
     assert CliRunner().invoke(aof, ["check", "--fix", str(tmp_path)]).exit_code == 0
     with start("hashslot", tmp_path, *on, in_place=True) as server:

@@ -51,11 +51,11 @@ def test_old_aof_is_kept_until_the_new_base_is_written(tmp_path: Path) -> None:
     replica.node.aof.flush_on_shutdown()
     assert len(dataset(start(tmp_path / "replica"))) == 1, "it was shut down"
     replica.run("REPLICAOF", "NO", "ONE")
-    replica.run("SET", "anew", 1)
+    replica.run("SET", "new", 1)
     for _ in range(3):
         tick(replica)
     replica.run("SET", "behind", 1)
-    assert len(dataset(start(tmp_path / "replica"))) == 2, "it is a primary, and keeps what it is told"
+    assert len(dataset(start(tmp_path / "replica"))) == 2, "as a primary, it persists its own writes"
 
 
 def test_restarted_replica_needs_no_full_sync(tmp_path: Path) -> None:
@@ -69,7 +69,7 @@ def test_restarted_replica_needs_no_full_sync(tmp_path: Path) -> None:
     (tmp_path / "replica" / "appendonlydir").rename(tmp_path / "again" / "appendonlydir")
     restarted = start(tmp_path / "again", world, 7001)
     assert restarted.node.replication.offset <= primary.node.replication.offset
-    assert restarted.node.replication.second_id == primary.node.replication.id, "it knows whose history it has"
+    assert restarted.node.replication.second_id == primary.node.replication.id, "it remembers its replication history"
 
 
 def test_restarted_primary_keeps_its_replication_position(tmp_path: Path) -> None:

@@ -109,7 +109,7 @@ def test_aof_is_rewritten_automatically_when_it_has_grown(tmp_path: Path) -> Non
         server.run("SET", "k", number)
     tick(server)
     assert server.node.aof.current_rewrite is not None
-    server.world.wait_until(lambda: server.node.aof.current_rewrite is None)
+    server.world.until(lambda: server.node.aof.current_rewrite is None)
     assert server.node.aof.total_size < 500 and start(tmp_path).run("GET", "k") == b"299"
 
 
@@ -142,7 +142,7 @@ def test_replies_wait_for_fsync_only_with_appendfsync_always(tmp_path: Path) -> 
         tail.call_when_safe(lambda number=number: left.append(number))
     assert left == []
     server.world.step()
-    assert left == [0], "the first sync began when there was nothing else"
+    assert left == [0], "the first fsync covered only the first write"
     server.world.step()
     assert left == [0, 1, 2]
     server.run("CONFIG", "SET", "appendfsync", "everysec")
@@ -188,9 +188,12 @@ def test_rdb_file_becomes_the_base_when_there_is_no_aof(tmp_path: Path) -> None:
     ("change", "says"),
     [
         (lambda data: data.replace(b"$3\r\nSET\r\n$1\r\nb", b"$3\r\nSET\r\n$x\r\nb"), "invalid length"),
-        (lambda data: data.replace(b"$3\r\nSET\r\n$1\r\nb", b"$3\r\nSET\r\n$999\r\nb"), "others follow"),
-        (lambda data: data.replace(b"$3\r\nSET\r\n$1\r\nb", b"$3\r\nSOT\r\n$1\r\nb"), "'SOT' is not known"),
-        (lambda data: data.replace(b"*3\r\n$3\r\nSET\r\n$1\r\nb", b"+3\r\n$3\r\nSET\r\n$1\r\nb"), "no request begins here"),
+        (lambda data: data.replace(b"$3\r\nSET\r\n$1\r\nb", b"$3\r\nSET\r\n$999\r\nb"), "more requests follow"),
+        (lambda data: data.replace(b"$3\r\nSET\r\n$1\r\nb", b"$3\r\nSOT\r\n$1\r\nb"), "'SOT' is unknown"),
+        (
+            lambda data: data.replace(b"*3\r\n$3\r\nSET\r\n$1\r\nb", b"+3\r\n$3\r\nSET\r\n$1\r\nb"),
+            "expected the start of a request",
+        ),
     ],
 )
 def test_corrupt_aof_is_reported_and_left_unchanged(change: object, says: str, tmp_path: Path) -> None:
@@ -227,7 +230,7 @@ def test_full_disk_refuses_writes_but_serves_reads(tmp_path: Path) -> None:
         tail = server.node.aof.writer
         assert write(server, "SET", "k", 1)
         disk.at, disk.kind, disk.persistent = len(disk.calls), "full", True
-        assert not write(server, "SET", "k", 2), "nobody is told that this is kept"
+        assert not write(server, "SET", "k", 2), "a write that is not stored must not be acknowledged"
         tail.call_when_safe(lambda: answered.append("OK"))
         other = server.node.new_client()
         for _ in range(30):

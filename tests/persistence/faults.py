@@ -295,7 +295,7 @@ def every_fault(
                     scenario(disk, notes)
                 except Crash:
                     assert disk.crashed
-            assert disk.calls[number] == name, "the scenario does not do the same each time"
+            assert disk.calls[number] == name, "the scenario is not deterministic"
             yield FaultCase(disk, notes, f"call {number} ({name}): {kind}")
             shutil.rmtree(directory)
 

@@ -111,4 +111,4 @@ def test_native_table_allows_three_snapshots_and_releases_dropped_ones() -> None
         snapshot = core.FieldTableSnapshot.begin(fields, False)
         assert snapshot is not None and snapshot.take(1)
         del snapshot
-    assert core.FieldTableSnapshot.begin(fields, False) is None, "marks that were left half way are not used again"
+    assert core.FieldTableSnapshot.begin(fields, False) is None, "the marks of an abandoned snapshot are not reused"

@@ -137,8 +137,8 @@ def test_faulty_disk_detects_a_missing_fsync(tmp_path: Path) -> None:
         if case.disk.crashed
         for name, directory in case.directories_after_restart()
     }
-    assert ("power lost, names kept", b"") in found, "a name without its bytes"
-    assert ("power lost", None) in found, "acknowledged, and gone"
+    assert ("power lost, names kept", b"") in found, "the directory entry survived without its data"
+    assert ("power lost", None) in found, "an acknowledged write was lost"
     assert ("killed", b"version 0") in found
 
 

@@ -57,5 +57,5 @@ NAME = b"n" * 40
 @pytest.mark.parametrize("damage", [(b"n", 1, 0, 1), (NAME, 1, 5, 4), (NAME, 1, 0, 16384), (NAME, 16385, 0, 1)])
 def test_invalid_slot_import_record_is_rejected(damage: tuple[bytes, int, int, int]) -> None:
     name, *numbers = damage
-    with pytest.raises(RdbError, match="import of slots"):
+    with pytest.raises(RdbError, match="a slot import"):
         RdbReader().feed(b"VALKEY080\xf3" + encode_string(name, False) + b"".join(map(encode_length, numbers)))

@@ -75,7 +75,7 @@ def test_long_string_counts_as_used_memory_at_once() -> None:
     memory.measure()
     live = heap_usage()[0]
     execute(client, b"DEL", b"k")
-    assert abs(heap_usage()[0] - live) < 10_000, "it is in no table"
+    assert abs(heap_usage()[0] - live) < 10_000, "it is not stored in a native table"
 
 
 def test_long_string_is_compressed_in_slices() -> None:

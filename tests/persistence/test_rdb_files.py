@@ -65,7 +65,7 @@ def test_background_save_is_a_point_in_time_snapshot(tmp_path: Path) -> None:
     wait_for_save(world, server)
     aux_fields, keys = records(tmp_path / "dump.rdb")
     assert keys == {b"k%d" % number: number for number in range(3000)}
-    assert b"repl-id" not in aux_fields, "no replica has ever followed: there is no history to speak of"
+    assert b"repl-id" not in aux_fields, "without any replica there is no replication history"
     reply = info(server)
     assert reply["rdb_bgsave_in_progress"] == "0" and reply["rdb_last_bgsave_status"] == "ok"
     assert reply["rdb_changes_since_last_save"] == "3001" and reply["rdb_saves"] == "1"

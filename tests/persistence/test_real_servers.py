@@ -222,20 +222,20 @@ def test_real_server_loads_our_rdb_file(name: str, version: int, tmp_path: Path)
         assert client.info("keyspace")["db2"]["keys"] == 1
         assert client.execute_command("FUNCTION", "LIST")
         loaded = client.execute_command("DEBUG", "DIGEST")
-        twin_directory = tmp_path / "twin"
-        twin_directory.mkdir()
-        twin = start_real(name, twin_directory)
+        reference_directory = tmp_path / "reference"
+        reference_directory.mkdir()
+        reference = start_real(name, reference_directory)
         try:
             for number, value in enumerate(VALUES):
-                put(twin.client, b"key:%d" % number, value)
+                put(reference.client, b"key:%d" % number, value)
                 if number % 3 == 0:
-                    twin.client.pexpireat(b"key:%d" % number, 4102444800000)
-            in_two = redis.Redis(port=twin.client.connection_pool.connection_kwargs["port"], db=2)
+                    reference.client.pexpireat(b"key:%d" % number, 4102444800000)
+            in_two = redis.Redis(port=reference.client.connection_pool.connection_kwargs["port"], db=2)
             in_two.set(b"other", b"db")
             in_two.close()
-            assert twin.client.execute_command("DEBUG", "DIGEST") == loaded
+            assert reference.client.execute_command("DEBUG", "DIGEST") == loaded
         finally:
-            twin.stop()
+            reference.stop()
     finally:
         server.stop()
 

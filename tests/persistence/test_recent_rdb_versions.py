@@ -78,7 +78,7 @@ def test_hashes_with_a_shared_template_are_read(step: int) -> None:
     found = values(rdb(body), step)
     assert content(found[b"one"]) == (BOTH, {}) and content(found[b"two"]) == ({b"a": b"x", b"bc": b"y"}, {})
     for wrong in (b"\x1e\x01k" + packed(b"6", b"1", b"2"), b"\x1e\x01k" + packed(b"5", b"1"), b"\x20\x01k\x06\x011\x012"):
-        with pytest.raises(RdbError, match="b'k' can not be read"):
+        with pytest.raises(RdbError, match="b'k' cannot be read"):
             values(rdb(b"\xf2\x05\x02" + text(b"a") + text(b"bc") + wrong))
     with pytest.raises(PayloadError, match="Bad data format"):
         restore(samples.seal(b"\x20\x05\x011\x012", 17))
@@ -88,7 +88,7 @@ def test_valkey_gives_the_same_tags_to_other_types() -> None:
     table = b"\x02" + text(b"a") + b"\x011" + MS.to_bytes(8, "little") + text(b"bc") + b"\x012" + b"\xff" * 8
     assert content(values(rdb(b"\x16\x01k" + table, b"VALKEY081"))[b"k"]) == (BOTH, {b"a": MS})
     assert content(restore(samples.seal(b"\x16" + table, 81))) == (BOTH, {b"a": MS})
-    with pytest.raises(RdbError, match=r"b'k' can not be read: it is a path hash \(type 23\)"):
+    with pytest.raises(RdbError, match=r"b'k' cannot be read: it is a path hash \(type 23\)"):
         values(rdb(b"\x17\x01k" + table, b"VALKEY081"))
 
 
@@ -96,7 +96,7 @@ def test_valkey_gives_the_same_tags_to_other_types() -> None:
     ("tag", "name"), [(33, "a compressed bitmap"), (35, "a set whose members expire"), (99, "unknown: 99")]
 )
 def test_unsupported_value_error_names_key_and_type(tag: int, name: str) -> None:
-    with pytest.raises(RdbError, match=f"the value of b'cart:7' can not be read: .*{name}"):
+    with pytest.raises(RdbError, match=f"the value of b'cart:7' cannot be read: .*{name}"):
         values(rdb(bytes((tag,)) + text(b"cart:7") + b"\x00"))
 
 

@@ -243,7 +243,7 @@ def test_replicas_converge_after_links_break_at_random_points(
         follow(member, 7000)
     files = RdbFiles(shadow)
     with TemporaryDirectory() as directory:
-        files.folder = Path(directory)
+        files.directory = Path(directory)
         for number, (what, value) in enumerate(plan):
             primary = step(world, members, files, primary, rng, what, value, 1000 + number)
     world.settle()
@@ -267,18 +267,18 @@ class RdbFiles:
     """The nodes' RDB files, by port."""
 
     shadow: StreamModel
-    folder: Path = Path()
+    directory: Path = Path()
     saved: dict[int, SavedStream] = field(default_factory=dict)
 
     def save(self, member: WorldNode) -> None:
         """Save `member`, unless it is loading or has no replication position."""
         if not member.node.slow_path_flags & SlowPathFlags.LOADING and member.node.replication.position() is not None:
-            self.saved[member.port] = self.shadow.save(member, self.folder / f"{member.port}.rdb")
+            self.saved[member.port] = self.shadow.save(member, self.directory / f"{member.port}.rdb")
 
     def restart(self, world: World, members: list[WorldNode], member: WorldNode) -> WorldNode:
         """Restart `member` from its last file, and return the new node."""
         saved = self.saved[member.port]
-        file = self.folder / f"{member.port}.rdb"
+        file = self.directory / f"{member.port}.rdb"
         restarted = world.restart(member, file, lambda candidate: self.shadow.restarted(candidate, saved))
         members[members.index(member)] = restarted
         return restarted

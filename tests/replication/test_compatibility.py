@@ -61,8 +61,8 @@ class ForeignReplica:
 
     def stream(self) -> list[list[bytes]]:
         """Return the commands received since the sync, except PING and SELECT."""
-        heard = RequestParser().feed(self.received) if self.received else []
-        return [args for args in heard if args[0] not in (b"PING", b"SELECT")]
+        requests = RequestParser().feed(self.received) if self.received else []
+        return [args for args in requests if args[0] not in (b"PING", b"SELECT")]
 
 
 @pytest.fixture
@@ -97,12 +97,12 @@ def test_full_sync_is_refused_while_an_unsupported_value_exists(world: World, ma
     follow(replica, 7000)
     world.settle()
     first = ForeignReplica(primary, version)
-    assert first.psync(world).startswith(b"+FULLRESYNC ") and first.closed, "found on the way"
+    assert first.psync(world).startswith(b"+FULLRESYNC ") and first.closed, "the value is discovered during the snapshot"
     for _ in range(2):
         again = ForeignReplica(primary, version)
         answer = again.psync(world)
-        assert answer.startswith(b"-NOMASTERLINK a replica of this kind can not read") and b" at 'm'" in answer
-        assert again.received.count(b"\r\n") == 1 and not again.closed, "known now: nothing is sent"
+        assert answer.startswith(b"-NOMASTERLINK this replica cannot read") and b" at 'm'" in answer
+        assert again.received.count(b"\r\n") == 1 and not again.closed, "the key is remembered, so no payload is sent"
         assert primary.info("connected_slaves") == 1
     assert replica.content() == primary.content()
     primary.run("DEL", "m")
@@ -127,7 +127,9 @@ def test_replica_is_disconnected_before_an_unsupported_command(world: World) -> 
     late = ForeignReplica(primary, VALKEY)
     assert late.psync(world, *position).startswith(b"+FULLRESYNC ")
     now = ForeignReplica(primary, VALKEY)
-    assert now.psync(world, *psync_position(primary)).startswith(b"+CONTINUE"), "behind it the stream is for everybody again"
+    assert now.psync(world, *psync_position(primary)).startswith(b"+CONTINUE"), (
+        "after that command, any replica can continue"
+    )
 
 
 def test_restore_of_a_module_value_disconnects_the_replica(world: World) -> None:
@@ -184,7 +186,7 @@ def test_legacy_values_are_sent_only_to_hashslot_replicas(world: World) -> None:
     primary.run("RESTORE", "old", 0, LEGACY_PAYLOADS["MBbloom--"][0])
     assert b"old" in ForeignReplica(primary, VALKEY, "REPLCONF capa hashslot").full_sync(world)
     refused = ForeignReplica(primary, VALKEY).psync(world)
-    assert refused.startswith(b"-NOMASTERLINK ") and b"until it is made anew" in refused
+    assert refused.startswith(b"-NOMASTERLINK ") and b"until it is recreated" in refused
     primary.run("DEL", "old")
     foreign_replica = ForeignReplica(primary, VALKEY)
     assert b"new" in foreign_replica.full_sync(world)
@@ -278,11 +280,20 @@ def test_restore_is_propagated_in_a_format_that_every_replica_reads(world: World
 # Feature levels -------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize(("line", "need"), [
-    ("SET k v", FeatureLevel.BASIC), ("json.set k $ 1", FeatureLevel.MODULES), ("HPEXPIREAT k 1 FIELDS 1 f", FeatureLevel.FIELD_EXPIRY),
-    ("hsetex k FIELDS 1 f v", FeatureLevel.NEWER_COMMANDS), ("Restore-Asking k 0 \7x", FeatureLevel.MODULES), ("RESTORE k 0 x", FeatureLevel.BASIC),
-    ("RESTORE k", FeatureLevel.BASIC), ("ARSET k 0 x", FeatureLevel.MODULES), ("xidmprecord s p i 1-1", FeatureLevel.PRODUCERS),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("line", "need"),
+    [
+        ("SET k v", FeatureLevel.BASIC),
+        ("json.set k $ 1", FeatureLevel.MODULES),
+        ("HPEXPIREAT k 1 FIELDS 1 f", FeatureLevel.FIELD_EXPIRY),
+        ("hsetex k FIELDS 1 f v", FeatureLevel.NEWER_COMMANDS),
+        ("Restore-Asking k 0 \7x", FeatureLevel.MODULES),
+        ("RESTORE k 0 x", FeatureLevel.BASIC),
+        ("RESTORE k", FeatureLevel.BASIC),
+        ("ARSET k 0 x", FeatureLevel.MODULES),
+        ("xidmprecord s p i 1-1", FeatureLevel.PRODUCERS),
+    ],
+)
 def test_required_level_of_commands(line: str, need: FeatureLevel) -> None:
     args = [arg.encode() for arg in line.split(" ")]
     assert compatibility.required_level(args) is need
@@ -300,11 +311,17 @@ def test_dotted_command_names_all_belong_to_modules() -> None:
     assert {name.partition(".")[0] for name in dotted} == {"json", "bf", "cf", "cms", "topk", "tdigest"}
 
 
-@pytest.mark.parametrize(("announced", "known"), [
-    (ReplicaCapabilities(port=1), FeatureLevel.BASIC), (ReplicaCapabilities(port=1, version="8.1.0"), FeatureLevel.BASIC),
-    (ReplicaCapabilities(port=1, version="9.1.0"), FeatureLevel.NEWER_COMMANDS), (ReplicaCapabilities(port=1, is_hashslot=True), FeatureLevel.LEGACY_VALUES),
-    (ReplicaCapabilities(), FeatureLevel.LEGACY_VALUES), (ReplicaCapabilities(port=1, rdb_only=True), FeatureLevel.LEGACY_VALUES),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("announced", "known"),
+    [
+        (ReplicaCapabilities(port=1), FeatureLevel.BASIC),
+        (ReplicaCapabilities(port=1, version="8.1.0"), FeatureLevel.BASIC),
+        (ReplicaCapabilities(port=1, version="9.1.0"), FeatureLevel.NEWER_COMMANDS),
+        (ReplicaCapabilities(port=1, is_hashslot=True), FeatureLevel.LEGACY_VALUES),
+        (ReplicaCapabilities(), FeatureLevel.LEGACY_VALUES),
+        (ReplicaCapabilities(port=1, rdb_only=True), FeatureLevel.LEGACY_VALUES),
+    ],
+)
 def test_supported_level_follows_announced_capabilities(announced: ReplicaCapabilities, known: FeatureLevel) -> None:
     assert compatibility.supported_level(announced, False) is known
     assert compatibility.supported_level(announced, True) is max(known, FeatureLevel.MODULES)

@@ -21,7 +21,7 @@ def test_buffered_stream_is_sent_in_slices_and_in_order() -> None:
     for part in parts[60:80]:
         replica.deliver(part)
     while not replica.send_buffered(50):
-        assert not replica.streaming, "what is new waits behind what is old"
+        assert not replica.streaming, "new bytes are queued after the buffered ones"
     assert replica.streaming and replica.buffered_bytes == 0
     for part in parts[80:]:
         replica.deliver(part)

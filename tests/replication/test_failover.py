@@ -16,7 +16,7 @@ def synced_pair(world: World) -> tuple[WorldNode, WorldNode]:
     world.settle()
     world.until(
         lambda: primary.info("slave0") and f"offset={primary.info('master_repl_offset')}" in str(primary.info("slave0"))
-    )  # type: ignore[arg-type,return-value]  # noqa: E501
+    )  # type: ignore[arg-type,return-value]
     return primary, replica
 
 

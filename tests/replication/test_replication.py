@@ -56,19 +56,19 @@ def test_replica_offsets_are_reported_when_acks_are_requested() -> None:
     follow(replica, 7000)
     world.settle()
     replication = primary.node.replication
-    told: list[tuple[tuple[str, int], int]] = []
-    replication.on_replica_ack = lambda peer: told.append((peer.address, peer.acked_offset))
+    acks: list[tuple[tuple[str, int], int]] = []
+    replication.on_replica_ack = lambda peer: acks.append((peer.address, peer.acked_offset))
     primary.run("SET", "key", "value")
     offset = replication.offset
     replication.request_acks()
     replication.flush()
     world.advance(20)
-    assert [address[1] for address, _ in told] == [7001] and told[0][1] >= offset
+    assert [address[1] for address, _ in acks] == [7001] and acks[0][1] >= offset
     primary.node.shutdown.is_exiting = True
     replication.request_acks()
     offset = replication.offset
     replication.flush()
-    assert replication.offset == offset, "a node that ends has saved where its stream ends"
+    assert replication.offset == offset, "a node that shuts down has saved its final offset"
 
 
 def test_stream_follows_a_length_prefixed_payload_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -292,7 +292,7 @@ def test_diskless_sync_delay_waits_for_more_replicas(
         link.cut()
     cut_ms = world.now_ms
     world.settle()
-    assert world.now_ms - cut_ms < 1000, "who needs no full sync waits for nobody"
+    assert world.now_ms - cut_ms < 1000, "a partial resync is not delayed"
 
 
 def test_replica_of_a_replica_gets_the_stream() -> None:

@@ -1,4 +1,4 @@
-"""What clients and operators see of replication: refusals, WAIT, lag, ROLE, INFO, REPLICAOF."""
+"""Replication as clients and operators see it: refusals, WAIT, lag, ROLE, INFO, REPLICAOF."""
 
 from __future__ import annotations
 

@@ -80,9 +80,8 @@ def test_sent_commands_recreate_the_same_keys(plain: bool, monkeypatch: pytest.M
     monkeypatch.setattr(sender, "COST_PER_SLICE", 6)
     monkeypatch.setattr(snapshot_cursors, "_BATCH_MAX", 8)
     if plain and snapshot_cursors.NATIVE:
-        monkeypatch.setattr(
-            snapshot_cursors, "KeyspaceSnapshot", SimpleNamespace(begin=lambda data: None)
-        )  # As if three other snapshots were running.
+        # As if three other snapshots were running.
+        monkeypatch.setattr(snapshot_cursors, "KeyspaceSnapshot", SimpleNamespace(begin=lambda data: None))
     node, remains = Harness(clustered=True), LazyFreeQueue()
     monkeypatch.setattr(node.io, "call_later", lambda delay_ms, action: node.io.pending_callbacks.append(action))
     monkeypatch.setattr(node.io, "free_later", remains.add)

@@ -146,14 +146,14 @@ def test_error_replies_from_the_primary_fail_the_session() -> None:
 def test_invalid_payload_fails_the_session() -> None:
     resync = b"+FULLRESYNC %b 0\r\n" % ID.encode()
     assert "no payload" in failure(session_awaiting_psync_reply().feed(resync + b"-ERR no disk\r\n"))
-    assert "can not be loaded" in failure(session_awaiting_psync_reply().feed(resync + b"$20\r\nNOTREDIS0011........"))
+    assert "cannot be loaded" in failure(session_awaiting_psync_reply().feed(resync + b"$20\r\nNOTREDIS0011........"))
     damaged = bytearray(rdb())
     damaged[-12] ^= 1
-    assert "can not be loaded" in failure(
+    assert "cannot be loaded" in failure(
         session_awaiting_psync_reply().feed(resync + b"$%d\r\n" % len(damaged) + bytes(damaged))
     )
     short = rdb()[:-10]
-    assert "can not be loaded" in failure(session_awaiting_psync_reply().feed(resync + b"$%d\r\n" % len(short) + short))
+    assert "cannot be loaded" in failure(session_awaiting_psync_reply().feed(resync + b"$%d\r\n" % len(short) + short))
     longer = rdb() + b"more"
     assert "longer" in failure(session_awaiting_psync_reply().feed(resync + b"$%d\r\n" % len(longer) + longer))
     wrong_mark = b"$EOF:" + MARK + b"\r\n" + rdb() + b"x" * 40
@@ -162,7 +162,7 @@ def test_invalid_payload_fails_the_session() -> None:
 
 def test_overlong_line_fails_the_session() -> None:
     session = SyncSession(HandshakeInfo(port=1))
-    assert "does not end" in failure(session.feed(b"+" * 70_000))
+    assert "line is too long" in failure(session.feed(b"+" * 70_000))
 
 
 def test_continue_without_a_replid_is_accepted() -> None:

@@ -81,7 +81,7 @@ for different types.
 VALKEY_LOADERS[hashes.TAG_HASH_VALKEY] = hashes.load_valkey_table
 
 _UNSUPPORTED_TYPES = {
-    6: "a module value of a release candidate of Redis 4.0",
+    6: "a module value from a Redis 4.0 release candidate",
     33: "a compressed bitmap",
     34: "a set whose members expire",
     35: "a set whose members expire",

@@ -42,7 +42,7 @@ class _PartialArray:
         if cursor.read_length():
             self.cursor = cursor.read_length() + 1
         if self.cursor > INDEX_MAX + 1:
-            raise RdbError("an array's cursor is beyond its end")
+            raise RdbError("an array's insert index is out of range")
         self.value = Array()
 
 
@@ -57,7 +57,7 @@ def load(cursor: RdbCursor) -> Array:
         index = cursor.read_length()
         text = _read_element(cursor)
         if index > INDEX_MAX or index < value.length:
-            raise RdbError("the places of an array are not in order")
+            raise RdbError("the indexes of an array are out of order")
         value.set(index, text)
         cursor.commit()
     value.cursor = partial.cursor
@@ -73,7 +73,7 @@ def _read_element(cursor: RdbCursor) -> bytes:
         return b"%d" % int.from_bytes(cursor.read_bytes(8), "little", signed=True)
     if form == _DOUBLE:
         return _format_array_double(_FLOAT.unpack(cursor.read_bytes(8))[0])
-    raise RdbError(f"an array has a value of form {form}")
+    raise RdbError(f"an array has a value of unknown form {form}")
 
 
 def _format_array_double(number: float) -> bytes:

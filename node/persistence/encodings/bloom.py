@@ -50,7 +50,7 @@ def _from_parts(parts: list[ModulePart]) -> Bloom:
         reader.expect_end()
         return Bloom.from_parameters(options, expansion, layers)
     except (BadDump, FilterTooLarge):
-        raise RdbError("no Bloom filter, or one of RedisBloom before 2.2") from None
+        raise RdbError("invalid Bloom filter, or one from RedisBloom before 2.2") from None
 
 
 def _to_legacy_parts(value: Bloom) -> Iterator[ModulePart]:
@@ -66,7 +66,7 @@ def _from_legacy_parts(parts: list[ModulePart]) -> Bloom:
     try:
         value = Bloom.from_header(reader.read_string(), empty=False)
     except (BadDump, FilterTooLarge):
-        raise RdbError("no header of a Bloom filter") from None
+        raise RdbError("invalid Bloom filter header") from None
     for layer in value.layers:
         layer.bits = reader.read_split_buffer(layer.size // 8)
     reader.expect_end()

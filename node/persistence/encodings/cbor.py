@@ -43,9 +43,9 @@ def decode_with_string_table(data: bytes, shared: SharedTables | None) -> Any:
     if marker == _OWN_TABLE:
         return _decode_document(data[1:], [], allows_shared_strings=True)
     if marker not in (_RDB_TABLE, _RDB_TABLE_RESET):
-        raise RdbError(f"a JSON document begins with {marker}")
+        raise RdbError(f"a JSON document has an unknown string table marker: {marker}")
     if shared is None:
-        raise RdbError("a JSON document refers to strings of the RDB file that it was taken from")
+        raise RdbError("a JSON document refers to shared strings of the RDB file that it came from")
     if int.from_bytes(data[1:5], "little") != shared.json_strings_seen:
         raise RdbError("a JSON document refers to strings that are missing")
     if marker == _RDB_TABLE_RESET:
@@ -64,7 +64,7 @@ def _decode_document(data: bytes, strings: list[str], allows_shared_strings: boo
     except (IndexError, struct.error, UnicodeDecodeError) as error:
         raise RdbError("a JSON document is damaged") from error
     if reader.position != len(data):
-        raise RdbError("something follows a JSON document")
+        raise RdbError("a JSON document has trailing bytes")
     return value
 
 
@@ -131,7 +131,7 @@ class _CborReader:
         """Read the name of an object member, which must be a string."""
         name = self.read_item(DOCUMENT_DEPTH_MAX)
         if not isinstance(name, str):
-            raise RdbError("a JSON document has a name that is no string")
+            raise RdbError("a JSON document has a member name that is not a string")
         return name
 
     def _read_tagged_value(self, tag: int) -> Any:
@@ -141,7 +141,7 @@ class _CborReader:
             if tag == _TAG_REFERENCE:
                 return self._strings[value]
             if not isinstance(value, str):
-                raise RdbError("a JSON document defines what is no string")
+                raise RdbError("a JSON document defines a shared value that is not a string")
             self._strings.append(value)
             return value
         head = self._data[self.position]

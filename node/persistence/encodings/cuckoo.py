@@ -38,7 +38,7 @@ def _from_parts(parts: list[ModulePart]) -> Cuckoo:
     try:
         value = Cuckoo.from_parameters(bucket_size, max_iterations, expansion, items, deleted, list(map(len, layers)))
     except (BadDump, FilterTooLarge):
-        raise RdbError("no cuckoo filter") from None
+        raise RdbError("invalid cuckoo filter") from None
     value.layers = layers
     return value
 
@@ -56,7 +56,7 @@ def _from_legacy_parts(parts: list[ModulePart]) -> Cuckoo:
     try:
         value, sizes = Cuckoo.from_header(reader.read_string())
     except (BadDump, FilterTooLarge):
-        raise RdbError("no header of a cuckoo filter") from None
+        raise RdbError("invalid cuckoo filter header") from None
     value.layers = [reader.read_split_buffer(size) for size in sizes]
     reader.expect_end()
     return value

@@ -103,7 +103,7 @@ def _read_expiry_time(cursor: RdbCursor) -> int:
 def _validate_expiry_time(expire_at_ms: int) -> int:
     """Return `expire_at_ms`. Raises RdbError if it does not fit a signed 64-bit integer."""
     if expire_at_ms > INT64_MAX:
-        raise RdbError("a field expires beyond the end of time")
+        raise RdbError("a field's expiry time is out of range")
     return expire_at_ms
 
 
@@ -167,12 +167,12 @@ def load_listpack_ex_old(cursor: RdbCursor) -> Hash:
     if not items:
         raise EmptyValue("a hash without fields")
     if len(items) % 3:
-        raise RdbError("a hash has a field without a deadline")
+        raise RdbError("a hash has a field without an expiry time")
     table = _PartialHash(len(items) // 3)
     for name, value, text in zip(items[::3], items[1::3], items[2::3], strict=True):
         expire_at_ms = parse_canonical_int(text)
         if expire_at_ms is None or expire_at_ms < 0:
-            raise RdbError("a field's deadline is not a time")
+            raise RdbError("a field has an invalid expiry time")
         _add_field(table, name, value, expire_at_ms or None)
     return _build_hash(table)
 
@@ -180,7 +180,7 @@ def load_listpack_ex_old(cursor: RdbCursor) -> Hash:
 def validate_template(names: list[bytes]) -> list[bytes]:
     """Return the field `names` of a hash template. Raises RdbError if there are none, or duplicates."""
     if not names or len(set(names)) < len(names):
-        raise RdbError("a template of hashes has no fields, or one twice")
+        raise RdbError("a hash template is empty or has a duplicate field")
     return names
 
 
@@ -188,7 +188,7 @@ def _read_inline_template(cursor: RdbCursor) -> list[bytes]:
     """Read the field names stored with a hash: 0 and a listpack, or 1, a count and the names."""
     form = cursor.read_length()
     if form > 1:
-        raise RdbError(f"a template of hashes in an unknown form: {form}")
+        raise RdbError(f"a hash template has an unknown form: {form}")
     return validate_template(
         [cursor.read_string() for _ in range(cursor.read_length())] if form else listpack.decode(cursor.read_string())
     )
@@ -198,7 +198,7 @@ def _find_shared_template(cursor: RdbCursor, template_id: int | None) -> list[by
     """Return the field names of the file's template `template_id`. Raises RdbError if it is undefined."""
     names = None if cursor.shared is None or template_id is None else cursor.shared.templates.get(template_id)
     if names is None:
-        raise RdbError(f"a hash names a template that is missing: {template_id}")
+        raise RdbError(f"a hash refers to an undefined template: {template_id}")
     return names
 
 
@@ -225,6 +225,7 @@ def _make_template_table_loader(read_template: Callable[[RdbCursor], list[bytes]
     """Return the loader for type 31 or 32: field names, obtained with `read_template`, then one string per value."""
 
     def load(cursor: RdbCursor) -> Hash:
+        """Read one hash from `cursor`. See `ValueLoader`."""
         table = cursor.partial_value
         if not isinstance(table, _PartialHash):
             names = read_template(cursor)
@@ -242,6 +243,7 @@ def _make_packed_loader(decode: Callable[[bytes], list[bytes]]) -> ValueLoader:
     """Return the loader for a hash stored as one string, which `decode` splits into alternating fields and values."""
 
     def load(cursor: RdbCursor) -> Hash:
+        """Read one hash from `cursor`. See `ValueLoader`."""
         items = decode(cursor.read_string())
         if not items:
             raise EmptyValue("a hash without fields")

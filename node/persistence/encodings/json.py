@@ -86,7 +86,7 @@ def _expect_opcode(cursor: RdbCursor, expected: int) -> None:
     """Read a module opcode. Raises RdbError unless it is `expected`."""
     found = cursor.read_length()
     if found != expected:
-        raise RdbError(f"a JSON document has {found} where {expected} should say what follows")
+        raise RdbError(f"a JSON document has opcode {found} where {expected} was expected")
 
 
 def save(value: Json, options: SaveOptions) -> tuple[bytes, bytes]:

@@ -89,6 +89,7 @@ def _make_quicklist_loader(read_node: Callable[[RdbCursor], ListBlock | None]) -
     """Return the loader for a quicklist: a count, then that many nodes, each read with `read_node`."""
 
     def load(cursor: RdbCursor) -> List:
+        """Read one list from `cursor`. See `ValueLoader`."""
         partial = _start_or_resume(cursor)
         while partial.remaining:
             node = read_node(cursor)

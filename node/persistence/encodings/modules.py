@@ -96,27 +96,27 @@ class PartReader:
         """Read an integer between `low` and `high`, inclusive."""
         part = self._next_part()
         if not isinstance(part, int) or not low <= part <= high:
-            raise RdbError(f"a part of a module value is no integer from {low} to {high}")
+            raise RdbError(f"a part of a module value is not an integer from {low} to {high}")
         return part
 
     def read_integers(self, count: int) -> list[int]:
         """Read `count` non-negative integers."""
         found = [part for part in self._parts[self._index : self._index + count] if isinstance(part, int) and part >= 0]
         if len(found) != count:
-            raise RdbError(f"a module value has not {count} integers where they have to be")
+            raise RdbError(f"a module value lacks {count} expected integers")
         self._index += count
         return found
 
     def read_double(self) -> float:
         part = self._next_part()
         if not isinstance(part, float):
-            raise RdbError("a part of a module value is no double")
+            raise RdbError("a part of a module value is not a double")
         return part
 
     def read_string(self) -> bytes:
         part = self._next_part()
         if not isinstance(part, bytes):
-            raise RdbError("a part of a module value is no string")
+            raise RdbError("a part of a module value is not a string")
         return part
 
     def read_buffer(self, size: int) -> bytearray:
@@ -170,7 +170,7 @@ def _read_part(opcode: int, cursor: RdbCursor) -> ModulePart:
     if opcode == _FLOAT:
         single: float = _FLOATS.unpack(cursor.read_bytes(4))[0]
         return single
-    raise RdbError(f"{opcode} is no kind of part of a module value")
+    raise RdbError(f"{opcode} is not a valid opcode in a module value")
 
 
 class _PartialModuleValue:
@@ -196,11 +196,11 @@ def make_module_encoding(modules: Iterable[ModuleType], fallback_loader: ValueLo
         partial = cursor.partial_value
         if not isinstance(partial, _PartialModuleValue):
             start = cursor.pos
-            number = cursor.read_length()
-            if number not in by_id:
+            type_id = cursor.read_length()
+            if type_id not in by_id:
                 cursor.pos = start
                 return fallback_loader(cursor)
-            partial = cursor.partial_value = _PartialModuleValue(by_id[number])
+            partial = cursor.partial_value = _PartialModuleValue(by_id[type_id])
             cursor.commit()
         while (opcode := cursor.read_length()) != _END:
             partial.parts.append(_read_part(opcode, cursor))

@@ -61,6 +61,7 @@ def _make_loader(tag: int) -> ValueLoader:
     """Return the loader for streams of RDB type `tag`."""
 
     def load(cursor: RdbCursor) -> Stream:
+        """Read one stream from `cursor`. See `ValueLoader`."""
         partial = cursor.partial_value
         if not isinstance(partial, _PartialStream):
             partial = cursor.partial_value = _PartialStream(tag)
@@ -97,7 +98,7 @@ def _read_node(partial: _PartialStream, cursor: RdbCursor) -> None:
     key = cursor.read_string()
     packed = cursor.read_string()
     if len(key) != _ID_BYTES:
-        raise RdbError("stream: a node's key is no id")
+        raise RdbError("stream: a node's key is not an ID")
     node = StreamNode.from_listpack(int.from_bytes(key, "big"), packed)
     stream = partial.stream
     if stream.last_stored_id() >= node.first:
@@ -112,7 +113,7 @@ def _read_counters(partial: _PartialStream, cursor: RdbCursor) -> None:
     stream.length = cursor.read_length()
     stream.last_id = _read_id(cursor)
     if stream.length != sum(node.count for node in stream.nodes()):
-        raise RdbError("stream: its length is not that of its nodes")
+        raise RdbError("stream: the length does not match the nodes")
     if partial.tag == TAG_STREAM_5:
         stream.entries_added = stream.length
         stream.first_id = stream.first_valid_id()
@@ -132,7 +133,7 @@ def _read_group(partial: _PartialStream, cursor: RdbCursor) -> None:
     stream = partial.stream
     name = cursor.read_string()
     if name in stream.groups:
-        raise RdbError("stream: two groups of one name")
+        raise RdbError("stream: duplicate group name")
     last_id = _read_id(cursor)
     if partial.tag == TAG_STREAM_5:
         entries_read = stream.estimate_entries_read(last_id)
@@ -167,13 +168,13 @@ def _read_consumer(partial: _PartialStream, cursor: RdbCursor) -> None:
         if partial.tag == TAG_STREAM_8_8:
             _read_released_entries(partial, cursor)
         if partial.pending:
-            raise RdbError("stream: an entry is pending for no consumer")
+            raise RdbError("stream: a pending entry has no consumer")
         _drop_placeholder_consumer(partial.group)
         partial.step = _read_group
         return
     name = cursor.read_string()
     if name in partial.group.consumers:
-        raise RdbError("stream: two consumers of one name")
+        raise RdbError("stream: duplicate consumer name")
     seen_ms = _read_time(cursor)
     active_ms = _read_time(cursor) if partial.tag >= TAG_STREAM_7_2 else seen_ms
     partial.remaining = [partial.remaining[0], partial.remaining[1] - 1, cursor.read_length()]
@@ -189,7 +190,7 @@ def _read_consumer_pending_entry(partial: _PartialStream, cursor: RdbCursor) -> 
     entry_id = int.from_bytes(cursor.read_bytes(_ID_BYTES), "big")
     delivery = partial.pending.pop(entry_id, None)
     if delivery is None:
-        raise RdbError("stream: a consumer has an entry that its group has not, or that another has")
+        raise RdbError("stream: a consumer's entry is not pending in its group, or has another consumer")
     group = partial.group
     consumer = group.consumers[next(reversed(group.consumers))]
     if consumer.name or delivery[0]:
@@ -217,7 +218,7 @@ def _read_released_entries(partial: _PartialStream, cursor: RdbCursor) -> None:
     for entry_id in entry_ids:
         delivery = partial.pending.pop(entry_id, None)
         if delivery is None:
-            raise RdbError("stream: an entry was given back that is not pending")
+            raise RdbError("stream: a released entry is not pending")
         partial.group.nack(entry_id, delivery[1])
 
 

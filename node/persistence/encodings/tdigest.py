@@ -93,7 +93,7 @@ def _validate_digest(reader: PartReader, value: TDigest) -> TDigest:
     value.total = sum(value.weights) + sum(value.unmerged_weights)
     all_means = [*value.means, *value.unmerged]
     if list(value.means) != sorted(value.means) or value.total > WEIGHT_MAX:
-        raise RdbError("the centroids of a t-digest are out of order, or too heavy")
+        raise RdbError("the centroids of a t-digest are out of order, or their total weight is too large")
     if all_means and not (-math.inf < value.low <= min(all_means) and max(all_means) <= value.high < math.inf):
         raise RdbError("the centroids of a t-digest are outside its bounds")
     if not all_means and (value.low, value.high) != (math.inf, -math.inf):

@@ -51,7 +51,7 @@ def _from_parts(parts: list[ModulePart]) -> TopK:
     for _, _, _, count in heap_entries:
         item = reader.read_string()
         if item[-1:] != b"\0" or item[:-1] in top:
-            raise RdbError("an item of a top-k sketch is not as it should be")
+            raise RdbError("a top-k sketch has an unterminated or duplicate item")
         if count:
             top[item[:-1]] = count
     reader.expect_end()

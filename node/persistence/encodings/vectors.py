@@ -66,7 +66,7 @@ def _from_parts(parts: list[ModulePart]) -> VectorSet:
     form = reader.read_integer(0, (WIDTH_MAX << _KIND_BITS) + BITS)
     kind, width = form & (1 << _KIND_BITS) - 1, form >> _KIND_BITS or DEFAULT_WIDTH
     if kind > BITS:
-        raise RdbError(f"{kind} is no way to keep vectors")
+        raise RdbError(f"a vector set has an unknown quantization type: {kind}")
     flags = reader.read_integer(0, _ULLONG_MAX)
     value = VectorSet(kind, dimensions, width)
     if flags & _HAS_MATRIX:
@@ -75,7 +75,7 @@ def _from_parts(parts: list[ModulePart]) -> VectorSet:
     for _ in range(count):
         node, vector, node_links = _read_element(reader, value, bool(flags & _HAS_ATTRIBUTES))
         if node.name in value.by_name or node.id in value.by_id or not node.id:
-            raise RdbError("a name or an id is twice in a vector set")
+            raise RdbError("a vector set has a duplicate element name or ID")
         value.by_name[node.name] = value.by_id[node.id] = node
         value.graph.add_unlinked(node.id, vector, len(node_links))
         links[node.id] = node_links
@@ -84,10 +84,10 @@ def _from_parts(parts: list[ModulePart]) -> VectorSet:
         raise RdbError("an empty vector set")
     for node_id, node_links in links.items():
         if not all(links.keys() >= set(layer_links) for layer_links in node_links):
-            raise RdbError("a link in a vector set leads nowhere")
+            raise RdbError("a link in a vector set refers to a missing element")
         value.graph.set_links(node_id, node_links)
     if not value.graph.has_symmetric_links():
-        raise RdbError("a link in a vector set is not there once from both sides")
+        raise RdbError("a link in a vector set is duplicated or not mutual")
     value.last_id = max(value.by_id)
     return value
 
@@ -108,12 +108,12 @@ def _read_element(
         for _ in range((layers & _LAYERS_MAX) + 1):
             size, capacity = row[index], row[index + 1]
             if not size <= capacity <= _LINKS_MAX:
-                raise RdbError("a name in a vector set has too many links")
+                raise RdbError("an element of a vector set has too many links")
             links.append(row[index + 2 : index + 2 + size])
             index += 2 + size + farthest_fields
         length, max_magnitude = _NORM_AND_RANGE.unpack(row[index].to_bytes(8, "little"))
     except IndexError:
-        raise RdbError("a name in a vector set is not as long as it says") from None
+        raise RdbError("an element of a vector set is truncated") from None
     if kind == BYTES:
         vector += _NORM_AND_RANGE.pack(max_magnitude, 0)[:4]
     return VectorElement(node_id, name, length, attributes), vector, links

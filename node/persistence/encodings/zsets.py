@@ -56,7 +56,7 @@ def _read_text_score(cursor: RdbCursor) -> float:
         return float("-inf")
     score = None if size == _NAN else parse_double(cursor.read_bytes(size))
     if score is None:
-        raise RdbError("a sorted set has a score that is no number")
+        raise RdbError("a sorted set has a score that is not a number")
     return score
 
 
@@ -64,6 +64,7 @@ def _make_skiplist_loader(read_score: Callable[[RdbCursor], float]) -> ValueLoad
     """Return the loader for type 3 or 5: a count, then that many members, each followed by a score for `read_score`."""
 
     def load(cursor: RdbCursor) -> ZSet:
+        """Read one sorted set from `cursor`. See `ValueLoader`."""
         partial = cursor.partial_value
         if not isinstance(partial, _PartialZSet):
             partial = cursor.partial_value = _PartialZSet(cursor.read_length())
@@ -98,7 +99,7 @@ def _read_members(
         if member in scores:
             raise RdbError("a sorted set has the same member twice")
         if score != score:
-            raise RdbError("a sorted set has a score that is no number")
+            raise RdbError("a sorted set has a score that is not a number")
         scores[member] = score
         cursor.mark = cursor.pos
 
@@ -107,6 +108,7 @@ def _make_packed_loader(decode: Callable[[bytes], list[bytes]]) -> ValueLoader:
     """Return the loader for type 12 or 17: one string, which `decode` splits into alternating members and scores."""
 
     def load(cursor: RdbCursor) -> ZSet:
+        """Read one sorted set from `cursor`. See `ValueLoader`."""
         items = decode(cursor.read_string())
         if not items:
             raise EmptyValue("a sorted set without members")
@@ -116,7 +118,7 @@ def _make_packed_loader(decode: Callable[[bytes], list[bytes]]) -> ValueLoader:
         for member, text in zip(items[::2], items[1::2], strict=True):
             score = parse_double(text)
             if score is None:
-                raise RdbError("a sorted set has a score that is no number")
+                raise RdbError("a sorted set has a score that is not a number")
             scores[member] = score
         if len(scores) * 2 != len(items):
             raise RdbError("a sorted set has the same member twice")
