@@ -110,7 +110,7 @@ def test_aof_is_rewritten_automatically_when_it_has_grown(tmp_path: Path) -> Non
     tick(server)
     assert server.node.aof.current_rewrite is not None
     server.world.until(lambda: server.node.aof.current_rewrite is None)
-    assert server.node.aof.total_size < 500 and start(tmp_path).run("GET", "k") == b"299"
+    assert server.node.aof.size < 500 and start(tmp_path).run("GET", "k") == b"299"
 
 
 def test_appendonly_can_be_toggled_at_runtime(tmp_path: Path) -> None:
