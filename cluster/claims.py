@@ -1,12 +1,12 @@
-"""How claims to slots are settled: a primary tells which slots it owns, and the greater config epoch wins a slot.
+"""Resolve slot claims: each primary advertises the slots it owns, and the higher config epoch wins a slot.
 
-Redis's `clusterUpdateSlotsConfigWith` and what surrounds it. Only claims of primaries count: a primary's own message, or
-an UPDATE over a link that is proven (`gossip/proof.py`).
+This corresponds to Redis's `clusterUpdateSlotsConfigWith` and its callers. Only claims by primaries count, and only
+from a verified message (`gossip/verification.py`): the primary's own ping, or an UPDATE.
 
-A newcomer is a primary that owns no slot yet and is of another shard than the slot's owner. It can not take slots against
-the will of an owner that is well, whatever its epoch: it gets slots that nobody owns, that their owner has ceased to
-claim or is moving to it, and that a failed owner had. A node without slots has never won an election, so its epoch proves
-nothing.
+Unlike in Redis, a *newcomer* cannot take slots from a healthy owner, whatever its epoch. A newcomer is a primary that
+owns no slots yet and belongs to a different shard than the owner. It has never won an election, so its epoch proves
+nothing. It can only get slots that are unowned, that their owner has stopped claiming or is migrating to it, or whose
+owner has failed.
 """
 
 from __future__ import annotations
@@ -24,44 +24,53 @@ from hashslot.gossip.members import FAIL, BusLink, Member
 from hashslot.gossip.messages import SLOT_BITMAP_BYTES, BusHeader, Update
 
 SETSLOT_REPLICATION_TIMEOUT_MS = 2000
-"""How long a primary waits at most for its replicas to note a SETSLOT, unless the command says otherwise."""
+"""Default for how long a primary waits for its replicas to acknowledge a SETSLOT (the command's TIMEOUT option)."""
 
 
 def on_verified_ping(core: ClusterCore, sender: Member, header: BusHeader) -> None:
-    """Take in a member's ping: settle its claims, tell it of better ones, resolve a collision with this node's epoch."""
-    head = sender if sender.is_primary else sender.primary
-    if head is not None and _differs_from_slot_map(core, head, header):
+    """Process the slot claim in a verified ping from `sender`.
+
+    Applies the claim, sends UPDATEs for any part of it that is stale, and resolves a config epoch collision with this
+    node.
+    """
+    shard_primary = sender if sender.is_primary else sender.primary
+    if shard_primary is not None and _differs_from_slot_map(core, shard_primary, header):
         claimed = int.from_bytes(header.slots, "little")
         if sender.is_primary and epochs.is_plausible(core, header.config_epoch):
-            before = 0 if sender.verified_header is None else int.from_bytes(sender.verified_header.slots, "little")
+            previous_claim = 0 if sender.verified_header is None else int.from_bytes(sender.verified_header.slots, "little")
             if core.slotmap.recent_imports and sender is core.myself.primary:
-                core.slotmap.forget_imports(before & ~claimed)  # What it had taken it has given away.
-            apply_claim(core, sender, header.config_epoch, claimed, claimed & ~before)
+                core.slotmap.forget_imports(
+                    previous_claim & ~claimed
+                )  # Our primary has given these imported slots away again.
+            apply_claim(core, sender, header.config_epoch, claimed, claimed & ~previous_claim)
         _send_updates(core, sender, header.config_epoch, claimed, sender.link)
     if sender.is_primary and core.myself.is_primary and header.config_epoch == core.myself.config_epoch:
         epochs.resolve_collision(core, sender)
 
 
-def _differs_from_slot_map(core: ClusterCore, head: Member, header: BusHeader) -> bool:
-    """Whether a header tells anything about the slots of its sender's shard that this node does not believe already."""
+def _differs_from_slot_map(core: ClusterCore, shard_primary: Member, header: BusHeader) -> bool:
+    """Return whether the slots in `header` differ from what this node has recorded for `shard_primary`.
+
+    Also true if some of that primary's slots are marked unclaimed, since the header may claim them again.
+    """
     slotmap = core.slotmap
-    disowned = slotmap.unclaimed and slotmap.unclaimed & slotmap.bits(head.id)
-    return slotmap.bitmap(head.id) != header.slots or bool(disowned)
+    unclaimed = slotmap.unclaimed and slotmap.unclaimed & slotmap.bits(shard_primary.id)
+    return slotmap.bitmap(shard_primary.id) != header.slots or bool(unclaimed)
 
 
 def correct_unverified_claim(core: ClusterCore, sender: Member, header: BusHeader, link: BusLink) -> None:
-    """A message in a member's name came over an accepted link. If its claims are outdated, answer there with better ones.
+    """Answer a stale slot claim in an unverified ping by sending UPDATEs on the same inbound `link`.
 
-    If the member really made that link, it can believe the answer. It comes in front of the PONG, so the member knows
-    better before it takes the PONG for a sign that all is well.
+    If `sender` really opened that link, it treats the UPDATEs as verified. They are sent before the PONG, so the sender
+    learns that it has lost the slots before the PONG can renew its lease.
     """
-    head = sender if sender.is_primary else sender.primary
-    if head is not None and _differs_from_slot_map(core, head, header):
+    shard_primary = sender if sender.is_primary else sender.primary
+    if shard_primary is not None and _differs_from_slot_map(core, shard_primary, header):
         _send_updates(core, sender, header.config_epoch, int.from_bytes(header.slots, "little"), link)
 
 
 def on_update(core: ClusterCore, update: Update) -> None:
-    """A member tells that another owns slots with a greater epoch than this node knows of."""
+    """Apply a verified UPDATE message if it names a slot owner with a higher config epoch than this node has recorded."""
     member = core.members.get(update.node)
     if member is None or member.config_epoch >= update.config_epoch or not epochs.is_plausible(core, update.config_epoch):
         return
@@ -76,51 +85,54 @@ def on_update(core: ClusterCore, update: Update) -> None:
     apply_claim(core, member, update.config_epoch, int.from_bytes(update.slots, "little"))
 
 
-def apply_claim(core: ClusterCore, claimant: Member, epoch: int, claimed: int, begun: int = 0) -> None:
-    """Make a primary the owner of slots that it claims and has a right to, and do what follows if this node loses some.
+def apply_claim(core: ClusterCore, claimant: Member, epoch: int, claimed: int, newly_claimed: int = 0) -> None:
+    """Assign to `claimant` those claimed slots that it is entitled to, and react if this node or its primary loses any.
 
-    begun: slots that it claims in this message and did not claim in its message before.
+    Args:
+        epoch: The config epoch of the claim.
+        claimed: All slots that the claimant claims, as bits.
+        newly_claimed: Those that were not in its previous message.
     """
     slotmap, myself = core.slotmap, core.myself
-    own_head = core.shard_primary(myself)
+    own_primary = core.shard_primary(myself)
     held = slotmap.bits(claimant.id)
     slotmap.unclaimed = slotmap.unclaimed & ~(held & claimed) | (held & ~claimed)
     contested = claimed & ~held & ~_slots_importing_from_other_shards(core, claimant)
-    kept = contested & _slots_imported_from(core, claimant)
-    if kept:
-        _defend_imported_slots(core, claimant, epoch, kept)
-        contested &= ~kept
-    given = contested & begun & _slots_migrating_to(core, claimant)
-    won = given | _slots_won_by(core, claimant, epoch, contested & ~given)
+    defended = contested & _slots_imported_from(core, claimant)
+    if defended:
+        _defend_imported_slots(core, claimant, epoch, defended)
+        contested &= ~defended
+    migrated = contested & newly_claimed & _slots_migrating_to(core, claimant)
+    won = migrated | _slots_won_by(core, claimant, epoch, contested & ~migrated)
     _retarget_open_slots(core, claimant, won)
     lost = won & slotmap.bits(myself.id)
-    from_own_head = (won & slotmap.bits(own_head.id)).bit_count()
+    won_from_own_shard = (won & slotmap.bits(own_primary.id)).bit_count()
     slotmap.record_export(won & _slots_migrating_to(core, claimant), claimant.id)
     core.assign_slots(won, claimant)
     if core.myself.shard_id == claimant.shard_id:
         for slot in [slot for slot in slotmap.importing if won >> slot & 1]:
-            slotmap.close_slot(slot)  # The primary whose replica this node was has been given the slot after all.
+            slotmap.close_slot(slot)  # The import is over: this node's shard has received the slot.
     if lost and claimant.shard_id is not None and claimant.shard_id == myself.shard_id:
         _return_unconfirmed_imports(core)
-    may_follow = core.settings.allow_replica_migration or claimed.bit_count() == from_own_head
-    if from_own_head and not own_head.slot_count and may_follow:
+    may_follow = core.settings.allow_replica_migration or claimed.bit_count() == won_from_own_shard
+    if won_from_own_shard and not own_primary.slot_count and may_follow:
         _replicate_winner(core, claimant)
     elif myself.primary is not None and myself.primary.primary is not None and myself.primary.primary is not myself:
-        grand = myself.primary.primary
+        new_primary = myself.primary.primary
         core.outbox.log(
-            Level.NOTICE, f"I'm a sub-replica! Reconfiguring myself as a replica of grandmaster {grand.display_name}"
+            Level.NOTICE, f"I'm a sub-replica! Reconfiguring myself as a replica of grandmaster {new_primary.display_name}"
         )
-        roles.replicate(core, grand)
+        roles.replicate(core, new_primary)
     elif lost:
         core.outbox.put(SlotsLost(tuple(bits_to_slots(lost))))
 
 
 def _slots_importing_from_other_shards(core: ClusterCore, claimant: Member) -> int:
-    """Slots that this node is importing and that the claimant can not win by a claim, because SETSLOT decides about them.
+    """Return, as bits, the importing slots that `claimant` cannot win by a claim because SETSLOT decides their owner.
 
-    A successor of the node from which they come can win them, and so can the primary whose replica this node was. Where
-    they have no owner any more the order was a mistake, and anybody can. On a replica there are none: its open slots are
-    its primary's.
+    Not included are slots imported from the claimant's shard (it may be the source's successor), any slot if the
+    claimant is in this node's own shard, and slots that have no owner (the SETSLOT was a mistake). Always 0 on a
+    replica, whose open slots only mirror its primary's.
     """
     if core.myself.is_replica:
         return 0
@@ -134,40 +146,49 @@ def _slots_importing_from_other_shards(core: ClusterCore, claimant: Member) -> i
 
 
 def _slots_migrating_to(core: ClusterCore, claimant: Member) -> int:
-    """Slots that this node, or its primary, is moving to the claimant. The claimant gets them with its first message that
-    claims them, whatever its epoch: the source may have taken a greater epoch meanwhile."""
+    """Return, as bits, the slots that this node's shard is migrating to `claimant`.
+
+    The claimant wins these with the first message that claims them, whatever its epoch, because the source may have
+    bumped its own epoch in the meantime.
+    """
     slotmap = core.slotmap
     return slotmap.migrating_to(claimant.id) & slotmap.bits(core.shard_primary(core.myself).id)
 
 
-# Slots taken by SETSLOT NODE ------------------------------------------------------------------------------------------
+# Slots imported with SETSLOT NODE -------------------------------------------------------------------------------------
 
 
 def _slots_imported_from(core: ClusterCore, claimant: Member) -> int:
-    """Slots that this node, or its primary, was given by the claimant's shard, which may not know it yet."""
+    """Return, as bits, the slots that this shard recently imported from the shard of `claimant`, which may not know yet.
+
+    Slots that are migrating away again are excluded.
+    """
     bits = 0
-    for source, one in core.slotmap.recent_imports.items():
+    for source, recent in core.slotmap.recent_imports.items():
         if _is_source_or_successor(core, claimant, source):
-            bits |= one.bits
+            bits |= recent.bits
     return bits & ~slots_to_bits(core.slotmap.migrating) if bits else 0
 
 
 def _is_source_or_successor(core: ClusterCore, claimant: Member, source: NodeId) -> bool:
-    """Whether the claimant is the source of a slot, or of the source's shard and so perhaps its successor. This node's
-    own successor is neither, even if all of them are of one shard."""
+    """Return whether `claimant` is the node `source`, or is in the same shard and so may have replaced it.
+
+    This node's own successor never counts, even if all three nodes are in one shard.
+    """
     shard = claimant.shard_id
     if claimant.id == source or shard is None:
         return claimant.id == source
     return shard == core.members[source].shard_id and shard != core.myself.shard_id
 
 
-def _defend_imported_slots(core: ClusterCore, claimant: Member, epoch: int, kept: int) -> None:
-    """Keep slots that their former owner claims again, because its epoch has grown otherwise: take a greater one.
+def _defend_imported_slots(core: ClusterCore, claimant: Member, epoch: int, defended: int) -> None:
+    """Bump this primary's config epoch above `epoch`, in which the former owner claims the imported slots `defended`.
 
-    The keys of these slots are here, and writes to them have been acknowledged.
+    The former owner's epoch may have grown for an unrelated reason. It must not win the slots back: their keys are
+    here, and writes to them have been acknowledged.
     """
     if core.myself.is_primary and epoch > core.myself.config_epoch and core.can_bump_epoch:
-        slot = bits_to_slots(kept)[0]
+        slot = bits_to_slots(defended)[0]
         epochs.bump_config_epoch(
             core, f"{claimant.display_name} still claims slot {slot}, which has come here, in epoch {epoch}"
         )
@@ -175,11 +196,14 @@ def _defend_imported_slots(core: ClusterCore, claimant: Member, epoch: int, kept
 
 
 def expire_recent_imports(core: ClusterCore, now_ms: int) -> None:
-    """Every tick: forget from which node slots came by SETSLOT, once no successor of that node can be elected with them.
+    """Forget the source of slots imported with SETSLOT NODE once none of its replicas can be elected with them.
 
-    That is so when the source claims them no more, and a majority has known for a whole node timeout that they are here.
-    It also takes an epoch above the one in which the source gave them away: a replica of the source that has not heard of
-    that would claim them under the source's epoch, and voters compare nothing but epochs.
+    Called on every tick. That point is reached when the source has stopped claiming the slots and a majority has known
+    the new owner for a full node timeout.
+
+    This node also needs a config epoch above the one in which the source released the slots, and bumps its epoch here
+    if necessary. A replica of the source that missed the handover would claim the slots under the source's epoch, and
+    voters compare only epochs.
     """
     slotmap, timeout_ms, myself = core.slotmap, core.settings.node_timeout_ms, core.myself
     if slotmap.recent_imports and myself.primary is not None:
@@ -187,76 +211,78 @@ def expire_recent_imports(core: ClusterCore, now_ms: int) -> None:
     if not slotmap.recent_imports:
         return
     known_ms = lease.expiry_ms(core) - timeout_ms if lease.is_needed(core) else now_ms - timeout_ms
-    for node, one in list(slotmap.recent_imports.items()):
-        source = core.shard_primary(core.members[node])
-        heard = source.verified_header
+    for source_id, recent in list(slotmap.recent_imports.items()):
+        source = core.shard_primary(core.members[source_id])
+        header = source.verified_header
         if source is myself:
-            claimed = given_epoch = 0
-        elif heard is None:
+            claimed = source_epoch = 0
+        elif header is None:
             continue
         else:
-            claimed, given_epoch = int.from_bytes(heard.slots, "little"), heard.config_epoch
-        given = one.unreleased & ~claimed
-        if given and not core.can_bump_epoch:
+            claimed, source_epoch = int.from_bytes(header.slots, "little"), header.config_epoch
+        released = recent.unreleased & ~claimed
+        if released and not core.can_bump_epoch:
             continue
-        if given:
-            one.unreleased &= ~given
-            one.released |= given
-            one.released_ms = now_ms
-            if myself.is_primary and given_epoch >= myself.config_epoch:
-                slot = bits_to_slots(given)[0]
+        if released:
+            recent.unreleased &= ~released
+            recent.released |= released
+            recent.released_ms = now_ms
+            if myself.is_primary and source_epoch >= myself.config_epoch:
+                slot = bits_to_slots(released)[0]
                 epochs.bump_config_epoch(
-                    core, f"slot {slot} has come from {source.display_name}, which gave it in epoch {given_epoch}"
+                    core, f"slot {slot} has come from {source.display_name}, which gave it in epoch {source_epoch}"
                 )
                 core.gossip.broadcast_pong(now_ms)
-        elif one.released and not one.released & claimed and known_ms - one.released_ms > timeout_ms:
-            slotmap.forget_imports(one.released)
+        elif recent.released and not recent.released & claimed and known_ms - recent.released_ms > timeout_ms:
+            slotmap.forget_imports(recent.released)
             core.outbox.mark_changed(update_state=False, durable=False)
 
 
 def _return_unconfirmed_imports(core: ClusterCore) -> None:
-    """A replica has taken this primary's place. If nothing is left here but slots that have just come by SETSLOT, and that
-    their source still claims, they are the source's again: nobody else believes them to be here, nor does the successor.
+    """Return just-imported slots to their source after a replica has replaced this primary.
+
+    Applies only if every slot left on this node came by SETSLOT NODE and is still claimed by its source. No other node,
+    including the successor, believes that those slots are here.
     """
     slotmap, myself = core.slotmap, core.myself
-    came = {source: one.unreleased for source, one in slotmap.recent_imports.items()}
-    if slotmap.bits(myself.id) & ~reduce(or_, came.values(), 0):
+    unreleased = {source: recent.unreleased for source, recent in slotmap.recent_imports.items()}
+    if slotmap.bits(myself.id) & ~reduce(or_, unreleased.values(), 0):
         return
-    for source, bits in came.items():
+    for source, bits in unreleased.items():
         core.assign_slots(bits & slotmap.bits(myself.id), core.shard_primary(core.members[source]))
 
 
 def _drop_imports_unclaimed_by_primary(core: ClusterCore, primary: Member) -> None:
-    """On a replica: forget slots that it has noted as moved to its primary, when the primary turns out not to have them.
+    """On a replica, forget recorded imports of slots that `primary` turns out not to own.
 
-    A replica notes a SETSLOT before its primary carries it out. The primary may never do so: it dies first, or another
-    replica is too late. Or it gives the slot away again before this replica has heard it claim it, so that `hear` sees no
-    claim end. Then this replica alone would hold the slot for its primary's against the real owner, for ever.
+    A replica applies SETSLOT before its primary does, and the primary may never do so: it dies first, or another
+    replica acknowledges too late. The primary may also give the slot away again before this replica has seen it claim
+    the slot, so that `on_verified_ping` sees no claim end. This replica would then defend the slot against its real
+    owner forever.
 
-    So when the primary answers a ping that was sent after it would have carried out the SETSLOT, and does not claim the
-    slot, it is right. If it carries it out later all the same (SETSLOT with a long TIMEOUT), it says so under a new
-    epoch.
+    So the primary is believed if it answers a ping sent after it would have applied the SETSLOT, and does not claim the
+    slot. If it applies the SETSLOT later after all (with a long TIMEOUT), it announces that under a new epoch.
     """
-    heard, slotmap = primary.verified_header, core.slotmap
-    if heard is None or heard.primary is not None:
+    header, slotmap = primary.verified_header, core.slotmap
+    if header is None or header.primary is not None:
         return
-    claimed = int.from_bytes(heard.slots, "little")
-    for one in list(slotmap.recent_imports.values()):
-        disowned = one.bits & ~claimed
+    claimed = int.from_bytes(header.slots, "little")
+    for recent in list(slotmap.recent_imports.values()):
+        unclaimed = recent.bits & ~claimed
         if (
-            disowned
-            and primary.acked_ping_ms - one.imported_ms > SETSLOT_REPLICATION_TIMEOUT_MS + core.settings.node_timeout_ms
+            unclaimed
+            and primary.acked_ping_ms - recent.imported_ms > SETSLOT_REPLICATION_TIMEOUT_MS + core.settings.node_timeout_ms
         ):
             core.outbox.log(
                 Level.NOTICE,
-                f"{primary.display_name} does not claim slot {bits_to_slots(disowned)[0]}, which this replica had noted",
+                f"{primary.display_name} does not claim slot {bits_to_slots(unclaimed)[0]}, which this replica had noted",
             )
-            slotmap.forget_imports(disowned)
+            slotmap.forget_imports(unclaimed)
             core.outbox.mark_changed(update_state=False, durable=False)
 
 
 def _retarget_open_slots(core: ClusterCore, claimant: Member, won: int) -> None:
-    """When slots change hands within a shard, it has failed over: the successor is the other end of open slots now."""
+    """Point open slots at `claimant` if it has just `won` slots within its own shard, that is, after a failover there."""
     slotmap = core.slotmap
     if not won or not (slotmap.migrating or slotmap.importing):
         return
@@ -267,7 +293,7 @@ def _retarget_open_slots(core: ClusterCore, claimant: Member, won: int) -> None:
 
 
 def _replicate_winner(core: ClusterCore, winner: Member) -> None:
-    """This node's shard has no slot left: become a replica of the primary that won the last ones."""
+    """Become a replica of `winner`, the primary that has won the last slots of this node's shard."""
     core.outbox.log(
         Level.NOTICE, f"Configuration change detected. Reconfiguring myself as a replica of {winner.display_name}"
     )
@@ -275,7 +301,11 @@ def _replicate_winner(core: ClusterCore, winner: Member) -> None:
 
 
 def _slots_won_by(core: ClusterCore, claimant: Member, epoch: int, contested: int) -> int:
-    """Those of the contested slots that the claimant wins: nobody surely owns them, or their owner has to give way."""
+    """Return, as bits, the `contested` slots that `claimant` wins with a claim in `epoch`.
+
+    It wins slots that no node claims and slots whose owner has a lower config epoch, subject to the newcomer rule in
+    the module docstring.
+    """
     slotmap = core.slotmap
     won = contested
     for node in slotmap.owners():
@@ -289,22 +319,26 @@ def _slots_won_by(core: ClusterCore, claimant: Member, epoch: int, contested: in
             if owner is core.myself:
                 held &= ~(slotmap.migrating_to(claimant.id) | slotmap.granted_to(claimant.id))
             if held & won:
-                what = f"claim of {claimant.display_name}, which owns no slots, to slots of {owner.display_name} in epoch {epoch}"
-                verification.log_rejection(core.gossip, what, claimant.link, core.gossip.ticked_ms)
+                description = f"claim of {claimant.display_name}, which owns no slots, to slots of {owner.display_name} in epoch {epoch}"
+                verification.log_rejection(core.gossip, description, claimant.link, core.gossip.ticked_ms)
                 won &= ~held
     return won
 
 
 def _is_ownership_current(core: ClusterCore) -> bool:
-    """Whether this primary has been there all the time: else others may have failed it, and given its slots away."""
+    """Return whether this primary can trust its own slot ownership.
+
+    After a restart, a suspension or an expired lease it cannot: other nodes may have marked it failed and reassigned
+    its slots.
+    """
     return not (core.rejoining or core.lease.revalidating_since_ms or lease.has_expired(core, core.gossip.ticked_ms))
 
 
 def _is_newcomer_to(claimant: Member, owner: Member) -> bool:
-    """Whether the claimant owns no slots and can not be a successor of this owner, which is well.
+    """Return whether `claimant` owns no slots and cannot be the successor of `owner`, which has not failed.
 
-    A replica that was promoted may be a successor, whatever its last known shard: it may have moved to this one (replica
-    migration) without the owner's having heard of it.
+    A promoted replica always counts as a possible successor, whatever its last known shard: it may have moved to the
+    owner's shard (replica migration) without the owner's knowledge.
     """
     if claimant.slot_count or claimant.was_promoted or owner.flags & FAIL:
         return False
@@ -312,10 +346,10 @@ def _is_newcomer_to(claimant: Member, owner: Member) -> bool:
 
 
 def _send_updates(core: ClusterCore, sender: Member, epoch: int, claimed: int, link: BusLink | None) -> None:
-    """Send a member UPDATEs about all slots that it claims and that others own with a greater config epoch.
+    """Send `sender` an UPDATE on `link` for each node that owns some of the `claimed` slots in a higher config epoch.
 
-    Redis names one of those owners with each ping. Here all are named at once: a primary that was stopped past the end of
-    its lease pings twice before it serves again, and must not go on with slots that a second or third successor owns by
+    Redis names one such owner per ping. This names all of them at once: a primary that was suspended past the end of
+    its lease pings only twice before it serves again, and must not keep slots that a second or third new owner has by
     then.
     """
     if link is None:
@@ -324,12 +358,12 @@ def _send_updates(core: ClusterCore, sender: Member, epoch: int, claimed: int, l
     disputed = claimed & ~slotmap.bits(sender.id)
     for node in slotmap.owners():
         owner = core.members[node]
-        told = slotmap.claimed_bits(node)
-        if owner is not sender and owner.config_epoch > epoch and told & disputed:
+        owner_slots = slotmap.claimed_bits(node)
+        if owner is not sender and owner.config_epoch > epoch and owner_slots & disputed:
             core.outbox.log(
                 Level.VERBOSE,
                 f"Node {sender.id} has old slots configuration, sending an UPDATE message about {node}",
             )
-            # Only slots that the owner claims: the member would give up the others, and nobody would own them.
-            update = Update(core.build_header(), owner.config_epoch, node, told.to_bytes(SLOT_BITMAP_BYTES, "little"))
+            # Include only slots that the owner claims. The receiver would give up any others and leave them unowned.
+            update = Update(core.build_header(), owner.config_epoch, node, owner_slots.to_bytes(SLOT_BITMAP_BYTES, "little"))
             core.outbox.send(link.id, update)

@@ -1,7 +1,8 @@
-"""The state that the parts of a node's cluster machine share, and the few changes that keep it consistent.
+"""The state shared by all parts of a node's cluster state machine, and the operations that keep it consistent.
 
-`machine.py` is the machine; `claims.py`, `epochs.py`, `roles.py`, `health.py`, `lease.py`, `contact.py` and those that
-`failover.py` names hold its rules as functions of this state, and `operations.py` carries out what administrators order.
+`machine.py` is the state machine itself. Its rules are functions of this state in `claims.py`, `epochs.py`, `roles.py`,
+`health.py`, `lease.py`, `write_confirmation.py` and the modules listed in `failover_state.py`. `operations.py`
+implements the administrative CLUSTER subcommands.
 """
 
 from __future__ import annotations
@@ -22,21 +23,13 @@ _EXTENSIONS_FLAG = int(MessageFlag.EXTENSIONS)
 
 
 class ClusterCore:
-    """One node's cluster state.
-
-    current_epoch: the greatest epoch heard of. last_vote_epoch: the last in which this node has voted. offset: its
-    replication offset, bytes, of which messages tell `told_offset`; stream_end: what it is at this moment, kept by the
-    I/O. ok:
-    `cluster_state`. served: one byte a slot, 1 where this node serves the slot with nothing more to ask; changed in place.
-    readable: the same for a replica, 1 where it serves clients that have said READONLY.
-    started_ms: when this process began.
-    """
+    """One node's view of the cluster and its own role in it: the counterpart of Redis's `clusterState`."""
 
     gossip: Gossip
     myself: Member
     """This node."""
     members: dict[NodeId, Member]
-    """All known nodes by id, those in handshake by their made-up ones."""
+    """All known nodes by ID. Nodes in handshake are listed under a temporary random ID."""
 
     def __init__(self, settings: MachineSettings, random: RandomSource, now_ms: int) -> None:
         self.settings = settings
@@ -44,75 +37,91 @@ class ClusterCore:
         self.outbox: Outbox[Effect] = Outbox()
         self.slotmap = SlotMap()
         self.current_epoch = 0
+        """The highest epoch seen. Only CLUSTER RESET HARD lowers it."""
         self.last_vote_epoch = 0
+        """The last epoch in which this node voted. It is on disk before the vote is sent."""
         self.offset = 0
+        """The replication offset in bytes. Messages carry `advertised_offset` instead."""
         self.stream_end = 0
+        """The replication offset at this very moment. The caller keeps it up to date."""
         self.ok = False
+        """Whether `cluster_state` is ok."""
         self.served_slots = bytearray(SLOT_COUNT)
+        """One byte per slot: 1 if this node serves it without further checks. Updated in place, never replaced."""
         self.readable_slots = bytearray(SLOT_COUNT)
+        """Like `served_slots`, for a replica's READONLY clients."""
         self.started_ms = now_ms
+        """When this process started."""
         self.rejoining = False
-        """This node was a member before it was started: what it remembers may have been overtaken."""
+        """This node was a member before it restarted, so its saved configuration may be stale."""
         self.last_minority_ms: int | None = None
-        """When this node last saw itself without a majority."""
+        """When this node last found itself without a majority. None if never, or if no rejoin delay is needed."""
         self.replication_link: ReplicationLinkState = NO_LINK
+        """On a replica, the state of its replication connection."""
         self.loading = False
-        """The data is still being read from disk."""
+        """The dataset is still being loaded from disk."""
         self.offset_is_comparable = True
-        """Whether the offset says how much data there is."""
+        """Whether `offset` reflects how much data this node has."""
         self.has_foreign_data = False
-        """This replica has another shard's data, or none, until it has followed its primary."""
+        """This replica holds another shard's data, or none. Cleared once it has synced with its primary."""
         self.last_synced_shard: ShardId | None = None
-        """The shard in which this replica has followed its primary last, before its own start too, as far as real nodes name
-        theirs."""
+        """The shard that this replica last synced with, possibly before a restart.
+
+        None if unknown, as with Redis before 7.2.
+        """
         self.shared_history_end: int | None = None
-        """Up to which offset this replica's data is known to be its primary's stream; None: all of it."""
+        """The offset up to which this replica's data is known to match its primary's stream. None if all of it does."""
         self.election = Election()
         self.manual_failover = ManualFailover()
         self.recovery = RestartRecovery()
         self.lease = Lease(granted_ms=now_ms)
         self.confirmation = WriteConfirmation()
         self.rival_election_epoch = 0
-        """The greatest epoch in which another replica has asked for votes."""
+        """The highest epoch in which another replica has requested votes."""
         self.votes: dict[NodeId, Vote] = {}
-        """Failed primary -> the replica for which this node has voted last."""
+        """Failed primary -> this node's latest vote for one of its replicas."""
         self.inherited_votes: dict[NodeId, Vote] = {}
-        """On a replica: the same of the votes that its primary may have given."""
+        """On a replica: like `votes`, for the votes that its primary may have granted.
+
+        They bind this node if it is promoted.
+        """
         self.unowned_since_ms: dict[int, int] = {}
-        """Slots that were on the move and that nobody claims -> since when, unix ms."""
+        """Slot that was being migrated and that no node claims -> since when."""
         self.orphaned_since_ms: dict[NodeId, int] = {}
-        """Primaries with slots and no working replica -> since when, unix ms."""
+        """Primary with slots and no working replica -> since when."""
         self._served_cache_key: tuple[int, bool, bool, NodeId | None] | None = None
         self._header_cache_key: tuple[object, ...] = ()
         self._cached_header: BusHeader
-        """The last header, and what it was made from: most of the time the next one says the same."""
+        """The last header built, from `_header_cache_key`. Consecutive headers are usually identical."""
 
     def slot_owner(self, slot: int) -> Member | None:
-        """The member that owns the slot."""
+        """Return the member that owns `slot`, or None if it is unassigned."""
         node = self.slotmap.owner_of(slot)
         return None if node is None else self.members[node]
 
     @property
     def has_shard_data(self) -> bool:
-        """Whether this node has data of its shard: not a replica from elsewhere, or one that is just being given all.
+        """Whether this node holds its own shard's data.
 
-        Nor one whose primary has gone to another shard, and is a primary there by now.
+        False for a replica that comes from another shard or is in the middle of a full sync, and for one whose primary
+        has since moved to another shard and become a primary there.
         """
         if self.myself.is_primary:
             return True
-        shard, followed_in = self.shard_primary(self.myself).shard_id, self.last_synced_shard
+        shard, synced_shard = self.shard_primary(self.myself).shard_id, self.last_synced_shard
         return (
             self.offset_is_comparable
             and not self.has_foreign_data
-            and (shard is None or followed_in is None or shard == followed_in)
+            and (shard is None or synced_shard is None or shard == synced_shard)
         )
 
     @property
     def advertised_offset(self) -> int:
-        """The replication offset as others are told it, who compare it with those of this primary's other replicas.
+        """The replication offset sent to other nodes, which compare it with those of the shard's other replicas.
 
-        Redis's and Valkey's nodes do that too. So it counts only what is the primary's stream: nothing (0) on a node that
-        comes from another shard, as in Valkey, and what both have where a failover has parted two histories.
+        Redis and Valkey nodes compare it too, so it counts only data from the current primary's stream. It is 0 on a
+        node that comes from another shard, as in Valkey. If a failover has split the history, it is the part that both
+        sides share.
         """
         if self.myself.is_primary:
             return self.offset
@@ -122,81 +131,93 @@ class ClusterCore:
 
     @property
     def is_failing_over(self) -> bool:
-        """Whether this primary has agreed to be replaced by one of its replicas."""
+        """Whether this primary has agreed to a manual failover that is still in progress."""
         return self.manual_failover.replica is not None
 
     @property
     def can_bump_epoch(self) -> bool:
-        """Whether this node may take an epoch without asking anybody: not while another one is perhaps taking its place or
-        slots that it was given, or did so while this process was stopped."""
+        """Whether this node may take a new config epoch without an election.
+
+        It may not while another node could be taking over its role or slots that it has granted, or could have done so
+        while this process was suspended.
+        """
         return not self.is_failing_over and not self.lease.revalidating_since_ms and not self.slotmap.grants
 
     def shard_primary(self, member: Member) -> Member:
-        """The member itself, or the primary of a replica whose primary is known."""
+        """Return the primary of `member` if it is a replica whose primary is known, and otherwise `member` itself."""
         return member.primary if member.primary is not None and member.is_replica else member
 
     # Changes ------------------------------------------------------------------------------------------------------
 
     def assign_slots(self, bits: int, member: Member | None) -> None:
-        """Make a member the owner of these slots; None: nobody owns them. To be saved, and `cluster_state` computed anew."""
+        """Make `member` the owner of the slots in `bits`, or unassign them if it is None.
+
+        Also requests a save of nodes.conf and an update of `cluster_state`.
+        """
         if not bits:
             return
-        first = member is not None and not member.slot_count
-        known = member is not None and not bits & ~self.slotmap.bits(member.id)
+        is_first_slot = member is not None and not member.slot_count
+        is_unchanged = member is not None and not bits & ~self.slotmap.bits(member.id)
         for node in self.slotmap.assign(bits, None if member is None else member.id):
             self.members[node].slot_count = self.slotmap.count(node)
-        # A migrating slot that has left this node is migrating no more, and an importing one that has come is imported.
-        # A replica keeps the open slots of its primary.
-        comes = member is not None and member in (self.myself, self.shard_primary(self.myself))
-        moved = self.slotmap.importing if comes else self.slotmap.migrating
-        for slot in [slot for slot in moved if bits >> slot & 1]:
-            del moved[slot]
-        if self.slotmap.recent_imports and not comes:
+        # A slot stops migrating when it leaves this shard and stops importing when it arrives. A replica mirrors its
+        # primary's open slots.
+        is_own_shard = member is not None and member in (self.myself, self.shard_primary(self.myself))
+        open_slots = self.slotmap.importing if is_own_shard else self.slotmap.migrating
+        for slot in [slot for slot in open_slots if bits >> slot & 1]:
+            del open_slots[slot]
+        if self.slotmap.recent_imports and not is_own_shard:
             self.slotmap.forget_imports(bits)
-        if first and member is not None and any(one.is_primary and one.replicas for one in self.members.values()):
-            member.flags |= MIGRATE_TO  # A new primary in a cluster with replicas may be given one.
-        self.outbox.mark_changed(durable=not known)
+        if (
+            is_first_slot
+            and member is not None
+            and any(other.is_primary and other.replicas for other in self.members.values())
+        ):
+            member.flags |= MIGRATE_TO  # In a cluster with replicas, a new primary may receive one by replica migration.
+        self.outbox.mark_changed(durable=not is_unchanged)
 
     @property
     def shard_name(self) -> str:
-        """The name of the shard whose data this node has: it stays when the primary is another. Real nodes before 7.2 have
-        none: then the primary's id."""
-        head = self.shard_primary(self.myself)
-        return head.shard_id or head.id
+        """The name of this node's shard, which survives failovers.
+
+        This is the shard ID, or the primary's node ID if the primary is a Redis before 7.2, which has no shard IDs.
+        """
+        shard_primary = self.shard_primary(self.myself)
+        return shard_primary.shard_id or shard_primary.id
 
     def start_replicating(self, primary: Member) -> None:
-        """Tell the data's side to replicate this primary."""
+        """Emit the effect that makes the replication layer connect to `primary`."""
         self.outbox.put(RoleChanged(primary.id, primary.address))
 
     def end_manual_failover(self) -> None:
-        """The manual failover is over: a primary that has let no writes in lets them in again."""
+        """Clear the manual failover state, and resume writes if this primary had paused them."""
         if self.manual_failover.replica is not None:
             self.outbox.put(ResumeWrites())
             self.outbox.mark_changed(update_state=False, durable=False)
         self.manual_failover = ManualFailover()
 
     def refresh_slot_tables(self) -> None:
-        """Bring `served` and `readable` in line with role, state and slots."""
+        """Rebuild `served_slots` and `readable_slots` if the role, cluster state or slot map has changed."""
         myself = self.myself
         is_primary = myself.is_primary
-        head = myself if is_primary else myself.primary
-        key = (self.slotmap.version, self.ok, is_primary, None if head is None else head.id)
+        shard_primary = myself if is_primary else myself.primary
+        key = (self.slotmap.version, self.ok, is_primary, None if shard_primary is None else shard_primary.id)
         if key == self._served_cache_key:
             return
         self._served_cache_key = key
         self.served_slots[:] = self.readable_slots[:] = bytes(SLOT_COUNT)
-        if not self.ok or head is None:
+        if not self.ok or shard_primary is None:
             return
-        table = self.served_slots if head is myself else self.readable_slots
-        for first, last in self.slotmap.ranges_of(head.id):
+        table = self.served_slots if shard_primary is myself else self.readable_slots
+        for first, last in self.slotmap.ranges_of(shard_primary.id):
             table[first : last + 1] = b"\x01" * (last - first + 1)
         for slot in (*self.slotmap.migrating, *self.slotmap.importing):
             table[slot] = 0
 
-    # This node's own face -----------------------------------------------------------------------------------------
+    # What this node advertises ----------------------------------------------------------------------------------------
 
     def refresh_myself(self) -> None:
-        """Bring this node's own entry in line with the settings."""
+        """Update this node's own member entry from the settings."""
         settings, myself = self.settings, self.myself
         ip = settings.announce_ip or myself.address.ip
         myself.address = Address(
@@ -207,36 +228,37 @@ class ClusterCore:
         myself.client_address = settings.client_address
         myself.flags = myself.flags & ~NOFAILOVER | LIGHT_HEADER | (NOFAILOVER if settings.replica_no_failover else 0)
 
-    def build_header(self, more: MessageFlag = MessageFlag.NONE) -> BusHeader:
-        """The header of every message of this node. A replica sends its primary's slots and config epoch.
+    def build_header(self, extra_flags: MessageFlag = MessageFlag.NONE) -> BusHeader:
+        """Return the header for a message from this node, with `extra_flags` set for this message only.
 
-        more: flags of this message alone.
+        A replica sends its primary's slots and config epoch.
         """
         if self.manual_failover.paused:
-            more |= MessageFlag.PAUSED
+            extra_flags |= MessageFlag.PAUSED
         if self.recovery.waiting_since_ms is not None or (self.loading and self.myself.is_replica):
-            more |= MessageFlag.RECOVERING
+            extra_flags |= MessageFlag.RECOVERING
         myself, slotmap = self.myself, self.slotmap
-        head = self.shard_primary(myself)
+        shard_primary = self.shard_primary(myself)
         address, offset = myself.address, self.advertised_offset
         primary = None if myself.primary is None else myself.primary.id
-        slots = slotmap.bitmap(head.id)
-        if slotmap.recent_imports and head is not myself:
-            # Its primary may have told nobody yet. Voters would refuse a candidate for the sake of who had them before.
-            told = slotmap.bits(head.id) & ~slotmap.recent_import_bits()
-            slots = told.to_bytes(SLOT_BITMAP_BYTES, "little")
+        slots = slotmap.bitmap(shard_primary.id)
+        if slotmap.recent_imports and shard_primary is not myself:
+            # Leave out recent imports, which the primary may not have announced yet. Voters that still know the
+            # previous owner would deny this replica their vote.
+            bits = slotmap.bits(shard_primary.id) & ~slotmap.recent_import_bits()
+            slots = bits.to_bytes(SLOT_BITMAP_BYTES, "little")
         state = (
             myself.id,
             address,
             myself.flags,
             self.current_epoch,
-            head.config_epoch,
+            shard_primary.config_epoch,
             offset,
             slots,
             primary,
             self.settings.announce_ip,
             self.ok,
-            int(more),
+            int(extra_flags),
         )
         if state != self._header_cache_key:
             self._header_cache_key = state
@@ -246,13 +268,13 @@ class ClusterCore:
                 bus_port=address.bus_port,
                 flags=node_flags(myself.flags),
                 current_epoch=self.current_epoch,
-                config_epoch=head.config_epoch,
+                config_epoch=shard_primary.config_epoch,
                 offset=offset,
                 slots=slots,
                 primary=primary,
                 ip=self.settings.announce_ip,
                 secondary_port=address.secondary_port,
                 cluster_ok=self.ok,
-                message_flags=message_flags(_EXTENSIONS_FLAG | int(more)),
+                message_flags=message_flags(_EXTENSIONS_FLAG | int(extra_flags)),
             )
         return self._cached_header

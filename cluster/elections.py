@@ -1,19 +1,20 @@
-"""How a replica takes over from a failed primary: when it may, when it asks for votes, what it does when it has won.
+"""The replica's side of a failover: when it may run, when it requests votes, and what it does after winning.
 
-Redis's election (`clusterHandleSlaveFailover`), with its messages and its safety, and faster where that costs nothing:
+This is Redis's election (`clusterHandleSlaveFailover`), with the same messages and safety, but faster where that is
+free:
 
-- Redis waits 500 to 1000 ms so that the news of the failure is everywhere before votes are asked for, and 1000 ms more
-  for each replica that has more data. Here the FAIL goes over each link right in front of the request, so there is no
-  news to wait for; and a replica that has heard from all its live siblings since the failure, and is ahead of them (of
-  equals: has the smallest id), knows its rank and asks at once. Everybody else waits as in Redis.
-- Primaries that fail together have replicas that would ask in one epoch and split the votes: they take turns, in the
-  order of their primaries' ids.
-- Who has not answered within a second is asked again, in the same epoch: on a busy machine votes take their time. A new
-  epoch is taken when others compete for this one, or when its votes are too old to count. Redis lets four node timeouts
-  pass.
+- Redis waits 500 to 1000 ms so that news of the failure spreads before votes are requested, plus 1000 ms for each
+  replica with more data. Here a FAIL message is sent on each link directly before the request, so there is no news to
+  wait for. A replica requests votes at once if it has heard from all its live siblings since the failure and is ahead
+  of them (on a tie, has the lowest ID). Other replicas wait as in Redis.
+- When several primaries fail together, their replicas would request votes in the same epoch and split them. So they
+  take turns, in the order of their primaries' IDs.
+- Voters that have not answered within a second are asked again in the same epoch, because votes can be slow on a busy
+  machine. A new epoch is used only if another node competes for this one or its votes have expired. Redis waits four
+  node timeouts before it retries.
 
-Offsets say who has more data only among those who have followed the same primary's stream. A replica that comes from
-another shard tells 0 until it has this one's data (`Core.told_offset`), and does not take part before.
+Offsets are comparable only between replicas of the same replication stream. A replica that comes from another shard
+advertises offset 0 (`ClusterCore.advertised_offset`) and does not run until it has this shard's data.
 """
 
 from __future__ import annotations
@@ -30,59 +31,66 @@ DELAY_MS = 500
 JITTER_MS = 500
 RANK_DELAY_MS = 1000
 SHARD_STAGGER_MS = 250
-"""Between the replicas of primaries that have failed together."""
+"""Delay between the elections of shards whose primaries failed together."""
 QUICK_ATTEMPTS = 4
-"""So many epochs are taken one after the other before a rest."""
+"""How many elections are started in quick succession before a longer pause."""
 _ATTEMPT_TIMEOUTS = 2
 _MIN_ATTEMPT_MS = 2000
 _LOG_REPEAT_MS = 10_000
 
 
 def attempt_timeout_ms(timeout_ms: int) -> int:
-    """How long an attempt lasts, in Redis and here when it is not repeated quickly."""
+    """Return how long one election attempt lasts in Redis, given the node timeout `timeout_ms`."""
     return max(_ATTEMPT_TIMEOUTS * timeout_ms, _MIN_ATTEMPT_MS)
 
 
 def advance_election(core: ClusterCore, now_ms: int) -> None:
-    """A replica's next step towards taking over from its primary, if there is a reason and it is time."""
+    """Take this replica's next step in an election, if one is called for. Called after every event.
+
+    An election is called for if the primary has failed, if a manual failover may start, or if the primary has restarted
+    with less data.
+    """
     election, myself, manual = core.election, core.myself, core.manual_failover
     primary = myself.primary
     if primary is None or not myself.is_replica or not primary.slot_count:
         reset_election(core)
         return
-    asked = manual.can_start
-    if not (primary.is_failed or asked or core.recovery.failover_requested_ms is not None):
+    is_manual = manual.can_start
+    if not (primary.is_failed or is_manual or core.recovery.failover_requested_ms is not None):
         reset_election(core)
         return
     if election.primary != primary.id:
         core.election = election = Election(primary.id)
-    if core.settings.replica_no_failover and not asked:
+    if core.settings.replica_no_failover and not is_manual:
         return
-    wanted = asked or (core.recovery.loaded_from_file and core.recovery.failover_requested_ms is not None)
-    if not wanted and not has_recent_data(core, now_ms):
+    skip_age_check = is_manual or (core.recovery.loaded_from_file and core.recovery.failover_requested_ms is not None)
+    if not skip_age_check and not has_recent_data(core, now_ms):
         _log_obstacle(core, FailoverObstacle.DATA_AGE if _has_synced_with_shard(core) else FailoverObstacle.NO_DATA, now_ms)
         return
     if election.due_ms is None:
-        _schedule_election(core, primary, asked, now_ms)
+        _schedule_election(core, primary, is_manual, now_ms)
     if election.epoch:
         _check_vote_timeouts(core, now_ms)
     else:
-        _request_votes_when_due(core, primary, asked, now_ms)
+        _request_votes_when_due(core, primary, is_manual, now_ms)
 
 
 def reset_election(core: ClusterCore) -> None:
-    """The replica has no reason for an election any longer."""
+    """Discard the state of any election in progress."""
     if core.election.primary is not None:
         core.election = Election()
 
 
 def _has_synced_with_shard(core: ClusterCore) -> bool:
-    """Whether this replica has followed its shard's stream: one that has just come from elsewhere has followed another."""
+    """Return whether this replica has received its current shard's replication stream, and not just another shard's."""
     return core.replication_link.last_io_ms is not None and core.has_shard_data
 
 
 def has_recent_data(core: ClusterCore, now_ms: int) -> bool:
-    """Whether this replica has the shard's data, and that is young enough (cluster-replica-validity-factor; 0: always)."""
+    """Return whether this replica has its shard's data and that data is recent enough for a failover.
+
+    The age limit comes from `cluster-replica-validity-factor`; 0 means no limit.
+    """
     settings = core.settings
     if not _has_synced_with_shard(core):
         return False
@@ -96,35 +104,35 @@ def has_recent_data(core: ClusterCore, now_ms: int) -> bool:
     return age_ms <= settings.repl_ping_replica_period_s * 1000 + longest_ms
 
 
-# Waiting for the turn -------------------------------------------------------------------------------------------------
+# Scheduling -----------------------------------------------------------------------------------------------------------
 
 
 def _eligible_siblings(core: ClusterCore, primary: Member) -> list[Member]:
-    """The primary's other replicas that may take over."""
-    out = NOFAILOVER | FAIL | HANDSHAKE
-    return [one for one in primary.replicas if one is not core.myself and not one.flags & out]
+    """Return the other replicas of `primary` that could be elected."""
+    excluded = NOFAILOVER | FAIL | HANDSHAKE
+    return [replica for replica in primary.replicas if replica is not core.myself and not replica.flags & excluded]
 
 
 def _replica_rank(core: ClusterCore, primary: Member) -> int:
-    """How many replicas have more of the primary's data."""
-    return sum(one.offset > core.advertised_offset for one in _eligible_siblings(core, primary))
+    """Return this replica's rank: the number of eligible siblings with a higher replication offset."""
+    return sum(sibling.offset > core.advertised_offset for sibling in _eligible_siblings(core, primary))
 
 
 def _failed_shard_rank(core: ClusterCore, primary: Member) -> int:
-    """How many other primaries with slots have failed whose replicas ask for votes before those of this one."""
+    """Return the number of failed voters with a lower ID than `primary`. Their replicas request votes first."""
     owners = [core.members[node] for node in core.slotmap.owners()]
-    return sum(one.is_failed and one.id < primary.id for one in owners)
+    return sum(owner.is_failed and owner.id < primary.id for owner in owners)
 
 
-def _schedule_election(core: ClusterCore, primary: Member, asked: bool, now_ms: int) -> None:
-    """Decide when this replica asks for votes, and exchange offsets with the other replicas meanwhile."""
+def _schedule_election(core: ClusterCore, primary: Member, is_manual: bool, now_ms: int) -> None:
+    """Decide when this replica will request votes, and exchange offsets with its siblings in the meantime."""
     election = core.election
     election.planned_ms = now_ms
     election.epoch = 0
     election.voters.clear()
-    election.rank = 0 if asked else _replica_rank(core, primary)
+    election.rank = 0 if is_manual else _replica_rank(core, primary)
     delay_ms = 0
-    if not asked:
+    if not is_manual:
         delay_ms = DELAY_MS + int(core.random.random() * JITTER_MS) + election.rank * RANK_DELAY_MS
         delay_ms += _failed_shard_rank(core, primary) * SHARD_STAGGER_MS
     if _is_known_best_candidate(core, primary, now_ms):
@@ -136,33 +144,43 @@ def _schedule_election(core: ClusterCore, primary: Member, asked: bool, now_ms: 
     )
     for sibling in _eligible_siblings(core, primary):
         if sibling.link is not None and sibling.link.opened:
-            # PING where none is on its way: the answer tells the sibling's offset, as this tells it ours.
+            # Either message carries our offset. A PING, if none is pending, also fetches the sibling's.
             kind = MessageType.PONG if sibling.ping_sent_ms else MessageType.PING
             core.gossip.send_ping(sibling.link, kind, now_ms)
 
 
 def _is_known_best_candidate(core: ClusterCore, primary: Member, now_ms: int) -> bool:
-    """Whether no other replica has, or may have, more data: then this one has no reason to wait."""
+    """Return whether this replica may skip the election delay.
+
+    It may if every reachable sibling has reported since the election was scheduled and ranks below it, and the shards
+    ahead of this one have had their turn.
+    """
     election, myself = core.election, core.myself
-    for one in _eligible_siblings(core, primary):
-        if one.flags & PFAIL:
+    for sibling in _eligible_siblings(core, primary):
+        if sibling.flags & PFAIL:
             continue
-        if one.offset_updated_ms < election.planned_ms or (-one.offset, one.id) < (-core.advertised_offset, myself.id):
+        if sibling.offset_updated_ms < election.planned_ms or (-sibling.offset, sibling.id) < (
+            -core.advertised_offset,
+            myself.id,
+        ):
             return False
     return now_ms - election.planned_ms >= _failed_shard_rank(core, primary) * SHARD_STAGGER_MS
 
 
-def _request_votes_when_due(core: ClusterCore, primary: Member, asked: bool, now_ms: int) -> None:
+def _request_votes_when_due(core: ClusterCore, primary: Member, is_manual: bool, now_ms: int) -> None:
+    """Request votes if the election delay is over or can be skipped. Lengthen the delay if this replica's rank has
+    worsened.
+    """
     election = core.election
     assert election.due_ms is not None
-    if not asked:
+    if not is_manual:
         rank = _replica_rank(core, primary)
         if rank > election.rank:
             added_ms = (rank - election.rank) * RANK_DELAY_MS
             election.due_ms += added_ms
             election.rank = rank
             core.outbox.log(Level.NOTICE, f"Replica rank updated to #{rank}, added {added_ms} milliseconds of delay.")
-    goes_first = asked or _is_known_best_candidate(core, primary, now_ms)
+    goes_first = is_manual or _is_known_best_candidate(core, primary, now_ms)
     if not goes_first and core.gossip.caught_up_ms < election.due_ms:
         _log_obstacle(core, FailoverObstacle.WAITING_DELAY, now_ms)
         return
@@ -170,18 +188,19 @@ def _request_votes_when_due(core: ClusterCore, primary: Member, asked: bool, now
 
 
 def _request_votes(core: ClusterCore, primary: Member, now_ms: int) -> None:
-    """Ask all primaries for votes, in a new epoch."""
+    """Start an election in a new epoch and send the vote request to all members."""
     election = core.election
     core.current_epoch = election.epoch = epochs.next_election_epoch(core)
     election.due_ms = now_ms
     election.voters.clear()
     election.expired = False
-    election.is_manual = core.manual_failover.can_start  # Not when the primary was asked to agree, and then died.
+    election.is_manual = core.manual_failover.can_start  # False if the primary died before it had agreed.
     election.attempts += 1
     if election.attempts <= QUICK_ATTEMPTS:
         election.retry_ms = _next_retry_ms(core, now_ms)
     else:
-        # Real voters refuse a second vote for two timeouts. After that long a rest all of them are free to vote again.
+        # Redis and Valkey voters refuse a second vote for two node timeouts. After this pause, all of them can vote
+        # again.
         election.attempts = 0
         election.retry_ms = now_ms + 2 * attempt_timeout_ms(core.settings.node_timeout_ms)
     core.outbox.mark_changed(update_state=False)
@@ -192,10 +211,12 @@ def _request_votes(core: ClusterCore, primary: Member, now_ms: int) -> None:
 
 
 def _next_retry_ms(core: ClusterCore, now_ms: int) -> int:
+    """Return a randomized time 500 to 1000 ms from now."""
     return now_ms + DELAY_MS + int(core.random.random() * JITTER_MS)
 
 
 def _build_vote_request(core: ClusterCore) -> FailoverAuthRequest:
+    """Return the FAILOVER_AUTH_REQUEST for the current election, forced if the primary need not have failed."""
     flags = MessageFlag.NONE
     if core.election.is_manual:
         flags = MessageFlag.FORCE_VOTE
@@ -205,9 +226,10 @@ def _build_vote_request(core: ClusterCore) -> FailoverAuthRequest:
 
 
 def _broadcast_on_inbound_links(core: ClusterCore, message: Fail | FailoverAuthRequest) -> None:
-    """Send this to each member over the link that it has made, where it knows who speaks and need not ask; else over ours.
+    """Send `message` to every member, on the link that the member opened if there is one, and otherwise on ours.
 
-    That link could be another's who uses the member's name: so who does not answer is asked again over ours.
+    On its own link the member can trust the message without a verification round trip. That link could belong to an
+    impostor, so retries go over our outbound links.
     """
     for member in core.members.values():
         link = member.inbound_link or member.link
@@ -219,12 +241,16 @@ def _broadcast_on_inbound_links(core: ClusterCore, message: Fail | FailoverAuthR
 
 
 def _check_vote_timeouts(core: ClusterCore, now_ms: int) -> None:
+    """While waiting for votes, repeat the request when a retry is due, or abandon the epoch if it has expired or is
+    contested.
+    """
     election = core.election
     assert election.due_ms is not None
     late = now_ms - election.due_ms > voting.vote_validity_ms(core, election.is_manual)
     if core.gossip.caught_up_ms >= election.retry_ms:
         if not late and (election.is_manual or not _has_rivals(core)) and election.epoch == core.current_epoch:
-            # A real voter gives no second vote for two timeouts, and its first may be on its way still.
+            # Keep the epoch. A Redis or Valkey voter grants no second vote for two node timeouts, and its first may
+            # still be in flight.
             election.retry_ms = _next_retry_ms(core, now_ms)
             core.gossip.broadcast(_build_vote_request(core))
         else:
@@ -238,13 +264,16 @@ def _check_vote_timeouts(core: ClusterCore, now_ms: int) -> None:
 
 
 def _has_rivals(core: ClusterCore) -> bool:
-    """Whether somebody else has asked for votes in this election's epoch, or taken it: then voters may have none left."""
+    """Return whether another node has requested votes in this election's epoch or taken it, so that votes may be used up."""
     epoch = core.election.epoch
-    return core.rival_election_epoch >= epoch or any(one.config_epoch >= epoch for one in core.members.values())
+    return core.rival_election_epoch >= epoch or any(member.config_epoch >= epoch for member in core.members.values())
 
 
 def on_vote(core: ClusterCore, voter: Member, header: BusHeader, now_ms: int) -> None:
-    """FAILOVER_AUTH_ACK: a primary votes for this replica. It counts once, and only in the epoch of the request."""
+    """Count a FAILOVER_AUTH_ACK from `voter`, and promote this replica once it has a majority.
+
+    Each voter counts once, and only for the epoch of the request.
+    """
     election, primary = core.election, core.myself.primary
     if not election.epoch or header.current_epoch != election.epoch or not voter.is_voter:
         return
@@ -257,18 +286,20 @@ def on_vote(core: ClusterCore, voter: Member, header: BusHeader, now_ms: int) ->
     if core.myself.config_epoch < election.epoch:
         core.myself.config_epoch = election.epoch
         core.outbox.log(Level.NOTICE, f"configEpoch set to {election.epoch} after successful failover")
-    core.rejoining = False  # A majority has just agreed with this node: there is nothing to wait for.
+    core.rejoining = False  # A majority has just accepted this node, so no rejoin delay is needed.
     core.last_minority_ms = None
-    # No other replica can be elected from the request on, so the lease begins there: the votes may be read late.
+    # The lease starts at the request, from which no other replica can be elected. The votes may have been read much
+    # later.
     core.lease.granted_ms = max(core.lease.granted_ms, election.due_ms or 0)
     core.lease.needed = True
     promote(core, primary, now_ms)
 
 
 def _are_votes_in_time(core: ClusterCore, now_ms: int) -> bool:
-    """Whether votes come in time. A replica that was stopped (SIGSTOP) sees them before its next tick.
+    """Return whether votes for the current election are still valid.
 
-    Another replica may have been elected meanwhile, and a primary that paused for a manual failover lets writes in again.
+    A replica that was suspended (SIGSTOP) reads votes before its next tick can expire them. By then another replica may
+    have been elected, or a primary that paused for a manual failover may have resumed writes.
     """
     election, manual = core.election, core.manual_failover
     if election.expired or now_ms < election.planned_ms:
@@ -279,15 +310,18 @@ def _are_votes_in_time(core: ClusterCore, now_ms: int) -> bool:
 
 
 def promote(core: ClusterCore, primary: Member, now_ms: int) -> None:
-    """Become the primary of these slots, and tell all nodes. The new config epoch is set already."""
+    """Make this replica a primary, take over the slots of `primary`, and announce that to all nodes.
+
+    The caller must have set the new config epoch.
+    """
     bits = core.slotmap.bits(primary.id)
-    contests = core.recovery.failover_requested_ms is not None and not core.election.is_manual
+    replaces_restarted_primary = core.recovery.failover_requested_ms is not None and not core.election.is_manual
     roles.become_primary(core, new_shard=False)
     core.assign_slots(bits, core.myself)
     for member in core.members.values():
-        member.last_pong_sent_ms = now_ms  # Its predecessor in this vote may just have answered it.
+        member.last_pong_sent_ms = now_ms  # The former primary may have just renewed this member's lease.
     voting.inherit_votes(core, now_ms)
-    if contests:
+    if replaces_restarted_primary:
         restarts.on_election_won(core, primary, now_ms)
     core.election = Election()
     core.end_manual_failover()
@@ -296,7 +330,7 @@ def promote(core: ClusterCore, primary: Member, now_ms: int) -> None:
 
 
 def _log_obstacle(core: ClusterCore, obstacle: FailoverObstacle, now_ms: int) -> None:
-    """Log why this replica has not taken over, when the reason is new, and again now and then."""
+    """Log why this replica cannot fail over yet, if the reason has changed or was last logged ten seconds ago."""
     election = core.election
     if obstacle is election.obstacle and now_ms - election.obstacle_logged_ms < _LOG_REPEAT_MS:
         return

@@ -1,6 +1,6 @@
-"""All events and effects of a node's cluster machine: the bus's own and those that reach the data.
+"""The events and effects of a node's cluster state machine: those of the bus, plus the effects on data and replication.
 
-Effects are an ordered list. Persist stands before every message that rests on what it saves.
+Effects are returned as an ordered list. `Persist` comes before every message that depends on the state it saves.
 """
 
 from __future__ import annotations
@@ -29,35 +29,35 @@ Event = GossipEvent
 
 
 class RoleChanged(Struct, frozen=True):
-    """This node replicates from another node from now on, or from none.
+    """This node starts replicating another node, or stops replicating.
 
-    primary None: it is a primary; keep the data. Otherwise follow `address` (ip "" while unknown: do nothing yet, another
-    RoleChanged comes when it is known). Comes again when the same primary has another address, and on the first tick of a
-    node that starts as a replica.
+    Also emitted when the primary's address changes, and on the first tick of a node that starts as a replica.
     """
 
     primary: NodeId | None
+    """The node to replicate. None if this node has become a primary; it keeps its data."""
     address: Address | None = None
+    """The primary's address. If its IP is "", wait: another `RoleChanged` follows when the IP is known."""
 
 
 class SlotsLost(Struct, frozen=True):
-    """Another node owns these slots now: their keys must go. Shard-channel subscribers of them too."""
+    """Another node owns these slots: delete their keys and drop their shard-channel subscribers."""
 
     slots: tuple[int, ...]
 
 
 class DataDropped(Struct, frozen=True):
-    """CLUSTER RESET on a replica: all keys must go."""
+    """CLUSTER RESET was run on a replica: delete all keys."""
 
 
 class StateChanged(Struct, frozen=True):
-    """`cluster_state` turned ok or fail."""
+    """`cluster_state` changed to ok or fail."""
 
     ok: bool
 
 
 class DeliverPublish(Struct, frozen=True):
-    """A pub/sub message from a peer, for this node's subscribers. sharded: SPUBLISH."""
+    """Deliver a pub/sub message from another node to local subscribers. `sharded` is true for SPUBLISH."""
 
     channel: bytes
     message: bytes
@@ -65,18 +65,20 @@ class DeliverPublish(Struct, frozen=True):
 
 
 class PauseWrites(Struct, frozen=True):
-    """A manual failover: let no write in until then (unix ms), and call `Cluster.writes_paused` with the offset."""
+    """Pause writes until `until_ms` for a manual failover, then call `ClusterMachine.on_writes_paused` with the offset."""
 
     until_ms: int
 
 
 class ResumeWrites(Struct, frozen=True):
-    """The manual failover is over, won or not: let writes in again."""
+    """Resume writes: the manual failover has ended, successfully or not."""
 
 
 class RequestReplicaAcks(Struct, frozen=True):
-    """Ask all replicas how much of the stream they have (REPLCONF GETACK), then call `Cluster.replicas_asked`; tell
-    `Cluster.acknowledged` what they say."""
+    """Send REPLCONF GETACK to all replicas, then call `ClusterMachine.on_getack_sent`.
+
+    Report each answer with `ClusterMachine.on_replica_ack`.
+    """
 
 
 Effect = (
@@ -93,7 +95,7 @@ Effect = (
 
 
 class ClusterError(Exception):
-    """A CLUSTER command can not be done. The text is Redis's error reply, with its code in front."""
+    """A CLUSTER command was refused. The message is Redis's error reply, including the error prefix."""
 
 
 __all__ = [

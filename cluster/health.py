@@ -1,9 +1,8 @@
-"""`cluster_state`: whether this node considers the cluster usable.
+"""Compute `cluster_state`: whether this node considers the cluster usable.
 
-It is not usable while slots have no working owner (if full coverage is required), nor while this node sees no majority of
-the primaries that own slots; a primary must have been answered by that majority within the node timeout (`lease.py`). A
-primary that comes back from a restart or from a minority waits before it takes writes again: it may have been replaced
-meanwhile, and the other nodes need time to say so.
+The state is fail while a slot has no working owner (if full coverage is required) or this node cannot reach a majority
+of the voters. A primary also needs a valid lease (`lease.py`). After a restart or a partition, a primary waits before
+it accepts writes again: it may have been replaced, and the other nodes need time to inform it.
 """
 
 from __future__ import annotations
@@ -21,21 +20,21 @@ BOOT_DELAY_MS = 2000
 
 
 def rejoin_delay_ms(timeout_ms: int) -> int:
-    """How long a primary that was without a majority waits before it serves again."""
+    """Return how long a primary waits before serving after it regains a majority, given the node timeout `timeout_ms`."""
     return min(max(timeout_ms, REJOIN_DELAY_MIN_MS), REJOIN_DELAY_MAX_MS)
 
 
 def _is_in_boot_delay(core: ClusterCore, now_ms: int) -> bool:
-    """Whether this primary still waits after its start: two seconds, as in Redis.
+    """Return whether this restarted primary must still wait before serving. Clears `core.rejoining` once it need not.
 
-    A primary that has never known another node need not wait. Nor need one without replicas, as soon as all members have
-    answered: no node is left that could have replaced it. With replicas it waits, because one of them may be about to
-    take over even while it answers.
+    The delay is two seconds, as in Redis. A primary that has never known another node skips it. So does one without
+    replicas once all members have answered, since no node is left that could have replaced it. A primary with replicas
+    always waits, because a replica may be about to take over even while it answers.
     """
     if not core.rejoining:
         return False
     if now_ms - core.started_ms < BOOT_DELAY_MS:
-        others = [one for one in core.gossip.members if not one.flags & (MYSELF | HANDSHAKE | NOADDR)]
+        others = [other for other in core.gossip.members if not other.flags & (MYSELF | HANDSHAKE | NOADDR)]
         if core.myself.replicas or not all(member.has_answered for member in others):
             return True
     core.rejoining = False
@@ -43,7 +42,7 @@ def _is_in_boot_delay(core: ClusterCore, now_ms: int) -> bool:
 
 
 def update_cluster_state(core: ClusterCore, now_ms: int) -> None:
-    """Compute `cluster_state` anew, and report a change."""
+    """Recompute `cluster_state`, and emit `StateChanged` if it has changed."""
     is_primary = core.myself.is_primary
     if is_primary and not core.ok and (restarts.should_wait_for_replica(core, now_ms) or _is_in_boot_delay(core, now_ms)):
         return

@@ -1,21 +1,27 @@
-"""Until when a primary may acknowledge writes: a lease that a majority of the primaries renews by answering its pings.
+"""The primary's lease: the period in which it may serve clients, renewed whenever a majority answers its pings.
 
-A primary that is cut off from the majority is replaced no earlier than one node timeout after it sent the last ping that
-a majority answered. So that is when it stops. Redis's primary stops when its own suspicions add up, up to another timeout
-later, and meanwhile acknowledges writes that nobody will ever see again.
+A partitioned primary cannot be replaced until one node timeout after it sent the last ping that a majority answered, so
+that is when it stops serving. A Redis primary stops only once it has itself flagged enough nodes as failing, up to
+another node timeout later. In the meantime it acknowledges writes that will be lost.
 
-A *proof* is the time at which this primary *sent* a ping that another primary with slots has answered over the link that
-this node opened. This primary counts for itself. The lease ends one node timeout after the latest time for which a
-majority has given proof. Other primaries are pinged so often that the lease never comes near its end while they answer,
-and only as many of them as a majority takes.
+For each voter, `Member.acked_ping_ms` is the time at which this primary *sent* the latest ping that the voter answered
+on the outbound link. This primary counts toward its own majority. The lease expires one node timeout after the latest
+time that a majority has acknowledged. Just enough voters for a majority are pinged, and often enough that the lease
+never nears its end while they answer.
 
-A primary that was stopped past the end of its lease (SIGSTOP, a suspended machine) may have been replaced meanwhile, and
-the news may still be on its way. (A stopped virtual machine's clock may have stopped too: then the time of day leaps
-forwards.) Such a primary serves no client until it is *verified*: a majority has answered two rounds of pings that it
-sent after it woke up, its own replicas have answered one round (a successor would be among them), and every node that an
-UPDATE named as owner of its slots has answered. In the first round the other nodes learn that this one still claims its
-slots, and those that know better say so before or beside their PONG. The second round gives the time for such news to
-arrive. When all this takes longer than the node timeout, the cluster is down for this primary, as for any minority.
+A primary that was suspended past the end of its lease (SIGSTOP, a paused machine) may have been replaced, and the news
+may still be in flight. A paused virtual machine's monotonic clock may have stopped too, so a forward jump of the wall
+clock also counts as a suspension. Such a primary serves no client until it has *revalidated* its slots, which requires
+all of the following:
+
+- A majority has answered two rounds of pings sent after it resumed. In the first round the other nodes learn that it
+  still claims its slots, and those that know better send an UPDATE before or alongside their PONG. The second round
+  gives such messages time to arrive.
+- Its replicas have answered one round, since any successor would be among them.
+- Every node that an UPDATE named as the owner of its slots has answered.
+
+If revalidation takes longer than the node timeout, this primary's cluster state becomes fail, as for any node in a
+minority.
 """
 
 from __future__ import annotations
@@ -35,66 +41,78 @@ if TYPE_CHECKING:
     from hashslot.cluster.core import ClusterCore
 
 RENEW_DIVISOR = 4
-"""A primary whose last proof is older than a quarter of the timeout is pinged again."""
+"""A voter is pinged again when its last acknowledged ping is older than the node timeout divided by this."""
 PING_WAIT_DIVISOR = 8
-"""A primary that has not answered within an eighth of the timeout is not waited for: another one is asked."""
+"""A voter that has not answered within the node timeout divided by this is skipped, and another one is pinged."""
 REPLICA_WAIT_DIVISOR = 4
-"""A primary that was stopped waits for its replicas' answers for a quarter of the timeout."""
+"""During revalidation, replicas are awaited for at most the node timeout divided by this."""
 CONTEST_WAIT_DIVISOR = 2
 SUSPEND_THRESHOLD_MS = 300
-"""A longer gap between two ticks means that this process was stopped, not just late."""
+"""A longer gap between two ticks means that this process was suspended, not merely busy."""
 
 
 class Lease(Struct):
-    """A primary's lease. Times are unix ms, 0 for never.
-
-    granted_ms: a majority is known to have been there then, by other means than pings. until_ms: when the lease ended as
-    of the last look, None while none is needed. needed: whether one was needed when the last event ended, None before the
-    first. seen_ms, wall_ahead_ms: when the last look was, and what gossip's wall_ahead_ms was then. verifying_ms: since
-    when this primary verifies its slots, 0 when it does not; round_ms: when the present round of pings began; second: it
-    is the second round. contested: nodes that were named as owners of this primary's slots -> when.
-    """
+    """The state of a primary's lease."""
 
     granted_ms: int = 0
+    """A time at which a majority is known to have accepted this node other than by pings, such as its election. 0 if
+    none."""
     until_ms: int | None = None
+    """When the lease expires, as of the last check. None if no lease is needed."""
     needed: bool | None = None
+    """Whether a lease was needed after the last event. None before the first event."""
     checked_ms: int = 0
+    """When `check_and_renew` last ran. 0 if never."""
     wall_ahead_ms: int = 0
+    """`Gossip.wall_ahead_ms` at `checked_ms`, kept to detect jumps of the wall clock."""
     revalidating_since_ms: int = 0
+    """When revalidation began. 0 if the node is not revalidating. No client is served while it is nonzero."""
     round_started_ms: int = 0
+    """When the current round of revalidation pings began."""
     in_second_round: bool = False
+    """The current round is the second one."""
     alleged_owners: dict[NodeId, int] = field(default_factory=dict)
+    """Node that an UPDATE named as the owner of this primary's slots during revalidation -> when."""
 
 
 def is_needed(core: ClusterCore) -> bool:
-    """Whether other nodes could replace this one without its vote: it is a primary with slots, and no majority by itself."""
+    """Return whether this node needs a lease: it is a voter, and not the only one."""
     return core.slotmap.owner_count > 1 and core.myself.is_voter
 
 
 def expiry_ms(core: ClusterCore) -> int:
-    """When the lease ends, by the proofs that have come so far."""
+    """Return when the lease expires, given the answers received so far."""
     return max(majority_acked_ms(core), core.lease.granted_ms) + core.settings.node_timeout_ms
 
 
 def majority_acked_ms(core: ClusterCore) -> int:
-    """The latest time for which a majority has proof; 0 for never. Not asked of a node that is a majority by itself."""
-    # A primary in whose place another may serve by now does not count (`voting.py`).
-    proofs = sorted((0 if one.lease_blocked_until_ms else one.acked_ping_ms for one in other_voters(core)), reverse=True)
+    """Return the latest time such that a majority has answered pings sent then or later, or 0 if there is none.
+
+    Requires at least one other voter.
+    """
+    # A voter that may have been replaced does not count (see `voting.py`).
+    acked_times = sorted(
+        (0 if voter.lease_blocked_until_ms else voter.acked_ping_ms for voter in other_voters(core)), reverse=True
+    )
     others_needed = quorum(core.slotmap.owner_count) - 1
-    return proofs[others_needed - 1] if len(proofs) >= others_needed else 0
+    return acked_times[others_needed - 1] if len(acked_times) >= others_needed else 0
 
 
 def has_expired(core: ClusterCore, now_ms: int) -> bool:
-    """Whether this primary must acknowledge nothing, and is not verifying its slots either."""
+    """Return whether this primary's lease has expired, so that it must not serve. An expiry is ignored
+    during revalidation.
+    """
     if now_ms < core.myself.lease_blocked_until_ms:
-        return True  # It has voted for its successor, and counts for itself no more than another voter would.
+        return True  # It has voted for its own successor, and withholds its lease like any other voter.
     return not core.lease.revalidating_since_ms and is_needed(core) and now_ms > expiry_ms(core)
 
 
 def may_have_been_replaced(core: ClusterCore, now_ms: int) -> bool:
-    """Whether another node may well have been elected in this primary's place: no majority has answered it for two timeouts.
+    """Return whether a replica may well have replaced this primary: no majority has answered it for two node timeouts.
 
-    On a busy machine leases end for a moment, everywhere at a time. If nobody voted then, no dead primary would be replaced.
+    Also true while this node's vote for its own successor is unresolved. An expired lease alone is not enough: on a
+    busy machine all leases can lapse briefly at once, and if no node voted then, a dead primary would never be
+    replaced.
     """
     if now_ms < core.myself.lease_blocked_until_ms:
         return True
@@ -102,7 +120,11 @@ def may_have_been_replaced(core: ClusterCore, now_ms: int) -> bool:
 
 
 def serves_until_ms(core: ClusterCore) -> int | None:
-    """Until when clients' requests may be executed; None: no limit (slots that are not served say so by themselves)."""
+    """Return the time until which client requests may be executed, or 0 during revalidation.
+
+    Returns None if the lease sets no limit. That includes cluster state fail, when requests are rejected by slot
+    routing.
+    """
     if not core.ok or not is_needed(core):
         return None
     if core.lease.revalidating_since_ms:
@@ -111,28 +133,34 @@ def serves_until_ms(core: ClusterCore) -> int | None:
 
 
 def other_voters(core: ClusterCore) -> list[Member]:
-    """The other primaries that own slots."""
+    """Return the other primaries that own slots."""
     own = core.myself.id
     return [core.members[node] for node in core.slotmap.owners() if node != own]
 
 
 def check_and_renew(core: ClusterCore, now_ms: int) -> None:
-    """Every tick, and when a request comes past the lease's end: was this process stopped, and must the lease be renewed?"""
+    """Detect whether this process was suspended past its lease, and otherwise renew the lease if that is due.
+
+    Called on every tick, and when a request arrives after the lease's expiry.
+    """
     lease = core.lease
     gap_ms = now_ms - lease.checked_ms if lease.checked_ms else 0
-    leap_ms = max(0, core.gossip.wall_ahead_ms - lease.wall_ahead_ms) if lease.checked_ms else 0
+    wall_jump_ms = max(0, core.gossip.wall_ahead_ms - lease.wall_ahead_ms) if lease.checked_ms else 0
     lease.checked_ms, lease.wall_ahead_ms = now_ms, core.gossip.wall_ahead_ms
     if not is_needed(core):
         _end_revalidation(lease)
         lease.until_ms = None
         return
-    slept_ms = gap_ms + leap_ms
-    overslept = slept_ms > SUSPEND_THRESHOLD_MS and lease.until_ms is not None and now_ms + leap_ms > lease.until_ms
-    if core.ok and not lease.revalidating_since_ms and overslept:
-        _begin_revalidation(core, slept_ms, now_ms)
+    suspended_ms = gap_ms + wall_jump_ms
+    suspended_past_lease = (
+        suspended_ms > SUSPEND_THRESHOLD_MS and lease.until_ms is not None and now_ms + wall_jump_ms > lease.until_ms
+    )
+    if core.ok and not lease.revalidating_since_ms and suspended_past_lease:
+        _begin_revalidation(core, suspended_ms, now_ms)
     elif not lease.revalidating_since_ms:
-        if overslept and not core.rejoining:
-            core.last_minority_ms = now_ms  # It serves nobody anyhow, and is not to begin on the first answer.
+        if suspended_past_lease and not core.rejoining:
+            # The state is already fail. Apply the rejoin delay, so that the first answer does not end it.
+            core.last_minority_ms = now_ms
         _renew(core, now_ms)
         lease.until_ms = expiry_ms(core)
         if core.ok and now_ms > lease.until_ms:
@@ -141,43 +169,48 @@ def check_and_renew(core: ClusterCore, now_ms: int) -> None:
 
 
 def _renew(core: ClusterCore, now_ms: int) -> None:
+    """Ping enough voters for a majority, skipping those that have answered recently."""
     timeout_ms = core.settings.node_timeout_ms
     renew_ms = min(max(timeout_ms // RENEW_DIVISOR, cron.ping_period_ms(core.gossip)), timeout_ms // 2)
     ping_voters(core, now_ms, acked_since_ms=now_ms - renew_ms, max_wait_ms=timeout_ms // PING_WAIT_DIVISOR)
 
 
 def ping_voters(core: ClusterCore, now_ms: int, *, acked_since_ms: int, max_wait_ms: int, everyone: bool = False) -> bool:
-    """Ping as many primaries as a majority takes, latest proof first; or all. Returns whether any was pinged.
+    """Ping enough voters to form a majority, most recently heard first. Return whether any ping was sent.
 
-    A primary that has given proof at `proof_by_ms` or later counts as asked, and so does one that has owed an answer for
-    no longer than patience_ms.
+    Args:
+        acked_since_ms: A voter that has answered a ping sent at this time or later counts without a new ping.
+        max_wait_ms: So does a voter whose pending ping is no older than this.
+        everyone: Ping all voters, not just a majority.
     """
-    wanted = core.slotmap.owner_count if everyone else quorum(core.slotmap.owner_count) - 1
-    asked = False
+    remaining = core.slotmap.owner_count if everyone else quorum(core.slotmap.owner_count) - 1
+    pinged = False
     for voter in sorted(other_voters(core), key=_latest_ack_first):
         link = voter.link
-        if wanted == 0:
+        if remaining == 0:
             break
         if voter.acked_ping_ms >= acked_since_ms:
-            wanted -= 1
+            remaining -= 1
         elif link is not None and link.opened:
             if not link.pending_pings:
                 core.gossip.ping_now(voter, link, now_ms, with_gossip=False)
-                asked = True
-                wanted -= 1
+                pinged = True
+                remaining -= 1
             elif now_ms - link.pending_pings[0] <= max_wait_ms:
-                wanted -= 1
-    return asked
+                remaining -= 1
+    return pinged
 
 
 def _latest_ack_first(member: Member) -> int:
+    """Sort key that puts the member with the most recently acknowledged ping first."""
     return -member.acked_ping_ms
 
 
-# After sleep ----------------------------------------------------------------------------------------------------------
+# Revalidation after a suspension --------------------------------------------------------------------------------------
 
 
-def _begin_revalidation(core: ClusterCore, slept_ms: int, now_ms: int) -> None:
+def _begin_revalidation(core: ClusterCore, suspended_ms: int, now_ms: int) -> None:
+    """Stop serving clients and start revalidating this primary's slots after a suspension of `suspended_ms`."""
     lease = core.lease
     cron.adjust_after_suspend(core.gossip, now_ms)
     lease.granted_ms = min(lease.granted_ms, now_ms - 1)
@@ -186,12 +219,13 @@ def _begin_revalidation(core: ClusterCore, slept_ms: int, now_ms: int) -> None:
     lease.alleged_owners.clear()
     core.outbox.log(
         Level.WARNING,
-        f"{slept_ms} ms have passed at once: clients wait until a majority has confirmed this node's slots.",
+        f"{suspended_ms} ms have passed at once: clients wait until a majority has confirmed this node's slots.",
     )
     _start_ping_round(core, now_ms)
 
 
 def _start_ping_round(core: ClusterCore, now_ms: int) -> None:
+    """Start a revalidation round by pinging every other voter and every replica of this node."""
     core.lease.round_started_ms = now_ms
     for member in [*other_voters(core), *core.myself.replicas]:
         if member.link is not None and member.link.opened:
@@ -199,18 +233,22 @@ def _start_ping_round(core: ClusterCore, now_ms: int) -> None:
 
 
 def on_alleged_owner(core: ClusterCore, update: Update, now_ms: int) -> None:
-    """A node says that another one owns this primary's slots: while it verifies them, it waits for that one's answer."""
+    """During revalidation, note that an unverified UPDATE names another owner of this primary's slots.
+
+    Revalidation then waits for that node's own answer.
+    """
     mine = core.slotmap.bits(core.myself.id)
     if core.lease.revalidating_since_ms and int.from_bytes(update.slots, "little") & mine:
         core.lease.alleged_owners[update.node] = now_ms
 
 
 def after_event(core: ClusterCore, now_ms: int) -> None:
-    """After every event: is a lease needed from now on? While verifying: is that done, or hopeless?"""
+    """After every event, start a lease if one has become necessary, and advance, complete or time out revalidation."""
     lease = core.lease
     needed = is_needed(core)
     if needed and lease.needed is False:
-        lease.granted_ms = max(lease.granted_ms, now_ms)  # The node that gave it slots has just been there.
+        # This node has just received slots, or stopped being the only voter.
+        lease.granted_ms = max(lease.granted_ms, now_ms)
     lease.needed = needed
     if not lease.revalidating_since_ms:
         return
@@ -221,7 +259,7 @@ def after_event(core: ClusterCore, now_ms: int) -> None:
     timeout_ms = core.settings.node_timeout_ms
     if majority_acked_ms(core) >= lease.round_started_ms:
         if not lease.in_second_round:
-            if now_ms > lease.round_started_ms:  # Else proofs of the first round would count as such of the second.
+            if now_ms > lease.round_started_ms:  # Otherwise first-round answers would also count for the second round.
                 lease.in_second_round = True
                 _start_ping_round(core, now_ms)
         elif not _is_awaiting_replies(core, now_ms):
@@ -239,7 +277,7 @@ def after_event(core: ClusterCore, now_ms: int) -> None:
 
 
 def _is_awaiting_replies(core: ClusterCore, now_ms: int) -> bool:
-    """Whether a replica, or a node that was named as owner of this primary's slots, has still to answer."""
+    """Return whether revalidation is still waiting for one of this node's replicas or for an alleged owner of its slots."""
     lease, timeout_ms = core.lease, core.settings.node_timeout_ms
     if now_ms - lease.revalidating_since_ms <= timeout_ms // REPLICA_WAIT_DIVISOR:
         for replica in core.myself.replicas:
@@ -257,6 +295,7 @@ def _is_awaiting_replies(core: ClusterCore, now_ms: int) -> bool:
 
 
 def _end_revalidation(lease: Lease) -> None:
+    """Clear the revalidation state."""
     lease.revalidating_since_ms = lease.round_started_ms = 0
     lease.in_second_round = False
     lease.alleged_owners.clear()

@@ -1,7 +1,7 @@
-"""One node's part of the cluster as a pure state machine: `Cluster.step(event, now_ms)` gives what must be done.
+"""One node's cluster logic as a pure state machine: `ClusterMachine.step(event, now_ms)` returns the effects to apply.
 
-It composes gossip's machine (links, members, failure detection) with the rules of this floor: roles, claims to slots,
-epochs, the cluster's state. It knows no socket, file or clock; `node/net/bus.py` carries its effects out.
+It combines the gossip state machine (links, members, failure detection) with this layer's rules: roles, slot claims,
+epochs and the cluster state. It uses no socket, file or clock; `node/net/bus.py` applies its effects.
 """
 
 from __future__ import annotations
@@ -48,11 +48,12 @@ from hashslot.gossip.messages import (
 
 
 class ClusterMachine(ClusterCore):
-    """The machine. Times are unix ms of a clock that only goes forwards, whatever is done to the one on the wall
-    (`gossip.wall_ahead_ms`, kept by the I/O); it may be a simulated one.
+    """The cluster state machine of one node.
 
-    Every method that returns effects has ended a step: carry them out, in order, before the next.
-    operations: what CLUSTER subcommands order. links_limit_exceeded: kept by the I/O.
+    Times are milliseconds since 1970 on a clock that never goes backward and may be simulated. The caller keeps the
+    difference from the wall clock in `gossip.wall_ahead_ms`.
+
+    Every method that returns effects completes a step. Apply the effects in order before calling the next one.
     """
 
     def __init__(
@@ -64,7 +65,7 @@ class ClusterMachine(ClusterCore):
         node_id: NodeId | None = None,
         shard_id: ShardId | None = None,
     ) -> None:
-        """A node that knows nobody but itself."""
+        """Create a primary without slots that knows no other node."""
         super().__init__(settings, random, now_ms)
         myself = self.myself = Member(
             node_id or random_id(random),
@@ -83,23 +84,26 @@ class ClusterMachine(ClusterCore):
         self.members = self.gossip.members.by_id
         self.refresh_myself()
         self.operations = ClusterOperations(self, self._finish_step)
+        """The administrative CLUSTER subcommands."""
         self.links_limit_exceeded = 0
+        """How many links were closed for exceeding `cluster-link-sendbuf-limit`. The caller counts them."""
         self._must_announce_role = False
         self._had_data = False
-        """This node was a replica with data when the offset was last set."""
+        """Whether this node was a replica with data at the last `set_offset`."""
         self.outbox.mark_changed(update_state=False)
 
     @classmethod
     def from_saved(
         cls, saved: SavedState, settings: MachineSettings, random: RandomSource, *, now_ms: int
     ) -> ClusterMachine:
-        """Restore a node from its saved state. Exactly one of the saved nodes must be flagged MYSELF."""
+        """Restore a node from its saved state, in which exactly one node must have the MYSELF flag."""
         (own,) = [node for node in saved.nodes if node.flags & NodeFlag.MYSELF]
         cluster = cls(settings, random, now_ms=now_ms, node_id=own.id, shard_id=own.shard_id)
         cluster._restore(saved, own, now_ms)
         return cluster
 
     def _restore(self, saved: SavedState, own: SavedNode, now_ms: int) -> None:
+        """Load members, slots, epochs and votes from `saved`, in which `own` is this node's entry."""
         self.myself.address = own.address
         self.refresh_myself()
         for node in saved.nodes:
@@ -108,19 +112,20 @@ class ClusterMachine(ClusterCore):
         for node in saved.nodes:
             if node.primary is not None and node.id in self.members:
                 self.gossip.members.set_primary(self.members[node.id], self.members.get(node.primary))
-        head = self.shard_primary(self.myself)
-        if own.shard_id is None and head.shard_id is not None:
-            self.myself.shard_id = head.shard_id
+        shard_primary = self.shard_primary(self.myself)
+        if own.shard_id is None and shard_primary.shard_id is not None:
+            self.myself.shard_id = shard_primary.shard_id
         self.slotmap.migrating.update(saved.migrating)
         self.slotmap.importing.update(saved.importing)
         for source, slots in saved.recent_imports.items():
-            bits = int.from_bytes(slots, "little") & self.slotmap.bits(head.id)
+            bits = int.from_bytes(slots, "little") & self.slotmap.bits(shard_primary.id)
             if bits and source in self.members:
                 self.slotmap.record_import(bits, source, now_ms)
         self.slotmap.unclaimed = int.from_bytes(saved.unclaimed, "little")
         self.slotmap.grants.update((grant.job, grant) for grant in saved.grants)
         for grant in saved.accepted_grants:
-            # Nobody has written there, and the data may be gone with the process: who gave them may still have them.
+            # Give the slots back. No client has written to them here, the data may have died with the process, and the
+            # source may still have it.
             self.slotmap.accepted_grants[grant.job] = grant
             giver = self.members.get(grant.peer)
             self.assign_slots(grant.bits & self.slotmap.bits(own.id), None if giver is None else self.shard_primary(giver))
@@ -132,13 +137,14 @@ class ClusterMachine(ClusterCore):
         self.last_vote_epoch = saved.last_vote_epoch
         self.rejoining = self.gossip.had_contact = any(node.pong_received_ms for node in saved.nodes)
         if self.rejoining:
-            self.lease.granted_ms = 0  # Others may have replaced this node: a majority must answer first.
+            self.lease.granted_ms = 0  # This node may have been replaced, so a majority must answer first.
         self._must_announce_role = self.myself.is_replica
         self.gossip.own_ip_is_restored = True
         self.outbox.needs_persist = self.outbox.needs_fsync = False
         self.outbox.needs_state_update = True
 
     def _restore_node(self, node: SavedNode, now_ms: int) -> None:
+        """Add one saved node to the member table and assign its slots."""
         flags = int(node.flags)
         if node.flags & NodeFlag.MYSELF:
             member = self.myself
@@ -154,11 +160,11 @@ class ClusterMachine(ClusterCore):
                 hostname=node.hostname,
                 human_nodename=node.human_nodename,
                 client_address=node.client_address,
-                # Times of another run of the clock say only that there was something.
+                # Saved times come from another run of the clock. Only whether they are set is meaningful.
                 ping_sent_ms=now_ms if node.ping_sent_ms else 0,
                 pong_received_ms=now_ms if node.pong_received_ms else 0,
                 fail_since_ms=now_ms if flags & FAIL else 0,
-                last_pong_sent_ms=now_ms,  # Perhaps this node has answered it just before it ended.
+                last_pong_sent_ms=now_ms,  # This node may have renewed the member's lease just before it stopped.
             )
             self.gossip.members.add(member)
         member.config_epoch = node.config_epoch
@@ -167,7 +173,7 @@ class ClusterMachine(ClusterCore):
     # Steps --------------------------------------------------------------------------------------------------------
 
     def step(self, event: Event, now_ms: int) -> list[Effect]:
-        """Take in one event of the bus, and return the effects."""
+        """Process one bus event and return the effects."""
         is_tick = isinstance(event, Tick)
         if is_tick and self._must_announce_role:
             self._must_announce_role = False
@@ -179,6 +185,7 @@ class ClusterMachine(ClusterCore):
         return self._finish_step(now_ms)
 
     def _tick(self, now_ms: int) -> None:
+        """Run the periodic rules of this layer."""
         manual_failover.tick(self, now_ms)
         restarts.tick(self, now_ms)
         voting.tick(self, now_ms)
@@ -192,6 +199,7 @@ class ClusterMachine(ClusterCore):
             self.outbox.needs_state_update = True
 
     def _finish_step(self, now_ms: int) -> list[Effect]:
+        """Run the rules that follow every event, and return the step's effects."""
         lease.after_event(self, now_ms)
         write_confirmation.after_event(self, now_ms)
         if self.outbox.needs_state_update:
@@ -205,10 +213,10 @@ class ClusterMachine(ClusterCore):
         return self.outbox.finish()
 
     def check_lease(self, now_ms: int) -> list[Effect]:
-        """Look at the lease and the cover of writes between two ticks, and return the effects.
+        """Check the lease and write confirmation between two ticks, and return the effects.
 
-        To be called when a request comes past `serves_until_ms` or before the last tick, or when replies still wait past
-        `answers_until_ms`.
+        Call this when a request arrives after `serves_until_ms` or with a time before the last tick, or when replies
+        are still withheld after `reply_deadline_ms`.
         """
         lease.check_and_renew(self, now_ms)
         write_confirmation.request_confirmation(self, now_ms)
@@ -216,53 +224,56 @@ class ClusterMachine(ClusterCore):
 
     @property
     def serves_until_ms(self) -> int | None:
-        """Until when (unix ms) what clients send may be executed; None: without end, 0: not now."""
+        """The time until which client requests may be executed. None means no limit, and 0 means not at present."""
         return lease.serves_until_ms(self)
 
     def on_writes(self, now_ms: int) -> list[Effect]:
-        """Clients' writes were done, up to `stream_end`. To be called before their replies leave, from `asks_at_ms` on."""
+        """Report client writes up to `stream_end`, and return the effects.
+
+        From `next_confirmation_request_ms` on, call this before sending their replies.
+        """
         write_confirmation.on_writes(self, now_ms)
         return self._finish_step(now_ms)
 
     def on_getack_sent(self) -> None:
-        """AskReplicas is carried out: the stream ends at `stream_end`, with the question."""
+        """Report that `RequestReplicaAcks` has been applied, so that `stream_end` includes the GETACK."""
         self.confirmation.getack_end_offset = self.stream_end
 
     @property
     def is_awaiting_replica_acks(self) -> bool:
-        """Whether this node wants to hear `acknowledged`."""
+        """Whether a GETACK is outstanding, so that replica acknowledgements should be passed to `on_replica_ack`."""
         return self.confirmation.required_offset is not None
 
     def on_replica_ack(self, ip: str, port: int, offset: int, now_ms: int) -> list[Effect]:
-        """The replica at this address has the stream up to an offset, bytes."""
+        """Report that the replica at `ip`:`port` has acknowledged the stream up to `offset`, and return the effects."""
         write_confirmation.on_replica_ack(self, ip, port, offset, now_ms)
         return self._finish_step(now_ms)
 
     @property
     def reply_deadline_ms(self) -> int | None:
-        """Until when (unix ms) replies of writes may leave; None: as long as clients are served."""
+        """The time until which write replies may be sent, or None if only the lease limits them."""
         return write_confirmation.reply_deadline_ms(self)
 
     @property
     def are_writes_stalled(self) -> bool:
-        """Whether replies have waited for so long that no more writes should be done meanwhile."""
+        """Whether write replies have been withheld for so long that no more writes should be executed."""
         return self.ok and self.confirmation.stalled
 
     @property
     def next_confirmation_request_ms(self) -> int | None:
-        """From when on (unix ms) `wrote` must be called after writes; None: not at all, as things are."""
+        """The time from which writes must be reported with `on_writes`, or None if they currently need not be."""
         return write_confirmation.next_request_ms(self)
 
     def new_link_id(self) -> LinkId:
-        """The number for a connection that was accepted; LinkAccepted carries it."""
+        """Allocate the ID for an accepted connection, to be passed in `LinkAccepted`."""
         return self.gossip.new_link_id()
 
     def reconfigure(self, settings: MachineSettings, now_ms: int) -> list[Effect]:
-        """Go on with other settings. What others know of this node is told to them at once when it has changed."""
+        """Apply new settings and return the effects. A changed address or name is announced to all members at once."""
         myself = self.myself
         before = (myself.address, myself.hostname, myself.human_nodename, myself.client_address)
         if self.settings.announce_ip and not settings.announce_ip:
-            myself.address = type(myself.address)("", 0, 0)  # Peers will tell it by the address to which they connect.
+            myself.address = type(myself.address)("", 0, 0)  # The IP will be learned again from inbound connections.
         self.settings = settings
         self.gossip.timeout_ms = settings.node_timeout_ms
         self.gossip.learns_own_ip = not settings.announce_ip
@@ -273,60 +284,66 @@ class ClusterMachine(ClusterCore):
         self.outbox.needs_state_update = True
         return self._finish_step(now_ms)
 
-    def set_offset(self, offset: int, now_ms: int, data_link: ReplicationLinkState | None = None) -> list[Effect]:
-        """The replication offset that messages carry from now on, bytes, and how a replica's link to the data is.
+    def set_offset(self, offset: int, now_ms: int, replication_link: ReplicationLinkState | None = None) -> list[Effect]:
+        """Set the replication offset and, if given, the state of the replication link. Return the effects.
 
-        Clients are not shown a replica at offset 0, which may have nothing yet: that it has data is told at once.
+        Replicas at offset 0 are hidden from clients, so a replica announces at once when its offset first becomes
+        positive.
         """
         self.offset = offset
-        if data_link is not None:
-            if data_link.connected:
+        if replication_link is not None:
+            if replication_link.connected:
                 restarts.on_stream_started(self)
-            self.replication_link = data_link
+            self.replication_link = replication_link
         had_data, self._had_data = self._had_data, self.myself.is_replica and self.advertised_offset > 0
         if self._had_data and not had_data:
             self.gossip.broadcast_pong(now_ms)
         return self._finish_step(now_ms)
 
     def on_writes_paused(self, offset: int, now_ms: int) -> list[Effect]:
-        """PauseWrites is carried out: this node lets no more writes in, and its stream ends at this offset."""
+        """Report that `PauseWrites` has been applied and that the replication stream ends at `offset`.
+        Return the effects.
+        """
         self.offset = offset
         manual_failover.on_writes_paused(self, now_ms)
         return self._finish_step(now_ms)
 
     def on_data_loaded(self, shard: str, offset: int) -> None:
-        """The data that is being loaded is this shard's stream up to there, as its file says."""
+        """Report that the file being loaded holds the data of `shard` up to replication offset `offset`."""
         self.offset = offset
         restarts.on_data_loaded(self, shard)
 
     def on_stream_started(self, offset: int) -> None:
-        """This replica has begun to follow its primary's stream there: from now on it has what the primary has."""
+        """Report that this replica has synced with its primary and is receiving its stream from `offset`."""
         self.offset = offset
         restarts.on_stream_started(self)
 
     def can_accept_full_sync(self, offset: int) -> bool:
-        """Whether this replica may replace its data by another history of its primary's that ends at this offset."""
+        """Return whether this replica may replace its data by a full sync of a different history that ends at `offset`."""
         return restarts.can_accept_full_sync(self, offset)
 
     def on_full_sync_refused(self, now_ms: int) -> list[Effect]:
-        """This replica has refused its primary's history: it asks for the primary's place."""
+        """Report that this replica refused a full sync from a primary with less data.
+
+        Requests a failover and returns the effects.
+        """
         restarts.on_full_sync_refused(self, now_ms)
         return self._finish_step(now_ms)
 
     def should_defer_full_sync(self, offset: int) -> bool:
-        """Whether a replica that has data up to this offset must not be given a full sync yet."""
+        """Return whether this restarted primary must postpone a full sync to a replica whose data reaches `offset`."""
         return restarts.should_defer_full_sync(self, offset)
 
     def publish(self, channel: bytes, message: bytes, sharded: bool) -> list[Effect]:
-        """Tell the other nodes, or with `sharded` those of this shard, of a PUBLISH done here."""
-        head = self.shard_primary(self.myself)
-        receivers = [head, *head.replicas] if sharded else self.gossip.members.all_members
+        """Forward a local PUBLISH to all other nodes, or only to this shard if `sharded`. Return the effects."""
+        shard_primary = self.shard_primary(self.myself)
+        receivers = [shard_primary, *shard_primary.replicas] if sharded else self.gossip.members.all_members
         full: Publish | None = None
         light = LightPublish(channel, message, sharded)
         for member in receivers:
             if member.link is None or member.flags & (HANDSHAKE | MYSELF):
                 continue
-            # A light header names no sender: the link must have carried a full one before.
+            # A light header has no sender field, so the link must already have carried a full header.
             if member.flags & LIGHT_HEADER and member.link.opened:
                 self.outbox.send(member.link.id, light)
             else:
@@ -334,20 +351,20 @@ class ClusterMachine(ClusterCore):
                 self.outbox.send(member.link.id, full)
         return self.outbox.finish()
 
-    # What gossip asks of the floor above ------------------------------------------------------------------------
+    # Callbacks from the gossip layer (`gossip.interfaces.ClusterLayer`) -----------------------------------------------
 
     def voter_count(self) -> int:
-        """How many primaries own slots."""
+        """Return the number of primaries that own slots."""
         return self.slotmap.owner_count
 
     def on_verified_header(self, sender: Member, header: BusHeader, now_ms: int) -> None:
-        """Any message of a known node came."""
+        """Process the epoch, offset and flags in the header of any verified message."""
         epochs.update_epoch_and_offset(self, sender, header, now_ms)
         manual_failover.record_paused_offset(self, sender, header)
         restarts.check_primary_offset(self, sender, header, now_ms)
 
     def on_verified_ping(self, sender: Member, header: BusHeader, link: BusLink, now_ms: int) -> None:
-        """A ping, pong or meet of a known node came."""
+        """Process the config epoch, role and slot claim in a verified PING, PONG or MEET."""
         epochs.update_config_epoch(self, sender, header)
         roles.update_role(self, sender, header)
         claims.on_verified_ping(self, sender, header)
@@ -355,16 +372,16 @@ class ClusterMachine(ClusterCore):
             voting.resolve_votes(self, sender, now_ms)
 
     def on_unverified_ping(self, sender: Member, header: BusHeader, link: BusLink, now_ms: int) -> None:
-        """A message in a member's name came over an accepted link."""
+        """React to the slot claim in an unverified PING or MEET, without applying it."""
         restarts.unmute_if_superseded(self, header, now_ms)
         claims.correct_unverified_claim(self, sender, header, link)
 
     def on_unverified_update(self, sender: Member, update: Update, now_ms: int) -> None:
-        """A member says that another one owns slots, and gossip is asking that other one."""
+        """Note an unverified UPDATE. The gossip layer is checking it with the owner that it names."""
         lease.on_alleged_owner(self, update, now_ms)
 
     def on_message(self, sender: Member, message: Message, link: BusLink, now_ms: int) -> None:
-        """A message of another kind came. Those of modules change nothing."""
+        """Dispatch an UPDATE, a failover message or a published message. Module messages are ignored."""
         if isinstance(message, Update):
             claims.on_update(self, message)
         elif isinstance(message, FailoverAuthRequest):
@@ -377,43 +394,47 @@ class ClusterMachine(ClusterCore):
             self.outbox.put(DeliverPublish(message.channel, message.message, message.sharded))
 
     def on_address_changed(self, member: Member) -> None:
-        """A member has another address: if it is this replica's primary, replication follows it there."""
+        """Reconnect replication if `member`, whose address has changed, is this replica's primary."""
         if self.myself.primary is member:
             self.start_replicating(member)
 
     def on_member_removed(self, member: Member) -> None:
-        """A member is removed: its slots have no owner, and none of this node's is on the move to or from it."""
+        """Unassign the slots of a member that is being removed, and drop open slots and votes that refer to it."""
         self.assign_slots(self.slotmap.bits(member.id), None)
         self.slotmap.close_slots_with(member.id)
         self.votes.pop(member.id, None)
 
-    # Showing ------------------------------------------------------------------------------------------------------
+    # Views and saved state --------------------------------------------------------------------------------------------
 
     @property
     def size(self) -> int:
-        """Primaries that own slots."""
+        """The number of primaries that own slots (`cluster_size` in CLUSTER INFO)."""
         return self.slotmap.owner_count
 
     @property
     def counters(self) -> BusCounters:
-        """Messages and their bytes by type."""
+        """Counts of bus messages and bytes, by message type."""
         out = self.outbox
         return BusCounters(out.sent, out.received, self.links_limit_exceeded, out.bytes_sent, out.bytes_received)
 
     def member_of_link(self, link: LinkId) -> Member | None:
-        """The member to which a link leads, as far as it is known."""
+        """Return the member at the other end of `link`, or None if the link or its member is unknown."""
         found = self.gossip.links.get(link)
         return None if found is None else found.member
 
     def count_failure_reports(self, node: NodeId, now_ms: int) -> int:
-        """How many others call the member unreachable. KeyError when it is unknown."""
+        """Return how many voters currently report `node` as unreachable.
+
+        Raises: KeyError if the node is unknown.
+        """
         return count_reports(self.members[node], now_ms, self.settings.node_timeout_ms)
 
-    def _to_wall_clock_ms(self, noted_ms: int) -> int:
-        return noted_ms + self.gossip.wall_ahead_ms if noted_ms else 0
+    def _to_wall_clock_ms(self, time_ms: int) -> int:
+        """Convert a time on the machine's clock to wall-clock time, keeping 0 (never) as 0."""
+        return time_ms + self.gossip.wall_ahead_ms if time_ms else 0
 
     def node_view(self, member: Member) -> NodeView:
-        """One member, to be shown."""
+        """Return a snapshot of `member` for building CLUSTER replies and redirects."""
         is_self = member is self.myself
         return NodeView(
             id=member.id,
@@ -432,7 +453,7 @@ class ClusterMachine(ClusterCore):
         )
 
     def view(self) -> ClusterView:
-        """Everything that CLUSTER commands show, as of now."""
+        """Return a snapshot of the whole cluster for building CLUSTER replies."""
         return ClusterView(
             nodes=tuple([self.node_view(member) for member in self.members.values()]),
             cluster_ok=self.ok,
@@ -443,15 +464,16 @@ class ClusterMachine(ClusterCore):
         )
 
     def saved_state(self) -> SavedState:
-        """The content that nodes.conf must have as of now."""
+        """Return the state that nodes.conf must currently hold."""
         return SavedState(
-            nodes=tuple([self._build_saved_node(one) for one in self.members.values() if not one.flags & HANDSHAKE]),
+            nodes=tuple([self._build_saved_node(entry) for entry in self.members.values() if not entry.flags & HANDSHAKE]),
             current_epoch=self.current_epoch,
             last_vote_epoch=self.last_vote_epoch,
             migrating=dict(self.slotmap.migrating),
             importing=dict(self.slotmap.importing),
             recent_imports={
-                source: one.bits.to_bytes(SLOT_BITMAP_BYTES, "little") for source, one in self.slotmap.recent_imports.items()
+                source: entry.bits.to_bytes(SLOT_BITMAP_BYTES, "little")
+                for source, entry in self.slotmap.recent_imports.items()
             },
             grants=tuple(self.slotmap.grants.values()),
             accepted_grants=tuple(self.slotmap.accepted_grants.values()),
@@ -460,6 +482,7 @@ class ClusterMachine(ClusterCore):
         )
 
     def _build_saved_node(self, member: Member) -> SavedNode:
+        """Return the nodes.conf entry for `member`."""
         return SavedNode(
             id=member.id,
             address=member.address,

@@ -1,8 +1,9 @@
-"""CLUSTER FAILOVER: a replica takes over from its living primary without a lost write, or by force.
+"""CLUSTER FAILOVER: a replica replaces its live primary without losing writes, or by force.
 
-The replica sends MFSTART. The primary lets no more writes in and tells where its stream ends, in a message with the flag
-PAUSED. When the replica has exactly that much it asks for votes, which need no failed primary. With FORCE the primary is
-not asked, with TAKEOVER there is no vote either. Redis's `clusterHandleManualFailover` and its surroundings.
+The replica sends MFSTART. The primary pauses writes and sends its final replication offset in a message with the PAUSED
+flag. When the replica has reached exactly that offset, it requests votes, which are granted even though the primary has
+not failed. FORCE skips the exchange with the primary, and TAKEOVER also skips the election. This corresponds to Redis's
+`clusterHandleManualFailover` and its callers.
 """
 
 from __future__ import annotations
@@ -18,53 +19,58 @@ from hashslot.gossip.members import Member
 from hashslot.gossip.messages import BusHeader, MessageFlag, MessageType, MfStart
 
 PAUSE_FACTOR = 2
-"""The pause lasts so many times the failover's timeout: a primary must not go on while its replica may still win."""
+"""Writes are paused for this multiple of the failover timeout: the primary must not resume while its
+replica can still win.
+"""
 OUTCOME_WAIT_MS = 1000
-"""How long a primary waits, after the end or after it was stopped past it, for its replica to say whether it has won."""
+"""How long a primary waits for its replica to report the outcome, once it notices that the deadline has passed."""
 
 
 class FailoverMode(Enum):
-    """How much is asked before a replica takes over."""
+    """The variants of CLUSTER FAILOVER: without an option, FORCE and TAKEOVER."""
 
     DEFAULT = "agreed"
     FORCE = "force"
     TAKEOVER = "takeover"
 
 
-def start_failover(core: ClusterCore, manner: FailoverMode, now_ms: int) -> None:
-    """CLUSTER FAILOVER on a replica. Raises ClusterError with Redis's text when it can not be done."""
+def start_failover(core: ClusterCore, mode: FailoverMode, now_ms: int) -> None:
+    """Start a CLUSTER FAILOVER on this replica.
+
+    Raises: ClusterError with Redis's message if this node is not a replica, or if `mode` needs a primary that is down.
+    """
     primary = core.myself.primary
     if core.myself.is_primary:
         raise ClusterError("ERR You should send CLUSTER FAILOVER to a replica")
     if primary is None:
         raise ClusterError("ERR I'm a replica but my master is unknown to me")
     link = primary.link
-    if manner is FailoverMode.DEFAULT and (primary.is_failed or link is None or not link.opened):
+    if mode is FailoverMode.DEFAULT and (primary.is_failed or link is None or not link.opened):
         raise ClusterError("ERR Master is down or failed, please use CLUSTER FAILOVER FORCE")
     elections.reset_election(core)
     core.manual_failover = ManualFailover(deadline_ms=now_ms + core.settings.manual_failover_timeout_ms)
-    if manner is FailoverMode.TAKEOVER:
+    if mode is FailoverMode.TAKEOVER:
         core.outbox.log(Level.NOTICE, "Taking over the master (user request).")
-        # Also where its epoch is the greatest: that is its primary's, under which nobody would believe the successor.
+        # Bump even if this node's epoch is the highest: that is its primary's epoch, in which its claim would not win.
         epochs.bump_config_epoch(core, "to take over without votes.")
         core.election.is_manual = True
         elections.promote(core, primary, now_ms)
-    elif manner is FailoverMode.FORCE:
+    elif mode is FailoverMode.FORCE:
         core.outbox.log(Level.NOTICE, "Forced failover user request accepted.")
         core.manual_failover.can_start = True
     else:
         core.outbox.log(Level.NOTICE, "Manual failover user request accepted.")
         assert link is not None
         core.outbox.send(link.id, MfStart(core.build_header()))
-        if primary.inbound_link is not None:  # Over its own link the primary knows that it is no forgery.
+        if primary.inbound_link is not None:  # On the link that it opened itself, the primary can trust the message.
             core.outbox.send(primary.inbound_link.id, MfStart(core.build_header()))
 
 
 def on_mfstart(core: ClusterCore, replica: Member, now_ms: int) -> None:
-    """MFSTART came to a primary: let no more writes in. `paused` continues when that is done."""
+    """Handle MFSTART from `replica` by pausing writes. `on_writes_paused` continues once they are paused."""
     if replica.primary is not core.myself or core.myself.is_replica:
         return
-    if core.slotmap.grants:  # A successor would know nothing of them, and claim what another is just taking.
+    if core.slotmap.grants:  # A successor would not know of the grants, and would claim slots that another node is taking.
         core.outbox.log(Level.WARNING, f"Manual failover to {replica.display_name} refused: slots are being handed over.")
         return
     core.end_manual_failover()
@@ -75,21 +81,24 @@ def on_mfstart(core: ClusterCore, replica: Member, now_ms: int) -> None:
 
 
 def on_writes_paused(core: ClusterCore, now_ms: int) -> None:
-    """The primary lets no more writes in, and its stream ends at `core.offset`: tell the replica."""
+    """Send the final offset (`core.offset`) to the replica that requested the failover, once this primary has paused
+    writes.
+    """
     if core.manual_failover.replica is not None:
         core.manual_failover.paused = True
-        core.outbox.mark_changed(update_state=False)  # Should it restart now, it must not forget that it has agreed.
+        core.outbox.mark_changed(update_state=False)  # Save the agreement, so that it survives a restart.
         _send_offset_to_replica(core, now_ms)
 
 
 def _send_offset_to_replica(core: ClusterCore, now_ms: int) -> None:
+    """Send a PONG, whose header carries the offset and the PAUSED flag, to the replica that requested the failover."""
     replica = None if core.manual_failover.replica is None else core.members.get(core.manual_failover.replica)
     if replica is not None and replica.link is not None:
         core.gossip.send_ping(replica.link, MessageType.PONG, now_ms)
 
 
 def record_paused_offset(core: ClusterCore, sender: Member, header: BusHeader) -> None:
-    """Any message came: a primary that has paused tells its replica where the stream ends."""
+    """On a replica in a manual failover, record the primary's final offset from its first header with the PAUSED flag."""
     manual = core.manual_failover
     if not manual.deadline_ms or manual.primary_offset is not None or not header.message_flags & MessageFlag.PAUSED:
         return
@@ -99,7 +108,7 @@ def record_paused_offset(core: ClusterCore, sender: Member, header: BusHeader) -
 
 
 def tick(core: ClusterCore, now_ms: int) -> None:
-    """Give up when the time is over. Until then the paused primary repeats where its stream ends."""
+    """End a manual failover that has timed out. Until then, a paused primary resends its final offset on every tick."""
     manual = core.manual_failover
     if not manual.deadline_ms:
         return
@@ -113,10 +122,10 @@ def tick(core: ClusterCore, now_ms: int) -> None:
 
 
 def _is_awaiting_outcome(core: ClusterCore, now_ms: int) -> bool:
-    """Whether the primary still waits, after the end, for the replica to say that it has not won.
+    """Return whether this primary, past the deadline, must keep writes paused until its replica reports the outcome.
 
-    A primary that was stopped could not know it otherwise. The replica's own time ended first, so it can not win any more
-    once it has answered.
+    Pings the replica and extends the pause if so. A primary that was suspended has no other way to learn whether the
+    replica won. The replica's deadline is the earlier one, so it cannot win after it has answered.
     """
     manual = core.manual_failover
     replica = None if manual.replica is None else core.members.get(manual.replica)
@@ -130,9 +139,9 @@ def _is_awaiting_outcome(core: ClusterCore, now_ms: int) -> bool:
 
 
 def allow_start_if_caught_up(core: ClusterCore) -> None:
-    """Let the replica start once it has exactly all of the paused primary's stream.
+    """Let the election start once this replica has reached exactly the paused primary's final offset.
 
-    It has to follow that stream: after a restart both may tell 0, and the primary alone have data.
+    The replication link must be up: after a restart both nodes may advertise offset 0 while only the primary has data.
     """
     manual = core.manual_failover
     if not manual.deadline_ms or manual.can_start or not core.replication_link.connected or not core.has_shard_data:

@@ -1,31 +1,33 @@
-"""Atomic slot migration: one job as a pure state machine, on the side that gives slots away and on the side that gets them.
+"""Atomic slot migration: the source's and the target's side of one job, each as a pure state machine.
 
-The protocol, its words and the names of the stages are Valkey 9's (CLUSTER SYNCSLOTS): the source sends a snapshot of the
-slots and, behind it, every change of them; the target asks it to let no more writes in, takes the slots under a new config
-epoch when the source agrees, and tells everybody on the bus.
+The protocol, its messages and the stage names are Valkey 9's (CLUSTER SYNCSLOTS). The source sends a snapshot of the
+slots, followed by every change to them. The target asks the source to pause writes and then for a *grant*, the
+permission to take over. It then claims the slots under a new config epoch and announces that on the bus.
 
-**Which node owns the slots when one dies in the middle.** Valkey's source lets writes in again when its time is over, and
-warns that they may be lost. Here both sides keep to these rules, which need no common clock, only lengths of time:
+**Who owns the slots if a node dies midway.** A Valkey source resumes writes when its timeout expires, and warns that
+they may be lost. Here both sides follow these rules, which rely on durations but not on synchronized clocks:
 
-- The target claims under an epoch that it has reserved: a majority of the primaries, and the source, know of a greater one
-  before it asks for permission. So a replica that is elected in the source's place outbids a claim that voters do not know.
-- The target takes over at most `TAKE_MS` after it has *sent* its request; a permission that comes later is refused.
-- A node whose own permission is open takes no slots, and no greater epoch for another reason: it would outbid the target of
-  that one, which may have taken over unheard.
-- The source's permission is on disk before it leaves: a source that crashes goes on as here when it comes back
-  (`Export.resumed`). It gives none while one of its replicas is to take its place, and agrees to no such thing after it.
-- Having given its permission, the source lets writes in again only when it *knows* that the target has not taken over and
-  never will: the target says so itself when asked (`Ask`), or the majority holds it for failed, and has had the time to tell
-  of a claim that it knows. The source first takes an epoch that no claim of the target can reach (`Reclaim`), and goes on
-  when a majority has heard of it: should the target come back, it loses the slots.
-- Before it has given its permission the source may go on at any time.
-- The target, when it has taken over, lets writes in only when a majority knows of it, and the source has noticed (it ends
-  the connection then) or is dead. So a target that is cut off in between has acknowledged nothing when the source takes the
-  slots back, or a successor of the source's has them.
-- A target that ends in between may come back without the data. So it does not claim the slots then (`Import.resumed`), until
-  it has heard the source: if that still claims them, they stay there. Word of the claim may still be on its way, and the
-  source would believe it and drop the keys. So the target says that it has not taken over, and keeps its copy until the
-  source has outbid the claim.
+- The target claims the slots under a reserved epoch. Before it requests the grant, the source and a majority already
+  know a higher epoch. So a replica elected in the source's place overrides any claim that the voters have not seen.
+- The target takes over at most `TAKEOVER_WINDOW_MS` after it *sent* its request, and refuses a grant that arrives
+  later.
+- A node with an unresolved grant of its own takes no slots and does not bump its epoch for any other reason. That would
+  override the claim of its own target, which may have taken over unnoticed.
+- The grant is on disk before it is sent, so a source that crashes continues under these rules when it restarts
+  (`ExportJob.from_saved_grant`). The source grants nothing during a manual failover, and refuses a manual failover
+  after granting.
+- Before the grant, the source may resume writes at any time.
+- After the grant, the source resumes writes only when it *knows* that the target has not taken over and never will.
+  Either the target says so when queried (`JobAction.QUERY_TARGET`), or a majority considers the target failed and has
+  had time to report any claim that it knows of. The source first takes an epoch above any that the target can claim
+  (`JobAction.RECLAIM`) and waits until a majority has seen it. If the target comes back, it loses the slots.
+- After taking over, the target accepts writes only once a majority knows of its claim and the source has either noticed
+  (it then closes the connection) or failed. So a target that is partitioned in between has acknowledged nothing by the
+  time the source reclaims the slots or the source's successor gets them.
+- A target that crashes in between may restart without the data, so it does not claim the slots
+  (`ImportJob.from_saved_grant`) until it has heard from the source. If the source still claims them, they stay there.
+  The old claim may still be in flight, and the source would believe it and delete the keys. So the target reports that
+  it has not taken over, and keeps its copy until the source has overridden the claim with a higher epoch.
 """
 
 from __future__ import annotations
@@ -61,11 +63,11 @@ from hashslot.cluster.slots import SlotRange
 from hashslot.gossip.ids import NodeId
 
 TAKEOVER_WINDOW_MS = 1000
-"""How long after its request the target may take over. Valkey's source keeps writes out for twice that at least."""
+"""How long after its request the target may take over. A Valkey source pauses writes for at least twice as long."""
 QUERY_INTERVAL_MS = 200
-"""How often the source asks what became of a migration whose end it does not know."""
+"""How often the source queries the target about a migration whose outcome is unknown."""
 RECLAIM_WAIT_MS = 10_000
-"""How long a target that has come back waits for the source to outbid its claim: Valkey's never does."""
+"""How long a restarted target waits for the source to override its claim. A Valkey source never does."""
 
 BEING_REPLACED_ERROR = "This node is being replaced by one of its replicas"
 CANNOT_CLAIM_ERROR = "Another node may be taking this one's place, or its slots: try again"
@@ -73,7 +75,12 @@ _PAUSED_STAGES = frozenset((Stage.FAILOVER_PAUSED, Stage.FAILOVER_GRANTED))
 
 
 class ExportJob(MigrationJob):
-    """The source's side. pause_ms: how long writes may be kept out; timeout_ms: how long the target may be silent."""
+    """The source's side of an atomic slot migration.
+
+    Args:
+        pause_ms: How long writes may be paused before the grant.
+        timeout_ms: How long the target may stay silent.
+    """
 
     operation = "EXPORT"
 
@@ -100,7 +107,10 @@ class ExportJob(MigrationJob):
 
     @classmethod
     def from_saved_grant(cls, grant: SlotGrant, source: NodeId, now_ms: int) -> ExportJob:
-        """The job of a source that ended after it had given its permission, and has come back. Writes are to be kept out."""
+        """Recreate the job of a source that restarted after sending `grant`.
+
+        The caller must keep writes to the slots paused.
+        """
         job = cls(grant.job, source, grant.peer, grant.ranges, now_ms, pause_ms=0, timeout_ms=0)
         job.stage = Stage.FAILOVER_GRANTED
         job.paused_ms = now_ms
@@ -108,6 +118,7 @@ class ExportJob(MigrationJob):
         return job
 
     def _step(self, event: Event, now_ms: int) -> None:
+        """Dispatch `event` to its handler."""
         match event:
             case StageReached(stage):
                 self._enter_stage(stage, now_ms)
@@ -119,15 +130,15 @@ class ExportJob(MigrationJob):
             case SnapshotSent():
                 self._effects.append(SendToPeer(SyncSlotsMessage.SNAPSHOT_EOF))
                 self._enter_stage(Stage.REPLICATING, now_ms)
-            case PeerMessage(word):
-                self._on_peer_message(word, now_ms)
+            case PeerMessage(message):
+                self._on_peer_message(message, now_ms)
             case BacklogDrained():
                 if self.stage is Stage.WAITING_TO_PAUSE:
                     self._pause_writes(now_ms)
             case JobFailure(reason, lost):
                 self._on_failure(reason, lost, now_ms)
             case CancelRequested():
-                # The permission is given: it is the target's to say how this ends.
+                # After the grant, only the target can decide the outcome.
                 if self.stage is not Stage.FAILOVER_GRANTED:
                     self._abort(Stage.CANCELLED, "", now_ms)
             case OwnershipStatus():
@@ -138,14 +149,17 @@ class ExportJob(MigrationJob):
             case JobTick():
                 self._tick(now_ms)
 
-    def _on_peer_message(self, word: SyncSlotsMessage, now_ms: int) -> None:
+    def _on_peer_message(self, message: SyncSlotsMessage, now_ms: int) -> None:
+        """Handle a SYNCSLOTS message from the target. Before the grant, a message that does not fit the stage fails the
+        job.
+        """
         self.acked_ms = now_ms
-        if word is SyncSlotsMessage.ACK:
+        if message is SyncSlotsMessage.ACK:
             return
-        if word is SyncSlotsMessage.REQUEST_PAUSE and self.stage is Stage.REPLICATING:
+        if message is SyncSlotsMessage.REQUEST_PAUSE and self.stage is Stage.REPLICATING:
             self._enter_stage(Stage.WAITING_TO_PAUSE, now_ms)
             self._effects.append(JobAction.WATCH_BACKLOG)
-        elif word is SyncSlotsMessage.REQUEST_FAILOVER and self.stage is Stage.FAILOVER_PAUSED:
+        elif message is SyncSlotsMessage.REQUEST_FAILOVER and self.stage is Stage.FAILOVER_PAUSED:
             if now_ms >= self._pause_ends_ms:
                 self._abort(Stage.FAILED, "Unpaused before failover completed", now_ms)
                 return
@@ -159,54 +173,67 @@ class ExportJob(MigrationJob):
             self._abort(Stage.FAILED, "Unexpected state machine transition", now_ms)
 
     def _pause_writes(self, now_ms: int) -> None:
+        """Pause writes to the slots and send PAUSED to the target."""
         self._pause_ends_ms = now_ms + self._pause_ms
         self.paused_ms = now_ms
         self._effects += [JobAction.PAUSE, SendToPeer(SyncSlotsMessage.PAUSED)]
         self._enter_stage(Stage.FAILOVER_PAUSED, now_ms)
 
-    def _on_failure(self, reason: str, lost: bool, now_ms: int) -> None:
+    def _on_failure(self, reason: str, connection_lost: bool, now_ms: int) -> None:
+        """Fail the job if the grant has not been sent.
+
+        After the grant, a lost connection only makes the next query come sooner.
+        """
         if self.stage is not Stage.FAILOVER_GRANTED:
             self._abort(Stage.FAILED, reason, now_ms)
-        elif lost and self._connected:
+        elif connection_lost and self._connected:
             self._connected = False
-            self._queried_ms = (
-                now_ms - QUERY_INTERVAL_MS // 2
-            )  # The target closes when it has taken over, and says so on the bus first.
+            # A target that has taken over closes the connection, but announces its claim on the bus first. Wait briefly
+            # for that.
+            self._queried_ms = now_ms - QUERY_INTERVAL_MS // 2
 
-    def _on_ownership(self, seen: OwnershipStatus, now_ms: int) -> None:
-        self._failing_over = seen.failing_over
-        if seen.owner == self.target:
+    def _on_ownership(self, status: OwnershipStatus, now_ms: int) -> None:
+        """End the job if the slots have changed owner, and otherwise advance or consider reclaiming them."""
+        self._failing_over = status.failing_over
+        if status.owner == self.target:
             self._finish_and_resume(Stage.SUCCESS, "", now_ms)
-        elif seen.owner != self.source or not seen.is_primary:
+        elif status.owner != self.source or not status.is_primary:
             self._abort(Stage.FAILED, "Slots are no longer owned by myself", now_ms)
         elif self._reclaim_reason:
-            if seen.majority_answered:
+            if status.majority_answered:
                 self._abort(Stage.FAILED, self._reclaim_reason, now_ms)
             elif now_ms - self._polled_ms >= ACK_INTERVAL_MS:
                 self._poll_primaries(now_ms)
         elif self.stage is Stage.FAILOVER_GRANTED and now_ms - self.updated_ms >= 2 * TAKEOVER_WINDOW_MS:
-            self._reclaim_if_target_failed(seen, now_ms)
+            self._reclaim_if_target_failed(status, now_ms)
 
-    def _reclaim_if_target_failed(self, seen: OwnershipStatus, now_ms: int) -> None:
-        """The target may be dead. The answers of others, or messages just behind them, tell whether it took the slots."""
-        if not seen.peer_failed:
+    def _reclaim_if_target_failed(self, status: OwnershipStatus, now_ms: int) -> None:
+        """Reclaim the slots if the target has failed and a polled majority has reported no claim by it.
+
+        Such a report would come with the answers to the poll or just after them.
+        """
+        if not status.peer_failed:
             self._polled_ms = 0
-        elif self._polled_ms and seen.majority_answered and now_ms - self._polled_ms >= QUERY_INTERVAL_MS:
+        elif self._polled_ms and status.majority_answered and now_ms - self._polled_ms >= QUERY_INTERVAL_MS:
             self._reclaim("The target failed before it was known to have taken over", now_ms)
-        elif not self._polled_ms or (not seen.majority_answered and now_ms - self._polled_ms >= ACK_INTERVAL_MS):
+        elif not self._polled_ms or (not status.majority_answered and now_ms - self._polled_ms >= ACK_INTERVAL_MS):
             self._poll_primaries(now_ms)
 
-    def _reclaim(self, why: str, now_ms: int) -> None:
-        """The slots stay here: outbid any claim of the target, and end the job when a majority knows of that."""
-        self._reclaim_reason = why
+    def _reclaim(self, reason: str, now_ms: int) -> None:
+        """Keep the slots: override any claim by the target. The job fails with `reason` once a majority knows the new
+        epoch.
+        """
+        self._reclaim_reason = reason
         self._effects.append(JobAction.RECLAIM)
         self._poll_primaries(now_ms)
 
     def _poll_primaries(self, now_ms: int) -> None:
+        """Ping all primaries. `OwnershipStatus` reports their answers."""
         self._polled_ms = now_ms
         self._effects.append(JobAction.POLL)
 
     def _tick(self, now_ms: int) -> None:
+        """Enforce timeouts and send keepalives. After the grant, query the target periodically instead."""
         if self.stage is Stage.FAILOVER_GRANTED:
             if now_ms - self._queried_ms >= QUERY_INTERVAL_MS:
                 self._queried_ms = now_ms
@@ -219,9 +246,11 @@ class ExportJob(MigrationJob):
             self._send_ack_if_due(now_ms)
 
     def _abort(self, stage: Stage, message: str, now_ms: int) -> None:
+        """End the job unsuccessfully, in the final `stage` given."""
         self._finish_and_resume(stage, message, now_ms)
 
     def _finish_and_resume(self, stage: Stage, message: str, now_ms: int) -> None:
+        """End the job in the final `stage` given, and resume writes if they were paused."""
         paused = self.stage in _PAUSED_STAGES
         self.paused_ms = now_ms - self.paused_ms if paused else 0
         self._finish(stage, message, now_ms)
@@ -230,7 +259,12 @@ class ExportJob(MigrationJob):
 
 
 class ImportJob(MigrationJob):
-    """The target's side. `tracking`: on a replica of the target, where the job only follows what the primary does."""
+    """The target's side of an atomic slot migration.
+
+    Args:
+        timeout_ms: How long the source may stay silent.
+        tracking: This node is a replica of the target, so the job only mirrors its primary's.
+    """
 
     operation = "IMPORT"
 
@@ -255,19 +289,19 @@ class ImportJob(MigrationJob):
         self._replicated = False
         self._can_bump_epoch = True
         self._claim_known = False
-        """Whether those who have to know of the claim (reserved, or made) do."""
+        """Whether the nodes that must know of the claim do: first of its reserved epoch, then of the claim itself."""
         self._source_released = False
         self._restarted = False
         self._demoted = False
         self._claim_epoch = 0
-        """The epoch of the claim that it does not insist on, or a later one."""
+        """After a restart: an epoch at least as high as that of the claim made before it."""
         self._final_stage = Stage.FAILED
 
     @classmethod
     def from_saved_grant(cls, grant: SlotGrant, target: NodeId, now_ms: int, epoch: int) -> ImportJob:
-        """The job of a target that ended when it had taken the slots, and has come back. They are the source's again.
+        """Recreate the job of a target that restarted after taking the slots in `grant`, before the source had noticed.
 
-        epoch: the target's.
+        The slots count as the source's again. `epoch` is the target's config epoch.
         """
         job = cls(grant.job, grant.peer, target, grant.ranges, now_ms, timeout_ms=0)
         job.stage, job._claim_epoch = Stage.FAILOVER_GRANTED, epoch
@@ -275,16 +309,20 @@ class ImportJob(MigrationJob):
         return job
 
     def record_activity(self, now_ms: int) -> None:
-        """Something came from the source."""
+        """Record that data has arrived from the source, which resets the timeout."""
         self.acked_ms = now_ms
 
     def finish_on_replica(self, stage: Stage, message: str, now_ms: int) -> list[Effect]:
-        """On a replica: its primary tells how the job ended, and has removed the keys that had to go."""
+        """On a replica, end the job as its primary reports, and return the effects.
+
+        The primary has already deleted any keys.
+        """
         self._finish(stage, message, now_ms)
         effects, self._effects = self._effects, []
         return effects
 
     def _step(self, event: Event, now_ms: int) -> None:
+        """Dispatch `event` to its handler."""
         match event:
             case KeysRemoved():
                 if self.stage is Stage.CLEANING_UP:
@@ -293,8 +331,8 @@ class ImportJob(MigrationJob):
                 self._on_ownership(event, now_ms)
             case _ if self.stage is Stage.CLEANING_UP or self.tracking:
                 return
-            case PeerMessage(word):
-                self._on_peer_message(word, now_ms)
+            case PeerMessage(message):
+                self._on_peer_message(message, now_ms)
             case ReplicasSynced():
                 self._replicated = True
                 self._request_failover_if_ready(now_ms)
@@ -302,7 +340,7 @@ class ImportJob(MigrationJob):
                 self._source_released = True
                 self._resume_writes_if_safe(now_ms)
             case JobFailure() | CancelRequested() if self.stage is Stage.FAILOVER_GRANTED:
-                return  # It is done, but for the source's notice.
+                return  # The slots are taken. The job only waits for the source to notice.
             case JobFailure(reason):
                 self.abort(Stage.FAILED, reason, now_ms)
             case CancelRequested():
@@ -310,20 +348,24 @@ class ImportJob(MigrationJob):
             case JobTick():
                 self._tick(now_ms)
 
-    def _on_peer_message(self, word: SyncSlotsMessage, now_ms: int) -> None:
+    def _on_peer_message(self, message: SyncSlotsMessage, now_ms: int) -> None:
+        """Handle a SYNCSLOTS message from the source.
+
+        Before the takeover, a message that does not fit the stage aborts the job.
+        """
         self.acked_ms = now_ms
         stage = self.stage
-        if word is SyncSlotsMessage.ACK:
+        if message is SyncSlotsMessage.ACK:
             if stage is Stage.WAITING_FOR_ACK:
                 self._enter_stage(Stage.RECEIVING_SNAPSHOT, now_ms)
-        elif word is SyncSlotsMessage.SNAPSHOT_EOF and stage is Stage.RECEIVING_SNAPSHOT:
+        elif message is SyncSlotsMessage.SNAPSHOT_EOF and stage is Stage.RECEIVING_SNAPSHOT:
             self._log(Level.NOTICE, "successfully received slot snapshot. Beginning incremental stream...")
             self._effects.append(SendToPeer(SyncSlotsMessage.REQUEST_PAUSE))
             self._enter_stage(Stage.WAITING_FOR_PAUSED, now_ms)
-        elif word is SyncSlotsMessage.PAUSED and stage is Stage.WAITING_FOR_PAUSED:
+        elif message is SyncSlotsMessage.PAUSED and stage is Stage.WAITING_FOR_PAUSED:
             self._paused_ms = self._polled_ms = now_ms
             self._effects += [JobAction.RESERVE_EPOCH, JobAction.POLL, JobAction.SYNC_REPLICAS]
-        elif word is SyncSlotsMessage.FAILOVER_GRANTED and stage is Stage.FAILOVER_REQUESTED:
+        elif message is SyncSlotsMessage.FAILOVER_GRANTED and stage is Stage.FAILOVER_REQUESTED:
             if now_ms - self._requested_ms > TAKEOVER_WINDOW_MS:
                 self.abort(Stage.FAILED, "The permission to take over came too late", now_ms)
                 return
@@ -338,55 +380,64 @@ class ImportJob(MigrationJob):
         elif stage is not Stage.FAILOVER_GRANTED:
             self.abort(Stage.FAILED, "Unexpected state machine transition", now_ms)
 
-    def _on_ownership(self, seen: OwnershipStatus, now_ms: int) -> None:
-        self._can_bump_epoch = seen.can_bump_epoch
+    def _on_ownership(self, status: OwnershipStatus, now_ms: int) -> None:
+        """Advance or abort the job according to the current slot owner, this node's role and the answers
+        to the last poll.
+        """
+        self._can_bump_epoch = status.can_bump_epoch
         if self.stage is Stage.CLEANING_UP and not self._restarted:
             return
-        if self._restarted and seen.is_primary:
-            self._resolve_after_restart(seen, now_ms)
+        if self._restarted and status.is_primary:
+            self._resolve_after_restart(status, now_ms)
         elif self.stage is Stage.FAILOVER_GRANTED and not self._restarted:
-            if not seen.polled:
-                return  # Do.TAKE is still to come.
-            if not seen.owned_by_myself:  # No keys are left to remove: a node that loses slots deletes their keys.
+            if not status.polled:
+                return  # TAKE_SLOTS has not been applied yet.
+            if not status.owned_by_myself:  # There is nothing to clean up: a node that loses slots deletes their keys.
                 self._finish_and_resume(Stage.FAILED, "The slots were taken back", now_ms)
             else:
-                self._claim_known |= seen.majority_answered
-                self._source_released |= seen.peer_failed
+                self._claim_known |= status.majority_answered
+                self._source_released |= status.peer_failed
                 self._resume_writes_if_safe(now_ms)
         elif self.tracking:
-            if seen.is_primary:
-                self._on_promoted(seen, now_ms)
-            elif self._demoted and seen.owner == self.source:
-                self._finish(Stage.FAILED, "This node is a primary no more", now_ms)  # So it says when the source asks.
-        elif not seen.is_primary:
+            if status.is_primary:
+                self._on_promoted(status, now_ms)
+            elif self._demoted and status.owner == self.source:
+                # This is the answer when the source queries.
+                self._finish(Stage.FAILED, "This node is a primary no more", now_ms)
+        elif not status.is_primary:
             self._restarted = False
             self.tracking = self._demoted = True
             self._effects.append(JobAction.DISCONNECT)
             self._enter_stage(Stage.ON_PRIMARY, now_ms)
-        elif seen.owned_by_myself:
+        elif status.owned_by_myself:
             self.abort(Stage.FAILED, "Slots were unexpectedly assigned to myself during import", now_ms)
-        elif seen.owner != self.source:
+        elif status.owner != self.source:
             self.abort(Stage.FAILED, "Slots are no longer owned by source node", now_ms)
         elif self._paused_ms:
-            self._claim_known |= seen.majority_answered and seen.peer_answered
+            self._claim_known |= status.majority_answered and status.peer_answered
             self._request_failover_if_ready(now_ms)
 
-    def _resolve_after_restart(self, seen: OwnershipStatus, now_ms: int) -> None:
-        """Has the source noticed, before this node ended, that it had taken the slots? Then it claims them no more."""
+    def _resolve_after_restart(self, status: OwnershipStatus, now_ms: int) -> None:
+        """After a restart, decide whether to claim the slots again.
+
+        If the source had noticed the takeover, it has stopped claiming the slots and this node takes them. Otherwise
+        the job is aborted.
+        """
         if (
-            not seen.can_bump_epoch
-            or not seen.majority_answered
-            or not (seen.peer_answered or (seen.peer_failed and seen.owner != self.source))
+            not status.can_bump_epoch
+            or not status.majority_answered
+            or not (status.peer_answered or (status.peer_failed and status.owner != self.source))
         ):
             return
-        if seen.holder_silent:
-            return  # The source's successor has them in this node's table, and perhaps nowhere else.
-        if seen.owner == self.source and seen.epoch <= self._claim_epoch:
+        if status.holder_silent:
+            # Wait for the recorded owner to answer: the source's successor may own the slots only in this node's table.
+            return
+        if status.owner == self.source and status.epoch <= self._claim_epoch:
             self._enter_stage(Stage.CLEANING_UP, now_ms)
             if now_ms - self.updated_ms < RECLAIM_WAIT_MS:
                 return
         self._restarted = False
-        if seen.owner is not None:
+        if status.owner is not None:
             self.abort(Stage.FAILED, "This node ended before the source had noticed that it took over", now_ms)
             return
         self._enter_stage(Stage.FAILOVER_GRANTED, now_ms)
@@ -395,26 +446,29 @@ class ImportJob(MigrationJob):
         self._effects += [JobAction.RESERVE_EPOCH, JobAction.PAUSE, JobAction.TAKE_SLOTS, JobAction.POLL]
 
     def _request_failover_if_ready(self, now_ms: int) -> None:
-        """The source lets no write in: ask for its permission as soon as the replicas and the majority are ready."""
+        """Request the grant once the source has paused, the replicas have synced and a majority knows the reserved epoch."""
         if self.stage is Stage.WAITING_FOR_PAUSED and self._replicated and self._claim_known:
             self._requested_ms = now_ms
             self._effects.append(SendToPeer(SyncSlotsMessage.REQUEST_FAILOVER))
             self._enter_stage(Stage.FAILOVER_REQUESTED, now_ms)
 
     def _resume_writes_if_safe(self, now_ms: int) -> None:
-        """This node has taken the slots: let writes in as soon as no other node can take writes to them."""
+        """After taking the slots, finish the job and accept writes once no other node can accept writes to them."""
         if self._claim_known and self._source_released:
             self._finish_and_resume(Stage.SUCCESS, "", now_ms)
 
-    def _on_promoted(self, seen: OwnershipStatus, now_ms: int) -> None:
-        """This replica takes its primary's place. It keeps the slots if its primary had taken them, else their keys go."""
+    def _on_promoted(self, status: OwnershipStatus, now_ms: int) -> None:
+        """Handle this replica's promotion: succeed if its former primary had taken the slots, and otherwise delete
+        their keys.
+        """
         self.tracking = False
-        if seen.owned_by_myself:
+        if status.owned_by_myself:
             self._finish(Stage.SUCCESS, "", now_ms)
         else:
             self.abort(Stage.FAILED, "A failover occurred during slot import", now_ms)
 
     def _tick(self, now_ms: int) -> None:
+        """Enforce timeouts and send keepalives. After the takeover, poll until a majority knows of the claim."""
         if self.stage is Stage.FAILOVER_REQUESTED and now_ms - self._requested_ms > TAKEOVER_WINDOW_MS:
             self.abort(Stage.FAILED, "The source did not give its permission in time", now_ms)
         elif (
@@ -431,11 +485,12 @@ class ImportJob(MigrationJob):
             self._send_ack_if_due(now_ms)
 
     def _finish_and_resume(self, stage: Stage, message: str, now_ms: int) -> None:
+        """End the job in the final `stage` given, and resume writes."""
         self._finish(stage, message, now_ms)
         self._effects.append(JobAction.RESUME)
 
     def abort(self, stage: Stage, message: str, now_ms: int) -> None:
-        """Remove the keys that came, and then end the job."""
+        """Disconnect and delete the imported keys. When that is done, the job ends in the final `stage` given."""
         self.message = message
         self._final_stage = stage
         self._enter_stage(Stage.CLEANING_UP, now_ms)

@@ -1,4 +1,4 @@
-"""Events and effects of a job of an atomic slot migration: the words of `migration.py`."""
+"""The events and effects of an atomic slot migration job. The state machines are in `migration.py`."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from hashslot.gossip.events import Level
 from hashslot.gossip.ids import NodeId
 
 REPLICA_SYNC_TIMEOUT_MS = 500
-"""How long the target waits for its replicas to have everything, before it goes on without them."""
+"""How long the target waits for its replicas to catch up before it continues without them."""
 
 
 class Stage(StrEnum):
-    """Where a job stands, by the names that CLUSTER GETSLOTMIGRATIONS tells."""
+    """The stage of a job. The values are the state names that CLUSTER GETSLOTMIGRATIONS reports."""
 
     CONNECTING = "connecting"
     SENDING_AUTH = "sending-auth-command"
@@ -41,7 +41,7 @@ class Stage(StrEnum):
 
 
 class SyncSlotsMessage(StrEnum):
-    """The words that source and target say to each other: `CLUSTER SYNCSLOTS <word>`."""
+    """The messages that source and target exchange as `CLUSTER SYNCSLOTS <message>`."""
 
     ACK = "ACK"
     SNAPSHOT_EOF = "SNAPSHOT-EOF"
@@ -55,80 +55,86 @@ class SyncSlotsMessage(StrEnum):
 
 
 class StageReached(Struct, frozen=True):
-    """Source: the connection to the target has come so far: a stage up to READING_ESTABLISH."""
+    """Source: connection setup has reached `stage`, which is READING_ESTABLISH at most."""
 
     stage: Stage
 
 
 class ImportAccepted(Struct, frozen=True):
-    """Source: the target has agreed."""
+    """Source: the target has accepted the migration."""
 
 
 class JobFailure(Struct, frozen=True):
-    """The job can not go on. lost: the connection is gone, and with it whatever the other side was about to say."""
+    """The job cannot continue. If `connection_lost` is true, any messages in flight from the peer are lost too."""
 
     reason: str
     connection_lost: bool = False
 
 
 class PeerMessage(Struct, frozen=True):
-    """The other side says a word."""
+    """A SYNCSLOTS message has arrived from the peer."""
 
     message: SyncSlotsMessage
 
 
 class SnapshotSent(Struct, frozen=True):
-    """Source: all keys have left."""
+    """Source: all keys have been sent."""
 
 
 class BacklogDrained(Struct, frozen=True):
-    """Source: hardly anything waits to be sent, so that a pause now would be short."""
+    """Source: so little data is waiting to be sent that a pause would be short."""
 
 
 class ReplicasSynced(Struct, frozen=True):
-    """Target: its replicas have everything that had come when PAUSED came (or it has waited for them long enough)."""
+    """Target: its replicas have everything that was received before PAUSED, or the wait for them has timed out."""
 
 
 class KeysRemoved(Struct, frozen=True):
-    """Target: all keys that came are removed."""
+    """Target: all imported keys have been deleted."""
 
 
 class CancelRequested(Struct, frozen=True):
-    """An administrator cancels the job."""
+    """An administrator has cancelled the job."""
 
 
 class OwnershipStatus(Struct, frozen=True):
-    """The owner of the slots, in this node's eyes, and how the other nodes are.
+    """This node's current view of who owns the job's slots, and of which nodes have answered its poll.
 
-    owner: the node that owns all of the slots; None when no single node does. mine: that is this node. is_primary: this
-    node is a primary. other_failed: the majority calls the other side failed. other, majority: the other side, and a
-    majority of the primaries, have answered what was sent since the first Do.POLL, of those behind the last effect that
-    makes answers old. failing_over: an administrator has ordered that a replica replaces this node. epoch: the one in which
-    the owner claims them. may_outbid: this node may claim slots in a greater one. polled: there was such a Do.POLL.
-    unheard: a node that this one believes to have the slots has neither answered that nor failed.
+    "The poll" is the first `JobAction.POLL` after the last action that invalidates earlier answers.
     """
 
     owner: NodeId | None
+    """The node that owns all of the slots. None if no single node does."""
     owned_by_myself: bool = False
+    """`owner` is this node."""
     is_primary: bool = True
+    """This node is a primary."""
     peer_failed: bool = False
+    """The job's peer is marked FAIL or is unknown."""
     peer_answered: bool = False
+    """The peer has answered a ping sent since the poll."""
     majority_answered: bool = False
+    """A majority has answered pings sent since the poll."""
     failing_over: bool = False
+    """A manual failover of this node is in progress."""
     epoch: int = 0
+    """The config epoch of `owner`. 0 if there is none."""
     can_bump_epoch: bool = True
+    """This node may take a new config epoch."""
     polled: bool = True
+    """The poll has been sent."""
     holder_silent: bool = False
+    """The recorded owner of the slots is another node that has neither answered the poll nor failed."""
 
 
 class TakeoverStatus(Struct, frozen=True):
-    """Source: the target's answer to `Ask`: whether it has taken over; None when that is still open."""
+    """Source: the target's answer to `JobAction.QUERY_TARGET`. `taken_over` is None if the outcome is still undecided."""
 
     taken_over: bool | None
 
 
 class JobTick(Struct, frozen=True):
-    """Time has passed."""
+    """Time has passed: check the timeouts."""
 
 
 Event = (
@@ -151,46 +157,48 @@ Event = (
 
 
 class JobAction(StrEnum):
-    """The actions that the job asks for, to be done in the order given."""
+    """An action that the job asks its caller to perform. Actions must be performed in the order given."""
 
     SNAPSHOT = "snapshot"
-    """Source: begin to send the keys; from here on changes go behind them."""
+    """Source: start sending the keys, followed by all later changes."""
     WATCH_BACKLOG = "watch backlog"
-    """Source: say Drained as soon as that is so."""
+    """Source: report `BacklogDrained` as soon as the send backlog is small."""
     PAUSE = "pause"
-    """Let no write to the slots in."""
+    """Pause writes to the slots."""
     GRANT = "grant"
-    """Source: from now on believe the target when it claims the slots. On disk before anything behind this is done."""
+    """Source: accept the target's claim to the slots from here on. This must be on disk before any later
+    effect is applied.
+    """
     POLL = "poll"
-    """Ask everybody: Owners tells who has answered."""
+    """Ping all primaries. `OwnershipStatus` reports their answers."""
     RESUME = "resume"
-    """Let writes in again, or send them to the new owner. Source: no claim is granted any more."""
+    """Resume writes, or redirect them to the new owner. On the source, this also revokes the grant."""
     QUERY_TARGET = "ask"
     """Source: ask the target, on a new connection, whether it has taken over."""
     RECLAIM = "reclaim"
-    """Source: take an epoch that beats any claim of the target. Makes answers old."""
+    """Source: take an epoch above any that the target can claim. Invalidates earlier poll answers."""
     SYNC_REPLICAS = "confirm"
-    """Target: say Confirmed when the replicas have everything, or after CONFIRM_MS."""
+    """Target: report `ReplicasSynced` when the replicas have caught up, or after `REPLICA_SYNC_TIMEOUT_MS`."""
     RESERVE_EPOCH = "reserve"
-    """Target: choose the epoch of the claim, and see that others know of greater ones. Makes answers old."""
+    """Target: choose the epoch for the claim and advertise a higher current epoch. Invalidates earlier poll answers."""
     TAKE_SLOTS = "take"
-    """Target: show the keys and own the slots, on disk, then tell everybody. Makes answers old."""
+    """Target: make the keys visible, take the slots, save that and announce it. Invalidates earlier poll answers."""
     REMOVE_KEYS = "clean"
-    """Target: remove what came, then say Cleaned."""
+    """Target: delete the imported keys, then report `KeysRemoved`."""
     DISCONNECT = "unlink"
-    """End the connection."""
+    """Close the connection to the peer."""
     END = "end"
-    """The job is over: its `stage` and `message` tell how."""
+    """The job has ended. Its `stage` and `message` give the outcome."""
 
 
 class SendToPeer(Struct, frozen=True):
-    """Tell the other side, behind everything that was sent before."""
+    """Send a SYNCSLOTS message to the peer, after all data that is already queued."""
 
     message: SyncSlotsMessage
 
 
 class JobLog(Struct, frozen=True):
-    """A line for the log."""
+    """Write a line to the server log."""
 
     level: Level
     text: str

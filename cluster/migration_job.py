@@ -1,4 +1,4 @@
-"""The part of an atomic slot migration's job that source and target have in common: `migration.py` has the two sides."""
+"""The base class of an atomic slot migration job. The source's and the target's side are in `migration.py`."""
 
 from __future__ import annotations
 
@@ -11,17 +11,15 @@ from hashslot.cluster.slots import SlotRange, expand_ranges
 from hashslot.gossip.ids import NodeId
 
 ACK_INTERVAL_MS = 1000
-"""Both sides tell so often that they are there."""
+"""How often each side sends a keepalive ACK."""
 
 FINAL_STAGES = frozenset((Stage.SUCCESS, Stage.CANCELLED, Stage.FAILED))
 
 
 class MigrationJob:
-    """The part of a job that source and target have in common. Times are ms of a clock that only goes forwards and counts
-    a suspended machine's time.
+    """The state and behaviour shared by both sides of an atomic slot migration.
 
-    name: 40 hex digits. ranges: as they were given; slots, bits: the same. acked_ms: when the other side was last heard.
-    paused_ms: how long writes were kept out, so far as it is known.
+    Times are on a monotonic clock that keeps counting while the machine is suspended.
     """
 
     operation = ""
@@ -30,57 +28,62 @@ class MigrationJob:
         self, name: str, source: NodeId, target: NodeId, ranges: Sequence[SlotRange], stage: Stage, now_ms: int
     ) -> None:
         self.name = name
+        """The job's ID: 40 hexadecimal digits."""
         self.source = source
         self.target = target
         self.ranges = tuple(ranges)
+        """The slots, as they were given. `slots` and `bits` hold the same set."""
         self.slots = tuple(expand_ranges(ranges))
         self.bits = ranges_to_bits(ranges)
         self.stage = stage
         self.message = ""
         self.created_ms = self.updated_ms = self.acked_ms = now_ms
         self.paused_ms = 0
+        """On the source: when the pause began or, once the job has ended, how long it lasted. 0 if writes were not
+        paused."""
         self._ack_sent_ms = now_ms
         self._effects: list[Effect] = []
 
     @property
     def ranges_text(self) -> str:
-        """As GETSLOTMIGRATIONS writes them."""
+        """The slot ranges in the format of CLUSTER GETSLOTMIGRATIONS."""
         return " ".join(f"{first}-{last}" for first, last in self.ranges)
 
     @property
     def peer(self) -> NodeId:
-        """The node at the other end."""
+        """The node at the other end: the target of an export, or the source of an import."""
         return self.target if self.operation == "EXPORT" else self.source
 
     @property
     def grant(self) -> SlotGrant:
-        """The permission that the source gives to the target in the end."""
+        """The record of the source's permission to take this job's slots."""
         return SlotGrant(self.name, self.peer, self.ranges)
 
     @property
     def in_progress(self) -> bool:
-        """Whether it may still succeed."""
+        """Whether the job can still succeed."""
         return self.stage not in FINAL_STAGES and self.stage is not Stage.CLEANING_UP
 
     @property
     def display_name(self) -> str:
-        """For the log."""
+        """The job's description in log lines, in Valkey's format."""
         side = "target" if self.operation == "EXPORT" else "source"
         where = f"{side}_node_id: {self.peer}, slots: {self.ranges_text}"
         return f"{{name: {self.name}, operation: {self.operation.lower()}, {where}}}"
 
     def step(self, event: Event, now_ms: int) -> list[Effect]:
-        """Take in one event."""
+        """Process one event and return the effects. A job that has ended ignores all events."""
         if self.stage not in FINAL_STAGES:
             self._step(event, now_ms)
         effects, self._effects = self._effects, []
         return effects
 
     def _step(self, event: Event, now_ms: int) -> None:
+        """Handle `event` and append its effects. Subclasses implement this."""
         raise AssertionError("a job is an export or an import")
 
     def _enter_stage(self, stage: Stage, now_ms: int) -> None:
-        """updated_ms stays when the job is in that stage already."""
+        """Switch to `stage` and log the transition. Does nothing if the job is already in that stage."""
         if stage is self.stage:
             return
         self._log(Level.NOTICE, f"state transition: {self.stage} -> {stage}")
@@ -88,9 +91,11 @@ class MigrationJob:
         self.updated_ms = now_ms
 
     def _log(self, level: Level, text: str) -> None:
+        """Emit a log line that starts with this job's description."""
         self._effects.append(JobLog(level, f"Slot migration {self.display_name} {text}"))
 
     def _finish(self, stage: Stage, message: str, now_ms: int) -> None:
+        """Enter the final `stage`, log the outcome, and emit the effects that close the connection and end the job."""
         self.message = message
         self._enter_stage(stage, now_ms)
         level = Level.WARNING if stage is Stage.FAILED else Level.NOTICE
@@ -98,6 +103,7 @@ class MigrationJob:
         self._effects += [JobAction.DISCONNECT, JobAction.END]
 
     def _send_ack_if_due(self, now_ms: int) -> None:
+        """Send a keepalive ACK if the last one is `ACK_INTERVAL_MS` old."""
         if now_ms - self._ack_sent_ms >= ACK_INTERVAL_MS:
             self._ack_sent_ms = now_ms
             self._effects.append(SendToPeer(SyncSlotsMessage.ACK))

@@ -1,10 +1,10 @@
-"""The text of nodes.conf <-> what a node must remember of its cluster.
+"""Format and parse nodes.conf, the file in which a node persists its cluster configuration.
 
-The file is Redis's (7.0 without the auxiliary fields, 7.2 and Valkey 9 with them), so that a directory may pass from a
-real server to ours and back. A node that starts with half of its memory can lose a slot or vote twice in an epoch:
-what is wrong is refused with the line and the reason, more strictly than real servers do. Only the end may be missing, as
-it is when people have edited the file; then the node votes in no epoch that it knows of. Writing it atomically is the
-I/O's business.
+The format is Redis's (7.0 without the auxiliary fields; 7.2 and Valkey 9 with them), so a data directory can move
+between those servers and hashslot. A node that starts from a damaged file can lose a slot or vote twice in one epoch,
+so parsing is stricter than in Redis, and errors give the line and the reason. Only the end of the file may be missing,
+as happens after manual edits; the node then votes in no epoch that it knows of. The caller is responsible for writing
+the file atomically.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ _MIN_FIELDS = 8
 
 
 class NodesConfError(ValueError):
-    """nodes.conf cannot be taken. line: counted from 1, or 0 when what is wrong is missing from the file as a whole."""
+    """nodes.conf is invalid. `line` is 1-based, or 0 if the problem concerns the file as a whole."""
 
     def __init__(self, line: int, reason: str) -> None:
         super().__init__(f"nodes.conf line {line}: {reason}" if line else f"nodes.conf: {reason}")
@@ -47,16 +47,16 @@ class NodesConfError(ValueError):
 
 
 class _LineError(ValueError):
-    """A line is wrong. It is not known yet which one it is."""
+    """One line is invalid. `parse_nodes_conf` adds the line number."""
 
 
-# --- writing --------------------------------------------------------------------------------------
+# Formatting -----------------------------------------------------------------------------------------------------------
 
 
 def format_nodes_conf(state: SavedState, *, tls_cluster: bool = False) -> bytes:
-    """The whole file. Nodes in handshake are left out: they have no lasting id yet.
+    """Return the content of nodes.conf for `state`. Nodes in handshake are omitted, as they have no permanent ID yet.
 
-    tls_cluster: the ports of the addresses are TLS ports and the secondary ones plain, not the reverse.
+    If `tls_cluster` is true, each address's main port is its TLS port and the secondary port is plain, not the reverse.
     """
     port_name = "tcp-port" if tls_cluster else "tls-port"
     lines = [_format_node(state, node, port_name) for node in state.nodes if not node.flags & NodeFlag.HANDSHAKE]
@@ -67,27 +67,31 @@ def format_nodes_conf(state: SavedState, *, tls_cluster: bool = False) -> bytes:
 
 
 def _format_extra_vars(state: SavedState) -> str:
-    # Variables of our own: real servers skip those they do not know.
+    """Return hashslot's own additions to the `vars` line, each with a leading space."""
+    # Redis and Valkey skip variables that they do not know.
     unclaimed = bitmap_to_ranges(state.unclaimed)
-    own = {
+    variables = {
         _GRANTS: map(_format_grant, state.grants),
         _ACCEPTED: map(_format_grant, state.accepted_grants),
         _TAKEN: [f"{source}:{_format_ranges(bitmap_to_ranges(slots))}" for source, slots in state.recent_imports.items()],
         _UNCLAIMED: [_format_ranges(unclaimed)] if unclaimed else [],
         _VOTES: [f"{primary}:{vote.candidate}:{vote.epoch}" for primary, vote in state.votes.items()],
     }
-    return "".join(f" {name} {text}" for name, texts in own.items() if (text := ";".join(texts)))
+    return "".join(f" {name} {text}" for name, texts in variables.items() if (text := ";".join(texts)))
 
 
 def _format_grant(grant: SlotGrant) -> str:
+    """Format a grant as `job:peer:ranges`."""
     return f"{grant.job}:{grant.peer}:{_format_ranges(grant.ranges)}"
 
 
 def _format_ranges(ranges: Iterable[SlotRange]) -> str:
+    """Format slot ranges as a comma-separated list, such as `0-5,9`."""
     return ",".join(map(format_range, ranges))
 
 
 def _format_node(state: SavedState, node: SavedNode, port_name: str) -> str:
+    """Return the nodes.conf line for `node`. `port_name` is the name of the secondary port's auxiliary field."""
     fields = [
         node.id,
         _format_long_address(node, port_name),
@@ -107,24 +111,29 @@ def _format_node(state: SavedState, node: SavedNode, port_name: str) -> str:
 
 @lru_cache(maxsize=1024)
 def _format_slot_bitmap(slots: bytes) -> str:
-    """Cached: in a large cluster the file is mostly written because one member changed, and the others kept their slots."""
-    return " ".join([format_range(one) for one in bitmap_to_ranges(slots)])
+    """Format a slot bitmap as space-separated ranges.
+
+    Cached, because a large cluster usually rewrites the file when one member has changed and the others have kept their
+    slots.
+    """
+    return " ".join([format_range(slot_range) for slot_range in bitmap_to_ranges(slots)])
 
 
 def _format_long_address(node: SavedNode, port_name: str) -> str:
-    # Redis writes the comma of an absent hostname too when auxiliary fields follow, and takes these in any order.
-    where = f"{node.address.ip}:{node.address.port}@{node.address.bus_port}"
-    fields = [where, node.hostname or ""]
-    # Only Valkey knows these, the addresses from 8.1 on and the ports from 9.0: others refuse the file, so they are
-    # written where they are used.
-    for_clients = node.client_address
-    told = {
-        "client-tls-port": for_clients.tls_port,
-        "client-tcp-port": for_clients.port,
-        "client-ipv6": for_clients.ipv6,
-        "client-ipv4": for_clients.ipv4,
+    """Return the address field `ip:port@busport,hostname,name=value...`. `port_name` names the secondary port."""
+    # Like Redis, write the comma for an empty hostname too. Redis reads the auxiliary fields in any order.
+    address = f"{node.address.ip}:{node.address.port}@{node.address.bus_port}"
+    fields = [address, node.hostname or ""]
+    # Only Valkey knows these fields (the addresses since 8.1, the ports since 9.0). Other servers would reject the
+    # file, so they are written only when set.
+    client_address = node.client_address
+    client_fields = {
+        "client-tls-port": client_address.tls_port,
+        "client-tcp-port": client_address.port,
+        "client-ipv6": client_address.ipv6,
+        "client-ipv4": client_address.ipv4,
     }
-    fields += [f"{name}={value}" for name, value in told.items() if value]
+    fields += [f"{name}={value}" for name, value in client_fields.items() if value]
     fields.append(f"{port_name}={node.address.secondary_port}")
     if node.human_nodename:
         fields.append(f"nodename={node.human_nodename}")
@@ -133,11 +142,11 @@ def _format_long_address(node: SavedNode, port_name: str) -> str:
     return ",".join(fields)
 
 
-# --- reading --------------------------------------------------------------------------------------
+# Parsing --------------------------------------------------------------------------------------------------------------
 
 
 class _ParsedNodesConf(Struct):
-    """The parts of the file that were read so far, with their line numbers."""
+    """What has been parsed so far. `lines` maps each node to its line number, and `owned` maps it to its slots as bits."""
 
     nodes: dict[NodeId, SavedNode] = field(default_factory=dict)
     lines: dict[NodeId, int] = field(default_factory=dict)
@@ -154,53 +163,57 @@ class _ParsedNodesConf(Struct):
 
 
 def parse_nodes_conf(data: bytes) -> SavedState:
-    """Read the whole file.
+    """Parse the content of nodes.conf.
 
-    An empty file is the I/O's to recognise: real servers leave one behind when they die before the first write, and take
-    it for no file. Raises NodesConfError, naming the line, for anything that is not as `format_nodes_conf`, redis-server
-    or valkey-server write it, and for files that contradict themselves: two owners of a slot, two `myself`, a primary or
-    a migration's other end that is no node of the file.
+    The caller must treat an empty file as a missing one: Redis and Valkey leave one behind if they die before the first
+    write.
+
+    Raises: NodesConfError if the file is not as hashslot, Redis or Valkey would write it, or if it contradicts itself:
+        a slot with two owners, two `myself` nodes, or a primary or migration peer that is not in the file.
     """
-    reading = _ParsedNodesConf()
-    whole = is_complete(data)
+    parsed = _ParsedNodesConf()
+    complete = is_complete(data)
     for number, line in _iter_lines(data):
-        if reading.vars is not None:
+        if parsed.vars is not None:
             raise NodesConfError(number, "the vars line must be the last")
         fields = line.split()
         try:
             if fields[0] == "vars":
-                _parse_vars(reading, fields[1:])
+                _parse_vars(parsed, fields[1:])
             else:
-                _parse_node(reading, number, fields)
-        except _LineError as fault:
-            raise NodesConfError(number, str(fault)) from None
-    if reading.myself is None:
+                _parse_node(parsed, number, fields)
+        except _LineError as error:
+            raise NodesConfError(number, str(error)) from None
+    if parsed.myself is None:
         raise NodesConfError(0, "no node is marked myself")
-    _check_references(reading)
-    # As Redis does it: an epoch that somebody has proves that the cluster has come that far.
-    current, last_vote = reading.vars or (0, 0)
-    current = max(current, *(node.config_epoch for node in reading.nodes.values()))
+    _check_references(parsed)
+    # As in Redis, the current epoch is at least as high as every config epoch.
+    current, last_vote = parsed.vars or (0, 0)
+    current = max(current, *(node.config_epoch for node in parsed.nodes.values()))
     return SavedState(
-        nodes=tuple(reading.nodes.values()),
+        nodes=tuple(parsed.nodes.values()),
         current_epoch=current,
-        last_vote_epoch=last_vote if whole else current,
-        migrating=reading.migrating,
-        importing=reading.importing,
-        grants=reading.grants,
-        accepted_grants=reading.accepted,
-        unclaimed=reading.unclaimed,
-        recent_imports=reading.taken,
-        votes=reading.votes,
+        last_vote_epoch=last_vote if complete else current,
+        migrating=parsed.migrating,
+        importing=parsed.importing,
+        grants=parsed.grants,
+        accepted_grants=parsed.accepted,
+        unclaimed=parsed.unclaimed,
+        recent_imports=parsed.taken,
+        votes=parsed.votes,
     )
 
 
 def is_complete(data: bytes) -> bool:
-    """Whether a file ends as servers write it: with the vars, and a line end. One that was cut may still look right."""
+    """Return whether the file ends with a `vars` line and a newline. A truncated file can otherwise look valid."""
     return data.endswith(b"\n") and data.rstrip().rpartition(b"\n")[2].startswith(b"vars ")
 
 
 def _iter_lines(data: bytes) -> Iterator[tuple[int, str]]:
-    """The numbered lines that are not blank."""
+    """Yield the number and text of each line that is not blank.
+
+    Raises: NodesConfError if a line contains anything but printable ASCII.
+    """
     lines = data.split(b"\n")
     for number, raw in enumerate(lines, 1):
         line = raw.removesuffix(b"\r")
@@ -211,7 +224,8 @@ def _iter_lines(data: bytes) -> Iterator[tuple[int, str]]:
             yield number, text
 
 
-def _parse_vars(reading: _ParsedNodesConf, fields: list[str]) -> None:
+def _parse_vars(parsed: _ParsedNodesConf, fields: list[str]) -> None:
+    """Parse the name-value pairs of the `vars` line into `parsed`."""
     if len(fields) % 2:
         raise _LineError("the vars line has a name without a value")
     values = dict(zip(fields[::2], fields[1::2], strict=True))
@@ -222,27 +236,28 @@ def _parse_vars(reading: _ParsedNodesConf, fields: list[str]) -> None:
         if name not in values:
             raise _LineError(f"the vars line lacks {name}")
         epochs.append(_parse_number(values[name], name, _EPOCH_MAX))
-    reading.vars = epochs[0], epochs[1]
+    parsed.vars = epochs[0], epochs[1]
     if _GRANTS in values:
-        reading.grants = tuple(map(_parse_grant, values[_GRANTS].split(";")))
+        parsed.grants = tuple(map(_parse_grant, values[_GRANTS].split(";")))
     if _ACCEPTED in values:
-        reading.accepted = tuple(map(_parse_grant, values[_ACCEPTED].split(";")))
+        parsed.accepted = tuple(map(_parse_grant, values[_ACCEPTED].split(";")))
     for text in values[_TAKEN].split(";") if _TAKEN in values else ():
         source, _, ranges = text.partition(":")
         slots = ranges_to_bitmap(map(_parse_range, ranges.split(",")))
-        reading.taken[NodeId(_parse_id(source, "who has given slots"))] = slots
+        parsed.taken[NodeId(_parse_id(source, "who has given slots"))] = slots
     if _UNCLAIMED in values:
-        reading.unclaimed = ranges_to_bitmap(map(_parse_range, values[_UNCLAIMED].split(",")))
+        parsed.unclaimed = ranges_to_bitmap(map(_parse_range, values[_UNCLAIMED].split(",")))
     for text in values[_VOTES].split(";") if _VOTES in values else ():
         parts = text.split(":")
         if len(parts) != 3:
             raise _LineError(f"a vote is not primary:replica:epoch: {text!r}")
         candidate = _parse_id(parts[1], "who has got a vote")
         primary = _parse_id(parts[0], "the primary that a vote is about")
-        reading.votes[primary] = SavedVote(candidate, _parse_number(parts[2], "the epoch of a vote", _EPOCH_MAX))
+        parsed.votes[primary] = SavedVote(candidate, _parse_number(parts[2], "the epoch of a vote", _EPOCH_MAX))
 
 
 def _parse_grant(text: str) -> SlotGrant:
+    """Parse a grant in the form `job:peer:ranges`."""
     parts = text.split(":")
     if len(parts) != 3:
         raise _LineError(f"granted slots are not job:node:ranges: {text!r}")
@@ -253,6 +268,7 @@ def _parse_grant(text: str) -> SlotGrant:
 
 
 def _parse_range(text: str) -> SlotRange:
+    """Parse `5` or `5-9` into an inclusive slot range."""
     match = _SLOTS.fullmatch(text)
     if not match:
         raise _LineError(f"{text!r} is neither a slot nor a range of slots")
@@ -262,20 +278,21 @@ def _parse_range(text: str) -> SlotRange:
     return start, end
 
 
-def _parse_node(reading: _ParsedNodesConf, line: int, fields: list[str]) -> None:
+def _parse_node(parsed: _ParsedNodesConf, line: int, fields: list[str]) -> None:
+    """Parse the `fields` of the node on line number `line`, and add the node to `parsed`."""
     if len(fields) < _MIN_FIELDS:
         raise _LineError(f"a node has at least {_MIN_FIELDS} fields, here are {len(fields)}")
-    name, where, flag_text, primary_text, ping, pong, epoch, link = fields[:_MIN_FIELDS]
+    name, address_text, flag_text, primary_text, ping, pong, epoch, link = fields[:_MIN_FIELDS]
     node = _parse_id(name, "the node's id")
-    if node in reading.nodes:
-        raise _LineError(f"node {node} stands on line {reading.lines[node]} already")
+    if node in parsed.nodes:
+        raise _LineError(f"node {node} stands on line {parsed.lines[node]} already")
     flags = _parse_flags(flag_text)
     if flags & NodeFlag.HANDSHAKE:
-        return  # Its id is made up and dies with the process that drew it; servers do not write these lines.
+        return  # Its ID is temporary. Servers do not write such lines.
     if flags & NodeFlag.MYSELF:
-        if reading.myself is not None:
-            raise _LineError(f"a second node is marked myself, after line {reading.lines[reading.myself]}")
-        reading.myself = node
+        if parsed.myself is not None:
+            raise _LineError(f"a second node is marked myself, after line {parsed.lines[parsed.myself]}")
+        parsed.myself = node
     primary = None if primary_text == "-" else _parse_id(primary_text, "the primary's id")
     if primary is not None and not flags & NodeFlag.REPLICA:
         raise _LineError("has a primary but is not marked slave")
@@ -283,10 +300,10 @@ def _parse_node(reading: _ParsedNodesConf, line: int, fields: list[str]) -> None
         raise _LineError("a node cannot be its own primary")
     if link not in ("connected", "disconnected"):
         raise _LineError(f"link state {link!r} is neither connected nor disconnected")
-    address, hostname, aux = _parse_address_field(where)
-    reading.lines[node] = line
-    slots = _parse_slots(reading, node, flags, fields[_MIN_FIELDS:])
-    reading.nodes[node] = SavedNode(
+    address, hostname, aux = _parse_address_field(address_text)
+    parsed.lines[node] = line
+    slots = _parse_slots(parsed, node, flags, fields[_MIN_FIELDS:])
+    parsed.nodes[node] = SavedNode(
         id=node,
         address=address,
         flags=flags,
@@ -308,19 +325,22 @@ def _parse_node(reading: _ParsedNodesConf, line: int, fields: list[str]) -> None
     )
 
 
-def _parse_id(text: str, what: str) -> NodeId:
+def _parse_id(text: str, description: str) -> NodeId:
+    """Return `text` as a node ID. `description` names the field in the error raised if it is not one."""
     if not is_id(text):
-        raise _LineError(f"{what} is not 40 hexadecimal characters: {text!r}")
+        raise _LineError(f"{description} is not 40 hexadecimal characters: {text!r}")
     return NodeId(text)
 
 
-def _parse_number(text: str, what: str, greatest: int) -> int:
-    if not _NUMBER.fullmatch(text) or int(text) > greatest:
-        raise _LineError(f"{what} is not a number from 0 to {greatest}: {text!r}")
+def _parse_number(text: str, description: str, maximum: int) -> int:
+    """Parse an integer from 0 to `maximum`. `description` names the field in the error raised if `text` is not one."""
+    if not _NUMBER.fullmatch(text) or int(text) > maximum:
+        raise _LineError(f"{description} is not a number from 0 to {maximum}: {text!r}")
     return int(text)
 
 
 def _parse_flags(text: str) -> NodeFlag:
+    """Parse a comma-separated list of node flags, such as `myself,master`."""
     flags = NodeFlag.NONE
     for name in text.split(","):
         if name not in _FLAGS_BY_NAME:
@@ -332,12 +352,15 @@ def _parse_flags(text: str) -> NodeFlag:
 
 
 def _parse_address_field(text: str) -> tuple[Address, str | None, dict[str, str]]:
-    """`ip:port@busport[,hostname[,name=value]...]`; before Redis 4 there was no `@busport`."""
-    where, *names = text.split(",")
-    client, at, bus_text = where.partition("@")
-    ip, colon, port_text = client.rpartition(":")  # from the right: an IPv6 address has colons of its own
+    """Parse `ip:port@busport[,hostname[,name=value]...]` into the address, the hostname and the auxiliary fields.
+
+    Before Redis 4 there was no `@busport`.
+    """
+    address, *names = text.split(",")
+    client, at, bus_text = address.partition("@")
+    ip, colon, port_text = client.rpartition(":")  # From the right, because an IPv6 address contains colons.
     if not colon or not is_ip(ip):
-        raise _LineError(f"address {where!r} is not ip:port@busport")
+        raise _LineError(f"address {address!r} is not ip:port@busport")
     port = _parse_number(port_text, "the port", 65535)
     bus_port = _parse_number(bus_text, "the bus port", 65535) if at else port + BUS_PORT_OFFSET
     hostname = names[0] if names else ""
@@ -353,57 +376,68 @@ def _parse_address_field(text: str) -> tuple[Address, str | None, dict[str, str]
         aux[name] = value
     if not is_human_nodename(aux.get("nodename", "")):
         raise _LineError(f"{aux['nodename']!r} is not a node's name")
-    # Which of the two is written depends on the writer's tls-cluster: it is the port that is not the first one.
+    # The writer's `tls-cluster` setting decides which name is used. Either way, it is the secondary port.
     secondary = _parse_number(aux.get("tls-port", aux.get("tcp-port", "0")), "the secondary port", 65535)
     return Address(ip, port, bus_port, secondary), hostname or None, aux
 
 
 def _parse_client_ip(aux: Mapping[str, str], name: str, version: int) -> str | None:
+    """Return the auxiliary field `name`, checked to be an address of IP `version`, or None if it is absent."""
     ip = aux.get(name)
     if ip and not is_ip_of_version(ip, version):
         raise _LineError(f"{name} is no IPv{version} address: {ip!r}")
     return ip or None
 
 
-def _parse_slots(reading: _ParsedNodesConf, node: NodeId, flags: NodeFlag, fields: Iterable[str]) -> list[SlotRange]:
+def _parse_slots(parsed: _ParsedNodesConf, node: NodeId, flags: NodeFlag, fields: Iterable[str]) -> list[SlotRange]:
+    """Return the slot ranges in a node's trailing `fields`, and record its open slots. Rejects a slot
+    that has two owners.
+    """
     ranges: list[SlotRange] = []
     for text in fields:
         if text.startswith("["):
-            _parse_open_slot(reading, flags, text)
+            _parse_open_slot(parsed, flags, text)
             continue
         start, end = _parse_range(text)
         if flags & NodeFlag.REPLICA:
             raise _LineError(f"a replica owns no slots, here {text}")
-        wanted = ranges_to_bits([(start, end)])
-        if twice := [(bits_to_slots(bits & wanted)[0], owner) for owner, bits in reading.owned.items() if bits & wanted]:
-            slot, owner = min(twice)
-            raise _LineError(f"slot {slot} is owned twice, by {owner} on line {reading.lines[owner]} too")
-        reading.owned[node] = reading.owned.get(node, 0) | wanted
+        range_bits = ranges_to_bits([(start, end)])
+        if duplicates := [
+            (bits_to_slots(bits & range_bits)[0], owner) for owner, bits in parsed.owned.items() if bits & range_bits
+        ]:
+            slot, owner = min(duplicates)
+            raise _LineError(f"slot {slot} is owned twice, by {owner} on line {parsed.lines[owner]} too")
+        parsed.owned[node] = parsed.owned.get(node, 0) | range_bits
         ranges.append((start, end))
     return ranges
 
 
-def _parse_open_slot(reading: _ParsedNodesConf, flags: NodeFlag, text: str) -> None:
+def _parse_open_slot(parsed: _ParsedNodesConf, flags: NodeFlag, text: str) -> None:
+    """Parse `[slot->-node]` (migrating) or `[slot-<-node]` (importing) into `parsed`."""
     match = _OPEN_SLOT.fullmatch(text)
     if not match or int(match[1]) >= SLOT_COUNT:
         raise _LineError(f"{text!r} is no migrating or importing slot")
     if not flags & NodeFlag.MYSELF:
         raise _LineError(f"only the node itself knows of open slots, here {text}")
     slot = int(match[1])
-    if slot in reading.migrating or slot in reading.importing:
+    if slot in parsed.migrating or slot in parsed.importing:
         raise _LineError(f"slot {slot} is open twice")
-    (reading.migrating if match[2] == ">" else reading.importing)[slot] = NodeId(match[3])
+    (parsed.migrating if match[2] == ">" else parsed.importing)[slot] = NodeId(match[3])
 
 
-def _check_references(reading: _ParsedNodesConf) -> None:
-    for node in reading.nodes.values():
-        if node.primary is not None and node.primary not in reading.nodes:
-            raise NodesConfError(reading.lines[node.id], f"primary {node.primary} is no node of this file")
-    assert reading.myself is not None
-    for opened in (reading.migrating, reading.importing):
-        for slot, node_id in opened.items():
-            if node_id not in reading.nodes:
+def _check_references(parsed: _ParsedNodesConf) -> None:
+    """Check that every primary and every peer of an open slot is another node in the file.
+
+    Raises: NodesConfError if one is not.
+    """
+    for node in parsed.nodes.values():
+        if node.primary is not None and node.primary not in parsed.nodes:
+            raise NodesConfError(parsed.lines[node.id], f"primary {node.primary} is no node of this file")
+    assert parsed.myself is not None
+    for open_slots in (parsed.migrating, parsed.importing):
+        for slot, node_id in open_slots.items():
+            if node_id not in parsed.nodes:
                 reason = f"slot {slot} is open to {node_id}, which is no node of this file"
-                raise NodesConfError(reading.lines[reading.myself], reason)
-            if node_id == reading.myself:
-                raise NodesConfError(reading.lines[reading.myself], f"slot {slot} is open to the node itself")
+                raise NodesConfError(parsed.lines[parsed.myself], reason)
+            if node_id == parsed.myself:
+                raise NodesConfError(parsed.lines[parsed.myself], f"slot {slot} is open to the node itself")

@@ -1,7 +1,7 @@
-"""The CLUSTER subcommands by which administrators change the cluster, as far as the machine decides them.
+"""The administrative CLUSTER subcommands, as operations on the cluster state machine.
 
-Each returns the effects and raises ClusterError with Redis's reply when it cannot be done; then nothing has changed.
-`cluster/slots.py` checks beforehand which arguments are slots, and whether they are busy.
+Each operation returns the effects to apply. If it is refused, it raises `ClusterError` with Redis's reply and changes
+nothing. Slot arguments are parsed and validated beforehand by `cluster/slots.py`.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _PORT_MAX = 65_535
 
 
 class SlotAction(Enum):
-    """The kinds of CLUSTER SETSLOT. The values are its words."""
+    """The subcommands of CLUSTER SETSLOT. The values are their lowercase names."""
 
     MIGRATING = "migrating"
     IMPORTING = "importing"
@@ -37,7 +37,7 @@ class SlotAction(Enum):
 
 
 class SetSlotRequest(Struct, frozen=True):
-    """One CLUSTER SETSLOT. node: the id that it names, "" for STABLE."""
+    """The arguments of one CLUSTER SETSLOT. `node` is the node ID that it names, or "" for STABLE."""
 
     slot: int
     action: SlotAction
@@ -45,17 +45,24 @@ class SetSlotRequest(Struct, frozen=True):
 
 
 class ClusterOperations:
-    """The orders. finish: ends a step of the machine and gives its effects.
+    """The administrative operations on one node's cluster state.
 
-    now_ms: unix ms. has_keys: whether the node holds any key.
+    Where a method takes `has_keys`, it says whether the node holds any key.
+
+    Args:
+        finish_step: Completes a step of the state machine and returns its effects.
     """
 
-    def __init__(self, core: ClusterCore, finish: Callable[[int], list[Effect]]) -> None:
+    def __init__(self, core: ClusterCore, finish_step: Callable[[int], list[Effect]]) -> None:
         self._core = core
-        self._finish_step = finish
+        self._finish_step = finish_step
         self._must_broadcast_import = False
 
     def _require_member(self, node: str, error: str = "ERR Unknown node {}") -> Member:
+        """Return the member with the ID `node`.
+
+        Raises: ClusterError with the message `error`, formatted with the ID, if there is none.
+        """
         member = self._core.members.get(NodeId(node))
         if member is None:
             raise ClusterError(error.format(node))
@@ -64,18 +71,18 @@ class ClusterOperations:
     # Members ------------------------------------------------------------------------------------------------------
 
     def meet(self, ip: str, port: int, bus_port: int, now_ms: int) -> list[Effect]:
-        """CLUSTER MEET: begin a handshake with the node there, unless one is going on."""
+        """CLUSTER MEET: start a handshake with the node at this address, unless one is in progress."""
         try:
-            normal = str(ip_address(ip))
+            normalized_ip = str(ip_address(ip))
         except ValueError:
-            normal = ""
-        if not normal or not 0 < port <= _PORT_MAX or not 0 < bus_port <= _PORT_MAX:
+            normalized_ip = ""
+        if not normalized_ip or not 0 < port <= _PORT_MAX or not 0 < bus_port <= _PORT_MAX:
             raise ClusterError(f"ERR Invalid node address specified: {ip}:{port}")
-        handshake.start_handshake(self._core.gossip, Address(normal, port, bus_port), now_ms, send_meet=True)
+        handshake.start_handshake(self._core.gossip, Address(normalized_ip, port, bus_port), now_ms, send_meet=True)
         return self._finish_step(now_ms)
 
     def forget(self, node: str, now_ms: int) -> list[Effect]:
-        """CLUSTER FORGET: drop a member and keep it out for a while, here and through gossip everywhere."""
+        """CLUSTER FORGET: remove a member and ban it temporarily. Gossip spreads the ban to the other nodes."""
         core = self._core
         member = core.members.get(NodeId(node))
         if member is None:
@@ -90,7 +97,7 @@ class ClusterOperations:
         return self._finish_step(now_ms)
 
     def replicate(self, node: str, has_keys: bool, now_ms: int) -> list[Effect]:
-        """CLUSTER REPLICATE: become a replica of that primary."""
+        """CLUSTER REPLICATE: become a replica of the primary `node`."""
         core = self._core
         primary = self._require_member(node)
         if primary is core.myself:
@@ -102,13 +109,15 @@ class ClusterOperations:
         roles.replicate(core, primary)
         return self._finish_step(now_ms)
 
-    def failover(self, manner: FailoverMode, now_ms: int) -> list[Effect]:
-        """CLUSTER FAILOVER: begin to take this node's primary's place."""
-        manual_failover.start_failover(self._core, manner, now_ms)
+    def failover(self, mode: FailoverMode, now_ms: int) -> list[Effect]:
+        """CLUSTER FAILOVER: start replacing this node's primary."""
+        manual_failover.start_failover(self._core, mode, now_ms)
         return self._finish_step(now_ms)
 
     def inject_failures(self, nodes: Collection[str], now_ms: int) -> list[Effect]:
-        """REHEARSE FAILED: these members have failed, as if a majority had just found out, and no others."""
+        """REHEARSE FAILED: mark exactly the members `nodes` as FAIL, as if a majority had just agreed, and clear all
+        others.
+        """
         core = self._core
         failed = {self._require_member(node).id for node in nodes}
         for member in core.gossip.members.others():
@@ -120,7 +129,7 @@ class ClusterOperations:
         return self._finish_step(now_ms)
 
     def skip_rejoin_delay(self, now_ms: int) -> list[Effect]:
-        """REHEARSE AGREED: all members know of each other what there is to know, so a node that comes back need not wait."""
+        """REHEARSE AGREED: skip the delay after a restart or partition, because all members are known to be up to date."""
         core = self._core
         core.rejoining = False
         core.last_minority_ms = None
@@ -128,7 +137,10 @@ class ClusterOperations:
         return self._finish_step(now_ms)
 
     def reset(self, hard: bool, has_keys: bool, now_ms: int) -> list[Effect]:
-        """CLUSTER RESET: forget all other nodes and every slot; hard: this node's own id, shard and epochs too."""
+        """CLUSTER RESET: forget all other nodes and all slots.
+
+        If `hard`, also reset the epochs and take new node and shard IDs.
+        """
         core = self._core
         myself = core.myself
         if myself.is_primary and has_keys:
@@ -156,18 +168,18 @@ class ClusterOperations:
     # Slots --------------------------------------------------------------------------------------------------------
 
     def add_slots(self, slots: Iterable[int], now_ms: int) -> list[Effect]:
-        """CLUSTER ADDSLOTS: this node becomes the owner of slots that have none. They are not importing any longer."""
+        """CLUSTER ADDSLOTS: assign unowned `slots` to this node, which also clears their importing state."""
         core = self._core
         core.assign_slots(slots_to_bits(slots), core.myself)
         return self._finish_step(now_ms)
 
     def del_slots(self, slots: Iterable[int], now_ms: int) -> list[Effect]:
-        """CLUSTER DELSLOTS: this node forgets who owns these slots."""
+        """CLUSTER DELSLOTS: mark `slots` as unassigned in this node's table."""
         self._core.assign_slots(slots_to_bits(slots), None)
         return self._finish_step(now_ms)
 
     def flush_slots(self, has_keys: bool, now_ms: int) -> list[Effect]:
-        """CLUSTER FLUSHSLOTS: this node gives up all its slots."""
+        """CLUSTER FLUSHSLOTS: unassign all of this node's slots."""
         core = self._core
         if has_keys:
             raise ClusterError("ERR DB must be empty to perform CLUSTER FLUSHSLOTS.")
@@ -175,118 +187,140 @@ class ClusterOperations:
         return self._finish_step(now_ms)
 
     def check_setslot_role(self, *, from_primary: bool = False) -> None:
-        """Refuse CLUSTER SETSLOT on a replica, before its arguments are read. obeying: the order comes from its primary."""
+        """Reject CLUSTER SETSLOT on a replica, unless it is replicated `from_primary`.
+
+        Call this before parsing the arguments.
+
+        Raises: ClusterError if it is rejected.
+        """
         if self._core.myself.is_replica and not from_primary:
             raise ClusterError("ERR Please use SETSLOT only with masters.")
 
     def validate_setslot(
-        self, order: SetSlotRequest, has_keys_in_slot: bool, *, from_primary: bool = False
+        self, request: SetSlotRequest, has_keys_in_slot: bool, *, from_primary: bool = False
     ) -> Member | None:
-        """Whether this SETSLOT could be carried out now: ClusterError if not. Returns the node that it names."""
+        """Check that a SETSLOT could be applied, and return the member that it names (None for STABLE).
+
+        Raises: ClusterError with Redis's reply if it could not.
+        """
         self.check_setslot_role(from_primary=from_primary)
-        core, slot = self._core, order.slot
-        head = core.shard_primary(core.myself)
+        core, slot = self._core, request.slot
+        shard_primary = core.shard_primary(core.myself)
         owner = core.slot_owner(slot)
-        if order.action is SlotAction.STABLE:
+        if request.action is SlotAction.STABLE:
             return None
-        if order.action is SlotAction.NODE:
-            member = self._require_primary(self._require_member(order.node))
-            comes = member is core.myself and slot in core.slotmap.importing
-            # A successor would not know of the slot.
-            replaced = comes and lease.may_have_been_replaced(core, core.gossip.ticked_ms)
+        if request.action is SlotAction.NODE:
+            member = self._require_primary(self._require_member(request.node))
+            completes_import = member is core.myself and slot in core.slotmap.importing
+            # If this node has been replaced, its successor would not know of the slot.
+            replaced = completes_import and lease.may_have_been_replaced(core, core.gossip.ticked_ms)
             if (replaced or not core.can_bump_epoch) and not from_primary:
                 raise ClusterError(
                     "ERR Another node may be taking this one's place, or its slots: try again when CLUSTER NODES tells"
                 )
-            if owner is head and member is not head and has_keys_in_slot and core.myself is head:
+            if owner is shard_primary and member is not shard_primary and has_keys_in_slot and core.myself is shard_primary:
                 raise ClusterError(
                     f"ERR Can't assign hashslot {slot} to a different node while I still hold keys for this hash slot."
                 )
             return member
-        if order.action is SlotAction.MIGRATING:
-            if owner is not head:
+        if request.action is SlotAction.MIGRATING:
+            if owner is not shard_primary:
                 raise ClusterError(f"ERR I'm not the owner of hash slot {slot}")
-            other = self._require_migration_peer(order.node)
-            if other is head:  # Redis takes it, and then asks clients to ask itself.
+            other = self._require_migration_peer(request.node)
+            if other is shard_primary:  # Redis accepts this, and then redirects clients to itself with ASK.
                 raise ClusterError(f"ERR I'm already the owner of hash slot {slot}")
             return other
-        if owner is head:
+        if owner is shard_primary:
             raise ClusterError(f"ERR I'm already the owner of hash slot {slot}")
-        other = self._require_migration_peer(order.node)
-        if other is head:
+        other = self._require_migration_peer(request.node)
+        if other is shard_primary:
             raise ClusterError(f"ERR I'm not the owner of hash slot {slot}")
         return other
 
     def set_slot(
         self,
-        order: SetSlotRequest,
+        request: SetSlotRequest,
         has_keys_in_slot: bool,
         now_ms: int,
         *,
         from_primary: bool = False,
         batched: bool = False,
     ) -> list[Effect]:
-        """CLUSTER SETSLOT. A replica that obeys its primary notes the same, so that it can go on after a failover.
+        """CLUSTER SETSLOT: change a slot's migration state or its owner.
 
-        in_row: more may follow at once. Then the effects come with those of the next step, at the latest of `conclude`.
+        As in Redis, open-slot marks are saved without fsync, because resharding sets four of them per slot. A change of
+        owner is fsynced (`ClusterCore.assign_slots`). So is the migrating mark on a slot that was just imported: a node
+        that lost this mark would defend the slot against its new owner, which would do the same.
 
-        As in Redis, marks of open slots are saved without waiting for the disk: a reshard sets four a slot. An owner that is
-        new to this node does wait for it (`Core.assign`). So does the mark of a slot that has just come and leaves again:
-        a node that forgot it would insist on the slot, and so would its new owner.
+        Args:
+            from_primary: The command is replicated. A replica records the same state, so that it can continue after a
+                failover.
+            batched: More SETSLOTs may follow at once. The effects are deferred to the next step, or to
+                `finish_setslot_batch`.
         """
-        member = self.validate_setslot(order, has_keys_in_slot, from_primary=from_primary)
+        member = self.validate_setslot(request, has_keys_in_slot, from_primary=from_primary)
         slotmap = self._core.slotmap
         if member is None:
-            slotmap.close_slot(order.slot)
-        elif order.action is SlotAction.NODE:
-            self._set_slot_owner(order.slot, member, has_keys_in_slot, now_ms)
+            slotmap.close_slot(request.slot)
+        elif request.action is SlotAction.NODE:
+            self._set_slot_owner(request.slot, member, has_keys_in_slot, now_ms)
         else:
-            opened = slotmap.migrating if order.action is SlotAction.MIGRATING else slotmap.importing
-            opened[order.slot] = member.id
+            open_slots = slotmap.migrating if request.action is SlotAction.MIGRATING else slotmap.importing
+            open_slots[request.slot] = member.id
         slotmap.version += 1
-        leaves_again = order.action is SlotAction.MIGRATING and slotmap.recent_import_bits() >> order.slot & 1
+        leaves_again = request.action is SlotAction.MIGRATING and slotmap.recent_import_bits() >> request.slot & 1
         self._core.outbox.mark_changed(durable=bool(leaves_again))
         return self._core.outbox.defer(self._finish_step(now_ms)) if batched else self.finish_setslot_batch(now_ms)
 
     def finish_setslot_batch(self, now_ms: int) -> list[Effect]:
-        """The end of a row of `set_slot`: other nodes are told at once what this one has imported."""
+        """Finish a batch of `set_slot` calls: announce any imported slots to all members, and return the
+        deferred effects.
+        """
         if self._must_broadcast_import:
             self._must_broadcast_import = False
             self._core.gossip.broadcast_pong(now_ms)
         return self._finish_step(now_ms)
 
     def set_slot_migrating(self, slot: int, to: str, now_ms: int) -> list[Effect]:
-        """SETSLOT MIGRATING: keys of this node's slot move to another primary, and clients that miss one are sent there."""
+        """SETSLOT MIGRATING: mark this node's `slot` as moving to the primary `to`. Requests for missing keys get ASK."""
         return self.set_slot(SetSlotRequest(slot, SlotAction.MIGRATING, to), False, now_ms)
 
     def set_slot_importing(self, slot: int, source: str, now_ms: int) -> list[Effect]:
-        """SETSLOT IMPORTING: keys of another primary's slot come here, and clients that have sent ASKING can use them."""
+        """SETSLOT IMPORTING: mark `slot` as arriving from the primary `source`. Clients may use it after ASKING."""
         return self.set_slot(SetSlotRequest(slot, SlotAction.IMPORTING, source), False, now_ms)
 
     def set_slot_stable(self, slot: int, now_ms: int) -> list[Effect]:
-        """SETSLOT STABLE: the slot is not on the move."""
+        """SETSLOT STABLE: clear the migrating or importing state of `slot`."""
         return self.set_slot(SetSlotRequest(slot, SlotAction.STABLE), False, now_ms)
 
     def set_slot_node(self, slot: int, node: str, has_keys_in_slot: bool, now_ms: int) -> list[Effect]:
-        """SETSLOT NODE: that primary owns the slot. If it is this node, which was importing it, it takes a new epoch."""
+        """SETSLOT NODE: assign `slot` to the primary `node`.
+
+        If that completes an import to this node, bump the config epoch.
+        """
         return self.set_slot(SetSlotRequest(slot, SlotAction.NODE, node), has_keys_in_slot, now_ms)
 
     def _set_slot_owner(self, slot: int, member: Member, has_keys_in_slot: bool, now_ms: int) -> None:
+        """Apply a validated SETSLOT NODE: assign `slot` to `member`, and record the import or export.
+
+        An import bumps the config epoch. A primary that gives away its last slot becomes a replica, if replica
+        migration is allowed.
+        """
         core = self._core
         myself = core.myself
-        before = core.slot_owner(slot)
+        old_owner = core.slot_owner(slot)
         if not has_keys_in_slot:
             core.slotmap.migrating.pop(slot, None)
         source = core.slotmap.importing.get(slot)
-        if source is None and before is not None and member is core.shard_primary(myself) is not before:
-            source = before.id  # A failover has made this node forget that it was importing.
+        if source is None and old_owner is not None and member is core.shard_primary(myself) is not old_owner:
+            source = old_owner.id  # A failover has cleared this node's importing mark.
         imported = member is myself and source is not None
         if member is core.shard_primary(myself) and source is not None:
             core.slotmap.record_import(1 << slot, source, now_ms)
-        elif before is core.shard_primary(myself) is not member:
+        elif old_owner is core.shard_primary(myself) is not member:
             core.slotmap.record_export(1 << slot, member.id)
         core.assign_slots(1 << slot, member)
-        was_mine = before is myself and member is not myself
+        was_mine = old_owner is myself and member is not myself
         if was_mine and not myself.slot_count and core.settings.allow_replica_migration:
             core.outbox.log(
                 Level.NOTICE, f"Configuration change detected. Reconfiguring myself as a replica of {member.display_name}"
@@ -298,10 +332,18 @@ class ClusterOperations:
             self._must_broadcast_import = True
 
     def _require_migration_peer(self, node: str) -> Member:
+        """Return the member named in SETSLOT MIGRATING or IMPORTING.
+
+        Raises: ClusterError if it is unknown or a replica.
+        """
         return self._require_primary(self._require_member(node, "ERR I don't know about node {}"))
 
     @staticmethod
     def _require_primary(member: Member) -> Member:
+        """Return `member`.
+
+        Raises: ClusterError if it is a replica.
+        """
         if member.is_replica:
             raise ClusterError("ERR Target node is not a master")
         return member
@@ -309,29 +351,30 @@ class ClusterOperations:
     # Atomic migrations ----------------------------------------------------------------------------------------------
 
     def grant_slots(self, grant: SlotGrant, now_ms: int) -> list[Effect]:
-        """The source permits the target to take the slots. From now on it believes the target's claim, even if the target
-        owns no other slot.
+        """On the source, permit the target to take the slots in `grant`, even if the target owns no other slot.
 
-        This is on disk before the target hears of it: a source that restarts must not serve the slots again before it
+        The grant is on disk before the target learns of it. A source that restarts must not serve the slots until it
         knows whether the target has taken them.
         """
         self._core.slotmap.grants[grant.job] = grant
-        self._core.slotmap.forget_imports(grant.bits)  # Should they have come from there, they go back now.
+        # If the slots were recently imported from the target, stop defending them.
+        self._core.slotmap.forget_imports(grant.bits)
         self._core.outbox.mark_changed(update_state=False)
         return self._finish_step(now_ms)
 
     def revoke_grant(self, job: str, now_ms: int) -> list[Effect]:
-        """End a permission that `grant` gave or `take_slots` used: both sides know who has the slots."""
+        """Drop the grant of migration `job`, on the source or the target, once both sides know who owns the slots."""
         slotmap = self._core.slotmap
         if slotmap.grants.pop(job, None) is not None or slotmap.accepted_grants.pop(job, None) is not None:
             self._core.outbox.mark_changed(update_state=False)
         return self._finish_step(now_ms)
 
     def reserve_epoch(self, now_ms: int) -> tuple[int, list[Effect]]:
-        """The target prepares: it chooses an epoch above all that it knows of, under which it will claim the slots.
+        """On the target, reserve the epoch in which it will claim the slots. Return that epoch and the effects.
 
-        It tells all nodes the next greater one as the current epoch. Once a majority has heard that, no election can end
-        in the reserved epoch or below. So a successor of the source outbids the target's claim, and never the reverse.
+        The epoch is above all known ones, and the next higher one is advertised as the current epoch. Once a majority
+        has seen that, no election can be won in the reserved epoch or below. So a successor of the source always
+        overrides the target's claim, never the reverse.
         """
         core = self._core
         epoch = epochs.next_own_epoch(core)
@@ -340,9 +383,9 @@ class ClusterOperations:
         return epoch, self._finish_step(now_ms)
 
     def take_slots(self, grant: SlotGrant, epoch: int, now_ms: int) -> list[Effect]:
-        """End of an atomic migration: own the slots that the source has given, under the reserved epoch, and tell all.
+        """On the target, take the slots in `grant` under the reserved `epoch`, and announce that to all members.
 
-        Should this node end before the source has noticed (`revoke`), it does not insist on them when it comes back.
+        If this node restarts before the source has noticed (`revoke_grant`), it does not insist on the slots.
         """
         core = self._core
         core.slotmap.accepted_grants[grant.job] = grant
@@ -353,9 +396,11 @@ class ClusterOperations:
         return self._finish_step(now_ms)
 
     def reclaim_slots(self, now_ms: int) -> list[Effect]:
-        """The source takes its slots back after a failed atomic migration. The target may have noted, unheard by others,
-        that it took over: so the source takes an epoch above any that the target can have, and the target loses the slots
-        when it comes back."""
+        """On the source, keep the slots after a failed atomic migration by taking an epoch above any that the target
+        can have.
+
+        The target may have recorded a takeover that no other node has seen. It then loses the slots when it comes back.
+        """
         core = self._core
         core.current_epoch = epochs.max_known_epoch(core) + len(core.members) + 1
         epochs.bump_config_epoch_if_needed(core)
@@ -363,9 +408,9 @@ class ClusterOperations:
         return self._finish_step(now_ms)
 
     def ping_primaries(self, now_ms: int) -> list[Effect]:
-        """Ping all primaries now. `answered` tells when a majority has answered.
+        """Ping all primaries at once. `has_answered_since` tells when a majority has answered.
 
-        By then these primaries know what this node claims, and have told it first if they know better.
+        By then those primaries know this node's claim, and have corrected it first if it is stale.
         """
         core = self._core
         for member in core.members.values():
@@ -375,29 +420,37 @@ class ClusterOperations:
         return self._finish_step(now_ms)
 
     def has_answered_since(self, since_ms: int, node: NodeId | None = None) -> bool:
-        """Whether a majority of the primaries (this node counts for itself), or this node of them, has answered a ping that
-        was sent at that time (unix ms) or later."""
+        """Return whether a majority of the voters has answered a ping sent at `since_ms` or later.
+
+        This node counts for itself.
+
+        If `node` is given, return whether that node has.
+        """
         core = self._core
         if node is not None:
             return node in core.members and core.members[node].acked_ping_ms >= since_ms
-        voters = [core.members[one] for one in core.slotmap.owners()]
-        answers = sum(one is core.myself or one.acked_ping_ms >= since_ms for one in voters)
+        voters = [core.members[voter] for voter in core.slotmap.owners()]
+        answers = sum(voter is core.myself or voter.acked_ping_ms >= since_ms for voter in voters)
         return answers >= quorum(core.slotmap.owner_count)
 
     def ownership_status(self, job: MigrationJob, polled_ms: int | None) -> OwnershipStatus:
-        """What a job is told of its slots. polled_ms: since when answers count for it; None: it has not asked."""
+        """Return the `OwnershipStatus` event for `job`.
+
+        `polled_ms` is when the job polled the primaries, or None if it has not.
+        """
         core = self._core
 
         def has_answered(node: NodeId | None = None) -> bool:
+            """Return whether `node`, or by default a majority, has answered since the poll."""
             return polled_ms is not None and self.has_answered_since(polled_ms, node)
 
-        holder, other = core.slot_owner(job.slots[0]), core.members.get(job.peer)
+        holder, peer = core.slot_owner(job.slots[0]), core.members.get(job.peer)
         owner = None if holder is None or job.bits & ~core.slotmap.claimed_bits(holder.id) else holder
         return OwnershipStatus(
             owner=None if owner is None else owner.id,
             owned_by_myself=owner is core.myself,
             is_primary=core.myself.is_primary,
-            peer_failed=other is None or other.is_failed,
+            peer_failed=peer is None or peer.is_failed,
             peer_answered=has_answered(job.peer),
             majority_answered=has_answered(),
             failing_over=core.is_failing_over,
@@ -410,12 +463,12 @@ class ClusterOperations:
     # Epochs -------------------------------------------------------------------------------------------------------
 
     def bump_epoch(self, now_ms: int) -> tuple[bool, int, list[Effect]]:
-        """CLUSTER BUMPEPOCH: whether a new epoch was taken, the config epoch, the effects."""
+        """CLUSTER BUMPEPOCH: return whether a new config epoch was taken, the resulting config epoch, and the effects."""
         bumped = self._core.can_bump_epoch and epochs.bump_config_epoch_if_needed(self._core)
         return bumped, self._core.myself.config_epoch, self._finish_step(now_ms)
 
     def set_config_epoch(self, epoch: int, now_ms: int) -> list[Effect]:
-        """CLUSTER SET-CONFIG-EPOCH: for nodes that are new and alone."""
+        """CLUSTER SET-CONFIG-EPOCH: set the config epoch of a new node that knows no other node."""
         core = self._core
         if epoch < 0:
             raise ClusterError(f"ERR Invalid config epoch specified: {epoch}")
@@ -430,6 +483,6 @@ class ClusterOperations:
         return self._finish_step(now_ms)
 
     def save_config(self, now_ms: int) -> list[Effect]:
-        """CLUSTER SAVECONFIG."""
+        """CLUSTER SAVECONFIG: request a save of nodes.conf."""
         self._core.outbox.mark_changed(update_state=False)
         return self._finish_step(now_ms)

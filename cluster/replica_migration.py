@@ -1,7 +1,7 @@
-"""A replica moves from a primary that has several replicas to a primary that has none left (cluster-migration-barrier).
+"""Replica migration: a replica moves from a primary with several replicas to one with none (`cluster-migration-barrier`).
 
-Redis's `clusterHandleSlaveMigration`: among the replicas of the primaries with the most working replicas, the one with
-the smallest id moves, once the other primary has been without a replica for five seconds.
+As in Redis's `clusterHandleSlaveMigration`, the replica that moves is the one with the lowest ID among the primaries
+with the most working replicas. It moves once the orphaned primary has had no replica for five seconds.
 """
 
 from __future__ import annotations
@@ -15,33 +15,39 @@ DELAY_MS = 5000
 
 
 def _count_working_replicas(primary: Member) -> int:
-    """How many of the primary's replicas have not failed."""
-    return sum(not one.is_failed for one in primary.replicas)
+    """Return the number of replicas of `primary` that are not marked FAIL."""
+    return sum(not replica.is_failed for replica in primary.replicas)
 
 
 def migrate_if_needed(core: ClusterCore, now_ms: int) -> None:
-    """Ten times a second, on every replica."""
-    mine = core.myself.primary
-    if mine is None or not core.ok or not core.settings.allow_replica_migration:
+    """Switch this replica to an orphaned primary if it is the one that should move. Called on every tick."""
+    own_primary = core.myself.primary
+    if own_primary is None or not core.ok or not core.settings.allow_replica_migration:
         core.orphaned_since_ms.clear()
         return
-    primaries = [one for one in core.members.values() if one.is_primary and not one.is_failed]
-    orphans = [one for one in primaries if one.flags & MIGRATE_TO and one.slot_count and not _count_working_replicas(one)]
-    ids = {one.id for one in orphans}
+    primaries = [member for member in core.members.values() if member.is_primary and not member.is_failed]
+    orphans = [
+        member
+        for member in primaries
+        if member.flags & MIGRATE_TO and member.slot_count and not _count_working_replicas(member)
+    ]
+    ids = {member.id for member in orphans}
     for node in [node for node in core.orphaned_since_ms if node not in ids]:
         del core.orphaned_since_ms[node]
     for node in ids:
         core.orphaned_since_ms.setdefault(node, now_ms)
-    if not orphans or mine.is_failed or _count_working_replicas(mine) <= core.settings.migration_barrier:
+    if not orphans or own_primary.is_failed or _count_working_replicas(own_primary) <= core.settings.migration_barrier:
         return
-    most = max(_count_working_replicas(one) for one in primaries)
-    donors = [one for one in primaries if _count_working_replicas(one) == most]
-    ready = [one for one in orphans if now_ms - core.orphaned_since_ms[one.id] > DELAY_MS and not one.flags & PFAIL]
-    if most < 2 or mine not in donors or not ready:
+    most = max(_count_working_replicas(member) for member in primaries)
+    donors = [member for member in primaries if _count_working_replicas(member) == most]
+    ready = [
+        member for member in orphans if now_ms - core.orphaned_since_ms[member.id] > DELAY_MS and not member.flags & PFAIL
+    ]
+    if most < 2 or own_primary not in donors or not ready:
         return
-    candidates = [one for donor in donors for one in donor.replicas if not one.flags & FAIL]
-    if min(candidates, key=lambda one: one.id) is core.myself:
-        target = min(ready, key=lambda one: one.id)
+    candidates = [member for donor in donors for member in donor.replicas if not member.flags & FAIL]
+    if min(candidates, key=lambda member: member.id) is core.myself:
+        target = min(ready, key=lambda member: member.id)
         core.outbox.log(Level.NOTICE, f"Migrating to orphaned master {target.id}")
         core.orphaned_since_ms.clear()
         roles.replicate(core, target)

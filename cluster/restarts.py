@@ -1,31 +1,29 @@
-"""A primary that restarts with less data than its replicas have must not overwrite them: one of them takes over first.
+"""Keep a primary that restarts with less data than its replicas from overwriting them: a replica takes over first.
 
-Redis's primary would start empty, serve after two seconds, and its replicas would copy the emptiness. Here both sides
-prevent that, and each can do so alone, since the other may be a real server:
+A Redis primary would start empty and serve after two seconds, and its replicas would copy the empty dataset. Here both
+sides prevent that. Each can do so alone, because the other may be a Redis or Valkey server.
 
-- The primary, when it has just been started, waits until its replicas have told their offsets. If one has a greater
-  offset, the primary waits for it to take over: it stays not ok, gives its replicas no full sync, and says so on the bus
-  (the flag WAITS, which only hashslot understands). When no replica has taken over after a moment, the primary stops
-  answering pings, so that replicas that know only Redis's rules see it fail. It still listens, votes and accepts a
-  successor.
-- A replica refuses a full sync from the very primary whose stream it has, when the offered history is another one and
-  shorter than its own. It then asks for votes with the flag that needs no failed primary (as CLUSTER FAILOVER FORCE
-  does). It does the same when its link to the primary is down while the primary's pings keep telling a smaller offset: a
-  healthy primary's offset never goes back. A replica does this only when it has followed that stream itself.
-- A replica that was restarted together with its primary has only a file, which says of which shard it is and up to which
-  offset. The file may be old, so this replica never refuses a full sync. But it asks for its primary's place when the
-  primary says that it waits and has less than the file. While such a replica loads its file it says so (WAITS again), and
-  the primary goes on waiting.
+- A restarted primary waits until its replicas have advertised their offsets. If one has a higher offset, the primary
+  waits for it to take over: its cluster state stays fail, it refuses full syncs, and it sets the RECOVERING flag on the
+  bus (which only hashslot understands). If no replica takes over promptly, the primary stops answering pings, so that
+  replicas that know only Redis's rules see it fail. It still listens, votes and accepts a successor.
+- A replica refuses a full sync from the primary whose stream it holds if the offered history is different and shorter
+  than its own. It then requests votes with the flag that needs no failed primary, as CLUSTER FAILOVER FORCE does. It
+  does the same if its replication link is down while the primary's pings keep advertising a lower offset, because a
+  healthy primary's offset never decreases. This applies only to a replica that has received that stream since its own
+  start.
+- A replica that restarted together with its primary has only a file, which records the shard and the offset. The file
+  may be old, so this replica never refuses a full sync. It does request a failover if the primary sets RECOVERING and
+  has less data than the file. While the replica loads the file, it sets RECOVERING too, and the primary keeps waiting.
 
-A primary that does not hear of such a replica does not wait, and serves; it may then hold a lease that other primaries'
-answers have given it (`lease.py`). So a replica that asks for the place of a restarted primary tells the voters (WAITS in
-the request, once more). From its vote on, each voter gives the old primary no more answers. The replica that wins serves
-no client until the old primary has told that it is replaced, which takes a round trip in health, or until a node timeout
-has passed: then the old lease has ended.
+A primary that does not hear from such a replica serves without waiting, and may then hold a lease (`lease.py`). So a
+replica that replaces a restarted primary also sets RECOVERING in its vote request, and each voter stops answering the
+old primary from its vote on. The winner serves no client until the old primary has stepped down, which normally takes
+one round trip, or until one node timeout has passed and the old lease has expired.
 
-All of this is bounded: after `longest_wait_ms` the primary serves what it has and the replica copies it, so that a
-cluster in which no replica can win does not stay down for ever. Replicas that must never fail over
-(cluster-replica-no-failover) are not waited for, and do not refuse.
+All waits are bounded. After `max_wait_ms` the primary serves what it has and the replica copies it, so a cluster in
+which no replica can win does not stay down forever. Replicas with `cluster-replica-no-failover` are not waited for and
+never refuse a full sync.
 """
 
 from __future__ import annotations
@@ -41,11 +39,14 @@ WAIT_TIMEOUTS = 4
 WAIT_EXTRA_MS = 5000
 MUTE_AFTER_MS = 1500
 LOWER_OFFSET_CONFIRM_MS = 300
-"""A primary's pings must tell a smaller offset for this long: older ones may be on their way when the link breaks."""
+"""How long a primary must keep advertising a lower offset.
+
+Older pings may still be in flight when the replication link breaks.
+"""
 
 
 def max_wait_ms(timeout_ms: int) -> int:
-    """After this long the primary serves what it has, and its replicas copy that."""
+    """Return how long recovery may take, given the node timeout. After that, the primary serves the data it has."""
     return WAIT_TIMEOUTS * timeout_ms + WAIT_EXTRA_MS
 
 
@@ -53,18 +54,20 @@ def max_wait_ms(timeout_ms: int) -> int:
 
 
 def _eligible_replicas(core: ClusterCore) -> list[Member]:
-    """The replicas of this node that may take over."""
-    return [one for one in core.myself.replicas if not one.flags & NOFAILOVER]
+    """Return the replicas of this node that are allowed to fail over."""
+    return [replica for replica in core.myself.replicas if not replica.flags & NOFAILOVER]
 
 
 def _find_replica_ahead(core: ClusterCore) -> Member | None:
-    """A replica of this node that may take over and has told a greater offset since this node started."""
-    ahead = [one for one in _eligible_replicas(core) if one.offset > core.offset]
-    return next((one for one in ahead if not one.flags & _DOWN), ahead[0] if ahead else None)
+    """Return an eligible replica that has advertised a higher offset than this node's, preferably a
+    reachable one, or None.
+    """
+    ahead = [replica for replica in _eligible_replicas(core) if replica.offset > core.offset]
+    return next((replica for replica in ahead if not replica.flags & _DOWN), ahead[0] if ahead else None)
 
 
 def _is_loading(member: Member) -> bool:
-    """Whether this replica can be reached and says that it is still loading its file."""
+    """Return whether the replica `member` is reachable and reports that it is still loading its data file."""
     return (
         member.verified_header is not None
         and bool(member.verified_header.message_flags & MessageFlag.RECOVERING)
@@ -73,124 +76,134 @@ def _is_loading(member: Member) -> bool:
 
 
 def should_wait_for_replica(core: ClusterCore, now_ms: int) -> bool:
-    """Whether this primary, which is not ok yet, waits for a replica with more data to take over."""
-    comeback, myself = core.recovery, core.myself
-    if comeback.finished or not myself.slot_count or (comeback.waiting_since_ms is None and not core.rejoining):
+    """Return whether this restarted primary must keep waiting for a replica with more data to take over.
+
+    Also starts and ends the wait, and mutes this node once it has waited for `MUTE_AFTER_MS`.
+    """
+    recovery, myself = core.recovery, core.myself
+    if recovery.finished or not myself.slot_count or (recovery.waiting_since_ms is None and not core.rejoining):
         return False
     if core.loading:
         return True
     ahead = _find_replica_ahead(core) if core.offset_is_comparable else None
     if ahead is None:
-        if comeback.waiting_since_ms is not None:
+        if recovery.waiting_since_ms is not None:
             _stop_waiting(core, now_ms)
         return core.offset_is_comparable and any(
-            not one.has_answered and not one.flags & _DOWN for one in _eligible_replicas(core)
+            not replica.has_answered and not replica.flags & _DOWN for replica in _eligible_replicas(core)
         )
-    if comeback.waiting_since_ms is None:
-        comeback.waiting_since_ms = now_ms
+    if recovery.waiting_since_ms is None:
+        recovery.waiting_since_ms = now_ms
         core.outbox.log(
             Level.WARNING,
             f"Replica {ahead.display_name} has more data than this node (offset {ahead.offset} > {core.offset}): "
             "waiting for it to take over",
         )
     elif _is_loading(ahead):
-        comeback.waiting_since_ms = now_ms
-    waited_ms = now_ms - comeback.waiting_since_ms
+        recovery.waiting_since_ms = now_ms
+    waited_ms = now_ms - recovery.waiting_since_ms
     if waited_ms > max_wait_ms(core.settings.node_timeout_ms):
         core.outbox.log(Level.WARNING, "No replica with more data has taken over: going on with less")
         _stop_waiting(core, now_ms)
         return False
-    core.gossip.muted = waited_ms > MUTE_AFTER_MS and not comeback.successor_seen
+    core.gossip.muted = waited_ms > MUTE_AFTER_MS and not recovery.successor_seen
     return True
 
 
 def unmute_if_superseded(core: ClusterCore, header: BusHeader, now_ms: int) -> None:
-    """Another node claims this primary's slots. Answer pings again: only the others' answers can show if that is true."""
-    overtaken = header.config_epoch > core.myself.config_epoch
-    if core.gossip.muted and overtaken and int.from_bytes(header.slots, "little") & core.slotmap.bits(core.myself.id):
+    """Resume answering pings if the unverified `header` claims this muted primary's slots in a higher epoch.
+
+    The claim can only be verified by exchanging pings with the other nodes.
+    """
+    has_higher_epoch = header.config_epoch > core.myself.config_epoch
+    if core.gossip.muted and has_higher_epoch and int.from_bytes(header.slots, "little") & core.slotmap.bits(core.myself.id):
         core.recovery.successor_seen = True
         core.gossip.unmute(now_ms)
 
 
 def _stop_waiting(core: ClusterCore, now_ms: int) -> None:
+    """End this primary's wait for a replica, and resume answering pings."""
     core.recovery.finished = True
     core.recovery.waiting_since_ms = None
     core.gossip.unmute(now_ms)
 
 
 def should_defer_full_sync(core: ClusterCore, offset: int) -> bool:
-    """Whether this primary refuses a full sync to a replica with data up to `offset`, because that one may take over."""
-    comeback, myself = core.recovery, core.myself
-    undecided = core.rejoining or comeback.waiting_since_ms is not None
+    """Return whether this restarted primary must refuse a full sync to a replica at `offset`, which may have more data."""
+    recovery, myself = core.recovery, core.myself
+    undecided = core.rejoining or recovery.waiting_since_ms is not None
     serves = myself.is_primary and myself.slot_count > 0
-    less = core.loading or (core.offset_is_comparable and offset > core.offset)
-    return serves and undecided and less and not comeback.finished
+    may_have_less = core.loading or (core.offset_is_comparable and offset > core.offset)
+    return serves and undecided and may_have_less and not recovery.finished
 
 
 # The replica ----------------------------------------------------------------------------------------------------------
 
 
 def _can_request_failover(core: ClusterCore) -> bool:
-    """Whether this replica has data with which it may still ask for its primary's place."""
-    may = core.has_shard_data and not core.settings.replica_no_failover and not core.recovery.finished
-    return may and core.offset > 0 and not core.loading
+    """Return whether this replica has loaded data of its own shard, is allowed to fail over, and has not given up."""
+    allowed = core.has_shard_data and not core.settings.replica_no_failover and not core.recovery.finished
+    return allowed and core.offset > 0 and not core.loading
 
 
 def can_replace_primary(core: ClusterCore, primary: Member) -> bool:
-    """Whether this replica's data is that primary's stream, and it may still ask for that primary's place."""
+    """Return whether this replica holds data from the stream of `primary` and may still request a failover against it."""
     return _can_request_failover(core) and core.recovery.synced_with == primary.id
 
 
 def on_data_loaded(core: ClusterCore, shard: str) -> None:
-    """This node's data comes from a file, which says to which shard it belongs."""
-    is_its_own = shard == core.shard_name
-    core.recovery.loaded_from_file = core.myself.is_replica and is_its_own
-    core.has_foreign_data = core.myself.is_replica and not is_its_own
-    core.last_synced_shard = core.shard_primary(core.myself).shard_id if is_its_own else None
+    """Record whether the data file being loaded, which belongs to `shard`, is from this node's own shard."""
+    is_own_shard = shard == core.shard_name
+    core.recovery.loaded_from_file = core.myself.is_replica and is_own_shard
+    core.has_foreign_data = core.myself.is_replica and not is_own_shard
+    core.last_synced_shard = core.shard_primary(core.myself).shard_id if is_own_shard else None
 
 
 def check_primary_offset(core: ClusterCore, sender: Member, header: BusHeader, now_ms: int) -> None:
-    """A message of this replica's primary came: does the primary have less data than before?"""
-    comeback = core.recovery
+    """Request a failover if `header` shows that this replica's primary has lost data.
+
+    Called for every verified message. Acts only on those from the primary while the replication link is down.
+    """
+    recovery = core.recovery
     if sender is not core.myself.primary or core.replication_link.connected:
         return
-    waits = bool(header.message_flags & MessageFlag.RECOVERING)
-    if comeback.loaded_from_file and comeback.failover_requested_ms is not None and not waits and header.cluster_ok:
-        _abandon_failover(core)  # It has gone on.
+    primary_waits = bool(header.message_flags & MessageFlag.RECOVERING)
+    if recovery.loaded_from_file and recovery.failover_requested_ms is not None and not primary_waits and header.cluster_ok:
+        _abandon_failover(core)  # The primary has stopped waiting and is serving.
         return
     has_less = header.primary is None and header.offset < core.offset
-    if comeback.loaded_from_file and has_less and waits and _can_request_failover(core):
+    if recovery.loaded_from_file and has_less and primary_waits and _can_request_failover(core):
         _request_failover(core, sender, now_ms)
         return
     if not can_replace_primary(core, sender):
         return
     if not has_less:
-        comeback.primary_behind_since_ms = None
-    elif comeback.primary_behind_since_ms is None:
-        comeback.primary_behind_since_ms = now_ms
-    elif now_ms - comeback.primary_behind_since_ms >= LOWER_OFFSET_CONFIRM_MS:
+        recovery.primary_behind_since_ms = None
+    elif recovery.primary_behind_since_ms is None:
+        recovery.primary_behind_since_ms = now_ms
+    elif now_ms - recovery.primary_behind_since_ms >= LOWER_OFFSET_CONFIRM_MS:
         _request_failover(core, sender, now_ms)
 
 
 def can_accept_full_sync(core: ClusterCore, offset: int) -> bool:
-    """Whether this replica may take a full sync of another history than its own that ends at `offset`."""
+    """Return whether this replica may replace its data by a full sync of a different history that ends at `offset`."""
     primary = core.myself.primary
     return primary is None or not can_replace_primary(core, primary) or offset >= core.offset
 
 
 def on_full_sync_refused(core: ClusterCore, now_ms: int) -> None:
-    """This replica has refused its primary's history: it asks for the primary's place."""
+    """Request a failover after this replica has refused a full sync from a primary with less data."""
     primary = core.myself.primary
     if primary is not None and can_replace_primary(core, primary):
         _request_failover(core, primary, now_ms)
 
 
 def _request_failover(core: ClusterCore, primary: Member, now_ms: int) -> None:
-    """The primary has lost data that this replica still has: ask for the primary's place."""
-    comeback = core.recovery
-    if comeback.failover_requested_ms is not None:
+    """Start requesting a failover, because `primary` has lost data that this replica still has."""
+    recovery = core.recovery
+    if recovery.failover_requested_ms is not None:
         return
-    comeback.failover_requested_ms = now_ms
+    recovery.failover_requested_ms = now_ms
     core.outbox.log(
         Level.WARNING,
         f"Primary {primary.display_name} came back with less data than this replica has (offset {core.offset}): asking for "
@@ -199,38 +212,40 @@ def _request_failover(core: ClusterCore, primary: Member, now_ms: int) -> None:
 
 
 def tick(core: ClusterCore, now_ms: int) -> None:
-    """End the attempt to replace the primary when it has taken too long."""
-    comeback = core.recovery
-    if comeback.failover_requested_ms is None:
+    """Abandon this replica's attempt to replace its restarted primary if it has taken longer than `max_wait_ms`."""
+    recovery = core.recovery
+    if recovery.failover_requested_ms is None:
         return
-    if now_ms - comeback.failover_requested_ms > max_wait_ms(core.settings.node_timeout_ms):
+    if now_ms - recovery.failover_requested_ms > max_wait_ms(core.settings.node_timeout_ms):
         _abandon_failover(core)
 
 
 def _abandon_failover(core: ClusterCore) -> None:
+    """Stop trying to replace the restarted primary, and accept its smaller dataset."""
     core.outbox.log(Level.WARNING, "This replica could not take over: following its primary, which has less data")
     core.recovery.finished = True
     core.recovery.failover_requested_ms = core.recovery.primary_behind_since_ms = None
 
 
 def on_election_won(core: ClusterCore, former: Member, now_ms: int) -> None:
-    """This replica was elected in the place of a restarted primary, which may go on serving until it hears of that."""
+    """Record that this node has replaced the restarted primary `former`, which may keep serving until it learns of that."""
     core.recovery.former_primary = former.id
     core.recovery.former_lease_end_ms = now_ms + core.settings.node_timeout_ms
 
 
 def is_waiting_for_former_primary(core: ClusterCore, now_ms: int) -> bool:
-    """Whether this node has won but serves no client yet, because its predecessor may still acknowledge writes."""
-    comeback = core.recovery
-    if comeback.former_primary is None:
+    """Return whether this newly elected primary must not serve yet, because its predecessor may still acknowledge writes."""
+    recovery = core.recovery
+    if recovery.former_primary is None:
         return False
-    former = core.members.get(comeback.former_primary)
-    if now_ms > comeback.former_lease_end_ms or (former is not None and _has_stepped_down(core, former)):
-        comeback.former_primary = None
-    return comeback.former_primary is not None
+    former = core.members.get(recovery.former_primary)
+    if now_ms > recovery.former_lease_end_ms or (former is not None and _has_stepped_down(core, former)):
+        recovery.former_primary = None
+    return recovery.former_primary is not None
 
 
 def _has_stepped_down(core: ClusterCore, former: Member) -> bool:
+    """Return whether the `former` primary has become a replica or stopped claiming this node's slots."""
     if former.is_replica:
         return True
     mine = core.slotmap.bits(core.myself.id)
@@ -238,11 +253,11 @@ def _has_stepped_down(core: ClusterCore, former: Member) -> bool:
 
 
 def on_stream_started(core: ClusterCore) -> None:
-    """This replica follows its primary's stream: from now on it has what the primary has."""
-    comeback, primary = core.recovery, core.myself.primary
+    """Record that this replica is in sync with its primary's stream, and clear its recovery state."""
+    recovery, primary = core.recovery, core.myself.primary
     if primary is not None:
         core.has_foreign_data, core.shared_history_end, core.last_synced_shard = False, None, primary.shard_id
-        comeback.synced_with = primary.id
-        comeback.loaded_from_file = False
-        comeback.primary_behind_since_ms = comeback.failover_requested_ms = None
-        comeback.finished = False
+        recovery.synced_with = primary.id
+        recovery.loaded_from_file = False
+        recovery.primary_behind_since_ms = recovery.failover_requested_ms = None
+        recovery.finished = False

@@ -1,4 +1,4 @@
-"""Which nodes are primaries, which are replicas of whom: what members tell of that, and what follows for this node."""
+"""Track which nodes are primaries and which replicate whom, and change this node's own role."""
 
 from __future__ import annotations
 
@@ -11,7 +11,9 @@ from hashslot.gossip.messages import BusHeader
 
 
 def update_role(core: ClusterCore, sender: Member, header: BusHeader) -> None:
-    """Note the role that a member tells of itself."""
+    """Record the role that `sender` advertises in a verified header, and follow it if that reveals a failover in this
+    shard.
+    """
     if header.primary is None:
         set_primary_role(core, sender)
         return
@@ -19,15 +21,15 @@ def update_role(core: ClusterCore, sender: Member, header: BusHeader) -> None:
     if not sender.is_replica:
         _demote_member(core, sender, primary, header)
     if primary is not None and primary is not sender and sender.primary is not primary:
-        is_foreign = _is_from_other_shard(sender, primary)
+        changes_shard = _is_from_other_shard(sender, primary)
         core.gossip.members.set_primary(sender, primary)
-        if is_foreign:
+        if changes_shard:
             sender.foreign_offset, sender.offset = header.offset, 0
-            # Its replicas, which will follow it there, have the same data.
+            # Its own replicas will follow it there, and hold the same foreign data.
             core.has_foreign_data = core.has_foreign_data or sender is core.myself.primary
-            for one in sender.replicas:
-                if one.foreign_offset is None:
-                    one.foreign_offset, one.offset = one.offset, 0
+            for replica in sender.replicas:
+                if replica.foreign_offset is None:
+                    replica.foreign_offset, replica.offset = replica.offset, 0
         if primary.shard_id is not None:
             set_shard(sender, primary.shard_id)
         core.outbox.mark_changed(update_state=False)
@@ -35,10 +37,10 @@ def update_role(core: ClusterCore, sender: Member, header: BusHeader) -> None:
 
 
 def _is_from_other_shard(replica: Member, primary: Member) -> bool:
-    """Whether a node that begins to follow this primary comes from another shard: then its data is of another history.
+    """Return whether `replica`, which starts replicating `primary`, comes from another shard and so has unrelated data.
 
-    Real servers before 7.2 do not name their shard. There, who follows a primary that was a replica before may have
-    followed that one's predecessor. Of a node that has just been met it is not known where it was before.
+    Redis before 7.2 has no shard IDs. Without them, a replica of a promoted primary is assumed to have replicated its
+    predecessor, and a node that was only just met is assumed to belong to the shard.
     """
     if replica.shard_id is None or primary.shard_id is None:
         return not primary.was_promoted and (replica.verified_header is not None or bool(replica.flags & MYSELF))
@@ -46,9 +48,10 @@ def _is_from_other_shard(replica: Member, primary: Member) -> bool:
 
 
 def _follow_new_primary(core: ClusterCore, sender: Member) -> None:
-    """This replica's primary has become a replica itself: follow the primary that it follows.
+    """If `sender` is this replica's primary and has become a replica itself, replicate its new primary.
 
-    This may be the first that this node hears of a failover, slots and all: the successor's own claim is no news then.
+    This may be the first news of a failover. The slots have then been reassigned already, so the successor's own claim
+    would trigger nothing.
     """
     successor = sender.primary
     if core.myself.primary is not sender or successor is None or successor is core.myself:
@@ -61,9 +64,12 @@ def _follow_new_primary(core: ClusterCore, sender: Member) -> None:
 
 
 def _demote_member(core: ClusterCore, sender: Member, primary: Member | None, header: BusHeader) -> None:
+    """Record that `sender`, known as a primary, has become a replica of `primary` (None if unknown), and
+    remove its slots.
+    """
     same_shard = primary is not None and primary.shard_id is not None and primary.shard_id == sender.shard_id
     if primary is not None and same_shard and primary is not core.myself:
-        # A failover within the shard, of which the new primary itself has not told yet.
+        # A failover within the shard that the new primary has not announced yet.
         if sender.config_epoch > header.config_epoch:
             core.outbox.log(
                 Level.NOTICE,
@@ -74,8 +80,8 @@ def _demote_member(core: ClusterCore, sender: Member, primary: Member | None, he
             moved = core.slotmap.bits(sender.id)
             core.assign_slots(moved, primary)
             if header.config_epoch > primary.config_epoch:
-                moved |= core.slotmap.bits(primary.id)  # What it had before is old news, too.
-            core.slotmap.unclaimed |= moved  # Until it says so itself: it may have less, or have lost some since.
+                moved |= core.slotmap.bits(primary.id)  # What it owned before is outdated too.
+            core.slotmap.unclaimed |= moved  # Until it claims them itself: it may have taken fewer, or lost some since.
             set_primary_role(core, primary)
             primary.config_epoch = max(primary.config_epoch, header.config_epoch)
             core.outbox.log(
@@ -95,7 +101,7 @@ def _demote_member(core: ClusterCore, sender: Member, primary: Member | None, he
 
 
 def set_primary_role(core: ClusterCore, member: Member) -> None:
-    """Note that a member is a primary."""
+    """Mark `member` as a primary, and detach it from its former primary if it had one."""
     if member.is_primary:
         return
     if member.primary is not None:
@@ -108,24 +114,25 @@ def set_primary_role(core: ClusterCore, member: Member) -> None:
 
 
 def set_shard(member: Member, shard_id: ShardId) -> None:
-    """Put a member, and its replicas with it, into a shard."""
+    """Set the shard ID of `member` and of its replicas."""
     member.shard_id = shard_id
     for replica in member.replicas:
         replica.shard_id = shard_id
 
 
 def replicate(core: ClusterCore, primary: Member) -> None:
-    """Become a replica of this primary. This node must own no slot."""
+    """Make this node a replica of `primary`. This node must own no slots."""
     myself = core.myself
-    is_foreign = _is_from_other_shard(myself, primary)
-    if is_foreign:
-        core.slotmap.close_all_slots()  # Who stays in the shard keeps the open slots, which are its primary's: it may follow it.
+    changes_shard = _is_from_other_shard(myself, primary)
+    if changes_shard:
+        # Within a shard, open slots are kept: they mirror the primary's, which this node may replace later.
+        core.slotmap.close_all_slots()
     myself.flags = myself.flags & ~(PRIMARY | MIGRATE_TO) | REPLICA
     core.end_manual_failover()
     core.recovery = RestartRecovery()
     myself.lease_blocked_until_ms = 0
-    core.has_foreign_data = core.has_foreign_data or is_foreign
-    core.shared_history_end = primary.offset  # Beyond what its successor had, a former primary's stream is its own.
+    core.has_foreign_data = core.has_foreign_data or changes_shard
+    core.shared_history_end = primary.offset  # A former primary's stream diverges beyond the offset that its successor had.
     core.gossip.members.set_primary(myself, primary)
     if primary.shard_id is not None:
         set_shard(myself, primary.shard_id)
@@ -134,7 +141,7 @@ def replicate(core: ClusterCore, primary: Member) -> None:
 
 
 def become_primary(core: ClusterCore, *, new_shard: bool) -> None:
-    """Stop being a replica. new_shard: of the shard too."""
+    """Turn this replica into a primary. If `new_shard` is true, it also takes a new shard ID."""
     set_primary_role(core, core.myself)
     core.recovery = RestartRecovery(finished=True)
     core.has_foreign_data, core.shared_history_end, core.last_synced_shard = False, None, None

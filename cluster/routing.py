@@ -1,6 +1,6 @@
-"""Where a request is served: here, by another node, or nowhere for now. Called for slots that are not simply `served`.
+"""Decide whether a request is served here, redirected or refused. Called for slots that are not in `served_slots`.
 
-The order of the questions is that of Redis 7.2's `getNodeByQuery`; the texts are its error replies.
+The checks run in the order of Redis 7.2's `getNodeByQuery`, and the texts are its error replies.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from hashslot.gossip.members import Member
 
 
 class RedirectKind(Enum):
-    """Why a request is not served here; the first word of the reply."""
+    """Why a request is not served here. The value is the prefix of the error reply."""
 
     MOVED = "MOVED"
     ASK = "ASK"
@@ -26,14 +26,14 @@ class RedirectKind(Enum):
 
 
 class Redirect(Struct, frozen=True):
-    """The request is not served here. text: the whole error reply, without its leading `-`."""
+    """The error reply for a request that is not served here. `text` is the whole reply without the leading `-`."""
 
     kind: RedirectKind
     text: str
 
 
 class KeyPresence(NamedTuple):
-    """Which of a request's keys are here. several: it names more than one key, not just one repeatedly."""
+    """How many of a request's keys exist on this node. `multiple_keys` is true if it names at least two distinct keys."""
 
     existing: int
     missing: int
@@ -59,11 +59,16 @@ def route(
     sharded_pubsub: bool = False,
     moves_keys: bool = False,
 ) -> Redirect | None:
-    """None: serve it here. Otherwise what to answer.
+    """Return the error reply for a request to `slot`, or None if this node should serve it.
 
-    presence: asked at most once, only while the slot is on the move. writes: the command or the transaction can
-    write. readonly: the client has said READONLY. asking: it has said ASKING, or the command does. sharded_pubsub:
-    SSUBSCRIBE, SPUBLISH ... moves_keys: MIGRATE, which works on open slots in any case.
+    Args:
+        presence: Looks up the request's keys. Called at most once, and only if the slot is migrating or importing.
+        viewer: Determines which address and port a redirect names.
+        writes: The command or transaction may write.
+        readonly: The client has sent READONLY.
+        asking: The client has sent ASKING, or the command implies it.
+        sharded_pubsub: The command is SSUBSCRIBE, SPUBLISH or a related one.
+        moves_keys: The command is MIGRATE, which is always allowed on open slots.
     """
     owner = cluster.slot_owner(slot)
     if owner is None:
@@ -94,6 +99,9 @@ def route(
 
 
 def _error_while_down(cluster: ClusterMachine, writes: bool, sharded_pubsub: bool) -> Redirect | None:
+    """Return the CLUSTERDOWN error for a request while the cluster state is fail, or None if the settings allow the
+    request.
+    """
     settings = cluster.settings
     if sharded_pubsub:
         return None if settings.allow_pubsubshard_when_down else DOWN
@@ -103,12 +111,14 @@ def _error_while_down(cluster: ClusterMachine, writes: bool, sharded_pubsub: boo
 
 
 def _migration_target(cluster: ClusterMachine, slot: int) -> Member:
+    """Return the member to which `slot` is migrating."""
     return cluster.members[cluster.slotmap.migrating[slot]]
 
 
 def _build_redirect(
     cluster: ClusterMachine, kind: RedirectKind, slot: int, member: Member, viewer: ClientProfile
 ) -> Redirect:
+    """Return a MOVED or ASK redirect to `member`, with the endpoint and port that suit the client `viewer`."""
     node = cluster.node_view(member)
     host = (client_endpoint(node, viewer) or b"").decode()
     port = client_port(ClusterView((), tls_cluster=cluster.settings.tls_cluster), node, viewer)

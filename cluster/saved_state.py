@@ -1,6 +1,6 @@
-"""The state of the cluster that a node keeps across restarts: the content of nodes.conf, without its text.
+"""The cluster state that a node persists across restarts: the content of nodes.conf as data structures.
 
-The machine gives and takes these; `nodes_conf.py` writes and reads them.
+The state machine produces and restores these. `nodes_conf.py` converts them to and from text.
 """
 
 from __future__ import annotations
@@ -15,51 +15,53 @@ from hashslot.gossip.messages import NO_SLOTS, NodeFlag
 
 
 class SavedNode(Struct, frozen=True):
-    """One node of the file.
-
-    primary: None for a primary. ping_sent_ms: when the ping was sent that is still unanswered, 0 for none.
-    pong_received_ms: unix ms, 0 for never. connected: whether the link to it was up. slots: bitmap of 2048 bytes, slot
-    n is bit n % 8 of byte n // 8.
-    """
+    """One node's line in nodes.conf."""
 
     id: NodeId
     address: Address
     flags: NodeFlag
     primary: NodeId | None = None
+    """The node that it replicates. None for a primary."""
     config_epoch: int = 0
     shard_id: ShardId | None = None
     slots: bytes = NO_SLOTS
+    """A 2048-byte bitmap in which slot n is bit n % 8 of byte n // 8."""
     hostname: str | None = None
     human_nodename: str | None = None
     client_address: ClientAddress = NO_CLIENT_ADDRESS
     ping_sent_ms: int = 0
+    """The wall-clock time of the unanswered ping. 0 if there is none."""
     pong_received_ms: int = 0
+    """The wall-clock time of the last PONG. 0 if there was none."""
     connected: bool = False
+    """Whether the link to the node was up."""
 
 
 class SavedVote(Struct, frozen=True):
-    """The replica for which this node has voted, and in which epoch."""
+    """A vote that this node granted to the replica `candidate` in `epoch`."""
 
     candidate: NodeId
     epoch: int
 
 
 class SavedState(Struct, frozen=True):
-    """The whole file. Exactly one node has the flag MYSELF.
-
-    migrating, importing: this node's open slots and the node at the other end. grants: slots that this node has permitted
-    others to take. accepted: slots that this node has taken so, not surely noticed by who had them. unclaimed: slots that
-    their owner has ceased to claim, as the bus writes slots. taken: slots that came by SETSLOT of late, by the node
-    from which they came. votes: those whose outcome is not known, by the primary that was to be replaced.
-    """
+    """The whole content of nodes.conf. `SlotMap` describes the slot migration fields in more detail."""
 
     nodes: tuple[SavedNode, ...]
+    """All known nodes. Exactly one has the MYSELF flag."""
     current_epoch: int = 0
     last_vote_epoch: int = 0
     migrating: Mapping[int, NodeId] = field(default_factory=dict)
+    """Slot -> the node it is moving to."""
     importing: Mapping[int, NodeId] = field(default_factory=dict)
+    """Slot -> the node it is coming from."""
     grants: tuple[SlotGrant, ...] = ()
+    """Slots that this node has permitted other nodes to take."""
     accepted_grants: tuple[SlotGrant, ...] = ()
+    """Slots that this node has taken under a grant, possibly unnoticed by the source."""
     unclaimed: bytes = NO_SLOTS
+    """A bitmap of the slots that their owner has stopped claiming."""
     recent_imports: Mapping[NodeId, bytes] = field(default_factory=dict)
+    """Source -> a bitmap of the slots recently imported from it with SETSLOT."""
     votes: Mapping[NodeId, SavedVote] = field(default_factory=dict)
+    """Primary to be replaced -> this node's vote, for elections whose outcome is unknown."""

@@ -1,4 +1,4 @@
-"""The settings of a node's cluster machine. They are replaced as a whole when one changes."""
+"""The settings of a node's cluster state machine. They are immutable, and replaced as a whole when one changes."""
 
 from __future__ import annotations
 
@@ -9,17 +9,19 @@ from hashslot.gossip.ids import ClientAddress
 
 
 class MachineSettings(Struct, frozen=True):
-    """Settings of one node; names as in the configuration without `cluster-`.
+    """One node's cluster settings, named as in the configuration file without the `cluster-` prefix.
 
-    port, tls_port: client ports that listen, 0 for none; bus_port: of the bus (never 0). announce_*: what is told to
-    others instead, "" or 0 for the real one. tls_cluster: the bus runs over TLS, and the first port is the TLS one.
-    blacklist_ttl_s: how long a forgotten node stays out.
+    The `announce_*` settings override what is advertised to other nodes; "" or 0 means no override.
     """
 
     port: int
+    """The plain client port. 0 if there is none."""
     bus_port: int
+    """The cluster bus port. Never 0."""
     tls_port: int = 0
+    """The TLS client port. 0 if there is none."""
     tls_cluster: bool = False
+    """The bus uses TLS, and the TLS port is advertised as the main port."""
     node_timeout_ms: int = 15_000
     announce_ip: str = ""
     announce_port: int = 0
@@ -43,24 +45,27 @@ class MachineSettings(Struct, frozen=True):
     manual_failover_timeout_ms: int = 5000
     link_sendbuf_limit: int = 0
     blacklist_ttl_s: int = 60
+    """How long a node is banned after CLUSTER FORGET."""
 
     @property
     def advertised_port(self) -> int:
-        """The port that goes first in addresses, announced or real."""
+        """The main client port advertised to other nodes: the TLS port if `tls_cluster` is set, and otherwise the plain
+        one.
+        """
         if self.tls_cluster:
             return self.announce_tls_port or self.tls_port
         return self.announce_port or self.port
 
     @property
     def advertised_secondary_port(self) -> int:
-        """The other port, plain or TLS, announced or real; 0 for none."""
+        """The advertised client port that is not the main one, or 0 if there is none."""
         if self.tls_cluster:
             return self.announce_port or self.port
         return self.announce_tls_port or self.tls_port
 
     @property
     def client_address(self) -> ClientAddress:
-        """What is announced for clients alone."""
+        """The addresses and ports announced for clients only (`cluster-announce-client-*`)."""
         return ClientAddress(
             self.announce_client_ipv4 or None,
             self.announce_client_ipv6 or None,
@@ -70,5 +75,5 @@ class MachineSettings(Struct, frozen=True):
 
     @property
     def advertised_bus_port(self) -> int:
-        """The bus port as told to others."""
+        """The bus port advertised to other nodes."""
         return self.announce_bus_port or self.bus_port

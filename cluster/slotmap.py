@@ -1,8 +1,8 @@
-"""The owner of each slot, as this node sees it, and which of this node's slots are on the move.
+"""The slot map: the owner of each slot as this node sees it, and the state of this node's slot migrations.
 
-The table answers by slot (every redirect asks) and by owner (every ping tells and compares): a list for the first, and
-one big integer an owner for the second, in which slot n is bit n, as in the bus's bitmap read little-endian. So claims of
-thousands of slots are compared and moved in a few operations.
+Redirects look up the owner of a slot, and every ping sends or compares the slots of an owner. So the map is stored
+twice: as a list indexed by slot, and as one large integer ("bits") per owner. Bit n stands for slot n, as in the bus's
+bitmap read little-endian, so claims to thousands of slots are compared and moved in a few operations.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ from hashslot.gossip.messages import NO_SLOTS, SLOT_BITMAP_BYTES, SLOT_COUNT
 
 ALL_SLOTS = (1 << SLOT_COUNT) - 1
 SPARSE_BIT_LIMIT = 32
-"""Up to so many bits are found faster one by one."""
+"""Up to this many set bits, extracting them one by one is faster than converting to a bitmap."""
 
 
 def slots_to_bits(slots: Iterable[int]) -> int:
-    """The integer in which exactly these slots' bits are set."""
+    """Return the integer in which bit n is set for each slot n in `slots`."""
     bits = 0
     for slot in slots:
         bits |= 1 << slot
@@ -29,7 +29,7 @@ def slots_to_bits(slots: Iterable[int]) -> int:
 
 
 def ranges_to_bits(ranges: Iterable[SlotRange]) -> int:
-    """The integer in which exactly these ranges' bits are set."""
+    """Return the integer in which bit n is set for each slot n in the inclusive `ranges`."""
     bits = 0
     for first, last in ranges:
         bits |= ((1 << (last - first + 1)) - 1) << first
@@ -37,7 +37,7 @@ def ranges_to_bits(ranges: Iterable[SlotRange]) -> int:
 
 
 def bits_to_slots(bits: int) -> list[int]:
-    """The slots whose bits are set, ascending."""
+    """Return the slots whose bits are set in `bits`, in ascending order."""
     if bits.bit_count() > SPARSE_BIT_LIMIT:
         return bitmap_to_slots(bits.to_bytes(SLOT_BITMAP_BYTES, "little"))
     slots = []
@@ -50,54 +50,40 @@ def bits_to_slots(bits: int) -> list[int]:
 
 
 class SlotGrant(Struct, frozen=True):
-    """The permission to take slots at the end of an atomic migration. job: the migration's name, 40 hex digits. other: who
-    has got the permission, on the node that has given it; and the reverse."""
+    """The source's permission for the target to take slots at the end of an atomic migration."""
 
     job: str
+    """The migration's name: 40 hexadecimal digits."""
     peer: NodeId
+    """The target when stored on the source, and the source when stored on the target."""
     ranges: tuple[SlotRange, ...]
 
     @property
     def bits(self) -> int:
-        """The slots."""
+        """The granted slots, as bits."""
         return ranges_to_bits(self.ranges)
 
 
 class RecentImport(Struct):
-    """Slots that this node got from another one by SETSLOT NODE, with their keys, as integers.
-
-    open: those that the source has not been heard to give up yet. given: the others. since_ms: when the source gave up
-    the last of those. noted_ms: when the last of all came.
-    """
+    """Slots that this shard recently imported from one source with SETSLOT NODE."""
 
     unreleased: int = 0
+    """The slots, as bits, that the source has not yet been seen to release."""
     released: int = 0
+    """The slots, as bits, that the source has stopped claiming."""
     released_ms: int = 0
+    """When the source last released a slot."""
     imported_ms: int = 0
+    """When the last slot was imported."""
 
     @property
     def bits(self) -> int:
-        """All of them."""
+        """All of the slots, released or not, as bits."""
         return self.unreleased | self.released
 
 
 class SlotMap:
-    """At most one owner for each slot, and this node's open slots.
-
-    migrating: slots that this node owns -> the node to which they move. importing: slots that it does not own -> the node
-    from which they come. On a replica both are its primary's, as far as the primary has told.
-
-    grants: by the migration's name, slots of this node that another may claim now, and perhaps has. accepted: slots that
-    this node has claimed so, as long as the node that had them may not have noticed.
-
-    taken: by source, slots that came by SETSLOT NODE, until it is sure that the source does not claim them any more.
-    handed: by target, slots that left so (`left_behind.py`).
-
-    unclaimed: bits of slots that their owner has ceased to claim; they stay its slots until another node claims them.
-
-    owner_count: how many nodes own slots, which is the cluster's size, by which majorities are counted. version: grows with
-    every change.
-    """
+    """The owner of each slot (at most one), and the state of this node's slot migrations."""
 
     def __init__(self) -> None:
         self._owner: list[NodeId | None] = [None] * SLOT_COUNT
@@ -105,40 +91,51 @@ class SlotMap:
         self._bitmaps: dict[NodeId, bytes] = {}
         self._ranges: dict[NodeId, list[SlotRange]] = {}
         self.migrating: dict[int, NodeId] = {}
+        """Slot that this node owns -> the node it is moving to. On a replica, this and `importing` mirror the primary's."""
         self.importing: dict[int, NodeId] = {}
+        """Slot that this node does not own -> the node it is coming from."""
         self.grants: dict[str, SlotGrant] = {}
+        """Migration name -> slots of this node that the target may claim, and perhaps already has."""
         self.accepted_grants: dict[str, SlotGrant] = {}
+        """Migration name -> slots that this node has claimed, kept until the source has certainly noticed."""
         self.recent_imports: dict[NodeId, RecentImport] = {}
+        """Source -> slots received by SETSLOT NODE, kept until the source's shard can no longer claim them."""
         self.recent_exports: dict[NodeId, int] = {}
+        """Target -> slots given away by SETSLOT NODE, as bits. See `unowned_slots.py`."""
         self.unclaimed = 0
+        """The slots, as bits, that their owner has stopped claiming. They stay assigned to it until another node claims
+        them."""
         self.assigned_count = 0
+        """The number of slots that have an owner."""
         self.owner_count = 0
+        """The number of nodes that own slots. This is the cluster size from which majorities are computed."""
         self.version = 0
+        """Incremented whenever an owner or an open slot changes."""
 
-    # Asking -------------------------------------------------------------------------------------------------------
+    # Queries ----------------------------------------------------------------------------------------------------------
 
     def owner_of(self, slot: int) -> NodeId | None:
-        """The slot's owner."""
+        """Return the owner of `slot`, or None if it is unassigned."""
         return self._owner[slot]
 
     def owners(self) -> list[NodeId]:
-        """All that own at least one slot."""
+        """Return all nodes that own at least one slot."""
         return list(self._bits)
 
     def bits(self, node: NodeId) -> int:
-        """The node's slots as an integer."""
+        """Return the slots that `node` owns, as an integer with one bit per slot."""
         return self._bits.get(node, 0)
 
     def count(self, node: NodeId) -> int:
-        """How many slots the node owns."""
+        """Return the number of slots that `node` owns."""
         return self._bits.get(node, 0).bit_count()
 
     def migrating_to(self, node: NodeId) -> int:
-        """The slots that are on their way to the node, as an integer."""
+        """Return, as bits, the slots that are marked as migrating to `node`."""
         return slots_to_bits(slot for slot, to in self.migrating.items() if to == node)
 
     def granted_to(self, node: NodeId) -> int:
-        """The slots that the node may claim now, as an integer."""
+        """Return, as bits, the slots that atomic migrations have granted to `node`."""
         bits = 0
         for grant in self.grants.values():
             if grant.peer == node:
@@ -146,7 +143,7 @@ class SlotMap:
         return bits
 
     def bitmap(self, node: NodeId) -> bytes:
-        """The node's slots as the bus writes them."""
+        """Return the slots that `node` owns as a 2048-byte bitmap, the format of the bus."""
         bits = self._bits.get(node)
         if bits is None:
             return NO_SLOTS
@@ -156,37 +153,40 @@ class SlotMap:
         return bitmap
 
     def claimed_bits(self, node: NodeId) -> int:
-        """The node's slots, without those that it has ceased to claim."""
+        """Return, as bits, the slots that `node` owns and has not stopped claiming."""
         return self._bits.get(node, 0) & ~self.unclaimed
 
     def is_unclaimed(self, slot: int) -> bool:
-        """Whether nobody claims the slot, as far as is known: it has no owner, or that has given it away."""
+        """Return whether `slot` is unassigned or its owner has stopped claiming it."""
         return self.owner_of(slot) is None or bool(self.unclaimed >> slot & 1)
 
     def recent_import_bits(self) -> int:
-        """All slots that came by SETSLOT NODE of late."""
+        """Return, as bits, all slots that were recently imported with SETSLOT NODE."""
         bits = 0
-        for one in self.recent_imports.values():
-            bits |= one.bits
+        for recent in self.recent_imports.values():
+            bits |= recent.bits
         return bits
 
     def ranges_of(self, node: NodeId) -> list[SlotRange]:
-        """The node's slots as the fewest ranges, ascending."""
+        """Return the slots that `node` owns as a minimal list of ranges, in ascending order."""
         ranges = self._ranges.get(node)
         if ranges is None:
             ranges = self._ranges[node] = bitmap_to_ranges(self.bitmap(node))
         return ranges
 
-    # Changing -----------------------------------------------------------------------------------------------------
+    # Changes ----------------------------------------------------------------------------------------------------------
 
     def assign(self, bits: int, node: NodeId | None) -> set[NodeId]:
-        """Make `node` the owner of these slots; None: nobody. Returns all nodes whose slots may have changed."""
+        """Assign the slots in `bits` to `node`, or unassign them if it is None.
+
+        Return the nodes whose slots may have changed.
+        """
         owners = self._owner
-        before: set[NodeId | None] = set()
+        old_owners: set[NodeId | None] = set()
         for first, last in bits_to_ranges(bits):
-            before.update(owners[first : last + 1])
+            old_owners.update(owners[first : last + 1])
             owners[first : last + 1] = [node] * (last + 1 - first)
-        touched = {owner for owner in before if owner is not None and owner != node}
+        touched = {owner for owner in old_owners if owner is not None and owner != node}
         for owner in touched:
             self.assigned_count -= (self._bits[owner] & bits).bit_count()
             self._set_bits(owner, self._bits[owner] & ~bits)
@@ -199,32 +199,32 @@ class SlotMap:
         return touched
 
     def record_import(self, bits: int, source: NodeId, now_ms: int) -> None:
-        """These slots came by SETSLOT NODE."""
-        one = self.recent_imports.setdefault(source, RecentImport())
-        one.unreleased |= bits
-        one.imported_ms = now_ms
+        """Record that the slots in `bits` were imported from `source` with SETSLOT NODE."""
+        recent = self.recent_imports.setdefault(source, RecentImport())
+        recent.unreleased |= bits
+        recent.imported_ms = now_ms
 
     def record_export(self, bits: int, target: NodeId) -> None:
-        """These slots left by SETSLOT NODE."""
+        """Record that the slots in `bits` were given to `target` with SETSLOT NODE."""
         if bits:
             self.recent_exports[target] = self.recent_exports.get(target, 0) | bits
 
     def forget_imports(self, bits: int) -> None:
-        """These slots belong to another node, or surely to this one: forget from which node they came."""
-        for source, one in list(self.recent_imports.items()):
-            one.unreleased &= ~bits
-            one.released &= ~bits
-            if not one.bits:
+        """Remove the slots in `bits` from `recent_imports`, because they have moved on or their ownership is settled."""
+        for source, recent in list(self.recent_imports.items()):
+            recent.unreleased &= ~bits
+            recent.released &= ~bits
+            if not recent.bits:
                 del self.recent_imports[source]
 
     def close_slot(self, slot: int) -> None:
-        """The slot is no longer on the move."""
+        """Clear the migrating or importing state of `slot`."""
         self.migrating.pop(slot, None)
         self.importing.pop(slot, None)
         self.version += 1
 
     def close_all_slots(self) -> None:
-        """No slot is on the move any longer."""
+        """Clear all open slots and all records of recent imports and exports."""
         self.recent_imports.clear()
         self.recent_exports.clear()
         self.migrating.clear()
@@ -232,22 +232,23 @@ class SlotMap:
         self.version += 1
 
     def close_slots_with(self, node: NodeId) -> None:
-        """Slots on the move to or from this node are not any longer: it is gone."""
+        """Clear the open slots, recent imports and recent exports whose peer is `node`, which is leaving the cluster."""
         self.recent_imports.pop(node, None)
         self.recent_exports.pop(node, None)
-        for opened in (self.migrating, self.importing):
-            for slot in [slot for slot, other in opened.items() if other == node]:
-                del opened[slot]
+        for open_slots in (self.migrating, self.importing):
+            for slot in [slot for slot, peer in open_slots.items() if peer == node]:
+                del open_slots[slot]
         self.version += 1
 
-    def retarget_open_slots(self, former: NodeId, now: NodeId) -> None:
-        """A node at the other end of open slots was replaced by another one of its shard: that one is the other end now."""
-        for opened in (self.migrating, self.importing):
-            for slot in [slot for slot, other in opened.items() if other == former]:
-                opened[slot] = now
+    def retarget_open_slots(self, former: NodeId, successor: NodeId) -> None:
+        """Replace `former` with `successor` as the peer of open slots, after a failover in their shard."""
+        for open_slots in (self.migrating, self.importing):
+            for slot in [slot for slot, peer in open_slots.items() if peer == former]:
+                open_slots[slot] = successor
         self.version += 1
 
     def _set_bits(self, node: NodeId, bits: int) -> None:
+        """Store `bits` as the slots of `node`, drop its cached bitmap and ranges, and update `owner_count`."""
         self._bitmaps.pop(node, None)
         self._ranges.pop(node, None)
         if bits:

@@ -1,6 +1,5 @@
-"""Key -> slot, and the three ways of writing sets of slots: arguments of commands, ranges, bitmaps.
+"""Compute the hash slot of a key, and convert sets of slots between command arguments, ranges and bitmaps.
 
-Slots are where everything a cluster decides meets, so how they are computed and spelled stands in one place.
 Defined in Redis's cluster specification ("Key distribution model", "Hash tags") and on the CLUSTER command pages.
 """
 
@@ -13,22 +12,24 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from hashslot.gossip.messages import SLOT_BITMAP_BYTES, SLOT_COUNT
 
 SlotRange = tuple[int, int]
-"""First and last slot, both inclusive."""
+"""The first and last slot of a range, both inclusive."""
 
 _DECIMAL = re.compile(rb"0|-?[1-9][0-9]{0,18}")
 _BINARY_DIGITS = f"0{SLOT_COUNT}b"
 
 
 class SlotError(ValueError):
-    """A command's slot arguments are wrong. The text is Redis's reply, without the leading `ERR `."""
+    """A command's slot arguments are invalid. The message is Redis's reply without the `ERR ` prefix."""
 
 
-# --- keys -----------------------------------------------------------------------------------------
+# Keys -----------------------------------------------------------------------------------------------------------------
 
 
 def hash_tag(key: bytes) -> bytes:
-    """The part of `key` that decides its slot: between the first `{` and the first `}` after it unless that is
-    empty, else the whole key."""
+    """Return the part of `key` that is hashed to find its slot.
+
+    That is the text between the first `{` and the next `}`, or the whole key if there is no such text.
+    """
     opening = key.find(b"{")
     if opening >= 0:
         closing = key.find(b"}", opening + 1)
@@ -38,17 +39,20 @@ def hash_tag(key: bytes) -> bytes:
 
 
 def key_slot(key: bytes) -> int:
-    """The slot of `key`, 0..16383: CRC16 (XMODEM) of its hash tag modulo 16384."""
-    if 123 in key:  # "{" as a number: seven times faster than looking for b"{"
+    """Return the hash slot of `key`: the CRC16 (XMODEM) of its hash tag, modulo 16384."""
+    if 123 in key:  # 123 is "{". Searching for the integer is seven times faster than for b"{".
         key = hash_tag(key)
-    return crc_hqx(key, 0) & 0x3FFF  # SLOT_COUNT - 1, written out: a global costs a look-up a key
+    return crc_hqx(key, 0) & 0x3FFF  # SLOT_COUNT - 1 as a literal, which saves a global lookup per key.
 
 
-# --- arguments ------------------------------------------------------------------------------------
+# Command arguments ----------------------------------------------------------------------------------------------------
 
 
 def parse_slot(argument: bytes) -> int:
-    """The slot that a command argument names. Raises SlotError unless it is a plain decimal number in 0..16383."""
+    """Parse a command argument as a slot number.
+
+    Raises: SlotError unless it is a plain decimal number from 0 to 16383.
+    """
     if _DECIMAL.fullmatch(argument):
         slot = int(argument)
         if 0 <= slot < SLOT_COUNT:
@@ -57,17 +61,17 @@ def parse_slot(argument: bytes) -> int:
 
 
 def parse_slots(arguments: Iterable[bytes]) -> list[int]:
-    """The slots that arguments name, in the order given and with repetitions.
+    """Parse command arguments as slot numbers, keeping their order and any duplicates.
 
-    Raises SlotError at the first argument that is no slot.
+    Raises: SlotError at the first argument that is not a slot.
     """
     return [parse_slot(argument) for argument in arguments]
 
 
 def parse_ranges(arguments: Sequence[bytes]) -> Iterator[SlotRange]:
-    """The ranges of `start end start end ...`, one by one; the caller checked that the count is even.
+    """Yield a range for each `start end` pair in `arguments`. The caller must have checked that their number is even.
 
-    Raises SlotError on reaching a pair that is no range.
+    Raises: SlotError on reaching an invalid pair.
     """
     for index in range(0, len(arguments), 2):
         start, end = parse_slot(arguments[index]), parse_slot(arguments[index + 1])
@@ -77,18 +81,21 @@ def parse_ranges(arguments: Sequence[bytes]) -> Iterator[SlotRange]:
 
 
 def parse_slot_assignment(arguments: Sequence[bytes], is_assigned: Callable[[int], bool], *, adding: bool) -> list[int]:
-    """The slots of ADDSLOTS (adding) or DELSLOTS, in the order given, each once.
+    """Parse and validate the arguments of ADDSLOTS (if `adding`) or DELSLOTS, and return the slots in the order given.
 
-    is_assigned: whether a slot has an owner in the receiver's eyes. Raises SlotError in Redis's words and order:
-    every argument must be a slot before any is held against its present state.
+    `is_assigned` returns whether a slot has an owner. As in Redis, all arguments are parsed before any is checked
+    against it.
+
+    Raises: SlotError with Redis's message if a slot is invalid, repeated, or already in the requested state.
     """
     return _validate_assignment(parse_slots(arguments), is_assigned, adding)
 
 
 def parse_range_assignment(arguments: Sequence[bytes], is_assigned: Callable[[int], bool], *, adding: bool) -> list[int]:
-    """The slots of ADDSLOTSRANGE (adding) or DELSLOTSRANGE, in the order given, each once.
+    """Parse and validate the arguments of ADDSLOTSRANGE (if `adding`) or DELSLOTSRANGE, and return the slots in the
+    order given.
 
-    As `slots_to_assign`, but Redis checks each range against the present state before it reads the next.
+    Like `parse_slot_assignment`, except that each range is checked before the next is parsed, as in Redis.
     """
     return _validate_assignment(
         (slot for start, end in parse_ranges(arguments) for slot in range(start, end + 1)), is_assigned, adding
@@ -96,6 +103,10 @@ def parse_range_assignment(arguments: Sequence[bytes], is_assigned: Callable[[in
 
 
 def _validate_assignment(slots: Iterable[int], is_assigned: Callable[[int], bool], adding: bool) -> list[int]:
+    """Return `slots` as a list, checking that each occurs once and is unassigned (if `adding`) or assigned (if not).
+
+    Raises: SlotError with Redis's message otherwise.
+    """
     seen: dict[int, None] = {}
     for slot in slots:
         if is_assigned(slot) is adding:
@@ -106,11 +117,11 @@ def _validate_assignment(slots: Iterable[int], is_assigned: Callable[[int], bool
     return list(seen)
 
 
-# --- ranges ---------------------------------------------------------------------------------------
+# Ranges ---------------------------------------------------------------------------------------------------------------
 
 
 def slots_to_ranges(slots: Iterable[int]) -> list[SlotRange]:
-    """The fewest ranges that hold exactly `slots`, ascending. Order and repetitions of the input do not matter."""
+    """Return the minimal ascending list of ranges that holds exactly `slots`, which may be unordered and have duplicates."""
     ranges: list[SlotRange] = []
     start = last = -2
     for slot in sorted(slots):
@@ -125,46 +136,49 @@ def slots_to_ranges(slots: Iterable[int]) -> list[SlotRange]:
 
 
 def expand_ranges(ranges: Iterable[SlotRange]) -> list[int]:
-    """Every slot of `ranges`, in their order; overlapping ranges repeat slots."""
+    """Return every slot in `ranges`, in the order given. Overlapping ranges produce duplicates."""
     return [slot for start, end in ranges for slot in range(start, end + 1)]
 
 
 def format_range(slots: SlotRange) -> str:
-    """`5` or `5-9`, as CLUSTER NODES and nodes.conf write it."""
+    """Format a range as `5` or `5-9`, as in CLUSTER NODES and nodes.conf."""
     start, end = slots
     return str(start) if start == end else f"{start}-{end}"
 
 
-# --- bitmaps --------------------------------------------------------------------------------------
-# 2048 bytes as on the bus: slot n is bit n % 8 of byte n // 8, which makes the bitmap a little-endian integer.
+# Bitmaps --------------------------------------------------------------------------------------------------------------
+# A bitmap has 2048 bytes, as on the bus. Slot n is bit n % 8 of byte n // 8, so it reads as a little-endian integer.
 
 
 def bitmap_to_slots(bitmap: bytes) -> list[int]:
-    """The slots whose bits are set, ascending."""
+    """Return the slots that are set in `bitmap`, in ascending order."""
     return expand_ranges(bitmap_to_ranges(bitmap))
 
 
 def bitmap_to_ranges(bitmap: bytes) -> list[SlotRange]:
-    """The set bits as the fewest ranges, ascending."""
+    """Return the slots that are set in `bitmap` as a minimal ascending list of ranges."""
     return bits_to_ranges(int.from_bytes(bitmap, "little"))
 
 
 def bits_to_ranges(bits: int) -> list[SlotRange]:
-    """The same for the bitmap as an integer."""
+    """Return the slots that are set in the integer `bits` as a minimal ascending list of ranges."""
     if not bits:
         return []
-    digits = format(bits, _BINARY_DIGITS)[::-1] + "0"  # one a slot, slot 0 first
+    digits = format(bits, _BINARY_DIGITS)[::-1] + "0"  # One digit per slot, starting with slot 0.
     ranges = []
     start = digits.find("1")
     while start >= 0:
-        end = digits.find("0", start)  # twenty times faster than a regular expression over long runs
+        end = digits.find("0", start)  # Twenty times faster than a regular expression on long runs.
         ranges.append((start, end - 1))
         start = digits.find("1", end)
     return ranges
 
 
 def slots_to_bitmap(slots: Iterable[int]) -> bytes:
-    """The bitmap of 2048 bytes in which exactly `slots` are set. Raises IndexError for a number that is no slot."""
+    """Return the 2048-byte bitmap in which exactly `slots` are set.
+
+    Raises: IndexError if a slot is out of range.
+    """
     bitmap = bytearray(SLOT_BITMAP_BYTES)
     for slot in slots:
         if slot < 0:
@@ -174,9 +188,9 @@ def slots_to_bitmap(slots: Iterable[int]) -> bytes:
 
 
 def ranges_to_bitmap(ranges: Iterable[SlotRange]) -> bytes:
-    """The bitmap of 2048 bytes in which exactly the slots of `ranges` are set.
+    """Return the 2048-byte bitmap in which exactly the slots in `ranges` are set.
 
-    Raises IndexError for a range that reaches outside 0..16383.
+    Raises: IndexError if a range is reversed or not within 0-16383.
     """
     bits = 0
     for start, end in ranges:

@@ -1,6 +1,6 @@
-"""A cluster that is laid out before its nodes start: which nodes are primaries, with which slots, and their replicas.
+"""Plan a cluster before its nodes start: the primaries, their slots and their replicas.
 
-Nodes that start from such a layout know each other at once: nothing waits for handshakes, elections or resharding.
+Nodes that start from such a plan know each other at once, with no wait for handshakes, elections or resharding.
 """
 
 from __future__ import annotations
@@ -16,25 +16,28 @@ from hashslot.gossip.messages import NO_SLOTS, SLOT_COUNT, NodeFlag
 
 
 class TopologyError(Exception):
-    """No cluster can be made of these nodes; the text says what to ask for instead."""
+    """The requested cluster cannot be built from the given nodes. The message says what to change."""
 
 
 class PlannedNode(Struct, frozen=True):
-    """One node of the layout. slots: first and last, None for a replica. primary: None for a primary."""
+    """One node of a planned cluster."""
 
     id: NodeId
     address: Address
     shard: ShardId
     slots: tuple[int, int] | None
+    """The first and last slot. None for a replica."""
     primary: NodeId | None
+    """The node that it replicates. None for a primary."""
     config_epoch: int
 
 
 def plan_topology(addresses: Sequence[Address], replicas: int, random: RandomSource) -> list[PlannedNode]:
-    """Lay out a cluster on these addresses: the first ones primaries, slots spread evenly, then the replicas in turn.
+    """Plan a cluster with one node per address and `replicas` replicas per primary.
 
-    replicas: how many each primary gets; what remains of the nodes are further replicas. TopologyError when there are
-    too few nodes.
+    The first addresses become primaries and share the slots evenly. All others become replicas, assigned round-robin.
+
+    Raises: TopologyError if `replicas` is negative or there are too few addresses.
     """
     if replicas < 0:
         raise TopologyError("the number of replicas can not be negative")
@@ -47,14 +50,14 @@ def plan_topology(addresses: Sequence[Address], replicas: int, random: RandomSou
     ids = [random_id(random) for _ in addresses]
     shards = [ShardId(random_id(random)) for _ in range(primaries)]
     planned = []
-    for place, address in enumerate(addresses):
-        shard = place % primaries
-        is_primary = place < primaries
+    for index, address in enumerate(addresses):
+        shard = index % primaries
+        is_primary = index < primaries
         first = round(shard * SLOT_COUNT / primaries)
         last = round((shard + 1) * SLOT_COUNT / primaries) - 1
         planned.append(
             PlannedNode(
-                id=ids[place],
+                id=ids[index],
                 address=address,
                 shard=shards[shard],
                 slots=(first, last) if is_primary else None,
@@ -66,22 +69,23 @@ def plan_topology(addresses: Sequence[Address], replicas: int, random: RandomSou
 
 
 def build_saved_state(planned: Sequence[PlannedNode], myself: NodeId) -> SavedState:
-    """This layout as the nodes.conf of `myself` holds it."""
-    nodes = tuple(_build_saved_node(one, myself) for one in planned)
-    epoch = max(one.config_epoch for one in planned)
+    """Return the nodes.conf state with which the node `myself` starts in the `planned` cluster."""
+    nodes = tuple(_build_saved_node(node, myself) for node in planned)
+    epoch = max(node.config_epoch for node in planned)
     return SavedState(current_epoch=epoch, last_vote_epoch=0, nodes=nodes)
 
 
-def _build_saved_node(one: PlannedNode, myself: NodeId) -> SavedNode:
-    flags = NodeFlag.PRIMARY if one.primary is None else NodeFlag.REPLICA
-    if one.id == myself:
+def _build_saved_node(node: PlannedNode, myself: NodeId) -> SavedNode:
+    """Return the entry for `node` in the nodes.conf of the node `myself`."""
+    flags = NodeFlag.PRIMARY if node.primary is None else NodeFlag.REPLICA
+    if node.id == myself:
         flags |= NodeFlag.MYSELF
     return SavedNode(
-        id=one.id,
-        address=one.address,
+        id=node.id,
+        address=node.address,
         flags=flags,
-        primary=one.primary,
-        config_epoch=one.config_epoch,
-        shard_id=one.shard,
-        slots=NO_SLOTS if one.slots is None else ranges_to_bitmap([one.slots]),
+        primary=node.primary,
+        config_epoch=node.config_epoch,
+        shard_id=node.shard,
+        slots=NO_SLOTS if node.slots is None else ranges_to_bitmap([node.slots]),
     )

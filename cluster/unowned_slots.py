@@ -1,8 +1,8 @@
-"""Slots that nobody claims because their target was replaced at the end of a move by SETSLOT.
+"""Recover slots left without an owner when the target of a SETSLOT migration fails over in the last step.
 
-The source has given the slot away, and the target's successor has not heard that it came. If the successor knows that it
-was importing the slot, it takes it. If it knows nothing of the move, the source takes it back. Slots that an administrator
-has left without an owner (DELSLOTS) stay so.
+The source has released the slot, but the target's promoted replica never learned of the handover. If that replica has
+the slot marked as importing, it claims the slot; otherwise the source reclaims it. Slots unassigned with DELSLOTS are
+left alone.
 """
 
 from __future__ import annotations
@@ -15,25 +15,28 @@ from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.slotmap import bits_to_slots, slots_to_bits
 
 TARGET_TIMEOUTS = 2
-"""After so many node timeouts without a claim the target's successor takes a slot."""
+"""The target's successor claims a slot after this many node timeouts without a claim."""
 SOURCE_TIMEOUTS = 4
-"""The source waits longer, because the successor may have keys."""
+"""The source waits longer, because the target's successor may hold keys."""
 
 
 def claim_unowned_slots(core: ClusterCore, now_ms: int) -> None:
-    """Every tick: take slots that were on their way to this shard or from it, and that nobody has claimed for long."""
-    slotmap, left = core.slotmap, core.unowned_since_ms
-    moved = slots_to_bits(slotmap.importing) | _slots_exported_to_demoted_nodes(core)
-    if not moved or not core.myself.is_primary:
-        left.clear()
+    """Claim slots that were migrating to or from this shard and that no node has claimed for a long time.
+
+    Called on every tick.
+    """
+    slotmap, previous = core.slotmap, core.unowned_since_ms
+    in_migration = slots_to_bits(slotmap.importing) | _slots_exported_to_demoted_nodes(core)
+    if not in_migration or not core.myself.is_primary:
+        previous.clear()
         return
     claims = [
-        one.verified_header.slots
-        for one in core.members.values()
-        if one.verified_header and one.verified_header.primary is None
+        member.verified_header.slots
+        for member in core.members.values()
+        if member.verified_header and member.verified_header.primary is None
     ]
     claimed = reduce(or_, [int.from_bytes(slots, "little") for slots in claims], 0)
-    core.unowned_since_ms = {slot: left.get(slot, now_ms) for slot in bits_to_slots(moved & ~claimed)}
+    core.unowned_since_ms = {slot: previous.get(slot, now_ms) for slot in bits_to_slots(in_migration & ~claimed)}
     due = [slot for slot, since_ms in core.unowned_since_ms.items() if _has_waited_long_enough(core, slot, since_ms, now_ms)]
     if due and core.can_bump_epoch and not lease.may_have_been_replaced(core, now_ms):
         core.assign_slots(slots_to_bits(due), core.myself)
@@ -42,7 +45,10 @@ def claim_unowned_slots(core: ClusterCore, now_ms: int) -> None:
 
 
 def _slots_exported_to_demoted_nodes(core: ClusterCore) -> int:
-    """Slots that this shard gave to nodes that are replicas by now. Those that have found an owner are forgotten."""
+    """Return, as bits, the unclaimed slots that this shard handed to nodes that have since become replicas.
+
+    Also removes from `recent_exports` those of their slots that some node claims.
+    """
     slotmap, found = core.slotmap, 0
     for target in [node for node in slotmap.recent_exports if node in core.members and core.members[node].is_replica]:
         for owner in slotmap.owners():
@@ -54,12 +60,12 @@ def _slots_exported_to_demoted_nodes(core: ClusterCore) -> int:
 
 
 def _has_waited_long_enough(core: ClusterCore, slot: int, since_ms: int, now_ms: int) -> bool:
-    """Whether this node has waited long enough for another one's claim."""
+    """Return whether this node may claim `slot`, which no node has claimed since `since_ms`."""
     timeout_ms = core.settings.node_timeout_ms
     if not core.slotmap.is_unclaimed(slot):
         return False
     if slot in core.slotmap.importing:
         return now_ms - since_ms > TARGET_TIMEOUTS * timeout_ms
-    # The target may have passed it on. So every node that could have it must say that it has not.
-    others = [one for one in core.gossip.members.others() if one.is_primary or not one.is_failed]
-    return all(one.acked_ping_ms - since_ms > SOURCE_TIMEOUTS * timeout_ms for one in others)
+    # The target may have passed the slot on, so every possible owner must have answered without claiming it.
+    others = [member for member in core.gossip.members.others() if member.is_primary or not member.is_failed]
+    return all(member.acked_ping_ms - since_ms > SOURCE_TIMEOUTS * timeout_ms for member in others)

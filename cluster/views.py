@@ -1,9 +1,11 @@
-"""Replies of CLUSTER NODES, SLOTS, SHARDS, INFO, LINKS and REPLICAS as plain values, for the node floor to write as RESP.
+"""Build the replies of CLUSTER NODES, SLOTS, SHARDS, INFO, LINKS and REPLICAS as plain Python values.
 
-Clients find their way by these replies and tests compare them to the letter, so their shape is kept apart from the
-machine that knows the facts: `ClusterView` is what is to be shown, `Viewer` the client that asks. bytes are bulk strings,
-lists arrays, dicts maps (in RESP2: flat arrays), None is null. Defined on the CLUSTER command pages of Redis 7.2; what
-those leave open is as redis-server 7.0 and valkey-server 9.1 answer.
+Clients route by these replies and tests compare them byte for byte, so their format is kept apart from the state
+machine. `ClusterView` is the data to report, and `ClientProfile` describes the client that asked. The server encodes
+bytes as bulk strings, lists as arrays, dicts as maps (flat arrays in RESP2) and None as null.
+
+The formats follow the CLUSTER command pages of Redis 7.2. Details that those leave open match redis-server 7.0 and
+valkey-server 9.1.
 """
 
 from __future__ import annotations
@@ -19,7 +21,7 @@ from hashslot.gossip.ids import NO_CLIENT_ADDRESS, Address, ClientAddress, NodeI
 from hashslot.gossip.messages import MessageType, NodeFlag
 
 Endpoint = list[bytes | int | dict[bytes, bytes] | None]
-"""[name to connect to, port, node id, further names]."""
+"""One node in a CLUSTER SLOTS reply: [endpoint, port, node ID, metadata]."""
 
 FLAG_NAMES: tuple[tuple[NodeFlag, str], ...] = (
     (NodeFlag.MYSELF, "myself"),
@@ -31,7 +33,7 @@ FLAG_NAMES: tuple[tuple[NodeFlag, str], ...] = (
     (NodeFlag.NOADDR, "noaddr"),
     (NodeFlag.NOFAILOVER, "nofailover"),
 )
-"""The flags that have a name, in the order in which Redis writes them."""
+"""The flags that have a name, in the order in which Redis lists them."""
 
 _MESSAGE_NAMES: tuple[tuple[MessageType, str], ...] = (
     (MessageType.PING, "ping"),
@@ -49,7 +51,7 @@ _MESSAGE_NAMES: tuple[tuple[MessageType, str], ...] = (
 
 
 class EndpointType(Enum):
-    """`cluster-preferred-endpoint-type`: by what name clients are sent to nodes."""
+    """The values of `cluster-preferred-endpoint-type`, which selects how nodes are named to clients."""
 
     IP = "ip"
     HOSTNAME = "hostname"
@@ -57,25 +59,19 @@ class EndpointType(Enum):
 
 
 class ClientProfile(Struct, frozen=True):
-    """The client that asks. tls, ipv6: how it reached this node, for it is given ports and addresses of the same kind.
-
-    internal: it comes from the nodes' own network (`networks.py`) and is given the bus's addresses and ports, not
-    those announced for clients.
-    """
+    """The properties of a client that determine which addresses and ports it is given."""
 
     endpoint: EndpointType = EndpointType.IP
     tls: bool = False
+    """The client connected with TLS, so it is given TLS ports."""
     ipv6: bool = False
+    """The client connected over IPv6, so it is given IPv6 addresses where those are announced."""
     internal: bool = False
+    """The client is on the nodes' own network (`networks.py`), so `cluster-announce-client-*` does not apply to it."""
 
 
 class NodeView(Struct, frozen=True):
-    """One node as this one knows it.
-
-    config_epoch: a replica's is its primary's. ping_sent_ms: when the ping that is still unanswered was sent, 0 for
-    none. connected: the link to it is up; true for the node itself. slots: ascending. offset: replication offset in
-    bytes, 0 while nothing has come through, in which state a replica is not shown to clients as one to read from.
-    """
+    """A snapshot of one node, as this node knows it."""
 
     id: NodeId
     address: Address
@@ -85,31 +81,35 @@ class NodeView(Struct, frozen=True):
     hostname: str | None = None
     client_address: ClientAddress = NO_CLIENT_ADDRESS
     ping_sent_ms: int = 0
+    """The wall-clock time of the unanswered ping. 0 if there is none."""
     pong_received_ms: int = 0
     config_epoch: int = 0
+    """For a replica, that of its primary."""
     connected: bool = False
+    """The link to the node is up. Always true for this node itself."""
     slots: tuple[SlotRange, ...] = ()
+    """In ascending order."""
     offset: int = 0
+    """The replication offset in bytes. A replica at 0 has received nothing, and is not offered to clients for reads."""
 
 
 class ClusterView(Struct, frozen=True):
-    """The cluster as one of its nodes, the one flagged MYSELF, knows it.
-
-    nodes: every known node, those in handshake included; they are shown in this order. migrating, importing: this
-    node's open slots and the other ends. tls_cluster: `port` of the addresses is the TLS port, and secondary_port the
-    plain one.
-    """
+    """A snapshot of the cluster, as the node with the MYSELF flag knows it."""
 
     nodes: tuple[NodeView, ...]
+    """Every known node, including those in handshake, in the order in which they are listed."""
     cluster_ok: bool = False
     current_epoch: int = 0
     migrating: Mapping[int, NodeId] = field(default_factory=dict)
+    """Slot -> the node it is moving to."""
     importing: Mapping[int, NodeId] = field(default_factory=dict)
+    """Slot -> the node it is coming from."""
     tls_cluster: bool = False
+    """In every address, `port` is the TLS port and `secondary_port` the plain one."""
 
 
 class BusCounters(Struct, frozen=True):
-    """Messages since the start by type, and links that were closed for passing `cluster-link-sendbuf-limit`."""
+    """Bus messages and bytes since startup by message type, and links closed for exceeding `cluster-link-sendbuf-limit`."""
 
     sent: Mapping[MessageType, int] = field(default_factory=dict)
     received: Mapping[MessageType, int] = field(default_factory=dict)
@@ -119,53 +119,60 @@ class BusCounters(Struct, frozen=True):
 
 
 class LinkView(Struct, frozen=True):
-    """One bus connection. outgoing: this node opened it. create_time_ms: since 1970. events: `r` or `rw`, what it waits
-    for. buffer sizes: bytes."""
+    """One bus connection, as reported by CLUSTER LINKS. Buffer sizes are in bytes."""
 
     node: NodeId
     outgoing: bool
+    """This node opened the connection."""
     create_time_ms: int
+    """Wall-clock time."""
     events: str = "r"
+    """The events that it waits for: `r` or `rw`."""
     send_buffer_allocated: int = 0
     send_buffer_used: int = 0
 
 
-# --- words that nodes.conf shares -----------------------------------------------------------------
+# Formats shared with nodes.conf ---------------------------------------------------------------------------------------
 
 
 @lru_cache(maxsize=1024)
 def format_flags(flags: NodeFlag) -> str:
-    """`flags` as CLUSTER NODES and nodes.conf write them: names with commas between, `noflags` if none has a name."""
+    """Format `flags` as comma-separated names, as in CLUSTER NODES and nodes.conf, or as `noflags` if none has a name."""
     return ",".join([name for flag, name in FLAG_NAMES if flag & flags]) or "noflags"
 
 
 def format_open_slots(migrating: Mapping[int, NodeId], importing: Mapping[int, NodeId]) -> list[str]:
-    """`[slot->-to]` of every slot that leaves and `[slot-<-from]` of every slot that comes, ascending by slot."""
-    opened = [(slot, f"[{slot}->-{node}]") for slot, node in migrating.items()]
-    opened += [(slot, f"[{slot}-<-{node}]") for slot, node in importing.items()]
-    return [text for _, text in sorted(opened)]
+    """Return `[slot->-target]` for each migrating slot and `[slot-<-source]` for each importing slot, in slot order."""
+    entries = [(slot, f"[{slot}->-{node}]") for slot, node in migrating.items()]
+    entries += [(slot, f"[{slot}-<-{node}]") for slot, node in importing.items()]
+    return [text for _, text in sorted(entries)]
 
 
-# --- one node -------------------------------------------------------------------------------------
+# One node -------------------------------------------------------------------------------------------------------------
 
 
 def _announced_client_address(node: NodeView, viewer: ClientProfile) -> ClientAddress:
+    """Return the `cluster-announce-client-*` overrides of `node` that apply to the client `viewer`: none
+    if it is internal.
+    """
     return NO_CLIENT_ADDRESS if viewer.internal else node.client_address
 
 
 def client_ip(node: NodeView, viewer: ClientProfile) -> str:
-    """The address at which a client should find the node: announced for clients of its kind, else the bus's."""
+    """Return the IP address of `node` for the client `viewer`: the one announced for such clients, or
+    else the bus address.
+    """
     announced = _announced_client_address(node, viewer)
     return (announced.ipv6 if viewer.ipv6 else announced.ipv4) or node.address.ip
 
 
 def client_port(cluster: ClusterView, node: NodeView, viewer: ClientProfile) -> int:
-    """The port at which a client of this kind should find the node; 0 when the node has none of that kind."""
+    """Return the port of `node` for the client `viewer` (TLS or plain), or 0 if the node has no port of that kind."""
     return _client_ports(cluster, node, viewer)[viewer.tls]
 
 
 def _client_ports(cluster: ClusterView, node: NodeView, viewer: ClientProfile) -> tuple[int, int]:
-    """The plain port and the TLS port that this client is told. One that the node does not have is not announced."""
+    """Return the plain port and the TLS port of `node` for the client `viewer`. A port that the node lacks is 0."""
     plain, tls = node.address.port, node.address.secondary_port
     if cluster.tls_cluster:
         plain, tls = tls, plain
@@ -174,8 +181,11 @@ def _client_ports(cluster: ClusterView, node: NodeView, viewer: ClientProfile) -
 
 
 def client_endpoint(node: NodeView, viewer: ClientProfile) -> bytes | None:
-    """The host that MOVED, ASK and SLOTS name: None for `the one you are talking to` (MOVED writes it as an empty
-    string), `?` when a hostname is asked for and the node has none."""
+    """Return the host that MOVED, ASK and CLUSTER SLOTS give for `node`, according to the preferred endpoint type.
+
+    Returns `?` if hostnames are preferred and the node has none. Returns None for `unknown-endpoint`, which tells the
+    client to reuse its current host; MOVED writes that as an empty string.
+    """
     if viewer.endpoint is EndpointType.IP:
         return client_ip(node, viewer).encode()
     if viewer.endpoint is EndpointType.HOSTNAME:
@@ -184,16 +194,18 @@ def client_endpoint(node: NodeView, viewer: ClientProfile) -> bytes | None:
 
 
 def _replica_can_serve(node: NodeView) -> bool:
+    """Return whether the replica `node` may be offered to clients: it has not failed and has received data."""
     return not node.flags & NodeFlag.FAIL and node.offset != 0
 
 
 def _format_node_line(cluster: ClusterView, node: NodeView, viewer: ClientProfile) -> str:
-    where = f"{client_ip(node, viewer)}:{client_port(cluster, node, viewer)}@{node.address.bus_port}"
+    """Return the CLUSTER NODES line for `node`, without a newline."""
+    address = f"{client_ip(node, viewer)}:{client_port(cluster, node, viewer)}@{node.address.bus_port}"
     if node.hostname:
-        where += f",{node.hostname}"
+        address += f",{node.hostname}"
     fields = [
         node.id,
-        where,
+        address,
         format_flags(node.flags),
         node.primary or "-",
         str(node.ping_sent_ms),
@@ -207,21 +219,22 @@ def _format_node_line(cluster: ClusterView, node: NodeView, viewer: ClientProfil
     return " ".join(fields)
 
 
-# --- the commands ---------------------------------------------------------------------------------
+# Command replies ------------------------------------------------------------------------------------------------------
 
 
 def format_nodes_reply(cluster: ClusterView, viewer: ClientProfile) -> bytes:
-    """CLUSTER NODES: a line a node, each with its newline (in RESP3 a verbatim string)."""
+    """Return the CLUSTER NODES reply: one newline-terminated line per node (a verbatim string in RESP3)."""
     return "".join([_format_node_line(cluster, node, viewer) + "\n" for node in cluster.nodes]).encode()
 
 
 def build_replicas_reply(cluster: ClusterView, viewer: ClientProfile, primary: NodeId) -> list[bytes]:
-    """CLUSTER REPLICAS: the lines of CLUSTER NODES, without newline, of those that replicate `primary`."""
+    """Return the CLUSTER REPLICAS reply: the CLUSTER NODES lines of the replicas of `primary`, without newlines."""
     replicas = sorted((node for node in cluster.nodes if node.primary == primary), key=lambda node: node.id)
     return [_format_node_line(cluster, node, viewer).encode() for node in replicas]
 
 
 def _build_endpoint_entry(cluster: ClusterView, node: NodeView, viewer: ClientProfile) -> Endpoint:
+    """Return the entry for `node` in a CLUSTER SLOTS reply."""
     metadata: dict[bytes, bytes] = {}
     if viewer.endpoint is not EndpointType.IP:
         metadata[b"ip"] = client_ip(node, viewer).encode()
@@ -231,14 +244,15 @@ def _build_endpoint_entry(cluster: ClusterView, node: NodeView, viewer: ClientPr
 
 
 def build_slots_reply(cluster: ClusterView, viewer: ClientProfile) -> list[list[int | Endpoint]]:
-    """CLUSTER SLOTS: [first slot, last slot, primary, replica ...] of every assigned range, ascending.
+    """Return the CLUSTER SLOTS reply: [first slot, last slot, primary, replicas...] for each assigned range, in slot order.
 
-    Replicas that are failed or have received nothing yet are left out; a failed primary is not.
+    Replicas that have failed or have received nothing yet are omitted. A failed primary is listed.
     """
     entries: dict[NodeId, list[Endpoint]] = {
         node.id: [_build_endpoint_entry(cluster, node, viewer)] for node in cluster.nodes if node.slots
     }
-    for node in sorted(cluster.nodes, key=lambda node: node.id):  # Every node gives them in the same order.
+    # Sorted, so that all nodes list replicas in the same order.
+    for node in sorted(cluster.nodes, key=lambda node: node.id):
         if node.primary in entries and _replica_can_serve(node):
             entries[node.primary].append(_build_endpoint_entry(cluster, node, viewer))
     ranges = sorted((slots, node.id) for node in cluster.nodes for slots in node.slots)
@@ -246,7 +260,9 @@ def build_slots_reply(cluster: ClusterView, viewer: ClientProfile) -> list[list[
 
 
 def build_shards_reply(cluster: ClusterView, viewer: ClientProfile) -> list[dict[bytes, object]]:
-    """CLUSTER SHARDS: `slots` (first, last, first, last ...) and `nodes` of every shard, its primary first."""
+    """Return the CLUSTER SHARDS reply: each shard's `slots` (a flat list of range bounds) and `nodes`, with the primary
+    first.
+    """
     shards: dict[str, list[NodeView]] = {}
     by_id = {node.id: node for node in cluster.nodes}
     for node in cluster.nodes:
@@ -266,37 +282,40 @@ def build_shards_reply(cluster: ClusterView, viewer: ClientProfile) -> list[dict
 
 
 def _shard_key(node: NodeView, by_id: Mapping[NodeId, NodeView]) -> str:
-    """The name that a shard's nodes share: the primary's shard id, or its node id, for Redis 7.0 has no shard ids."""
-    first = by_id.get(node.primary, node) if node.primary else node
-    return first.shard_id or first.id
+    """Return the key that groups `node` with its shard: its primary's shard ID, or the primary's node ID if there is none.
+
+    Redis 7.0 has no shard IDs.
+    """
+    primary = by_id.get(node.primary, node) if node.primary else node
+    return primary.shard_id or primary.id
 
 
 def _build_shard_node(cluster: ClusterView, node: NodeView, viewer: ClientProfile) -> dict[bytes, object]:
-    replica = bool(node.flags & NodeFlag.REPLICA)
+    """Return the entry for `node` in a CLUSTER SHARDS reply."""
+    is_replica = bool(node.flags & NodeFlag.REPLICA)
     plain, tls = _client_ports(cluster, node, viewer)
-    shown: dict[bytes, object] = {b"id": node.id.encode()}
+    entry: dict[bytes, object] = {b"id": node.id.encode()}
     if plain:
-        shown[b"port"] = plain
+        entry[b"port"] = plain
     if tls:
-        shown[b"tls-port"] = tls
-    shown[b"ip"] = client_ip(node, viewer).encode()
-    shown[b"endpoint"] = client_endpoint(node, viewer) or b""
+        entry[b"tls-port"] = tls
+    entry[b"ip"] = client_ip(node, viewer).encode()
+    entry[b"endpoint"] = client_endpoint(node, viewer) or b""
     if node.hostname:
-        shown[b"hostname"] = node.hostname.encode()
-    shown[b"role"] = b"replica" if replica else b"master"
-    shown[b"replication-offset"] = node.offset
+        entry[b"hostname"] = node.hostname.encode()
+    entry[b"role"] = b"replica" if is_replica else b"master"
+    entry[b"replication-offset"] = node.offset
     if node.flags & NodeFlag.FAIL:
-        shown[b"health"] = b"fail"
+        entry[b"health"] = b"fail"
     else:
-        shown[b"health"] = b"loading" if replica and not node.offset else b"online"
-    return shown
+        entry[b"health"] = b"loading" if is_replica and not node.offset else b"online"
+    return entry
 
 
 def format_info_reply(cluster: ClusterView, counters: BusCounters) -> bytes:
-    """CLUSTER INFO: `name:value` lines that end in CR LF (in RESP3 a verbatim string), the fields of Redis 7.2 and
-    the bytes that Valkey 9 counts.
+    """Return the CLUSTER INFO reply: `name:value` lines that end in CRLF (a verbatim string in RESP3).
 
-    Types of message of which none was sent or received have no line.
+    It has the fields of Redis 7.2 and the byte counters of Valkey 9. Message types with a count of 0 are omitted.
     """
     assigned = {node.id: sum(end - start + 1 for start, end in node.slots) for node in cluster.nodes}
     failed = sum(assigned[node.id] for node in cluster.nodes if node.flags & NodeFlag.FAIL)
@@ -324,6 +343,7 @@ def format_info_reply(cluster: ClusterView, counters: BusCounters) -> bytes:
 
 
 def _format_message_counters(direction: str, counts: Mapping[MessageType, int]) -> list[str]:
+    """Return the `cluster_stats_messages_*` lines of CLUSTER INFO for `direction` ("sent" or "received")."""
     lines = [
         f"cluster_stats_messages_{name}_{direction}:{counts[kind]}" for kind, name in _MESSAGE_NAMES if counts.get(kind)
     ]
@@ -331,21 +351,22 @@ def _format_message_counters(direction: str, counts: Mapping[MessageType, int]) 
 
 
 def _format_byte_counters(counters: BusCounters) -> list[str]:
+    """Return the `cluster_stats_*bytes_*` lines of CLUSTER INFO."""
     kinds: tuple[tuple[str, tuple[MessageType, ...]], ...] = (
         ("", tuple(MessageType)),
         ("pubsub_", (MessageType.PUBLISH, MessageType.PUBLISHSHARD)),
         ("module_", (MessageType.MODULE,)),
     )
-    ways = (("sent", counters.bytes_sent), ("received", counters.bytes_received))
+    directions = (("sent", counters.bytes_sent), ("received", counters.bytes_received))
     return [
-        f"cluster_stats_{name}bytes_{way}:{sum(counts.get(kind, 0) for kind in counted)}"
+        f"cluster_stats_{name}bytes_{direction}:{sum(counts.get(kind, 0) for kind in counted)}"
         for name, counted in kinds
-        for way, counts in ways
+        for direction, counts in directions
     ]
 
 
 def build_links_reply(links: Iterable[LinkView]) -> list[dict[bytes, bytes | int]]:
-    """CLUSTER LINKS: a map a bus connection, of each known node the one to it and then the one from it."""
+    """Return the CLUSTER LINKS reply: one map per bus connection, ordered by node, with the outbound link first."""
     return [
         {
             b"direction": b"to" if link.outgoing else b"from",

@@ -1,1 +1,12 @@
-"""The cluster bus, by which nodes know of each other: messages, membership, failure detection. Imports nothing of ours."""
+"""The cluster bus as a pure state machine: messages, membership and failure detection.
+
+Imports no other hashslot package. Start with `machine.py`. Terms used throughout:
+
+- member: a node in this node's table of known nodes.
+- voter: a primary that owns at least one slot. "A majority" always means a majority of the voters.
+- outbound link, inbound link: a bus connection that this node opened or accepted.
+- verified message: one that arrived on an outbound link. See `verification.py`.
+
+Times named `*_ms` are milliseconds on a monotonic clock that the caller supplies, unless they are described as
+wall-clock times.
+"""

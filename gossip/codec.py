@@ -1,8 +1,8 @@
-"""Bytes <-> messages: with `extensions.py` and `fields.py` the only place that knows how Redis's cluster bus writes what
-`messages.py` says.
+"""Encode and decode cluster bus messages. Only this module, `extensions.py` and `fields.py` know the wire format.
 
-The bus is the one port that takes bytes from anything that connects, so every length is checked before it is used, every
-text is checked before it can reach nodes.conf, and whatever arrives ends as a message or as `CodecError`.
+The bus port accepts bytes from anything that connects. So every length is checked before it is used, every string is
+validated before it can reach nodes.conf, and any input yields either a message or a `CodecError`.
+
 The format is Redis's, version 1 (`cluster_legacy.h` in Redis and Valkey).
 """
 
@@ -39,14 +39,14 @@ from hashslot.gossip.messages import (
 SIGNATURE = b"RCmb"
 VERSION = 1
 LIGHT_TYPE_FLAG = 0x8000
-"""Set in the type field of messages with the 16-byte header."""
+"""Set in the type field of messages that have the 16-byte light header."""
 
 HEADER_BYTES = 2256
 LIGHT_HEADER_BYTES = 16
 GOSSIP_ENTRY_BYTES = 104
 MAX_PING_BYTES = HEADER_BYTES + 0xFFFF * GOSSIP_ENTRY_BYTES + MAX_EXTENSIONS * 64
 MAX_FRAME_BYTES = 512 * 1024 * 1024 + 1024 * 1024
-"""The greatest frame taken: a PUBLISH whose message is as long as `proto-max-bulk-len` allows by default."""
+"""The largest frame accepted: a PUBLISH whose payload has the default `proto-max-bulk-len`."""
 
 _HEADER = Struct(">4sIHHHHQQQ40s2048s40s46sH30xHHHBB2x")
 _LIGHT_HEADER = Struct(">4sIH2xH2x")
@@ -65,14 +65,15 @@ _HAS_EXTENSIONS = int(MessageFlag.EXTENSIONS)
 
 
 def frame_length(buffer: bytes | bytearray | memoryview, limit: int = MAX_FRAME_BYTES) -> int | None:
-    """The length in bytes of the frame that `buffer` begins with, or None while it is too short to tell.
+    """Return the length in bytes of the frame at the start of `buffer`, or None if fewer than 8 bytes have arrived.
 
-    8 bytes are enough to tell; with 14 the length is held against the type as well, so feed it again as the frame
-    grows (or once, from 14 bytes on). limit: the greatest length accepted, smaller for peers not yet known.
-    Raises CodecError as soon as the bytes cannot become a frame: wrong signature, length out of bounds.
+    With 14 bytes or more, the length is also checked against the message type, so call this again once that many have
+    arrived. `limit` is the largest length accepted; pass a smaller one for unknown peers.
+
+    Raises: CodecError as soon as the signature is wrong or the length is out of bounds.
     """
-    have = len(buffer)
-    if have < _LENGTH.size:
+    available = len(buffer)
+    if available < _LENGTH.size:
         if not SIGNATURE.startswith(bytes(buffer[:4])):
             raise CodecError("wrong signature")
         return None
@@ -83,7 +84,7 @@ def frame_length(buffer: bytes | bytearray | memoryview, limit: int = MAX_FRAME_
         raise CodecError(f"total length {length} is shorter than any header")
     if length > limit:
         raise CodecError(f"total length {length} is above the limit of {limit}")
-    if have >= _TYPE.size:
+    if available >= _TYPE.size:
         (kind,) = _TYPE.unpack_from(buffer)
         if not kind & LIGHT_TYPE_FLAG and length < HEADER_BYTES:
             raise CodecError(f"total length {length} is shorter than the header")
@@ -93,28 +94,28 @@ def frame_length(buffer: bytes | bytearray | memoryview, limit: int = MAX_FRAME_
 
 
 def decode(frame: bytes) -> Message:
-    """The message that exactly the bytes of `frame` are.
+    """Decode `frame`, which must hold exactly one message.
 
-    Raises CodecError, and nothing else, when they are none: wrong signature, version or type, a total length that is
-    not the frame's or not what type and counts ask for, ids and addresses that are none.
+    Raises: CodecError (and never anything else) if the signature, version, type, a length, an ID or an address is
+        invalid.
     """
-    have = len(frame)
-    if have < LIGHT_HEADER_BYTES:
+    size = len(frame)
+    if size < LIGHT_HEADER_BYTES:
         raise CodecError("shorter than any header")
     signature, length, version, kind = _LIGHT_HEADER.unpack_from(frame)
     if signature != SIGNATURE:
         raise CodecError("wrong signature")
-    if length != have:
-        raise CodecError(f"total length {length} in a frame of {have} bytes")
+    if length != size:
+        raise CodecError(f"total length {length} in a frame of {size} bytes")
     if version != VERSION:
         raise CodecError(f"bus version {version} instead of {VERSION}")
     if kind & LIGHT_TYPE_FLAG:
         return _decode_light(frame, kind & ~LIGHT_TYPE_FLAG)
-    body = _BODY_DECODERS.get(kind)
-    if body is None:
+    decode_body = _BODY_DECODERS.get(kind)
+    if decode_body is None:
         raise CodecError(f"unknown message type {kind}")
-    if have < HEADER_BYTES:
-        raise CodecError(f"{have} bytes are shorter than the header")
+    if size < HEADER_BYTES:
+        raise CodecError(f"{size} bytes are shorter than the header")
     (
         _,
         _,
@@ -134,7 +135,7 @@ def decode(frame: bytes) -> Message:
         bus_port,
         flags,
         state,
-        told_flags,
+        flag_bits,
     ) = _HEADER.unpack_from(frame)
     header = BusHeader(
         decode_id(sender),
@@ -149,12 +150,13 @@ def decode(frame: bytes) -> Message:
         decode_ip(ip),
         secondary_port,
         state == 0,
-        message_flags(told_flags),
+        message_flags(flag_bits),
     )
-    return body(header, frame, kind, count, extensions)
+    return decode_body(header, frame, kind, count, extensions)
 
 
 def _decode_ping(header: BusHeader, frame: bytes, kind: int, count: int, extensions: int) -> Message:
+    """Decode the body of a PING, PONG or MEET with `count` gossip entries and `extensions` extensions."""
     gossip_end = HEADER_BYTES + count * GOSSIP_ENTRY_BYTES
     if gossip_end > len(frame):
         raise CodecError(f"{count} gossip entries do not fit into {len(frame)} bytes")
@@ -166,7 +168,7 @@ def _decode_ping(header: BusHeader, frame: bytes, kind: int, count: int, extensi
             )
         ]
     )
-    # A peer that does not set the flag may have anything in the count: Redis does not look at it then either.
+    # Without the flag, the extension count may be garbage. Redis ignores it in that case too.
     if int(header.message_flags) & _HAS_EXTENSIONS and extensions:
         return Ping(_PING_TYPES[kind], header, gossip, decode_extensions(frame[gossip_end:], extensions))
     expect_length(frame, gossip_end)
@@ -174,37 +176,44 @@ def _decode_ping(header: BusHeader, frame: bytes, kind: int, count: int, extensi
 
 
 def _decode_fail(header: BusHeader, frame: bytes, kind: int, count: int, extensions: int) -> Message:
+    """Decode the body of a FAIL message. Like all `_BODY_DECODERS`, this takes header fields that it may not need."""
     expect_length(frame, HEADER_BYTES + ID_LENGTH)
     return Fail(header, decode_id(frame[HEADER_BYTES:]))
 
 
 def _decode_publish(header: BusHeader, frame: bytes, kind: int, count: int, extensions: int) -> Message:
+    """Decode the body of a PUBLISH or PUBLISHSHARD message that has a full header."""
     channel, message = _decode_publish_payload(frame, HEADER_BYTES)
     return Publish(header, channel, message, kind == MessageType.PUBLISHSHARD)
 
 
 def _decode_auth_request(header: BusHeader, frame: bytes, kind: int, count: int, extensions: int) -> Message:
+    """Decode a FAILOVER_AUTH_REQUEST, which has no body."""
     expect_length(frame, HEADER_BYTES)
     return FailoverAuthRequest(header)
 
 
 def _decode_auth_ack(header: BusHeader, frame: bytes, kind: int, count: int, extensions: int) -> Message:
+    """Decode a FAILOVER_AUTH_ACK, which has no body."""
     expect_length(frame, HEADER_BYTES)
     return FailoverAuthAck(header)
 
 
 def _decode_mfstart(header: BusHeader, frame: bytes, kind: int, count: int, extensions: int) -> Message:
+    """Decode an MFSTART (manual failover start), which has no body."""
     expect_length(frame, HEADER_BYTES)
     return MfStart(header)
 
 
 def _decode_update(header: BusHeader, frame: bytes, kind: int, count: int, extensions: int) -> Message:
+    """Decode the body of an UPDATE message: a config epoch, a node ID and a slot bitmap."""
     expect_length(frame, HEADER_BYTES + _UPDATE.size)
     config_epoch, node, slots = _UPDATE.unpack_from(frame, HEADER_BYTES)
     return Update(header, config_epoch, decode_id(node), slots)
 
 
 def _decode_module(header: BusHeader, frame: bytes, kind: int, count: int, extensions: int) -> Message:
+    """Decode the body of a MODULE message, leaving its payload uninterpreted."""
     payload_at = HEADER_BYTES + _MODULE.size
     if len(frame) < payload_at:
         raise CodecError("a module message without its length")
@@ -214,17 +223,19 @@ def _decode_module(header: BusHeader, frame: bytes, kind: int, count: int, exten
 
 
 def _decode_light(frame: bytes, kind: int) -> Message:
+    """Decode a frame that has the light header. Only PUBLISH and PUBLISHSHARD are valid as its type `kind`."""
     if kind not in _PUBLISH_TYPES:
         raise CodecError(f"message type {kind} with a light header")
     channel, message = _decode_publish_payload(frame, LIGHT_HEADER_BYTES)
     return LightPublish(channel, message, kind == MessageType.PUBLISHSHARD)
 
 
-def _decode_publish_payload(frame: bytes, at: int) -> tuple[bytes, bytes]:
-    bulk_at = at + _PUBLISH.size
+def _decode_publish_payload(frame: bytes, offset: int) -> tuple[bytes, bytes]:
+    """Return the channel and the message of the publish body that starts at `offset` in `frame`."""
+    bulk_at = offset + _PUBLISH.size
     if len(frame) < bulk_at:
         raise CodecError("a published message without its lengths")
-    channel_length, message_length = _PUBLISH.unpack_from(frame, at)
+    channel_length, message_length = _PUBLISH.unpack_from(frame, offset)
     expect_length(frame, bulk_at + channel_length + message_length)
     message_at = bulk_at + channel_length
     return frame[bulk_at:message_at], frame[message_at:]
@@ -246,11 +257,11 @@ _BODY_DECODERS: dict[int, Callable[[BusHeader, bytes, int, int, int], Message]] 
 
 
 def encode(message: Message) -> bytes:
-    """The frame that says `message`.
+    """Encode `message` as one frame.
 
-    A ping with extensions gets the header's extensions flag whether or not `message_flags` has it.
-    Raises CodecError when a field does not fit: a number too great, an id or name that is none, a bitmap of the wrong
-    length.
+    A ping with extensions always gets the EXTENSIONS flag, even if its `message_flags` lack it.
+
+    Raises: CodecError if a number is too large, an ID or name is invalid, or a bitmap has the wrong length.
     """
     try:
         if isinstance(message, Ping):
@@ -261,6 +272,7 @@ def encode(message: Message) -> bytes:
 
 
 def _encode_ping(message: Ping) -> bytes:
+    """Encode a PING, PONG or MEET with its gossip entries and extensions."""
     if message.type > MessageType.MEET:
         raise CodecError(f"a ping of type {message.type}")
     pack = _GOSSIP.pack
@@ -283,6 +295,7 @@ def _encode_ping(message: Ping) -> bytes:
 
 
 def _encode_non_ping(message: Message) -> bytes:
+    """Encode any message other than PING, PONG and MEET."""
     if isinstance(message, LightPublish):
         return _encode_light(message)
     if isinstance(message, Publish):
@@ -308,21 +321,24 @@ def _encode_non_ping(message: Message) -> bytes:
 
 
 def _encode_light(message: LightPublish) -> bytes:
+    """Encode a PUBLISH or PUBLISHSHARD with the 16-byte light header."""
     kind = MessageType.PUBLISHSHARD if message.sharded else MessageType.PUBLISH
     body = _PUBLISH.pack(len(message.channel), len(message.message)) + message.channel + message.message
     return _LIGHT_HEADER.pack(SIGNATURE, LIGHT_HEADER_BYTES + len(body), VERSION, kind | LIGHT_TYPE_FLAG) + body
 
 
 def _check_slot_bitmap(slots: bytes) -> None:
+    """Raise CodecError unless the bitmap `slots` has exactly 2048 bytes."""
     if len(slots) != SLOT_BITMAP_BYTES:
         raise CodecError(f"a slot bitmap of {len(slots)} bytes")
 
 
 def _encode_with_header(header: BusHeader, kind: MessageType, body: bytes, count: int = 0, extensions: int = 0) -> bytes:
+    """Return a frame of type `kind`: the full header, then `body`. `count` and `extensions` are a ping's item counts."""
     _check_slot_bitmap(header.slots)
-    own_flags = int(header.message_flags)
+    flag_bits = int(header.message_flags)
     if extensions:
-        own_flags |= _HAS_EXTENSIONS
+        flag_bits |= _HAS_EXTENSIONS
     return (
         _HEADER.pack(
             SIGNATURE,
@@ -343,7 +359,7 @@ def _encode_with_header(header: BusHeader, kind: MessageType, body: bytes, count
             header.bus_port,
             header.flags,
             0 if header.cluster_ok else 1,
-            own_flags,
+            flag_bits,
         )
         + body
     )

@@ -1,8 +1,9 @@
-"""The bus's regular work: connections, pings, suspicion. Ten times a second this node looks at every member.
+"""The periodic work of the bus, like Redis's `clusterCron`: connect to members, ping them and detect timeouts.
 
-A tick comes after everything that had arrived was taken in: that is for the I/O to see to, which may wake late on a busy
-machine. So who still owes an answer then has not given it. But a node that was stopped for long (SIGSTOP, a suspended
-machine) may not have been the only one: of such a gap only half a node timeout counts as the others' silence.
+The caller must deliver all messages that have arrived before it sends a tick, even if it wakes late on a busy machine.
+An answer that is missing at a tick has then really not arrived. However, a node that was suspended for long (SIGSTOP, a
+paused machine) may not have been the only one, so at most half a node timeout of such a gap counts as silence of the
+other nodes.
 """
 
 from __future__ import annotations
@@ -20,15 +21,15 @@ if TYPE_CHECKING:
     from hashslot.gossip.machine import Gossip
 
 PINGS_PER_TIMEOUT = 8
-"""Pings to each member in a node timeout, in a small cluster: its silence is seen as soon as it counts."""
+"""Pings to each member per node timeout in a small cluster, so that a timeout is detected promptly."""
 PING_BUDGET = 200
-"""How many members are pinged in a node timeout before the pings to each become fewer."""
+"""The total number of pings per node timeout beyond which each member is pinged less often."""
 LARGE_CLUSTER_SIZE = 100
-"""From this many members on, others tell so much of each that a node pings each no more than once a timeout."""
+"""From this many members on, gossip reports on each so often that a node pings it only about once per node timeout."""
 GOSSIP_SPREAD_MS = 2000
-"""After this time at the latest, in nearly all cases, a node has heard that a member has answered others."""
+"""The time within which gossip nearly always reports that a member has answered other nodes."""
 MAX_VOTERS_NOTIFIED = 20
-"""The number of voters that are told of a new suspicion at once."""
+"""The most voters that are notified immediately of a new PFAIL."""
 TICK_MS = 100
 TICKS_PER_RANDOM_PING = 10
 RANDOM_PING_CANDIDATES = 5
@@ -37,7 +38,7 @@ _DOWN = PFAIL | FAIL
 
 
 def tick(gossip: Gossip, now_ms: int) -> None:
-    """Look at every member: connect, ping, suspect."""
+    """Check every member: reconnect, send pings that are due, set PFAIL on timeouts and expire handshakes."""
     timeout_ms = gossip.timeout_ms
     half_ms = timeout_ms // 2
     if now_ms - gossip.ticked_ms > half_ms:
@@ -54,7 +55,8 @@ def tick(gossip: Gossip, now_ms: int) -> None:
         if flags & PFAIL:
             suspects[member.id] = member
         if flags & NOADDR:
-            # Another node answers where it was. Redis never fails such a member, and its replicas wait for ever.
+            # A different node answers at its address. Redis never marks such a member as failed, so its replicas wait
+            # forever.
             member.ping_sent_ms = member.ping_sent_ms or now_ms
             if not flags & HANDSHAKE and _handle_overdue_ping(gossip, member, now_ms):
                 new_suspects.append(member)
@@ -75,7 +77,7 @@ def tick(gossip: Gossip, now_ms: int) -> None:
             if is_due and member.link is not None:
                 gossip.send_ping(member.link, MessageType.PING, now_ms)
             if link is not None and len(link.pending_pings) > 1 and now_ms - link.pending_pings[0] > half_ms:
-                gossip.drop_link(link)  # Answers are missing: what is answered can not be told any more.
+                gossip.drop_link(link)  # PONGs have been lost, so the next ones cannot be matched to their PINGs.
         elif now_ms - member.ping_sent_ms + member.prior_silence_ms > half_ms and _handle_overdue_ping(
             gossip, member, now_ms
         ):
@@ -95,8 +97,11 @@ def tick(gossip: Gossip, now_ms: int) -> None:
 
 
 def adjust_after_suspend(gossip: Gossip, now_ms: int) -> None:
-    """This node was stopped since the last tick. Half a timeout of that counts as silence of those who owe an answer: on a
-    machine that stops its nodes again and again the dead are found all the same."""
+    """Adjust the ping timers after this process was suspended since the last tick.
+
+    Up to half a node timeout of the gap counts as silence of members with a pending ping. That way dead nodes are still
+    detected on a machine that suspends its processes repeatedly.
+    """
     stopped_ms, gossip.ticked_ms = gossip.ticked_ms, now_ms
     counted_ms = min(now_ms - stopped_ms, gossip.timeout_ms // 2) if stopped_ms else 0
     for member in gossip.members.all_members:
@@ -109,11 +114,10 @@ def adjust_after_suspend(gossip: Gossip, now_ms: int) -> None:
 
 
 def ping_period_ms(gossip: Gossip) -> int:
-    """How long after its last answer, to this node or to others that tell of it, a member is pinged again.
+    """Return how long after its last PONG, received directly or reported by gossip, a member is pinged again.
 
-    When there are many members it is half the timeout, as in Redis. Most of those pings are spared because others have
-    heard from the member; but they tell that in whole seconds, so where half the timeout is hardly longer, it is three
-    quarters.
+    In a large cluster this is half the node timeout, as in Redis, and gossip makes most of those pings unnecessary.
+    Gossip reports whole seconds, however, so with a short node timeout the period is three quarters of it.
     """
     timeout_ms, count = gossip.timeout_ms, len(gossip.members)
     if count >= LARGE_CLUSTER_SIZE:
@@ -122,30 +126,38 @@ def ping_period_ms(gossip: Gossip) -> int:
 
 
 def _spread_suspicion(gossip: Gossip, suspects: list[Member], now_ms: int) -> None:
-    """Tell some voters of new suspects at once, and the suspects' replicas, so that a quorum comes together quickly.
+    """Gossip new `suspects` at once to some voters and to the suspects' replicas, so that a quorum forms quickly.
 
-    They are told with a PING, whose answer says whether they suspect them too. In a large cluster only a few voters are
-    told, which tell others when they agree. Each is told once, however many members have fallen silent together.
+    A PING is used where possible, because its answer shows whether the receiver agrees. In a large cluster only a few
+    voters are notified, and they notify others if they agree. Each receiver gets one message, however many suspects
+    there are.
     """
-    told = [one for one in gossip.members if one.is_voter and not one.flags & (_DOWN | MYSELF) and one.link is not None]
-    while len(told) > MAX_VOTERS_NOTIFIED:
-        del told[int(gossip.random.random() * len(told))]
-    replicas = [one for suspect in suspects for one in suspect.replicas if one is not gossip.myself]
-    for member in dict.fromkeys(told + replicas):
+    voters = [
+        candidate
+        for candidate in gossip.members
+        if candidate.is_voter and not candidate.flags & (_DOWN | MYSELF) and candidate.link is not None
+    ]
+    while len(voters) > MAX_VOTERS_NOTIFIED:
+        del voters[int(gossip.random.random() * len(voters))]
+    replicas = [candidate for suspect in suspects for candidate in suspect.replicas if candidate is not gossip.myself]
+    for member in dict.fromkeys(voters + replicas):
         if member.link is not None and member.link.opened:
             kind = MessageType.PONG if member.ping_sent_ms else MessageType.PING
             gossip.send_ping(member.link, kind, now_ms)
 
 
 def _handle_overdue_ping(gossip: Gossip, member: Member, now_ms: int) -> bool:
-    """A ping has waited for half the timeout or longer. Returns whether the member has become PFAIL."""
+    """Handle a ping to `member` that is overdue: drop a stuck link, and set PFAIL after the node timeout.
+
+    Returns whether the member has just become PFAIL.
+    """
     timeout_ms = gossip.timeout_ms
     link = member.link
-    # A member that sends other messages but no answer for long has not got the ping, or its answer was lost.
+    # If a member keeps sending other messages but no PONG, then the PING or its answer was lost.
     waited_ms = now_ms - member.ping_sent_ms
     is_stuck = waited_ms > timeout_ms // 2 and (now_ms - member.data_received_ms > timeout_ms // 2 or waited_ms > timeout_ms)
     if link is not None and is_stuck and now_ms - link.created_ms > timeout_ms:
-        gossip.drop_link(link)  # Perhaps it is the connection that is broken: the next tick makes another.
+        gossip.drop_link(link)  # The connection itself may be broken. The next tick opens a new one.
     silent_ms = now_ms - max(member.ping_sent_ms, member.data_received_ms) + member.prior_silence_ms
     if silent_ms <= timeout_ms or member.flags & _DOWN:
         return False
@@ -158,10 +170,10 @@ def _handle_overdue_ping(gossip: Gossip, member: Member, now_ms: int) -> bool:
 
 
 def _resend_meet_if_needed(gossip: Gossip, member: Member, link: BusLink, now_ms: int) -> None:
-    """Send MEET again to a member that has answered but does not connect to this node: it does not know this node.
+    """Resend MEET to a member that answers but has not connected back, which means that it does not know this node.
 
-    Without this (Redis has it not) such a node would be a member in the eyes of this one alone, for ever. A link from it
-    that is older than a handshake can be proves that this node is its member.
+    Without this, which Redis lacks, the membership would stay one-sided forever. An inbound link that has outlived any
+    handshake proves that the member knows this node.
     """
     lifetime_ms = handshake.handshake_timeout_ms(gossip.timeout_ms)
     if member.inbound_link is not None:
@@ -173,18 +185,18 @@ def _resend_meet_if_needed(gossip: Gossip, member: Member, link: BusLink, now_ms
 
 
 def _ping_round_robin(gossip: Gossip, now_ms: int) -> None:
-    """In a large cluster, ping a few members every tick, so that each has to answer once a timeout and not much more.
+    """In a large cluster, ping a few members per tick, so that each is pinged about once per node timeout.
 
-    Otherwise a thousand members that were connected at once would all be due at once for ever after. Each node begins
-    with another member, so that every member is pinged by some node all the time, and the others hear of it.
+    Otherwise a thousand members that connected together would always be due together. Each node starts at a random
+    member, so every member is constantly being pinged by some node, and gossip spreads the result.
     """
-    everyone, timeout_ms = gossip.members.all_members, gossip.timeout_ms
+    all_members, timeout_ms = gossip.members.all_members, gossip.timeout_ms
     if gossip.round_robin_index < 0:
         gossip.round_robin_index = gossip.members.pick_random(gossip.random).table_index
-    due = [ticks * len(everyone) * TICK_MS // timeout_ms for ticks in (gossip.ticks - 1, gossip.ticks)]
-    for _ in range(min(due[1] - due[0], len(everyone))):
-        gossip.round_robin_index = (gossip.round_robin_index + 1) % len(everyone)
-        member = everyone[gossip.round_robin_index]
+    due = [ticks * len(all_members) * TICK_MS // timeout_ms for ticks in (gossip.ticks - 1, gossip.ticks)]
+    for _ in range(min(due[1] - due[0], len(all_members))):
+        gossip.round_robin_index = (gossip.round_robin_index + 1) % len(all_members)
+        member = all_members[gossip.round_robin_index]
         link = member.link
         if link is None or not link.opened or member.ping_sent_ms or member.flags & (MYSELF | HANDSHAKE | NOADDR):
             continue
@@ -193,7 +205,7 @@ def _ping_round_robin(gossip: Gossip, now_ms: int) -> None:
 
 
 def _ping_random_member(gossip: Gossip, now_ms: int) -> None:
-    """Of a few random members, ping the one heard from longest ago."""
+    """Sample a few members at random, and ping the one with the oldest PONG."""
     oldest: Member | None = None
     for _ in range(RANDOM_PING_CANDIDATES):
         member = gossip.members.pick_random(gossip.random)
@@ -206,7 +218,7 @@ def _ping_random_member(gossip: Gossip, now_ms: int) -> None:
 
 
 def mark_failing_if_needed(gossip: Gossip, member: Member, now_ms: int) -> None:
-    """Turn PFAIL into FAIL, and tell all members, when a majority agrees."""
+    """Promote `member` from PFAIL to FAIL and broadcast that, if a majority of the voters agrees."""
     if not should_mark_failed(member, gossip.myself, gossip.cluster.voter_count(), now_ms, gossip.timeout_ms):
         return
     gossip.outbox.log(Level.NOTICE, f"Marking node {member.display_name} as failing (quorum reached).")

@@ -1,8 +1,8 @@
-"""When a node counts as failed: own silence counts, reports of others, quorum, and the way back.
+"""Failure detection: when a node is marked PFAIL and FAIL, and when FAIL is cleared.
 
-One node's silence makes PFAIL, which is nobody's truth but its own. A majority of those that own slots, telling each
-other within the reports' lifetime, makes FAIL. Redis's rules (`cluster_legacy.c`, "Failure detection" in the cluster
-specification), with one clear word on who votes: primaries that own slots, on all sides of the count.
+PFAIL is one node's local suspicion after the node timeout. It becomes FAIL when a majority of the voters report it
+within the lifetime of a report. These are Redis's rules (`cluster_legacy.c`, and "Failure detection" in the cluster
+specification), except that only primaries that own slots are counted, both as reporters and for the size of the quorum.
 """
 
 from __future__ import annotations
@@ -11,40 +11,40 @@ from hashslot.gossip.ids import NodeId
 from hashslot.gossip.members import FAIL, PFAIL, REPLICA, Member
 
 REPORT_LIFETIMES = 2
-"""A report is void after this many node timeouts."""
+"""A failure report expires after this many node timeouts."""
 FAIL_UNDO_TIMEOUTS = 2
-"""A slot-owning primary that answers again stays FAIL this many node timeouts, for a replica to take over."""
+"""A voter that is reachable again stays FAIL for this many node timeouts, so that a replica can take over."""
 
 
 def add_report(member: Member, reporter: NodeId, now_ms: int) -> bool:
-    """`reporter` calls the member unreachable. Returns whether it had not done so before."""
+    """Record that `reporter` cannot reach `member`. Return whether this is a new report."""
     is_new = reporter not in member.failure_reports
     member.failure_reports[reporter] = now_ms
     return is_new
 
 
 def withdraw_report(member: Member, reporter: NodeId) -> bool:
-    """`reporter` can reach the member. Returns whether it had said otherwise before."""
+    """Remove the failure report of `reporter` about `member`. Return whether there was one."""
     return member.failure_reports.pop(reporter, None) is not None
 
 
 def count_reports(member: Member, now_ms: int, timeout_ms: int) -> int:
-    """How many others call the member unreachable; reports too old are dropped."""
+    """Drop expired failure reports about `member` and return how many remain. `timeout_ms` is the node timeout."""
     reports = member.failure_reports
     if reports:
         lifetime_ms = REPORT_LIFETIMES * timeout_ms
-        for reporter in [one for one, at_ms in reports.items() if now_ms - at_ms > lifetime_ms]:
+        for reporter in [node for node, at_ms in reports.items() if now_ms - at_ms > lifetime_ms]:
             del reports[reporter]
     return len(reports)
 
 
 def quorum(voters: int) -> int:
-    """How many of so many voters are a majority."""
+    """Return the size of a majority among `voters` voters."""
     return voters // 2 + 1
 
 
 def should_mark_failed(member: Member, myself: Member, voters: int, now_ms: int, timeout_ms: int) -> bool:
-    """Whether PFAIL turns into FAIL: this node cannot reach it, and with the reports there is a majority of voters."""
+    """Return whether `member` is PFAIL and a majority of the `voters` agrees, counting `myself` if it is a voter."""
     if member.flags & (PFAIL | FAIL) != PFAIL:
         return False
     needed = quorum(voters) - myself.is_voter
@@ -52,10 +52,10 @@ def should_mark_failed(member: Member, myself: Member, voters: int, now_ms: int,
 
 
 def can_clear_fail(member: Member, now_ms: int, timeout_ms: int) -> bool:
-    """Whether a FAIL node that answers again counts as well.
+    """Return whether the FAIL flag of `member`, which is reachable again, may be cleared.
 
-    A replica, or a primary without slots, does so at once. A primary that still owns slots does so when its replicas have
-    had their time to take over and none has.
+    For a replica or a primary without slots, it may at once. A primary that still owns slots keeps the flag until its
+    replicas have had time to take over.
     """
     if member.flags & REPLICA or not member.slot_count:
         return True

@@ -1,6 +1,6 @@
-"""Events that a node's part of the cluster bus takes in, and effects that the bus's I/O must carry out.
+"""The events that the gossip state machine consumes, and the effects that its caller must apply.
 
-Events go into `step`, effects come out, to be carried out in order. A Persist that fails must stop those behind it.
+Effects must be applied in order. If a `Persist` fails, the effects after it must not be applied.
 """
 
 from __future__ import annotations
@@ -12,25 +12,25 @@ from msgspec import Struct
 from hashslot.gossip.messages import Message
 
 LinkId = int
-"""One bus connection, in or out. Numbers come from the machine's `new_link()` alone and are never used again."""
+"""Identifies one bus connection, inbound or outbound. IDs come only from `Gossip.new_link_id` and are never reused."""
 
 
-# --- events ---------------------------------------------------------------------------------------
+# Events ---------------------------------------------------------------------------------------------------------------
 
 
 class Tick(Struct, frozen=True):
-    """Time has passed; due every 100 ms."""
+    """Time has passed. Send one every 100 ms."""
 
 
 class LinkOpened(Struct, frozen=True):
-    """The connection asked for by Connect stands. local_ip: this node's end of it."""
+    """The connection requested by `Connect` is established. `local_ip` is this node's end of it."""
 
     link: LinkId
     local_ip: str = ""
 
 
 class LinkAccepted(Struct, frozen=True):
-    """A peer has connected. remote_ip, local_ip: the two ends as text."""
+    """A peer has connected. `remote_ip` and `local_ip` are the two ends of the connection."""
 
     link: LinkId
     remote_ip: str
@@ -38,13 +38,13 @@ class LinkAccepted(Struct, frozen=True):
 
 
 class LinkClosed(Struct, frozen=True):
-    """The connection ended or could not be made. Not needed for links that the machine closed, and harmless there."""
+    """A connection has ended or could not be established. Optional, but harmless, for links closed by `CloseLink`."""
 
     link: LinkId
 
 
 class MessageReceived(Struct, frozen=True):
-    """One whole message came in over `link`."""
+    """A complete message has arrived on `link`."""
 
     link: LinkId
     message: Message
@@ -53,11 +53,11 @@ class MessageReceived(Struct, frozen=True):
 GossipEvent = Tick | LinkOpened | LinkAccepted | LinkClosed | MessageReceived
 
 
-# --- effects --------------------------------------------------------------------------------------
+# Effects --------------------------------------------------------------------------------------------------------------
 
 
 class Level(Enum):
-    """How loud a log line is, in the words of `loglevel`."""
+    """The severity of a log line. The values are those of the `loglevel` setting."""
 
     DEBUG = "debug"
     VERBOSE = "verbose"
@@ -66,7 +66,7 @@ class Level(Enum):
 
 
 class Connect(Struct, frozen=True):
-    """Open a connection to a bus port; answer with LinkOpened or LinkClosed."""
+    """Open a connection to a bus port, and report the result with `LinkOpened` or `LinkClosed`."""
 
     link: LinkId
     ip: str
@@ -74,30 +74,28 @@ class Connect(Struct, frozen=True):
 
 
 class SendMessage(Struct, frozen=True):
-    """Send a message over a link. What is sent before LinkOpened waits for it. Unknown links are ignored."""
+    """Send a message on a link. Queue it if the link is not open yet, and drop it if the link is unknown."""
 
     link: LinkId
     message: Message
 
 
 class CloseLink(Struct, frozen=True):
-    """Close a link, without LinkClosed. What was sent before may be lost."""
+    """Close a link without reporting `LinkClosed`. Unsent messages may be lost."""
 
     link: LinkId
 
 
 class Persist(Struct, frozen=True):
-    """nodes.conf must hold the machine's `saved_state()` before the effects behind this one.
-
-    lasting: also if the host loses power the moment after. Otherwise it is enough that it is there when this process ends,
-    however it ends; it becomes lasting soon after.
-    """
+    """Write the machine's `saved_state()` to nodes.conf before applying any later effect."""
 
     durable: bool = True
+    """The write must survive a power loss (fsync). If false, it need only survive a crash of this process, and is made
+    durable soon after."""
 
 
 class Log(Struct, frozen=True):
-    """A line for the server's log."""
+    """Write a line to the server log."""
 
     level: Level
     text: str

@@ -1,6 +1,6 @@
-"""Extensions of pings <-> bytes: what nodes say of themselves behind the gossip.
+"""Encode and decode ping extensions: the extra data about its sender that a ping carries after the gossip section.
 
-A peer's extensions that this node does not speak are kept as they are.
+Extensions of unknown types are preserved unchanged.
 """
 
 from __future__ import annotations
@@ -22,9 +22,9 @@ from hashslot.gossip.ids import ID_LENGTH, NO_CLIENT_ADDRESS, ClientAddress, Nod
 from hashslot.gossip.messages import Extensions, ExtensionType
 
 MAX_EXTENSIONS = 4096
-"""A node forgets nodes one at a time and for a minute each: more extensions than this in one ping is no honest peer."""
+"""The most extensions accepted in one ping. Each forgotten node adds one for a minute, so no honest peer comes near this."""
 _MAX_CACHED_BYTES = 1024
-"""Extensions that are shorter than this, as those of every node are most of the time, are remembered."""
+"""Decoded extensions are cached up to this size, which covers nearly all pings."""
 
 _EXTENSION = Struct(">IH2x")
 _FORGOTTEN = Struct(">40sQ")
@@ -32,7 +32,10 @@ _PORT = Struct(">H6x")
 
 
 def decode_extensions(raw: bytes, count: int) -> Extensions:
-    """The extensions that these bytes are, behind the gossip of a ping. Raises CodecError."""
+    """Decode `count` extensions from `raw`, the part of a ping after its gossip section.
+
+    Raises: CodecError if they are malformed or too many.
+    """
     if count > MAX_EXTENSIONS:
         raise CodecError(f"{count} extensions in one message")
     return _decode_cached(raw, count) if len(raw) <= _MAX_CACHED_BYTES else _decode_uncached(raw, count)
@@ -40,12 +43,16 @@ def decode_extensions(raw: bytes, count: int) -> Extensions:
 
 @lru_cache(maxsize=2048)
 def _decode_cached(raw: bytes, count: int) -> Extensions:
-    """Cached: the same node sends the same extensions with every ping."""
+    """Decode extensions through a cache, since a node sends the same ones with every ping."""
     return _decode_uncached(raw, count)
 
 
 def _decode_uncached(frame: bytes, count: int) -> Extensions:
-    at = 0
+    """Decode exactly `count` extensions that fill `frame`.
+
+    Raises: CodecError if they are malformed.
+    """
+    offset = 0
     hostname: str | None = None
     human_nodename: str | None = None
     shard_id: ShardId | None = None
@@ -55,15 +62,15 @@ def _decode_uncached(frame: bytes, count: int) -> Extensions:
     forgotten: list[tuple[NodeId, int]] = []
     unknown: list[tuple[int, bytes]] = []
     for _ in range(count):
-        if at + _EXTENSION.size > len(frame):
+        if offset + _EXTENSION.size > len(frame):
             raise CodecError("an extension begins behind the end of the message")
-        length, kind = _EXTENSION.unpack_from(frame, at)
+        length, kind = _EXTENSION.unpack_from(frame, offset)
         if length < _EXTENSION.size or length % 8:
             raise CodecError(f"extension length {length} is not a multiple of 8")
-        if at + length > len(frame):
+        if offset + length > len(frame):
             raise CodecError(f"extension of {length} bytes reaches behind the end of the message")
-        data = frame[at + _EXTENSION.size : at + length]
-        at += length
+        data = frame[offset + _EXTENSION.size : offset + length]
+        offset += length
         if kind == ExtensionType.HOSTNAME:
             hostname = _decode_name(data, is_hostname)
         elif kind == ExtensionType.HUMAN_NODENAME:
@@ -85,32 +92,42 @@ def _decode_uncached(frame: bytes, count: int) -> Extensions:
             (ports[kind],) = _PORT.unpack(data)
         else:
             unknown.append((kind, data))
-    expect_length(frame, at)
-    for_clients = ClientAddress(ipv4, ipv6, *ports.values()) if ipv4 or ipv6 or any(ports.values()) else NO_CLIENT_ADDRESS
-    return Extensions(hostname, human_nodename, shard_id, tuple(forgotten), tuple(unknown), for_clients)
+    expect_length(frame, offset)
+    client_address = ClientAddress(ipv4, ipv6, *ports.values()) if ipv4 or ipv6 or any(ports.values()) else NO_CLIENT_ADDRESS
+    return Extensions(hostname, human_nodename, shard_id, tuple(forgotten), tuple(unknown), client_address)
 
 
-def _decode_name(data: bytes, allowed: Callable[[str], bool]) -> str | None:
+def _decode_name(data: bytes, is_valid: Callable[[str], bool]) -> str | None:
+    """Decode a NUL-terminated name, or return None if it is empty.
+
+    Raises: CodecError if the terminator is missing or `is_valid` rejects the name.
+    """
     raw, end, _ = data.partition(b"\0")
     if not end:
         raise CodecError("a name extension is not terminated")
     name = raw.decode("latin-1")
-    if not allowed(name):
+    if not is_valid(name):
         raise CodecError("a name extension has characters that no name may have")
     return name or None
 
 
 @lru_cache(maxsize=1024)
 def _decode_client_ip(data: bytes, version: int) -> str | None:
-    """The address, or None when `data` is not exactly how one is written: then it is another server's extension."""
+    """Return the address of IP `version` in `data`, or None if `data` is not exactly the encoding of one.
+
+    In that case it is another server's extension with the same type number.
+    """
     text = data.rstrip(b"\0").decode("latin-1")
     return text if is_ip_of_version(text, version) and _pad_to_8_bytes(text.encode("ascii") + b"\0") == data else None
 
 
 @lru_cache(maxsize=16)
 def encode_extensions(extensions: Extensions) -> tuple[bytes, int]:
-    """The bytes, and how many extensions they are."""
-    # The order is Valkey's, which has its own extensions (here: unknown) between the names and the rest.
+    """Return the encoded `extensions` and their number.
+
+    Raises: CodecError if one is invalid or there are too many.
+    """
+    # The order is Valkey's, which puts its own extensions (unknown to us) between the names and the rest.
     parts: list[bytes] = []
     if extensions.hostname:
         parts.append(_encode_name(ExtensionType.HOSTNAME, extensions.hostname, is_hostname))
@@ -130,13 +147,18 @@ def encode_extensions(extensions: Extensions) -> tuple[bytes, int]:
     return b"".join(parts), len(parts)
 
 
-def _encode_name(kind: ExtensionType, name: str, allowed: Callable[[str], bool]) -> bytes:
-    if not allowed(name):
+def _encode_name(kind: ExtensionType, name: str, is_valid: Callable[[str], bool]) -> bytes:
+    """Encode `name` as a NUL-terminated extension of type `kind`.
+
+    Raises: CodecError if `is_valid` rejects it.
+    """
+    if not is_valid(name):
         raise CodecError(f"{name!r} cannot be announced as a name")
     return _encode_extension(kind, name.encode("ascii") + b"\0")
 
 
 def _encode_client_address(address: ClientAddress) -> Iterator[bytes]:
+    """Yield one encoded extension for each field of `address` that is set."""
     if address.ipv4:
         yield _encode_client_ip(ExtensionType.CLIENT_IPV4, address.ipv4, 4)
     if address.ipv6:
@@ -148,15 +170,21 @@ def _encode_client_address(address: ClientAddress) -> Iterator[bytes]:
 
 
 def _encode_client_ip(kind: ExtensionType, ip: str, version: int) -> bytes:
+    """Encode `ip` as an extension of type `kind`.
+
+    Raises: CodecError if it is not an address of IP `version`.
+    """
     if not is_ip_of_version(ip, version):
         raise CodecError(f"{ip!r} is no IPv{version} address")
     return _encode_extension(kind, ip.encode("ascii") + b"\0")
 
 
 def _pad_to_8_bytes(data: bytes) -> bytes:
+    """Pad `data` with NUL bytes to a multiple of 8 bytes."""
     return data + bytes(-len(data) % 8)
 
 
 def _encode_extension(kind: int, data: bytes) -> bytes:
+    """Encode one extension: its length, its type `kind`, and the padded `data`."""
     data = _pad_to_8_bytes(data)
     return _EXTENSION.pack(_EXTENSION.size + len(data), kind) + data

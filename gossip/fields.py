@@ -1,4 +1,6 @@
-"""What stands in the bus's messages as text: ids, addresses and names, which all go into nodes.conf as well."""
+"""Validate, encode and decode the text fields of bus messages: IDs, addresses and names. All of them end
+up in nodes.conf.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +13,7 @@ from hashslot.gossip.ids import NodeId, is_id
 _IP_FIELD_BYTES = 46
 _MAX_NAME_BYTES = 255
 
-# What may stand in an address or a name goes into nodes.conf unquoted, where space, comma, '=' and newline separate.
+# Addresses and names are written to nodes.conf unquoted, where space, comma, '=' and newline are separators.
 _IP = re.compile(r"[0-9A-Za-z.:_%\-]*")
 _HOSTNAME = re.compile(r"[0-9A-Za-z.\-]*")
 _NODENAME = re.compile(r"[!-~]*")
@@ -19,12 +21,15 @@ _NODENAME_BANNED = frozenset(",=\"'\\")
 
 
 class CodecError(ValueError):
-    """These bytes are no message, or this message has no bytes. The text says which rule was broken."""
+    """The bytes are not a valid message, or the message cannot be encoded. The text says which rule was broken."""
 
 
 @lru_cache(maxsize=4096)
 def decode_id(raw: bytes) -> NodeId:
-    """A node's or shard's id."""
+    """Decode a node or shard ID.
+
+    Raises: CodecError unless it is 40 lowercase hexadecimal characters.
+    """
     text = raw.decode("latin-1")
     if not is_id(text):
         raise CodecError("a node id is not 40 lower-case hexadecimal characters")
@@ -33,7 +38,10 @@ def decode_id(raw: bytes) -> NodeId:
 
 @lru_cache(maxsize=4096)
 def encode_id(text: str) -> bytes:
-    """An id as it is sent."""
+    """Encode a node or shard ID.
+
+    Raises: CodecError unless it is 40 lowercase hexadecimal characters.
+    """
     if not is_id(text):
         raise CodecError(f"{text!r} is not a node id")
     return text.encode("ascii")
@@ -41,7 +49,10 @@ def encode_id(text: str) -> bytes:
 
 @lru_cache(maxsize=4096)
 def decode_ip(raw: bytes) -> str:
-    """An address from its field, "" for none."""
+    """Decode a NUL-terminated address field. An empty field gives "".
+
+    Raises: CodecError if the terminator is missing or a character is not allowed.
+    """
     text, end, _ = raw.partition(b"\0")
     if not end:
         raise CodecError("an address is not terminated")
@@ -53,21 +64,27 @@ def decode_ip(raw: bytes) -> str:
 
 @lru_cache(maxsize=4096)
 def encode_ip(ip: str) -> bytes:
-    """An address as it is sent."""
+    """Encode an address.
+
+    Raises: CodecError if `is_ip` rejects it.
+    """
     if not is_ip(ip):
         raise CodecError(f"{ip!r} cannot be sent as an address")
     return ip.encode("ascii")
 
 
 def is_ip(text: str) -> bool:
-    """Whether `text` may stand where addresses do: "" (not known yet), or what an IP address or short name is made of,
-    at most 45 characters. Redis lets `cluster-announce-ip` be a name, so this does not ask for a true address."""
+    """Return whether `text` is allowed in an address field: up to 45 characters of an IP address or short name, or ""
+    (unknown).
+
+    Redis allows a name in `cluster-announce-ip`, so this does not require a valid IP address.
+    """
     return len(text) < _IP_FIELD_BYTES and _IP.fullmatch(text) is not None
 
 
 @lru_cache(maxsize=1024)
 def is_ip_of_version(text: str, version: int) -> bool:
-    """Whether `text` is an IPv4 (version 4) or IPv6 (version 6, without a scope) address."""
+    """Return whether `text` is a valid address of IP `version` (4 or 6), without an IPv6 scope."""
     try:
         return ip_address(text).version == version and is_ip(text) and "%" not in text
     except ValueError:
@@ -75,17 +92,19 @@ def is_ip_of_version(text: str, version: int) -> bool:
 
 
 def is_hostname(text: str) -> bool:
-    """Whether `text` may be announced as a hostname: at most 255 letters, digits, dots and hyphens."""
+    """Return whether `text` may be announced as a hostname: at most 255 letters, digits, dots and hyphens."""
     return len(text) <= _MAX_NAME_BYTES and _HOSTNAME.fullmatch(text) is not None
 
 
 def is_human_nodename(text: str) -> bool:
-    """Whether `text` may be announced as a node's name: at most 255 printable ASCII characters, none that
-    separates or quotes in nodes.conf."""
+    """Return whether `text` may be announced as a human-readable node name.
+
+    That is at most 255 printable ASCII characters, excluding the separators and quotes of nodes.conf.
+    """
     return len(text) <= _MAX_NAME_BYTES and _NODENAME.fullmatch(text) is not None and not _NODENAME_BANNED & set(text)
 
 
 def expect_length(frame: bytes, expected: int) -> None:
-    """Raise CodecError for any other length."""
+    """Raise CodecError unless `frame` has exactly `expected` bytes."""
     if len(frame) != expected:
         raise CodecError(f"{len(frame)} bytes where type and counts ask for {expected}")

@@ -1,7 +1,8 @@
-"""The parts of a ping that do not concern its sender's own state: gossip about third nodes, and extensions.
+"""Process the gossip section of a ping (Redis's `clusterProcessGossipSection`) and its extensions.
 
-Only members are listened to. What they say of others is weighed: a failure is a report that counts towards a quorum, a
-time is believed up to a little into the future, an address only of a node that cannot be reached at the one known.
+Only gossip from members is processed, and it is not taken at face value. A failure is only a report toward a quorum. A
+PONG time is ignored if it is more than slightly in the future. A new address is accepted only for a node that is
+unreachable at its known one.
 """
 
 from __future__ import annotations
@@ -31,17 +32,17 @@ if TYPE_CHECKING:
     from hashslot.gossip.machine import Gossip
 
 FUTURE_TOLERANCE_MS = 500
-"""How far ahead of this node's clock a gossiped time may be."""
+"""How far ahead of this node's clock a gossiped PONG time may be."""
 
 _DOWN = PFAIL | FAIL
 _EXTENSIONS_FLAG = int(MessageFlag.EXTENSIONS)
 _INHERITED_FLAGS = PRIMARY | REPLICA | PFAIL | FAIL | NOFAILOVER | MIGRATE_TO | EXTENSIONS
-"""Flags that a node is given when only gossip is known of it so far."""
+"""The flags that are copied from a gossip entry when it introduces a new node."""
 
 
 def process_gossip(gossip: Gossip, sender: Member, entries: Iterable[GossipEntry], now_ms: int) -> None:
-    """Take in what a member says of third nodes."""
-    find, myself, votes = gossip.members.by_id.get, gossip.myself, sender.is_voter
+    """Process the gossip entries of a verified ping: new nodes, failure reports, PONG times and address changes."""
+    find, myself, is_voter = gossip.members.by_id.get, gossip.myself, sender.is_voter
     for entry in entries:
         member = find(entry.node)
         if member is None:
@@ -50,7 +51,7 @@ def process_gossip(gossip: Gossip, sender: Member, entries: Iterable[GossipEntry
         if member is myself:
             continue
         is_down = int(entry.flags) & _DOWN
-        if votes and (is_down or member.failure_reports):
+        if is_voter and (is_down or member.failure_reports):
             _process_failure_report(gossip, sender, member, bool(is_down), now_ms)
         if is_down:
             continue
@@ -62,7 +63,7 @@ def process_gossip(gossip: Gossip, sender: Member, entries: Iterable[GossipEntry
 
 
 def _process_failure_report(gossip: Gossip, sender: Member, member: Member, is_down: bool, now_ms: int) -> None:
-    """A voter's word on whether a member can be reached."""
+    """Add or withdraw the failure report of the voter `sender` about `member`, and mark it FAIL if that makes a quorum."""
     if is_down:
         if add_report(member, sender.id, now_ms):
             gossip.outbox.log(
@@ -74,7 +75,7 @@ def _process_failure_report(gossip: Gossip, sender: Member, member: Member, is_d
 
 
 def process_liveness_only(gossip: Gossip, entries: Iterable[GossipEntry], now_ms: int) -> None:
-    """Note which third nodes are well, and nothing else that a member says of them."""
+    """Take only the PONG times of healthy members from the gossip entries of an unverified ping."""
     find, myself = gossip.members.by_id.get, gossip.myself
     for entry in entries:
         member = find(entry.node)
@@ -83,6 +84,7 @@ def process_liveness_only(gossip: Gossip, entries: Iterable[GossipEntry], now_ms
 
 
 def _update_pong_time(gossip: Gossip, member: Member, entry: GossipEntry, now_ms: int) -> None:
+    """Adopt a newer PONG time for `member` from `entry`, unless a ping to it is pending or it has failure reports."""
     if not member.ping_sent_ms and not (member.failure_reports and count_reports(member, now_ms, gossip.timeout_ms)):
         pong_ms = entry.pong_received_s * 1000 - gossip.wall_ahead_ms
         if member.pong_received_ms < pong_ms <= now_ms + FUTURE_TOLERANCE_MS:
@@ -90,7 +92,7 @@ def _update_pong_time(gossip: Gossip, member: Member, entry: GossipEntry, now_ms
 
 
 def _add_unknown_node(gossip: Gossip, entry: GossipEntry, now_ms: int) -> None:
-    """A trusted member gossips about a node that this one does not know: add it to the members."""
+    """Add the unknown node in a gossip entry to the member table, unless it is banned or has no address."""
     flags = int(entry.flags)
     if flags & NOADDR or not entry.ip or not entry.bus_port or gossip.members.is_banned(entry.node, now_ms):
         return
@@ -99,40 +101,41 @@ def _add_unknown_node(gossip: Gossip, entry: GossipEntry, now_ms: int) -> None:
     gossip.outbox.mark_changed()
 
 
-def has_changed_extensions(member: Member, told: Extensions) -> bool:
-    """Whether a member has other names, or another place for clients, than it has told before."""
+def has_changed_extensions(member: Member, extensions: Extensions) -> bool:
+    """Return whether `extensions` give `member` a different hostname, node name or client address than is recorded."""
     return (
-        told.hostname != member.hostname
-        or told.human_nodename != member.human_nodename
-        or told.client_address != member.client_address
+        extensions.hostname != member.hostname
+        or extensions.human_nodename != member.human_nodename
+        or extensions.client_address != member.client_address
     )
 
 
 def process_extensions(gossip: Gossip, sender: Member, message: Ping, now_ms: int) -> None:
-    """Note what a member says of itself beyond the header, and forget the nodes that it was told to forget."""
-    told = message.extensions
-    if told is NO_EXTENSIONS or told == NO_EXTENSIONS:
+    """Apply the extensions of a verified ping: the sender's names, client address and shard ID, and forgotten nodes."""
+    extensions = message.extensions
+    if extensions is NO_EXTENSIONS or extensions == NO_EXTENSIONS:
         if int(message.header.message_flags) & _EXTENSIONS_FLAG:
-            return  # It could say more but does not know yet that this node would understand.
-        told = Extensions()
-    if has_changed_extensions(sender, told):
+            return  # The sender supports extensions, but omitted them because it does not know yet that this node does.
+        extensions = Extensions()
+    if has_changed_extensions(sender, extensions):
         sender.hostname, sender.human_nodename, sender.client_address = (
-            told.hostname,
-            told.human_nodename,
-            told.client_address,
+            extensions.hostname,
+            extensions.human_nodename,
+            extensions.client_address,
         )
         gossip.outbox.mark_changed(update_state=False)
-    shard_id = told.shard_id or (sender.primary.shard_id if sender.primary is not None else None)
+    shard_id = extensions.shard_id or (sender.primary.shard_id if sender.primary is not None else None)
     if shard_id is not None and shard_id != sender.shard_id:
         sender.shard_id = shard_id
         for replica in sender.replicas:
             replica.shard_id = shard_id
         gossip.outbox.mark_changed(update_state=False)
-    for node, seconds in told.forgotten:
+    for node, seconds in extensions.forgotten:
         _process_forgotten_node(gossip, node, seconds, now_ms)
 
 
 def _process_forgotten_node(gossip: Gossip, node: NodeId, seconds: int, now_ms: int) -> None:
+    """Forget `node` and ban it for `seconds`, as another member has. This node and its primary are exempt."""
     member = gossip.members.get(node)
     if member is not None and member is not gossip.myself and member is not gossip.myself.primary:
         gossip.forget_member(member, now_ms + seconds * 1000)

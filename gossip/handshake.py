@@ -1,13 +1,13 @@
-"""How two nodes that do not know each other become members.
+"""The handshake by which two nodes that do not know each other become members of one cluster.
 
-Node A MEETs an address: it makes a member with a made-up id and the flags handshake and meet, connects to it and sends
-MEET. Node B, which does not know A, answers PONG, which tells A the real id of B. B also makes a member in handshake of
-A's address, connects to it and sends PING, whose PONG tells B the id of A. A node that does not answer in time is
+On CLUSTER MEET, node A creates a member with a temporary random ID and the HANDSHAKE and MEET flags, connects to it and
+sends MEET. Node B answers with a PONG, which gives A the real ID of B. B also creates a handshake member for A's
+address, connects to it and sends a PING, whose PONG gives B the ID of A. A node that does not answer in time is
 dropped.
 
-B may be late, because it is busy: then A has dropped it when B connects, and B alone would know the other for ever. So A
-remembers whom it was told to meet, and begins again when a PING comes from there; and whoever has come to know a node by a
-handshake sends it MEET again as long as it does not connect (`watch.py`).
+If B is busy, A may have dropped it by the time B connects, and only B would know the other from then on. So A remembers
+the addresses that it was asked to meet, and restarts the handshake when a PING comes from one of them. In addition, a
+node that has completed a handshake resends MEET until the other node connects to it (`cron.py`).
 """
 
 from __future__ import annotations
@@ -25,16 +25,16 @@ if TYPE_CHECKING:
 
 MIN_HANDSHAKE_TIMEOUT_MS = 1000
 MISSED_MEET_TTL_MS = 600_000
-"""For so long a node that has not answered MEET may still show itself."""
+"""How long after an unanswered MEET a PING from that address still restarts the handshake."""
 
 
 def handshake_timeout_ms(timeout_ms: int) -> int:
-    """How long a handshake may take."""
+    """Return how long a handshake may take, given the node timeout `timeout_ms`."""
     return max(timeout_ms, MIN_HANDSHAKE_TIMEOUT_MS)
 
 
 def is_in_progress(gossip: Gossip, ip: str, bus_port: int) -> bool:
-    """Whether a handshake with a node at this address is going on already."""
+    """Return whether a handshake with the node at this bus address is already in progress."""
     return any(
         member.flags & HANDSHAKE and member.address.ip == ip and member.address.bus_port == bus_port
         for member in gossip.members
@@ -42,7 +42,10 @@ def is_in_progress(gossip: Gossip, ip: str, bus_port: int) -> bool:
 
 
 def start_handshake(gossip: Gossip, address: Address, now_ms: int, *, send_meet: bool) -> Member | None:
-    """Begin a handshake with the node at this address. meeting: send MEET, not just PING. None when one is going on."""
+    """Start a handshake with the node at `address`, and return its temporary member, or None if one is already in progress.
+
+    The first message is a MEET if `send_meet` is true, and otherwise a PING.
+    """
     if is_in_progress(gossip, address.ip, address.bus_port):
         return None
     flags = HANDSHAKE | MEET if send_meet else HANDSHAKE
@@ -53,21 +56,25 @@ def start_handshake(gossip: Gossip, address: Address, now_ms: int, *, send_meet:
 
 
 def on_meet_from_unknown(gossip: Gossip, link: BusLink, header: BusHeader, now_ms: int) -> None:
-    """An unknown node sent MEET: begin a handshake with it, at the address that it tells or from which it came."""
+    """Start a handshake with an unknown node that sent MEET, at the IP that it announces or else the one
+    it connected from.
+    """
     ip = header.ip or link.remote_ip
     if ip and header.bus_port:
         start_handshake(gossip, Address(ip, header.port, header.bus_port, header.secondary_port), now_ms, send_meet=False)
 
 
 def abandon_handshake(gossip: Gossip, member: Member, now_ms: int) -> None:
-    """The node has not answered in time."""
+    """Remove `member`, whose handshake has timed out. If it was sent a MEET, remember its address in
+    case it answers late.
+    """
     if member.meet_sent_ms:
         gossip.missed_meets[member.address.ip, member.address.bus_port] = now_ms
     gossip.remove_member(member)
 
 
 def on_ping_from_unknown(gossip: Gossip, link: BusLink, header: BusHeader, now_ms: int) -> None:
-    """An unknown node sent PING, as if it knew this one: if this one was told to meet it, that can be done now."""
+    """Restart the handshake if this PING from an unknown node comes from an address whose MEET recently timed out."""
     since_ms = gossip.missed_meets.pop((header.ip or link.remote_ip, header.bus_port), None)
     if since_ms is not None and now_ms - since_ms <= MISSED_MEET_TTL_MS:
         on_meet_from_unknown(gossip, link, header, now_ms)
@@ -76,15 +83,16 @@ def on_ping_from_unknown(gossip: Gossip, link: BusLink, header: BusHeader, now_m
 def complete_handshake(
     gossip: Gossip, link: BusLink, sender: Member | None, header: BusHeader, now_ms: int
 ) -> Member | None:
-    """The node at the other end of a link in handshake has told its id. Returns the member that it now is.
+    """Complete the handshake on `link` with the node ID in `header`, and return the new member.
 
-    None when that id was known already: then the handshake was for nothing, except that the member may have moved there.
+    `sender` is the existing member with that ID, if there is one. In that case the temporary member is dropped, its
+    address is checked as a possible new address of `sender`, and None is returned.
     """
     member = link.member
     assert member is not None
     if sender is not None:
-        what = f"Handshake: we already know node {sender.display_name}, updating the address if needed."
-        gossip.outbox.log(Level.VERBOSE, what)
+        message = f"Handshake: we already know node {sender.display_name}, updating the address if needed."
+        gossip.outbox.log(Level.VERBOSE, message)
         if member.address != sender.address:
             verification.on_unverified_address(gossip, sender, member.address, now_ms)
         gossip.remove_member(member)

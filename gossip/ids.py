@@ -1,4 +1,4 @@
-"""The names by which nodes know each other. Everything above is said in these terms, so they come first."""
+"""Node IDs, shard IDs and addresses: the basic types of the gossip and cluster layers."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ from typing import NewType, Protocol
 from msgspec import Struct
 
 NodeId = NewType("NodeId", str)
-"""40 lower-case hexadecimal characters, drawn at random when a node first starts, kept in its nodes.conf."""
+"""40 lowercase hexadecimal characters, chosen at random when a node first starts and stored in its nodes.conf."""
 
 ShardId = NewType("ShardId", str)
-"""40 lower-case hexadecimal characters shared by a primary and its replicas."""
+"""40 lowercase hexadecimal characters, shared by a primary and its replicas."""
 
 ID_LENGTH = 40
 BUS_PORT_OFFSET = 10_000
@@ -20,40 +20,47 @@ _HEX = frozenset("0123456789abcdef")
 
 
 class RandomSource(Protocol):
-    """The part of `random.Random` that the pure floors use: always passed in, so that a run replays from its seed."""
+    """The methods of `random.Random` that the state machines use.
 
-    def getrandbits(self, k: int, /) -> int: ...
-    def random(self) -> float: ...
-    def randrange(self, start: int, stop: int | None = None, step: int = 1) -> int: ...
+    It is always passed in, so a run can be replayed from its seed.
+    """
+
+    def getrandbits(self, k: int, /) -> int:
+        """Return an integer of `k` random bits."""
+
+    def random(self) -> float:
+        """Return a random float in [0, 1)."""
+
+    def randrange(self, start: int, stop: int | None = None, step: int = 1) -> int:
+        """Return a random element of `range(start, stop, step)`."""
 
 
 def random_id(random: RandomSource) -> NodeId:
-    """Draw a new node id: 160 random bits as 40 hex characters."""
+    """Return a new node ID: 160 random bits as 40 hexadecimal characters."""
     return NodeId(f"{random.getrandbits(160):040x}")
 
 
 def is_id(text: str) -> bool:
-    """Whether `text` has the form of a node or shard id."""
+    """Return whether `text` is a well-formed node or shard ID."""
     return len(text) == ID_LENGTH and _HEX.issuperset(text)
 
 
 class Address(Struct, frozen=True):
-    """Where a node can be reached.
-
-    ip: textual IPv4 or IPv6, "" while unknown. port: clients' port (plain text unless tls-cluster), bus_port: the
-    cluster bus. secondary_port: the TLS port when `port` is plain and the reverse, 0 when there is none.
-    """
+    """The address of a node."""
 
     ip: str
+    """An IPv4 or IPv6 address. "" while unknown."""
     port: int
+    """The main client port, which is plain unless `tls-cluster` is set."""
     bus_port: int
     secondary_port: int = 0
+    """The TLS port if `port` is plain, and the reverse. 0 if there is none."""
 
 
 class ClientAddress(Struct, frozen=True):
-    """Where clients find a node that they reach by another way than other nodes do (`cluster-announce-client-*`).
+    """The address of a node for clients that use a different network than the other nodes (`cluster-announce-client-*`).
 
-    ipv4, ipv6: for clients of either kind. port, tls_port: 0 for none. What is missing is as in the node's Address.
+    A field that is None or 0 falls back to the node's `Address`.
     """
 
     ipv4: str | None = None

@@ -1,4 +1,4 @@
-"""The functions that gossip calls in the floor above: it carries claims about slots and understands none of them."""
+"""What the gossip layer needs from the cluster layer. Gossip carries slot claims but does not interpret them."""
 
 from __future__ import annotations
 
@@ -9,31 +9,31 @@ from hashslot.gossip.messages import BusHeader, Message, Update
 
 
 class ClusterLayer(Protocol):
-    """The floor above, as the gossip machine calls it while it takes a message apart."""
+    """The callbacks through which the gossip state machine reaches the cluster layer."""
 
     def build_header(self) -> BusHeader:
-        """The header of every message of this node."""
+        """Return the header for a message from this node."""
 
     def voter_count(self) -> int:
-        """How many primaries own slots."""
+        """Return the number of primaries that own slots."""
 
     def on_verified_header(self, sender: Member, header: BusHeader, now_ms: int) -> None:
-        """Any message of a known node came: its current epoch and replication offset."""
+        """Process the current epoch and replication offset in the header of any verified message."""
 
     def on_verified_ping(self, sender: Member, header: BusHeader, link: BusLink, now_ms: int) -> None:
-        """A ping, pong or meet of a known node came: its role and its claims."""
+        """Process the role and slot claim in a verified PING, PONG or MEET."""
 
     def on_unverified_ping(self, sender: Member, header: BusHeader, link: BusLink, now_ms: int) -> None:
-        """A message in a member's name came over an accepted link. Change nothing, but answer wrong claims there."""
+        """Answer a stale slot claim in an unverified PING or MEET on the same `link`. Must not apply the claim."""
 
     def on_unverified_update(self, sender: Member, update: Update, now_ms: int) -> None:
-        """A member is said to tell that another one owns slots, and gossip is asking that other one. Change nothing."""
+        """Note an unverified UPDATE, which gossip is checking with the owner that it names. Must not apply it."""
 
     def on_message(self, sender: Member, message: Message, link: BusLink, now_ms: int) -> None:
-        """A message that is none of gossip's came from a known node."""
+        """Process a message from a member that the gossip layer does not handle itself."""
 
     def on_address_changed(self, member: Member) -> None:
-        """A member has another address."""
+        """React to a change of the address of `member`."""
 
     def on_member_removed(self, member: Member) -> None:
-        """A member is about to leave the table."""
+        """Drop all references to `member`, which is about to be removed from the table."""

@@ -1,10 +1,11 @@
-"""The bus as a pure state machine: links, handshakes, pings, failure detection. The floor above judges claims.
+"""The cluster bus as a pure state machine: links, handshakes, pings and failure detection.
 
-`Gossip.step(event, now_ms)` takes one event and leaves what must be done in `out`; the floor above finishes the step. The
-rules are those of Redis 7.2's cluster bus. Nodes that are no members change nothing: a message whose sender is no member,
-or not the member to which the link leads, is answered at most (a PING gets its PONG), and a MEET starts a handshake. Only
-a message over a link that this node has made is taken for a member's own; messages over accepted links go through
-`proof.py`.
+`Gossip.step(event, now_ms)` processes one event and appends its effects to `outbox`. The cluster layer, which also
+judges slot claims, then completes the step.
+
+The rules are those of Redis 7.2's cluster bus. Non-members cannot change any state. If the sender of a message is not a
+member, or not the member that the link belongs to, a PING at most gets its PONG and a MEET starts a handshake. Only
+messages on outbound links are trusted to come from their sender; those on inbound links go through `verification.py`.
 """
 
 from __future__ import annotations
@@ -56,23 +57,19 @@ from hashslot.gossip.outbox import Outbox
 from hashslot.gossip.pings import build_gossip_section, build_own_extensions
 
 LINK_SILENT_TIMEOUTS = 2
-"""A member's accepted link that has been silent for so many node timeouts gives way to another."""
+"""A member's inbound link can be replaced by a newer one after it has been silent for this many node timeouts."""
 _EXTENSIONS_FLAG = int(MessageFlag.EXTENSIONS)
 
 
 class Gossip:
-    """One node's end of the bus.
-
-    timeout_ms: cluster-node-timeout. learns_own_ip: no address is announced by configuration, so this node learns its own
-    from the connections of others.
-    """
+    """One node's end of the cluster bus."""
 
     def __init__(
         self,
         myself: Member,
         random: RandomSource,
-        above: ClusterLayer,
-        out: Outbox[Any],
+        cluster: ClusterLayer,
+        outbox: Outbox[Any],
         *,
         timeout_ms: int,
         learns_own_ip: bool,
@@ -80,39 +77,41 @@ class Gossip:
         self.myself = myself
         self.members = MemberTable(myself)
         self.random = random
-        self.cluster = above
-        self.outbox = out
+        self.cluster = cluster
+        self.outbox = outbox
         self.timeout_ms = timeout_ms
+        """The node timeout (`cluster-node-timeout`)."""
         self.learns_own_ip = learns_own_ip
+        """`cluster-announce-ip` is not set, so this node learns its IP address from its connections."""
         self.links: dict[LinkId, BusLink] = {}
         self.own_ip_is_restored = False
-        """This node's address is from before this process: other nodes may know a newer one."""
+        """This node's IP address comes from nodes.conf and may have changed since."""
         self.had_contact = False
-        """Some member has answered, now or before a restart, and that is on disk."""
+        """Some member has answered this node, possibly before a restart. nodes.conf records this."""
         self.muted = False
-        """Send nothing unasked and answer no ping, so that other nodes see this one fail."""
+        """Answer no pings and send none except for verification, so that other nodes see this one fail."""
         self.suspects: dict[NodeId, Member] = {}
-        """All members that are PFAIL, and some that were at the last tick."""
+        """All members that are PFAIL, plus any whose flag was cleared since the last tick."""
         self.rejection_log = verification.RejectionLog()
         self.pending_fails: dict[NodeId, tuple[Member, Fail, BusLink, int]] = {}
-        """Members about which a FAIL came that this node can not confirm yet: its sender, the message, the link, when."""
+        """Member named in a FAIL message that this node cannot confirm yet -> (sender, message, link, time received)."""
         self.address_claims: dict[NodeId, verification.AddressClaim] = {}
-        """Members that are said to have moved."""
+        """Member -> its reported new address, while that is being verified."""
         self.missed_meets: dict[tuple[str, int], int] = {}
-        """IP and bus port of nodes that have not answered MEET in time -> when they were given up."""
+        """(IP, bus port) of a node that did not answer MEET in time -> when the handshake was abandoned."""
         self._last_link_id: LinkId = 0
         self.wall_ahead_ms = 0
-        """By how much the time of day, in which pings tell of others, is ahead of the clock that all here counts by."""
+        """The wall clock minus the monotonic clock. Gossip entries carry wall-clock times."""
         self.round_robin_index = -1
-        """In a large cluster: the place in the table of the member that was last pinged in turn."""
+        """In a large cluster: the table index of the member last pinged round-robin. -1 before the first."""
         self.ticks = 0
         self.ticked_ms = 0
-        """When the last tick was, or this node noticed that it had been stopped since."""
+        """When the last tick ran, or when this node last noticed that it had been suspended."""
         self.caught_up_ms = 0
-        """Everything that had arrived by then was taken in: up to there a time-out may be believed."""
+        """All messages that had arrived by this time have been processed, so timeouts up to this time can be trusted."""
 
     def step(self, event: GossipEvent, now_ms: int) -> None:
-        """Take in one event."""
+        """Process one event, and append its effects to `outbox`."""
         if isinstance(event, MessageReceived):
             self._on_message(event, now_ms)
         elif isinstance(event, Tick):
@@ -130,15 +129,15 @@ class Gossip:
     # Links --------------------------------------------------------------------------------------------------------
 
     def new_link_id(self) -> LinkId:
-        """A number for a connection."""
+        """Allocate the ID for a new connection."""
         self._last_link_id += 1
         return self._last_link_id
 
     def connect(self, member: Member, now_ms: int) -> None:
-        """Ask for a connection to a member that has an address."""
+        """Open the outbound link to `member`, which must have an address."""
         link = self.open_link(member.address, now_ms)
         link.member = member
-        # What a link in its name says is no proof: a member that does not answer is asked again in the old way.
+        # An inbound link proves nothing. If the member is not answering, retry without extensions.
         link.supports_extensions = (
             member.inbound_link is not None and member.inbound_link.supports_extensions and not member.ping_sent_ms
         )
@@ -146,20 +145,21 @@ class Gossip:
         member.verify_sent_ms = 0
 
     def open_link(self, address: Address, now_ms: int) -> BusLink:
-        """Ask for a connection to a bus port."""
+        """Emit a `Connect` to the bus port at `address`, and return the new link, which is not open yet."""
         link = BusLink(self.new_link_id(), False, now_ms)
         self.links[link.id] = link
         self.outbox.put(Connect(link.id, address.ip, address.bus_port))
         return link
 
     def drop_link(self, link: BusLink | None) -> None:
-        """Close a link, if it is one."""
+        """Close `link` and detach it from its member. Does nothing if it is None or already closed."""
         if link is not None and self.links.pop(link.id, None) is not None:
             self._detach_link(link)
             self.outbox.close(link.id)
 
     @staticmethod
     def _detach_link(link: BusLink) -> None:
+        """Clear the references to `link` from its member."""
         member = link.member
         if member is not None:
             if member.link is link:
@@ -168,6 +168,7 @@ class Gossip:
                 member.inbound_link = None
 
     def _on_link_opened(self, event: LinkOpened, now_ms: int) -> None:
+        """Send the first PING or MEET on an outbound link that has just connected."""
         link = self.links.get(event.link)
         if link is None or link.is_inbound:
             return
@@ -178,7 +179,7 @@ class Gossip:
             if link.probed_member is not None:
                 self.send_ping(link, MessageType.PING, now_ms)
             return
-        # A ping of an earlier link that was never answered keeps its time: reconnecting is no sign of life.
+        # Keep the time of a ping that went unanswered on an earlier link: reconnecting is not a sign of life.
         unanswered_ms = member.ping_sent_ms
         self.send_ping(link, MessageType.MEET if member.flags & MEET else MessageType.PING, now_ms)
         member.ping_sent_ms = unanswered_ms or now_ms
@@ -187,6 +188,7 @@ class Gossip:
             member.flags &= ~MEET
 
     def _on_link_closed(self, event: LinkClosed, now_ms: int) -> None:
+        """Forget a link that has closed or failed to connect."""
         link = self.links.pop(event.link, None)
         if link is None:
             return
@@ -195,8 +197,8 @@ class Gossip:
             verification.on_probe_closed(self, link)
         member = link.member
         if member is not None and not link.is_inbound and not member.ping_sent_ms:
-            # A ping counts as sent when a link is lost or can not be made, else a member that can not be reached would
-            # never be silent. Time runs from here.
+            # Treat a lost or failed link as a ping sent at this moment. Otherwise an unreachable member would never
+            # time out.
             member.ping_sent_ms = now_ms
 
     # Sending ------------------------------------------------------------------------------------------------------
@@ -204,7 +206,11 @@ class Gossip:
     def send_ping(
         self, link: BusLink, kind: MessageType, now_ms: int, *, with_gossip: bool = True, even_if_muted: bool = False
     ) -> None:
-        """Send PING, PONG or MEET over a link, with gossip unless there is no need for it. asks: send it even when mute."""
+        """Send a PING, PONG or MEET (`kind`) on `link`, with a gossip section unless `with_gossip` is false.
+
+        While this node is muted, nothing is sent unless `even_if_muted` is true. A suppressed PONG on an inbound link
+        is owed.
+        """
         if self.muted and not even_if_muted:
             link.pongs_owed += link.is_inbound and kind is MessageType.PONG
             return
@@ -224,26 +230,32 @@ class Gossip:
     def ping_now(
         self, member: Member, link: BusLink, now_ms: int, *, with_gossip: bool = True, even_if_muted: bool = False
     ) -> None:
-        """PING a member, even if it owes an answer already. Its silence counts from the first PING without one."""
+        """Send `member` a PING on `link`, even if one is already pending.
+
+        Its timeout still runs from the first unanswered PING.
+        """
         unanswered_ms = member.ping_sent_ms
         self.send_ping(link, MessageType.PING, now_ms, with_gossip=with_gossip, even_if_muted=even_if_muted)
         member.ping_sent_ms = unanswered_ms or member.ping_sent_ms
 
     def unmute(self, now_ms: int) -> None:
-        """Send again, and answer the pings that were left unanswered: real servers send no other until then."""
+        """Resume sending, and answer the pings that were ignored while muted.
+
+        Redis and Valkey send no new PING until the previous one is answered.
+        """
         if self.muted:
             self.muted = False
             for link in list(self.links.values()):
                 verification.send_owed_pongs(self, link, now_ms)
 
     def broadcast(self, message: Message) -> None:
-        """Send a message to every member to whom there is a link."""
+        """Send `message` on the outbound link of every member that has one and is not in handshake."""
         for member in self.members:
             if member.link is not None and not member.flags & HANDSHAKE:
                 self.outbox.send(member.link.id, message)
 
     def broadcast_pong(self, now_ms: int) -> None:
-        """Send a PONG to every linked member, so that they need not wait for the next ping."""
+        """Send a PONG to every linked member, so that they learn this node's state without waiting for the next ping."""
         for member in self.members:
             if member.link is not None and not member.flags & HANDSHAKE:
                 self.send_ping(member.link, MessageType.PONG, now_ms)
@@ -251,7 +263,7 @@ class Gossip:
     # Members ------------------------------------------------------------------------------------------------------
 
     def remove_member(self, member: Member) -> None:
-        """Drop a member and its links."""
+        """Remove `member` from the table and close its links."""
         self.cluster.on_member_removed(member)
         self.drop_link(member.link)
         self.drop_link(member.inbound_link)
@@ -260,31 +272,34 @@ class Gossip:
         self.outbox.mark_changed()
 
     def forget_member(self, member: Member, until_ms: int) -> None:
-        """Drop a member and keep gossip from bringing it back before then."""
+        """Remove `member`, and ban it so that gossip cannot add it again before `until_ms`."""
         self.members.ban(member.id, until_ms)
         self.remove_member(member)
 
     def set_failed(self, member: Member, now_ms: int) -> None:
-        """Note that a majority has failed a member."""
+        """Mark `member` as FAIL and clear its PFAIL flag."""
         member.flags = member.flags & ~PFAIL | FAIL
         member.fail_since_ms = now_ms
         self.outbox.mark_changed()
 
     def update_address(self, member: Member, header: BusHeader, now_ms: int) -> None:
-        """A member tells its own address: if that is new, follow it there."""
+        """Handle the address in a verified header from `member`, if it has changed.
+
+        New client ports are accepted at once. A new bus address is probed first.
+        """
         address = Address(header.ip or member.address.ip, header.port, header.bus_port, header.secondary_port)
         if address == member.address or not address.bus_port:
             return
         if (address.ip, address.bus_port) == (member.address.ip, member.address.bus_port):
             self.outbox.log(Level.NOTICE, f"Address updated for node {member.display_name}, now {address.ip}:{address.port}")
-            member.address = address  # The bus is where it was: the link stays.
+            member.address = address  # The bus address is unchanged, so the link stays.
             self.outbox.mark_changed()
             self.cluster.on_address_changed(member)
         else:
             verification.on_verified_address(self, member, address, now_ms)
 
     def change_address(self, member: Member, address: Address, now_ms: int) -> None:
-        """A member has another address: connect there."""
+        """Set the address of `member` and reconnect to it there."""
         member.address = address
         member.flags &= ~NOADDR
         self.drop_link(member.link)
@@ -295,6 +310,7 @@ class Gossip:
     # Receiving ----------------------------------------------------------------------------------------------------
 
     def _on_message(self, event: MessageReceived, now_ms: int) -> None:
+        """Route a received message to its handler, according to its sender and the kind of link it arrived on."""
         link = self.links.get(event.link)
         if link is None:
             return
@@ -319,7 +335,7 @@ class Gossip:
                 self._on_verified_message(link, sender, message, now_ms)
 
     def _on_verified_message(self, link: BusLink, sender: Member | None, message: Message, now_ms: int) -> None:
-        """A message came over a link that this node made: the node at that address sent it. sender: None in handshake."""
+        """Handle a message on an outbound link, which proves who sent it. `sender` is None if its ID is not known yet."""
         assert not isinstance(message, LightPublish)
         header = message.header
         if sender is not None:
@@ -338,6 +354,7 @@ class Gossip:
             self.cluster.on_message(sender, message, link, now_ms)
 
     def _process_header(self, sender: Member, header: BusHeader, now_ms: int) -> None:
+        """Record that a verified message has arrived from `sender`, and pass its header to the cluster layer."""
         if int(header.message_flags) & _EXTENSIONS_FLAG:
             sender.flags |= EXTENSIONS
         sender.data_received_ms = now_ms
@@ -345,7 +362,7 @@ class Gossip:
         self.cluster.on_verified_header(sender, header, now_ms)
 
     def _on_own_message(self, link: BusLink, message: Message, now_ms: int) -> None:
-        """A message with this node's own id: it was told to MEET one of its own addresses."""
+        """Handle a message that carries this node's own ID, which happens after a MEET to one of its own addresses."""
         if not isinstance(message, Ping):
             return
         if message.type is not MessageType.PONG:
@@ -355,8 +372,9 @@ class Gossip:
             self.remove_member(link.member)
 
     def _check_sender_matches_link(self, link: BusLink, header: BusHeader, message: Message) -> bool:
-        """Whether the message's sender can be the node that it names. A link that brings messages in another node's name
-        than its member's is closed."""
+        """Return whether the sender in `header` is the member that `link` belongs to, if any. If it is
+        not, close the link.
+        """
         member = link.member
         if member is None or member.flags & HANDSHAKE or header.sender == member.id:
             return True
@@ -364,7 +382,7 @@ class Gossip:
             Level.NOTICE, f"Message of node {header.sender} over the link of node {member.display_name}: link closed"
         )
         if not link.is_inbound and isinstance(message, Ping):
-            # Another node has this address now: where the member is, others may tell.
+            # Another node has this address. Gossip may supply the member's new one.
             member.flags |= NOADDR
             member.address = NO_ADDRESS
             self.outbox.mark_changed(update_state=False)
@@ -372,8 +390,11 @@ class Gossip:
         return False
 
     def _identify_sender(self, link: BusLink, header: BusHeader, now_ms: int) -> Member | None:
-        """The member in whose name the message comes. If several accepted links claim to be a member's, the first one is
-        its established link, unless that has fallen silent."""
+        """Return the member that `header` names as its sender, or None if it is unknown or in handshake.
+
+        The first inbound link that names a member becomes its *established* link. A later one replaces it only after it
+        has fallen silent.
+        """
         member = link.member
         if member is not None and not member.flags & HANDSHAKE:
             link.last_received_ms = now_ms
@@ -392,7 +413,9 @@ class Gossip:
         return sender
 
     def _on_verified_ping(self, link: BusLink, sender: Member | None, message: Ping, now_ms: int) -> None:
-        """A ping over a link that this node made."""
+        """Handle a PING, PONG or MEET on an outbound link: complete any handshake, then apply the sender's state and
+        gossip.
+        """
         header = message.header
         kind = message.type
         if kind is not MessageType.PONG:
@@ -413,11 +436,12 @@ class Gossip:
         self.update_address(sender, header, now_ms)
 
     def learn_own_ip(self, link: BusLink, kind: MessageType, sender: Member | None) -> None:
-        """Learn this node's address: others connect to the one by which they know it, and MEET names the one that was meant.
+        """Learn this node's IP address from the local end of the inbound `link`, on which a message of type `kind` arrived.
 
-        An address that is remembered from before a restart holds until the first node connects: containers get new
-        addresses. A node that is no member, or connects from another address than its own, is believed only while nothing
-        better is known.
+        Other nodes connect to the address by which they know this node, and a MEET goes to the address that the
+        administrator intended. An address restored from nodes.conf is replaced when the first node connects, because
+        containers get new addresses. A non-member, or a member that connects from an unexpected address, is believed
+        only while this node has no address or a loopback one.
         """
         mine = self.myself.address
         if not self.learns_own_ip or not link.is_inbound or not link.local_ip:
@@ -429,6 +453,7 @@ class Gossip:
             self._set_own_ip(link.local_ip)
 
     def _set_own_ip(self, ip: str) -> None:
+        """Set this node's IP address to `ip`, and request a save if it has changed."""
         mine = self.myself.address
         if ip != mine.ip:
             self.myself.address = Address(ip, mine.port, mine.bus_port, mine.secondary_port)
@@ -436,6 +461,7 @@ class Gossip:
             self.outbox.mark_changed(update_state=False)
 
     def _on_pong(self, member: Member, link: BusLink, now_ms: int) -> None:
+        """Record a verified PONG from `member`, and clear its PFAIL flag, or its FAIL flag if that is allowed."""
         if self.own_ip_is_restored and self.learns_own_ip and link.local_ip:
             self.own_ip_is_restored = False
             self._set_own_ip(link.local_ip)
@@ -443,7 +469,7 @@ class Gossip:
             self.had_contact = True
             self.outbox.mark_changed(
                 update_state=False
-            )  # A restart must know of it: from then on it has something to rejoin.
+            )  # After a restart, this tells the node that it has a cluster to rejoin.
         member.pong_received_ms = now_ms
         member.ping_sent_ms = 0
         member.has_answered = True
@@ -453,15 +479,15 @@ class Gossip:
         elif member.flags & FAIL and can_clear_fail(member, now_ms, self.timeout_ms):
             if member.flags & REPLICA or not member.slot_count:
                 kind = "replica" if member.flags & REPLICA else "master without slots"
-                why = f"{kind} is reachable again."
+                reason = f"{kind} is reachable again."
             else:
-                why = "is reachable again and nobody is serving its slots after some time."
-            self.outbox.log(Level.NOTICE, f"Clear FAIL state for node {member.display_name}: {why}")
+                reason = "is reachable again and nobody is serving its slots after some time."
+            self.outbox.log(Level.NOTICE, f"Clear FAIL state for node {member.display_name}: {reason}")
             member.flags &= ~FAIL
             self.outbox.mark_changed()
 
     def apply_fail_message(self, sender: Member, message: Fail, now_ms: int) -> None:
-        """A member reports that a majority can not reach another member."""
+        """Mark the node named in a FAIL message as failed, unless it already is or is this node."""
         member = self.members.get(message.node)
         if member is not None and not member.flags & (FAIL | MYSELF):
             self.outbox.log(Level.NOTICE, f"FAIL message received from {sender.display_name} about {member.display_name}")

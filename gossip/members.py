@@ -1,12 +1,12 @@
-"""The member table: every node that this one knows of, and what it knows of each.
+"""The member table: every node that this node knows, and what it knows about each.
 
-Flags are kept as plain ints here, for they are tested for every member ten times a second. How they change:
+Flags are stored as plain ints, because they are tested for every member ten times per second. They change as follows:
 
-    handshake  set when a node is met; gone with its first PONG, or the member is gone with it after the timeout
-    meet       set with handshake by CLUSTER MEET; gone once the MEET is sent
-    pfail      set by this node's own silence count (`detector.py`); gone with a PONG, or turned into fail
-    fail       set by a quorum or a FAIL message; gone when the node answers and `detector.may_clear_fail` agrees
-    noaddr     set when another node answers at the address; gone when a new address is heard
+    HANDSHAKE  set when a node is met; cleared by its first PONG, or the member is removed after the timeout
+    MEET       set with HANDSHAKE by CLUSTER MEET; cleared once the MEET is sent
+    PFAIL      set when this node's ping times out (`cron.py`); cleared by a PONG, or replaced by FAIL
+    FAIL       set by a quorum or a FAIL message; cleared by a PONG if `detector.can_clear_fail` allows it
+    NOADDR     set when a different node answers at the address; cleared when a new address is learned
 """
 
 from __future__ import annotations
@@ -33,65 +33,50 @@ EXTENSIONS = int(NodeFlag.EXTENSIONS)
 LIGHT_HEADER = int(NodeFlag.LIGHT_HEADER)
 
 SELF_REPORTED_FLAGS = NOFAILOVER | LIGHT_HEADER
-"""Flags that a node sets for itself: they are as it last told them."""
+"""The flags that a node sets for itself. They are copied from its latest verified header."""
 
 NO_ADDRESS = Address("", 0, 0)
 
 
 def sanitize_flags(flags: int, mask: int) -> int:
-    """The flags of `mask` that one node told of another, without contradictions: of two the stronger one holds."""
-    weaker = (PRIMARY if flags & REPLICA else 0) | (PFAIL if flags & FAIL else 0)
-    return flags & mask & ~weaker
+    """Return the `flags` received from another node, limited to `mask` and with contradictions resolved.
+
+    REPLICA overrides PRIMARY, and FAIL overrides PFAIL.
+    """
+    overridden = (PRIMARY if flags & REPLICA else 0) | (PFAIL if flags & FAIL else 0)
+    return flags & mask & ~overridden
 
 
 class BusLink(Struct, eq=False):
-    """One bus connection. member: the node to which it leads; for an accepted link unknown until a known sender speaks.
-
-    remote_ip, local_ip: its ends as the I/O told them, "" while unknown. heard_ms: when anything came over an accepted
-    link. pings: when the PINGs were sent over it that wait for their PONG, unix ms, oldest first: TCP keeps their order.
-    probes: the member whose new address this link tries out. owed: how many PINGs over it were left without their PONG
-    while this node was mute. extended: its other end says that it understands extensions, so every ping over it names
-    this node's shard. Valkey needs that: after a ping without it that was overtaken by a later message over another link, it
-    held a new replica for a primary for good.
-    """
+    """One bus connection."""
 
     id: LinkId
     is_inbound: bool
     created_ms: int
     member: Member | None = None
+    """The node at the other end. For an inbound link, None unless it is a member's established link."""
     remote_ip: str = ""
+    """The peer's end of the connection, and `local_ip` this node's. "" while unknown."""
     local_ip: str = ""
     opened: bool = False
     last_received_ms: int = 0
+    """When a message from a member last arrived."""
     pending_pings: list[int] = field(default_factory=list)
+    """The send times of the PINGs that await a PONG, oldest first. TCP preserves order, so each PONG answers the first."""
     probed_member: Member | None = None
+    """The member whose reported new address this link is testing. None for an ordinary link."""
     pongs_owed: int = 0
+    """The number of PINGs left unanswered because this node was muted or had voted against the sender."""
     supports_extensions: bool = False
+    """The peer understands extensions, so every ping on this link carries this node's shard ID. Valkey needs that: if a ping
+    without it is overtaken by a later message on another link, Valkey permanently mistakes a new replica for a primary."""
 
     def __repr__(self) -> str:
         return f"Link({self.id}, inbound={self.is_inbound}, member={self.member})"
 
 
 class Member(Struct, eq=False):
-    """One node as this one knows it. Times are unix ms, 0 for never.
-
-    link: outbound, also while it is being opened. ping_sent_ms: when the PING was sent that it has not answered yet, or
-    when this node woke up since; owed_ms: for how long it had owed the answer then.
-    data_received_ms: when any message came over the link that this node made. fail_since_ms: when FAIL was set. reports:
-    the nodes that call it unreachable, and when each last did. slot_count: how many slots it owns, as the floor above
-    says; a primary that owns any has a vote. offset: replication offset, bytes; it counts as 0 as long as the member tells
-    foreign_offset, which is how much it had of another shard's data when it came to this one. answered: it has sent a PONG
-    since this process started. promoted: it was a replica before it was a primary. met_ms: when MEET was last sent to it,
-    until it is sure to know this node.
-
-    What the member has proved (`proof.py`): heard is its last header over the link that this node made; epoch_ms is when
-    its current epoch last grew there; proof_ms is when the latest PING was sent that it has answered. asked_ms,
-    ask_again: a question is on its way, another must follow. waiting: messages in its name that wait until it has
-    confirmed them, each with its link and time. not_at: an address that was wrongly said to be the member's.
-
-    What this node has granted the member: leased_ms is when it last answered one of the member's PINGs, on which the
-    member may rest a lease; until no_lease_until_ms, while the member owns slots, it gets no other answer.
-    """
+    """One node of the cluster, as this node knows it. In the `*_ms` fields, 0 means never or none."""
 
     id: NodeId
     address: Address = NO_ADDRESS
@@ -99,39 +84,62 @@ class Member(Struct, eq=False):
     created_ms: int = 0
     config_epoch: int = 0
     primary: Member | None = None
+    """The member that it replicates. None for a primary, or if that member is unknown."""
     replicas: list[Member] = field(default_factory=list)
     shard_id: ShardId | None = None
     hostname: str | None = None
     human_nodename: str | None = None
     client_address: ClientAddress = NO_CLIENT_ADDRESS
     link: BusLink | None = None
+    """The outbound link, including one that is still connecting."""
     inbound_link: BusLink | None = None
+    """The established inbound link: the first one that named this member and has not fallen silent."""
     ping_sent_ms: int = 0
+    """When the unanswered PING was sent, or when this node resumed from a suspension since. 0 if none is pending."""
     prior_silence_ms: int = 0
+    """How long the member had already been silent when this node resumed from a suspension."""
     pong_received_ms: int = 0
     data_received_ms: int = 0
+    """When the last verified message arrived."""
     fail_since_ms: int = 0
+    """When the FAIL flag was set."""
     failure_reports: dict[NodeId, int] = field(default_factory=dict)
+    """Voter that cannot reach this member -> when it last reported that."""
     slot_count: int = 0
+    """The number of slots that it owns. The cluster layer keeps this equal to its count in the slot map."""
     offset: int = 0
+    """Its replication offset in bytes. Held at 0 while `foreign_offset` is set."""
     offset_updated_ms: int = 0
     foreign_offset: int | None = None
+    """The offset it had in another shard when it joined this one. None once it advertises a different offset."""
     has_answered: bool = False
+    """It has sent a PONG since this process started."""
     was_promoted: bool = False
+    """It was a replica before it became a primary."""
     meet_sent_ms: int = 0
+    """When MEET was last sent to it. Reset to 0 once it certainly knows this node."""
     verified_header: BusHeader | None = None
+    """The header of its last verified ping. None before the first."""
     epoch_changed_ms: int = 0
+    """When the current epoch in `verified_header` last increased."""
     acked_ping_ms: int = 0
+    """When this node *sent* the latest PING that the member has answered. This node's lease is based on it."""
     verify_sent_ms: int = 0
+    """When the pending verification PING was sent. 0 if none is pending."""
     verify_again: bool = False
+    """Another verification PING must follow the pending one."""
     unverified_messages: list[tuple[Message, BusLink, int]] = field(default_factory=list)
+    """Votes and vote requests that name it as sender and await verification: (message, link, time received)."""
     rejected_address: Address | None = None
+    """An address that was reported for it and proved wrong."""
     last_pong_sent_ms: int = 0
+    """When this node last answered one of its PINGs. Its lease may rest on that answer for one node timeout."""
     lease_blocked_until_ms: int = 0
+    """Until then, its PINGs go unanswered while it owns slots, because this node voted to replace it. 0 if not blocked."""
     table_index: int = -1
-    """Index in the table's list."""
+    """Its index in `MemberTable.all_members`."""
     cached_entry: GossipEntry | None = None
-    """The last gossip entry about it: most of the time the same one can be sent again."""
+    """The last gossip entry built for it, which can usually be sent again."""
 
     def __repr__(self) -> str:
         return f"Member({self.display_name})"
@@ -150,29 +158,30 @@ class Member(Struct, eq=False):
 
     @property
     def is_failed(self) -> bool:
+        """Whether the member has the FAIL flag. PFAIL does not count."""
         return bool(self.flags & FAIL)
 
     @property
     def is_voter(self) -> bool:
-        """Whether it counts in quorums: a primary that owns slots."""
+        """Whether the member counts toward majorities: it is a primary that owns slots."""
         return bool(self.flags & PRIMARY) and self.slot_count > 0
 
     @property
     def display_name(self) -> str:
-        """The name for log lines: id, and the human name in brackets."""
+        """The member's name in log lines: its ID, followed by its human-readable name in parentheses."""
         return f"{self.id} ({self.human_nodename or ''})"
 
 
 class MemberTable:
-    """All members by id, this node among them, and the blacklist of those that must not come back yet."""
+    """All members by ID, including this node, and the blacklist of forgotten nodes."""
 
     def __init__(self, myself: Member) -> None:
         self.myself = myself
         self.by_id: dict[NodeId, Member] = {}
         self.all_members: list[Member] = []
-        """In no lasting order: made for drawing at random."""
+        """The same members as a list in arbitrary order, for random sampling."""
         self.blacklist: dict[NodeId, int] = {}
-        """Forgotten nodes -> unix ms at which gossip may bring them back."""
+        """Forgotten node -> the time from which gossip may add it again."""
         self.add(myself)
 
     def __len__(self) -> int:
@@ -182,22 +191,22 @@ class MemberTable:
         return iter(self.all_members)
 
     def get(self, node: NodeId) -> Member | None:
-        """The member of this id, if it is known."""
+        """Return the member with the ID `node`, or None if it is unknown."""
         return self.by_id.get(node)
 
     def others(self) -> Iterable[Member]:
-        """Everyone but this node."""
+        """Return all members except this node."""
         return [member for member in self.all_members if member is not self.myself]
 
     def add(self, member: Member) -> None:
-        """Take in a member with an id that is not in the table yet."""
+        """Add `member`, whose ID must not be in the table yet."""
         assert member.id not in self.by_id
         self.by_id[member.id] = member
         member.table_index = len(self.all_members)
         self.all_members.append(member)
 
     def remove(self, member: Member) -> None:
-        """Drop a member: its replicas have no known primary then, and what it reported of others is void."""
+        """Remove `member`, detach it from its primary and its replicas, and drop its failure reports about other members."""
         del self.by_id[member.id]
         last = self.all_members.pop()
         if last is not member:
@@ -211,43 +220,46 @@ class MemberTable:
             other.failure_reports.pop(member.id, None)
 
     def rename(self, member: Member, node: NodeId) -> None:
-        """Give a member its real id."""
+        """Change the ID of `member` to `node`, as at the end of a handshake."""
         del self.by_id[member.id]
         member.id = node
         self.by_id[node] = member
 
     def pick_random(self, random: RandomSource) -> Member:
-        """One member at random."""
+        """Return a random member, which may be this node."""
         return self.all_members[int(random.random() * len(self.all_members))]
 
     def set_primary(self, member: Member, primary: Member | None) -> None:
-        """Note the primary whose replica `member` is; None: none is known. The caller sets the flags of the roles."""
-        before = member.primary
-        if before is primary:
+        """Make `primary` the primary of `member` (None for none), and update the replica lists.
+
+        The caller sets the role flags.
+        """
+        old_primary = member.primary
+        if old_primary is primary:
             return
-        if before is not None:
-            before.replicas.remove(member)
-            if not before.replicas:
-                before.flags &= ~MIGRATE_TO
+        if old_primary is not None:
+            old_primary.replicas.remove(member)
+            if not old_primary.replicas:
+                old_primary.flags &= ~MIGRATE_TO
         member.primary = primary
         if primary is not None:
             primary.replicas.append(member)
             primary.flags |= MIGRATE_TO
 
-    # The blacklist ------------------------------------------------------------------------------------------------
+    # Blacklist --------------------------------------------------------------------------------------------------------
 
     def ban(self, node: NodeId, until_ms: int) -> None:
-        """Keep gossip from bringing this node back before then."""
+        """Prevent gossip from adding `node` again before `until_ms`."""
         self.blacklist[node] = until_ms
 
     def is_banned(self, node: NodeId, now_ms: int) -> bool:
-        """Whether the node was forgotten and must stay so for now."""
+        """Return whether `node` is on the blacklist."""
         self.expire_bans(now_ms)
         return node in self.blacklist
 
     def expire_bans(self, now_ms: int) -> None:
-        """Drop the entries whose time is over."""
+        """Remove expired entries from the blacklist."""
         if self.blacklist:
-            over = [node for node, until_ms in self.blacklist.items() if until_ms <= now_ms]
-            for node in over:
+            expired = [node for node, until_ms in self.blacklist.items() if until_ms <= now_ms]
+            for node in expired:
                 del self.blacklist[node]

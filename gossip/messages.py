@@ -1,6 +1,6 @@
-"""One class a bus message type: what is said, without how it is written (that is `codec.py`).
+"""The cluster bus message types, as data structures. `codec.py` has their wire format.
 
-The format is Redis's cluster bus, version 1 (`cluster_legacy.h` in Redis and Valkey).
+The protocol is Redis's cluster bus, version 1 (`cluster_legacy.h` in Redis and Valkey).
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ class MessageType(IntEnum):
 
 
 class NodeFlag(IntFlag):
-    """A node's role and state, as headers and gossip entries tell them."""
+    """A node's role and state, as sent in headers and gossip entries."""
 
     NONE = 0
     PRIMARY = 1
@@ -54,12 +54,18 @@ class NodeFlag(IntFlag):
 
 @lru_cache(maxsize=1024)
 def node_flags(value: int) -> NodeFlag:
-    """These flags by name. In a large cluster that is asked a thousand times a second, mostly of the same few."""
+    """Convert `value` to `NodeFlag`.
+
+    Cached, because a large cluster converts the same few values a thousand times per second.
+    """
     return NodeFlag(value)
 
 
 class MessageFlag(IntFlag):
-    """The first of the header's three message-flag bytes. WAITS is our own, others ignore it: `cluster/restarts.py`."""
+    """The first of the header's three message-flag bytes.
+
+    RECOVERING is specific to hashslot (`cluster/restarts.py`), and other servers ignore it.
+    """
 
     NONE = 0
     PAUSED = 1
@@ -70,12 +76,15 @@ class MessageFlag(IntFlag):
 
 @lru_cache(maxsize=256)
 def message_flags(value: int) -> MessageFlag:
-    """These flags by name."""
+    """Convert `value` to `MessageFlag`, through a cache."""
     return MessageFlag(value)
 
 
 class ExtensionType(IntEnum):
-    """Ping extensions. Redis and Valkey agree on 0 to 3; the others are Valkey's, and 4 is an internal secret to Redis 8."""
+    """The ping extension types.
+
+    Redis and Valkey agree on 0 to 3. The rest are Valkey's; Redis 8 uses 4 for its internal secret.
+    """
 
     HOSTNAME = 0
     HUMAN_NODENAME = 1
@@ -88,12 +97,7 @@ class ExtensionType(IntEnum):
 
 
 class BusHeader(Struct, frozen=True):
-    """The part of every full message that describes its sender.
-
-    offset: replication offset in bytes. slots: 2048-byte bitmap, slot n is bit n % 8 of byte n // 8; a replica sends its
-    primary's slots and config_epoch. ip: announced address, "" for "take it from the socket". cluster_ok: the cluster
-    state as the sender sees it.
-    """
+    """The header of every message except light ones. It describes the sender."""
 
     sender: NodeId
     port: int
@@ -101,19 +105,25 @@ class BusHeader(Struct, frozen=True):
     flags: NodeFlag
     current_epoch: int = 0
     config_epoch: int = 0
+    """A replica sends its primary's."""
     offset: int = 0
+    """The replication offset in bytes."""
     slots: bytes = NO_SLOTS
+    """A 2048-byte bitmap in which slot n is bit n % 8 of byte n // 8. A replica sends its primary's."""
     primary: NodeId | None = None
+    """The node that the sender replicates. None for a primary."""
     ip: str = ""
+    """The announced address. "" means that the receiver should use the connection's source address."""
     secondary_port: int = 0
     cluster_ok: bool = True
+    """The cluster state as the sender sees it."""
     message_flags: MessageFlag = MessageFlag.NONE
 
 
 class GossipEntry(NamedTuple):
-    """The part of a ping that describes a third node. Times are seconds since 1970, 0 for never.
+    """What a ping reports about a third node. Times are seconds since 1970, or 0 for never.
 
-    A tuple, for there are thousands of them a second.
+    This is a tuple because thousands are created per second.
     """
 
     node: NodeId
@@ -127,26 +137,24 @@ class GossipEntry(NamedTuple):
 
 
 class Extensions(Struct, frozen=True):
-    """Ping extensions by name; `unknown` keeps (type, data) of those that we do not speak.
-
-    forgotten: (node, seconds for which it must stay forgotten).
-    for_clients: what clients are to be given instead of the header's address and ports, for nodes whose clients come
-    through another network than their peers.
-    """
+    """The extensions of a ping."""
 
     hostname: str | None = None
     human_nodename: str | None = None
     shard_id: ShardId | None = None
     forgotten: tuple[tuple[NodeId, int], ...] = ()
+    """(node, seconds for which it stays banned) for each node on the sender's blacklist."""
     unknown: tuple[tuple[int, bytes], ...] = ()
+    """(type, data) for each extension that hashslot does not understand."""
     client_address: ClientAddress = NO_CLIENT_ADDRESS
+    """What clients are given instead of the header's address and ports, if they use a different network."""
 
 
 NO_EXTENSIONS = Extensions()
 
 
 class Ping(Struct, frozen=True):
-    """PING, PONG or MEET, told apart by `type`: they differ in what the receiver does, not in what they say."""
+    """A PING, PONG or MEET, according to `type`. They have the same content and differ only in how the receiver reacts."""
 
     type: MessageType
     header: BusHeader
@@ -155,14 +163,14 @@ class Ping(Struct, frozen=True):
 
 
 class Fail(Struct, frozen=True):
-    """The sender has counted a majority of primaries that cannot reach `node`."""
+    """Announces that a majority of the voters cannot reach `node`."""
 
     header: BusHeader
     node: NodeId
 
 
 class Publish(Struct, frozen=True):
-    """A pub/sub message for the subscribers of every node, or with `sharded` for those of the slot's shard."""
+    """A pub/sub message for the subscribers on every node or, if `sharded`, on the nodes of one shard."""
 
     header: BusHeader
     channel: bytes
@@ -171,7 +179,7 @@ class Publish(Struct, frozen=True):
 
 
 class LightPublish(Struct, frozen=True):
-    """PUBLISH or PUBLISHSHARD with Valkey's 16-byte header: sent only to peers whose flags have LIGHT_HEADER."""
+    """A PUBLISH or PUBLISHSHARD with Valkey's 16-byte header. Sent only to peers with the LIGHT_HEADER flag."""
 
     channel: bytes
     message: bytes
@@ -179,7 +187,7 @@ class LightPublish(Struct, frozen=True):
 
 
 class FailoverAuthRequest(Struct, frozen=True):
-    """A replica asks the primaries for their vote in `header.current_epoch`."""
+    """A replica's request for votes in `header.current_epoch`."""
 
     header: BusHeader
 
@@ -191,7 +199,7 @@ class FailoverAuthAck(Struct, frozen=True):
 
 
 class Update(Struct, frozen=True):
-    """The receiver's claim on slots is outdated: `node` owns `slots` with the greater `config_epoch`."""
+    """Corrects the receiver's stale slot claim: `node` owns `slots` in the higher `config_epoch`."""
 
     header: BusHeader
     config_epoch: int
@@ -206,7 +214,7 @@ class MfStart(Struct, frozen=True):
 
 
 class ModuleMessage(Struct, frozen=True):
-    """A module's message. hashslot has no modules; it is decoded so that the link survives it."""
+    """A message from a Redis module. hashslot has no modules, and decodes it only so that the link stays open."""
 
     header: BusHeader
     module_id: int

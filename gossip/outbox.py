@@ -1,4 +1,4 @@
-"""The effects of one step, in an order that is safe: no message leaves before what it rests on is on disk."""
+"""Collect the effects of one step in a safe order: no message is sent before the state it depends on is saved."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ ExtraEffectT = TypeVar("ExtraEffectT")
 
 
 def message_type(message: Message) -> MessageType:
-    """The type under which a message is counted."""
+    """Return the type under which `message` is counted in CLUSTER INFO."""
     if isinstance(message, Ping):
         return message.type
     if isinstance(message, Publish | LightPublish):
@@ -42,44 +42,45 @@ def message_type(message: Message) -> MessageType:
 
 
 class Outbox(Generic[ExtraEffectT]):
-    """The effects of the step that is going on. MoreT: what the floor above adds to the kinds of effects.
-
-    persist: something changed that nodes.conf holds. lasting: it must survive a loss of power. reassess: something changed
-    on which the cluster's state depends.
-    """
+    """The effects of the current step, and the bus counters. `ExtraEffectT` is the type of the cluster layer's own effects."""
 
     def __init__(self) -> None:
         self.effects: list[GossipEffect | ExtraEffectT] = []
         self.needs_persist = False
+        """nodes.conf must be rewritten."""
         self.needs_fsync = False
+        """That write must survive a power loss."""
         self.needs_state_update = False
+        """`cluster_state` must be recomputed."""
         self.sent: dict[MessageType, int] = {}
         self.received: dict[MessageType, int] = {}
         self.bytes_sent: dict[MessageType, int] = {}
         self.bytes_received: dict[MessageType, int] = {}
 
     def put(self, effect: GossipEffect | ExtraEffectT) -> None:
-        """Add an effect."""
+        """Append `effect` to the current step."""
         self.effects.append(effect)
 
     def send(self, link: LinkId, message: Message) -> None:
-        """Add a Send and count it."""
+        """Append the effect that sends `message` on `link`, and count the message."""
         kind = message_type(message)
         self.sent[kind] = self.sent.get(kind, 0) + 1
         self.effects.append(SendMessage(link, message))
 
     def close(self, link: LinkId) -> None:
-        """Add a Close."""
+        """Append the effect that closes `link`."""
         self.effects.append(CloseLink(link))
 
     def log(self, level: Level, text: str) -> None:
-        """Add a line for the log."""
+        """Append the effect that logs `text`."""
         self.effects.append(Log(level, text))
 
     def mark_changed(self, *, update_state: bool = True, durable: bool = True) -> None:
-        """Something changed that must be saved and, unless `state` is False, may change the cluster's state.
+        """Request a save of nodes.conf at the end of this step.
 
-        lasting: it must be on disk at once, because other nodes may rely on it and the host may lose power.
+        Args:
+            update_state: Also recompute `cluster_state`.
+            durable: Save with fsync, because other nodes may rely on the change and the host may lose power.
         """
         self.needs_persist = True
         self.needs_fsync = self.needs_fsync or durable
@@ -87,18 +88,20 @@ class Outbox(Generic[ExtraEffectT]):
             self.needs_state_update = True
 
     def count_received(self, message: Message) -> None:
-        """Count a message that came in."""
+        """Count a received message by its type."""
         kind = message_type(message)
         self.received[kind] = self.received.get(kind, 0) + 1
 
     def count_bytes(self, message: Message, size: int, *, received: bool = False) -> None:
-        """Count what a message took on the wire."""
+        """Add `size` to the bytes sent, or `received`, for the type of `message`."""
         counts, kind = self.bytes_received if received else self.bytes_sent, message_type(message)
         counts[kind] = counts.get(kind, 0) + size
 
     def defer(self, effects: list[GossipEffect | ExtraEffectT]) -> list[GossipEffect | ExtraEffectT]:
-        """Put the effects of a finished step back, to come with those of the next one. Returns them if they can not wait:
-        some are for more than the disk, other nodes and the log."""
+        """Put the `effects` of a finished step back, to be emitted with the next step, and return an empty list.
+
+        Only saves, messages and log lines can wait. If there is any other effect, all are returned unchanged.
+        """
         if not all(isinstance(effect, Persist | SendMessage | Log) for effect in effects):
             return effects
         for effect in effects:
@@ -109,7 +112,10 @@ class Outbox(Generic[ExtraEffectT]):
         return []
 
     def finish(self) -> list[GossipEffect | ExtraEffectT]:
-        """The step's effects. One Persist stands first, so that no message of the step leaves before it."""
+        """Return the effects of this step and clear them.
+
+        Any `Persist` comes first, so that no message is sent before the save.
+        """
         effects: Sequence[GossipEffect | ExtraEffectT] = self.effects
         result = [Persist(self.needs_fsync), *effects] if self.needs_persist else list(effects)
         self.effects.clear()

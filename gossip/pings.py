@@ -1,9 +1,9 @@
-"""The content of a ping: the sender's own header, a few members drawn at random, every suspected one, and extensions.
+"""Build the content of a ping: gossip about a few random members and all suspected ones, and the extensions.
 
-Redis's `clusterSendPing`: a tenth of the members but at least three, and on top all that are PFAIL, so that news of a
-failure needs no luck to travel. Beyond a hundred members it is ten and no longer a tenth: all members exchange pings with
-each other, so that in a node timeout each member is mentioned to each other one as often as in a cluster of a hundred,
-and what a node sends grows with the members and not with their square.
+As in Redis's `clusterSendPing`, a ping describes a tenth of the members, but at least three. All PFAIL members are
+added, so that news of a failure does not depend on chance. Unlike in Redis, the random part is capped at ten. Since all
+members ping each other, each one is still mentioned to each other one as often per node timeout as in a cluster of 100,
+and a node's traffic grows linearly with the cluster size, not quadratically.
 """
 
 from __future__ import annotations
@@ -19,30 +19,33 @@ from hashslot.gossip.messages import Extensions, GossipEntry, node_flags
 
 MIN_GOSSIP_ENTRIES = 3
 GOSSIP_DIVISOR = 10
-"""One in so many members goes into a ping."""
+"""A ping describes one in this many members."""
 MAX_GOSSIP_ENTRIES = 10
 
 _NOT_GOSSIPED = HANDSHAKE | NOADDR
 
 
 def build_gossip_entry(member: Member, wall_ahead_ms: int) -> GossipEntry:
-    """The entry that describes a third node, in the time of day."""
-    address, told = member.address, member.cached_entry
+    """Return the gossip entry that describes `member`, reusing the last one if nothing has changed.
+
+    `wall_ahead_ms` converts the member's times to wall-clock time.
+    """
+    address, cached = member.address, member.cached_entry
     ping_ms, pong_ms = member.ping_sent_ms, member.pong_received_ms
     ping_s = (ping_ms + wall_ahead_ms) // 1000 if ping_ms else 0
     pong_s = (pong_ms + wall_ahead_ms) // 1000 if pong_ms else 0
     if (
-        told is not None
-        and told.pong_received_s == pong_s
-        and told.ping_sent_s == ping_s
-        and told.flags == member.flags
-        and told.ip == address.ip
-        and told.bus_port == address.bus_port
-        and told.port == address.port
-        and told.secondary_port == address.secondary_port
-        and told.node == member.id
+        cached is not None
+        and cached.pong_received_s == pong_s
+        and cached.ping_sent_s == ping_s
+        and cached.flags == member.flags
+        and cached.ip == address.ip
+        and cached.bus_port == address.bus_port
+        and cached.port == address.port
+        and cached.secondary_port == address.secondary_port
+        and cached.node == member.id
     ):
-        return told
+        return cached
     member.cached_entry = entry = GossipEntry(
         node=member.id,
         ping_sent_s=ping_s,
@@ -63,27 +66,34 @@ def build_gossip_section(
     suspects: Collection[Member],
     wall_ahead_ms: int,
 ) -> tuple[GossipEntry, ...]:
-    """The gossip section of a ping to `receiver` (None: not known yet). suspects: members that may be PFAIL.
+    """Return the gossip entries for a ping to `receiver` (None if not known yet): a random sample, plus all PFAIL members.
 
-    wall_ahead_ms: by how much the time of day is ahead of the members' times.
+    Args:
+        suspects: The members that may be PFAIL.
+        wall_ahead_ms: The wall clock minus the clock of the members' times.
     """
     count = len(members)
     wanted = min(max(count // GOSSIP_DIVISOR, MIN_GOSSIP_ENTRIES), MAX_GOSSIP_ENTRIES, count - 2)
     choose = _sample_adjacent_members if count > MAX_GOSSIP_ENTRIES * GOSSIP_DIVISOR else _sample_members
     chosen = choose(members, receiver, random, wanted) if wanted > 0 else []
     if suspects:
-        chosen += [one for one in suspects if one.flags & (PFAIL | HANDSHAKE) == PFAIL and one is not receiver]
+        chosen += [
+            suspect for suspect in suspects if suspect.flags & (PFAIL | HANDSHAKE) == PFAIL and suspect is not receiver
+        ]
     return tuple([build_gossip_entry(member, wall_ahead_ms) for member in chosen])
 
 
 def _sample_members(members: MemberTable, receiver: Member | None, random: RandomSource, wanted: int) -> list[Member]:
-    """At most `wanted` members, each drawn by itself; `wanted` is 1 or more, and there are as many besides these two."""
-    everyone, draw, myself = members.all_members, random.random, members.myself
-    count = len(everyone)
+    """Return up to `wanted` independently sampled members to gossip about, excluding this node and `receiver`.
+
+    `wanted` must be at least 1 and at most the number of members minus 2.
+    """
+    all_members, draw, myself = members.all_members, random.random, members.myself
+    count = len(all_members)
     available = count - 2
     chosen: list[Member] = []
     for _ in range(wanted * 3):
-        member = everyone[int(draw() * count)]
+        member = all_members[int(draw() * count)]
         flags = member.flags
         if flags & PFAIL or member is myself or member is receiver or member in chosen:
             continue
@@ -99,26 +109,31 @@ def _sample_members(members: MemberTable, receiver: Member | None, random: Rando
 def _sample_adjacent_members(
     members: MemberTable, receiver: Member | None, random: RandomSource, wanted: int
 ) -> list[Member]:
-    """At most `wanted` members side by side in the table, whose order has no meaning: as random, and cheaper."""
-    everyone, width = members.all_members, wanted + 2
-    first = int(random.random() * len(everyone))
-    some = everyone[first : first + width]
-    if len(some) < width:
-        some += everyone[: width - len(some)]
-    unfit = _NOT_GOSSIPED | MYSELF | PFAIL
+    """Return up to `wanted` members to gossip about, from a random run of adjacent table entries.
+
+    The table's order is arbitrary, so this is as good as independent sampling and cheaper.
+    """
+    all_members, width = members.all_members, wanted + 2
+    first = int(random.random() * len(all_members))
+    window = all_members[first : first + width]
+    if len(window) < width:
+        window += all_members[: width - len(window)]
+    excluded = _NOT_GOSSIPED | MYSELF | PFAIL
     return [
-        one for one in some if not one.flags & unfit and one is not receiver and (one.link is not None or one.slot_count)
+        member
+        for member in window
+        if not member.flags & excluded and member is not receiver and (member.link is not None or member.slot_count)
     ][:wanted]
 
 
 def build_own_extensions(members: MemberTable, receiver: Member | None, now_ms: int) -> Extensions:
-    """The extensions in which this node describes itself, for a receiver that understands extensions.
+    """Return the extensions that describe this node and its blacklist, for a `receiver` that supports extensions.
 
-    The address for clients goes only to nodes that also take light headers: extension 4 means another thing to Redis 8,
-    which reads more bytes than an address has.
+    The client address is sent only to nodes that also accept light headers. Redis 8 gives extension type 4 another
+    meaning, and would read past the end of the address.
     """
     myself = members.myself
-    usual = _cached_extensions(
+    extensions = _cached_extensions(
         myself.hostname,
         myself.human_nodename,
         myself.shard_id,
@@ -127,13 +142,13 @@ def build_own_extensions(members: MemberTable, receiver: Member | None, now_ms: 
     if members.blacklist:
         members.expire_bans(now_ms)
         forgotten = tuple((node, -(-(until - now_ms) // 1000)) for node, until in members.blacklist.items())
-        return replace(usual, forgotten=forgotten)
-    return usual
+        return replace(extensions, forgotten=forgotten)
+    return extensions
 
 
 @lru_cache(maxsize=1024)
 def _cached_extensions(
-    hostname: str | None, human_nodename: str | None, shard_id: ShardId | None, for_clients: ClientAddress
+    hostname: str | None, human_nodename: str | None, shard_id: ShardId | None, client_address: ClientAddress
 ) -> Extensions:
-    """Cached: most pings have the same extensions, and the same object is also encoded only once."""
-    return Extensions(hostname, human_nodename, shard_id, client_address=for_clients)
+    """Return `Extensions` with these fields. Cached, so that most pings share one object, which is encoded only once."""
+    return Extensions(hostname, human_nodename, shard_id, client_address=client_address)

@@ -1,28 +1,27 @@
-"""Which messages are believed, and why: the bus has no passwords, and any client may know every id and epoch.
+"""Decide which bus messages to trust. The bus has no authentication, and any client can learn every node ID and epoch.
 
-A connection that another process made proves nothing: it may call itself any node, and nodes that share a host share an
-address. A connection that this node made to a member's bus port has that member at its other end. So:
+An inbound connection proves nothing: its peer can use any node ID, and nodes on one host share an address. An outbound
+connection to a member's bus port does lead to that member. So:
 
-- A message over a link that this node made (an answer to a ping, mostly) is the member's own word and is taken in.
-- A message over an accepted link is a rumour. Pings are answered, and nothing else changes. When the message tells
-  something new (epochs, slots, role, address, names, failure), the member in whose name it came is *asked*: this node
-  sends it a PING over its own link, and the PONG tells the same if it is true. That costs a round trip, and only when
-  there is news.
-- Votes and requests for votes wait until the member's own PONG shows that it has reached the epoch that they name. A
-  request counts only while that epoch is young, because a replica that asks for votes has just taken it.
-- An UPDATE makes this node ask the owner that it names. The owner's own claim counts, not what is said of it.
-- A FAIL is obeyed once the member that it names has left this node's own pings unanswered for half the timeout. Until
-  then it waits, and an answer refutes it.
-- A new address of a member is tried out. It is taken when the member answers there, and either told of it itself or does
-  not answer at the old one any more. So a member that announces an address where nothing can reach it keeps the old one,
-  until it announces a better one.
-- That third members are well spares pings, and is taken from established links (below) too; but every member has to
-  answer this node itself once a timeout, whatever others say.
-- What no PONG can confirm (MFSTART, published messages) is taken only from the member's established link: the accepted
-  one that was there first and has not fallen silent.
+- A message on an outbound link, usually a PONG, is *verified* and is applied.
+- A message on an inbound link is *unverified*. PINGs are answered, but no state changes. If the message contains news
+  (epochs, slots, role, address, names or a failure), this node sends the supposed sender a PING on the outbound link,
+  and the PONG repeats the news if it is true. That costs one round trip, and only when there is news.
+- Votes and vote requests are held until the sender's verified PONG shows that it has reached their epoch. A request is
+  accepted only while that epoch is recent, because a candidate has just taken it.
+- An UPDATE makes this node ping the owner that it names. Only the owner's own claim is applied.
+- A FAIL is applied once the member that it names has left this node's own pings unanswered for half the node timeout.
+  Until then it is held, and an answer refutes it.
+- A member's new address is probed. It is accepted if the member answers there, and either announced the address itself
+  or has stopped answering at the old one. So a member that announces an unreachable address keeps its old one until it
+  announces a working one.
+- Gossip that other members are healthy saves pings, and is also accepted from established links (see below). Whatever
+  others report, every member must answer this node directly once per node timeout.
+- Messages that no PONG can confirm (MFSTART and published messages) are accepted only from the member's *established*
+  link: the first inbound link that named it and has not fallen silent.
 
-One danger remains: a process that may listen on a port can join by MEET, or take the name of a member that is dead. Only
-a network that keeps strangers out, or TLS with client certificates, helps against that.
+One risk remains: a process that can listen on a port can join with MEET, or impersonate a dead member. Only a private
+network or TLS with client certificates prevents that.
 """
 
 from __future__ import annotations
@@ -56,11 +55,13 @@ if TYPE_CHECKING:
     from hashslot.gossip.machine import Gossip
 
 FAIL_SILENCE_DIVISOR = 2
-"""Half the timeout without an answer: a FAIL from elsewhere is credible."""
+"""A FAIL message is believed once the member has been silent for the node timeout divided by this."""
 MOVE_SILENCE_DIVISOR = 4
-"""After a quarter of the timeout without an answer at the old address, the new one is right if the member answers there."""
+"""A member that answers at a new address has moved once it has been silent at the old one for the node timeout divided
+by this.
+"""
 VERIFY_RETRY_MS = 1000
-"""A question without an answer is repeated after this time."""
+"""An unanswered verification PING may be repeated after this time."""
 LOG_INTERVAL_MS = 1000
 
 _DOWN = PFAIL | FAIL
@@ -69,36 +70,44 @@ _ROLE_FLAGS = int(PRIMARY | REPLICA | SELF_REPORTED_FLAGS)
 
 
 class AddressClaim(Struct, eq=False):
-    """A member is said to have another address. own: it says so itself. link: the connection by which that is tried out."""
+    """A reported new address of a member, while it is being verified."""
 
     address: Address
     since_ms: int
     self_reported: bool = False
+    """The member announced the address in a verified message."""
     link: BusLink | None = None
+    """The connection that probes the address. None until probing starts."""
     answered: bool = False
+    """The member has answered at the new address."""
 
 
 class RejectionLog(Struct, eq=False):
-    """Counts the refusals that were not logged, so that a flood of forgeries does not flood the log."""
+    """The state of the rate limit on logging rejected messages, so that a flood of forgeries cannot flood the log."""
 
     logged_ms: int = 0
     unlogged: int = 0
 
 
-def log_rejection(gossip: Gossip, what: str, link: BusLink | None, now_ms: int) -> None:
-    """Log that a message was not believed: one line a second at most, with the number of refusals in between."""
-    refusals = gossip.rejection_log
-    if 0 <= now_ms - refusals.logged_ms < LOG_INTERVAL_MS:
-        refusals.unlogged += 1
+def log_rejection(gossip: Gossip, description: str, link: BusLink | None, now_ms: int) -> None:
+    """Log that the message in `description` was rejected. Logs at most one line per second, with a count
+    of those skipped.
+    """
+    log = gossip.rejection_log
+    if 0 <= now_ms - log.logged_ms < LOG_INTERVAL_MS:
+        log.unlogged += 1
         return
     source = f" (from {link.remote_ip})" if link is not None and link.remote_ip else ""
-    more = f"; {refusals.unlogged} more refusals were not logged" if refusals.unlogged else ""
-    refusals.logged_ms, refusals.unlogged = now_ms, 0
-    gossip.outbox.log(Level.WARNING, f"Cluster bus: not believed: {what}{source}{more}")
+    suffix = f"; {log.unlogged} more refusals were not logged" if log.unlogged else ""
+    log.logged_ms, log.unlogged = now_ms, 0
+    gossip.outbox.log(Level.WARNING, f"Cluster bus: not believed: {description}{source}{suffix}")
 
 
 def silence_ms(member: Member, now_ms: int, forever_ms: int) -> int:
-    """For how long a member has owed an answer, 0 when it owes none. forever_ms: the result for a member that is down."""
+    """Return how long `member` has left this node waiting for a PONG or a connection, or 0 if nothing is pending.
+
+    Returns `forever_ms` if the member is PFAIL or FAIL or has no address.
+    """
     if member.flags & (_DOWN | NOADDR):
         return forever_ms
     if member.ping_sent_ms:
@@ -107,13 +116,14 @@ def silence_ms(member: Member, now_ms: int, forever_ms: int) -> int:
     return now_ms - link.created_ms if link is not None and not link.opened else 0
 
 
-# Asking ---------------------------------------------------------------------------------------------------------------
+# Verification ---------------------------------------------------------------------------------------------------------
 
 
 def request_verification(gossip: Gossip, member: Member, now_ms: int) -> None:
-    """Ask a member, over the link that this node made, to confirm what came in its name; one question at a time.
+    """Ping `member` on the outbound link, so that its PONG confirms or refutes an unverified message.
 
-    Without an open link there is nothing to do: the PING that is sent when it opens asks.
+    If such a PING is already pending, another is sent after its answer. Without an open link this does nothing, since a
+    PING is sent when the link opens.
     """
     link = member.link
     if link is None or not link.opened or member is gossip.myself:
@@ -127,9 +137,11 @@ def request_verification(gossip: Gossip, member: Member, now_ms: int) -> None:
 
 
 def on_verified_header(gossip: Gossip, member: Member, link: BusLink, header: BusHeader, now_ms: int) -> None:
-    """A member's own header has come, and was taken in: decide about the messages that waited for it."""
-    before = member.verified_header
-    if before is None or header.current_epoch > before.current_epoch:
+    """Store a verified `header` from `member` after it has been applied, and resolve the messages that
+    were waiting for it.
+    """
+    previous = member.verified_header
+    if previous is None or header.current_epoch > previous.current_epoch:
         member.epoch_changed_ms = now_ms
     member.verified_header = header
     member.verify_sent_ms = 0
@@ -140,44 +152,49 @@ def on_verified_header(gossip: Gossip, member: Member, link: BusLink, header: Bu
 
 
 def has_unverified_changes(member: Member, header: BusHeader) -> bool:
-    """Whether a header in a member's name tells something that the member itself has not told yet."""
-    heard = member.verified_header
-    return header is not heard and (
-        heard is None
-        or header.slots != heard.slots
-        or header.config_epoch != heard.config_epoch
-        or header.current_epoch > heard.current_epoch
-        or header.primary != heard.primary
-        or (int(header.flags) ^ int(heard.flags)) & _ROLE_FLAGS != 0
-        or (int(header.message_flags) ^ int(heard.message_flags)) & _PAUSED != 0
+    """Return whether the unverified `header` differs from the last verified one of `member` in slots, epochs, role or
+    flags.
+    """
+    verified = member.verified_header
+    return header is not verified and (
+        verified is None
+        or header.slots != verified.slots
+        or header.config_epoch != verified.config_epoch
+        or header.current_epoch > verified.current_epoch
+        or header.primary != verified.primary
+        or (int(header.flags) ^ int(verified.flags)) & _ROLE_FLAGS != 0
+        or (int(header.message_flags) ^ int(verified.message_flags)) & _PAUSED != 0
     )
 
 
 def _resolve_unverified_messages(gossip: Gossip, member: Member, header: BusHeader, now_ms: int) -> None:
-    """Votes and requests for votes that waited are true when the member itself has reached their epoch."""
-    left: list[tuple[Message, BusLink, int]] = []
-    waiting, member.unverified_messages = member.unverified_messages, left
-    for message, link, since_ms in waiting:
+    """Deliver the held votes and vote requests of `member` whose epoch its verified `header` has reached.
+
+    The others are held until the node timeout, and then rejected.
+    """
+    still_held: list[tuple[Message, BusLink, int]] = []
+    held, member.unverified_messages = member.unverified_messages, still_held
+    for message, link, since_ms in held:
         assert isinstance(message, FailoverAuthRequest | FailoverAuthAck)
         epoch = message.header.current_epoch
-        what = f"{type(message).__name__} for epoch {epoch} in the name of {member.display_name}"
+        description = f"{type(message).__name__} for epoch {epoch} in the name of {member.display_name}"
         if header.current_epoch < epoch:
             if now_ms - since_ms > gossip.timeout_ms:
-                log_rejection(gossip, f"{what}, which is at {header.current_epoch}", link, now_ms)
+                log_rejection(gossip, f"{description}, which is at {header.current_epoch}", link, now_ms)
             else:
-                left.append((message, link, since_ms))
+                still_held.append((message, link, since_ms))
         elif isinstance(message, FailoverAuthRequest) and now_ms - member.epoch_changed_ms > gossip.timeout_ms:
-            log_rejection(gossip, f"{what}, which asks for none", link, now_ms)
+            log_rejection(gossip, f"{description}, which asks for none", link, now_ms)
         else:
-            own = replace(header, current_epoch=epoch, message_flags=message.header.message_flags)
-            gossip.cluster.on_message(member, replace(message, header=own), link, now_ms)
+            verified = replace(header, current_epoch=epoch, message_flags=message.header.message_flags)
+            gossip.cluster.on_message(member, replace(message, header=verified), link, now_ms)
 
 
-# Rumours --------------------------------------------------------------------------------------------------------------
+# Unverified messages --------------------------------------------------------------------------------------------------
 
 
 def on_unverified_message(gossip: Gossip, link: BusLink, sender: Member | None, message: Message, now_ms: int) -> None:
-    """A message came over an accepted link. sender: the member in whose name it comes."""
+    """Handle a message on an inbound link. `sender` is the member that it claims to come from, or None if unknown."""
     if isinstance(message, Ping):
         _on_unverified_ping(gossip, link, sender, message, now_ms)
         return
@@ -189,18 +206,19 @@ def on_unverified_message(gossip: Gossip, link: BusLink, sender: Member | None, 
     elif isinstance(message, Update):
         _on_unverified_update(gossip, sender, message, now_ms)
     elif isinstance(message, FailoverAuthRequest | FailoverAuthAck):
-        sender.unverified_messages = [one for one in sender.unverified_messages if type(one[0]) is not type(message)]
+        sender.unverified_messages = [held for held in sender.unverified_messages if type(held[0]) is not type(message)]
         sender.unverified_messages.append((message, link, now_ms))
         request_verification(gossip, sender, now_ms)
     elif isinstance(message, MfStart | Publish):
         if link.member is sender:
             gossip.cluster.on_message(sender, message, link, now_ms)
         else:
-            what = f"{type(message).__name__} over a second link in the name of {sender.display_name}"
-            log_rejection(gossip, what, link, now_ms)
+            description = f"{type(message).__name__} over a second link in the name of {sender.display_name}"
+            log_rejection(gossip, description, link, now_ms)
 
 
 def _on_unverified_ping(gossip: Gossip, link: BusLink, sender: Member | None, message: Ping, now_ms: int) -> None:
+    """Handle a PING, PONG or MEET on an inbound link: answer it, and ask the sender to verify any news that it contains."""
     header = message.header
     if message.type is not MessageType.PONG:
         gossip.learn_own_ip(link, message.type, sender)
@@ -209,7 +227,7 @@ def _on_unverified_ping(gossip: Gossip, link: BusLink, sender: Member | None, me
         elif sender is None:
             handshake.on_ping_from_unknown(gossip, link, header, now_ms)
         else:
-            # Before the PONG, so that a member hears of a better claim before it is answered.
+            # Before the PONG, so that the sender learns of a newer claim before its lease is renewed.
             gossip.cluster.on_unverified_ping(sender, header, link, now_ms)
         _send_pong(gossip, link, sender, now_ms)
     if sender is None:
@@ -222,36 +240,42 @@ def _on_unverified_ping(gossip: Gossip, link: BusLink, sender: Member | None, me
                 on_unverified_address(gossip, sender, address, now_ms)
     if link.member is sender:
         gossip_section.process_liveness_only(gossip, message.gossip, now_ms)
-    told = message.extensions
+    extensions = message.extensions
     if (
         has_unverified_changes(sender, header)
-        or (told is not NO_EXTENSIONS and gossip_section.has_changed_extensions(sender, told))
+        or (extensions is not NO_EXTENSIONS and gossip_section.has_changed_extensions(sender, extensions))
         or (gossip.suspects and _has_new_failure_report(gossip, sender, message))
     ):
         request_verification(gossip, sender, now_ms)
 
 
 def _send_pong(gossip: Gossip, link: BusLink, sender: Member | None, now_ms: int) -> None:
-    """Answer with a PONG, unless that would prolong the lease of a primary against which this node has voted."""
+    """Answer a PING on `link`, unless that would renew the lease of a primary that this node has voted to replace.
+
+    In that case the PONG is owed, and `send_owed_pongs` sends it later.
+    """
     if sender is not None:
         if sender.slot_count and now_ms < sender.lease_blocked_until_ms:
             link.pongs_owed += 1
             return
-        # A connection from elsewhere in its name must not keep it from being replaced.
+        # An impostor that pings from another address must not delay the member's failover.
         if link.member is sender or link.remote_ip == sender.address.ip:
             sender.last_pong_sent_ms = now_ms
     gossip.send_ping(link, MessageType.PONG, now_ms)
 
 
 def send_owed_pongs(gossip: Gossip, link: BusLink, now_ms: int) -> None:
-    """Answer the pings that were left without a PONG. Each needs its own; one too many would answer the next."""
+    """Send one PONG for each PING on `link` that was left unanswered.
+
+    The number must be exact: an extra PONG would be taken as the answer to the next PING.
+    """
     owed, link.pongs_owed = link.pongs_owed, 0
     for _ in range(owed):
         _send_pong(gossip, link, link.member, now_ms)
 
 
 def _has_new_failure_report(gossip: Gossip, sender: Member, message: Ping) -> bool:
-    """Whether a ping in a voter's name suspects a member that this node suspects too: news, if the voter has not said so."""
+    """Return whether the voter `sender` gossips, for the first time, that a member which is PFAIL here is unreachable."""
     if not sender.is_voter:
         return False
     for entry in message.gossip:
@@ -263,6 +287,7 @@ def _has_new_failure_report(gossip: Gossip, sender: Member, message: Ping) -> bo
 
 
 def _on_unverified_update(gossip: Gossip, sender: Member, update: Update, now_ms: int) -> None:
+    """Handle an unverified UPDATE by pinging the owner that it names, if the UPDATE has a newer config epoch for it."""
     owner = gossip.members.get(update.node)
     if owner is not None and owner is not gossip.myself and owner.config_epoch < update.config_epoch:
         gossip.cluster.on_unverified_update(sender, update, now_ms)
@@ -270,7 +295,10 @@ def _on_unverified_update(gossip: Gossip, sender: Member, update: Update, now_ms
 
 
 def on_fail_message(gossip: Gossip, link: BusLink, sender: Member, message: Fail, now_ms: int) -> None:
-    """A member is said to have failed, which it may have got over since."""
+    """Apply a FAIL message if this node also finds the member silent.
+
+    Otherwise hold it and ping the member, which may be back.
+    """
     member = gossip.members.get(message.node)
     if member is None or member.flags & (FAIL | MYSELF):
         return
@@ -283,7 +311,7 @@ def on_fail_message(gossip: Gossip, link: BusLink, sender: Member, message: Fail
 
 
 def tick(gossip: Gossip, now_ms: int) -> None:
-    """Decide about messages that have waited for an answer, or long enough without one."""
+    """Resolve held FAIL messages and advance the verification of new addresses. Called on every tick while there are any."""
     for node, (sender, message, link, since_ms) in list(gossip.pending_fails.items()):
         member, timeout_ms = gossip.members.get(node), gossip.timeout_ms
         if member is not None and not member.is_failed and member.acked_ping_ms < since_ms:
@@ -298,11 +326,14 @@ def tick(gossip: Gossip, now_ms: int) -> None:
         _advance_address_claim(gossip, gossip.members.get(node), gossip.address_claims[node], now_ms)
 
 
-# Addresses ------------------------------------------------------------------------------------------------------------
+# Address changes ------------------------------------------------------------------------------------------------------
 
 
 def on_unverified_address(gossip: Gossip, member: Member, address: Address, now_ms: int) -> None:
-    """A member is said to have another address. It is asked at the known address, and tried at the new one."""
+    """Start verifying an unverified report that `member` is at `address`.
+
+    The member is pinged at its known address, and probed at the new one if it is silent.
+    """
     if member.id in gossip.address_claims or not address.bus_port:
         return
     silent = silence_ms(member, now_ms, gossip.timeout_ms) > 0
@@ -315,7 +346,10 @@ def on_unverified_address(gossip: Gossip, member: Member, address: Address, now_
 
 
 def on_verified_address(gossip: Gossip, member: Member, address: Address, now_ms: int) -> None:
-    """A member says, over the link on which it answers, that it has moved. That link is kept until it answers there."""
+    """Probe the new `address` that `member` has announced in a verified message.
+
+    The old link is kept until it answers there.
+    """
     claim = gossip.address_claims.get(member.id)
     if claim is not None:
         if claim.self_reported and claim.address == address:
@@ -326,28 +360,33 @@ def on_verified_address(gossip: Gossip, member: Member, address: Address, now_ms
 
 
 def _probe_address(gossip: Gossip, member: Member, claim: AddressClaim, now_ms: int) -> None:
+    """Open a connection to the address in `claim`, to test whether `member` answers there."""
     claim.link = gossip.open_link(claim.address, now_ms)
     claim.link.probed_member = member
 
 
 def _drop_address_claim(gossip: Gossip, member: Member) -> None:
+    """Stop verifying the new address of `member`, and close the probe connection."""
     claim = gossip.address_claims.pop(member.id)
     gossip.drop_link(claim.link)
 
 
 def _advance_address_claim(gossip: Gossip, member: Member | None, claim: AddressClaim, now_ms: int) -> None:
-    """At every tick: has the member answered at the old address, or does it not any more?"""
+    """Accept, reject, expire or start probing the address `claim` of `member` (None if it was removed).
+
+    Called on every tick.
+    """
     if member is None:
-        for node in [node for node, one in gossip.address_claims.items() if one is claim]:
+        for node in [node for node, other in gossip.address_claims.items() if other is claim]:
             del gossip.address_claims[node]
         gossip.drop_link(claim.link)
     elif member.address == claim.address:
         _drop_address_claim(gossip, member)
     elif member.acked_ping_ms >= claim.since_ms and not claim.self_reported:
         member.rejected_address = claim.address
-        shown = f"{claim.address.ip}:{claim.address.port}"
+        address_text = f"{claim.address.ip}:{claim.address.port}"
         log_rejection(
-            gossip, f"{shown} as address of {member.display_name}, which answers at {member.address.ip}", None, now_ms
+            gossip, f"{address_text} as address of {member.display_name}, which answers at {member.address.ip}", None, now_ms
         )
         _drop_address_claim(gossip, member)
     elif now_ms - claim.since_ms > handshake.handshake_timeout_ms(gossip.timeout_ms):
@@ -359,18 +398,18 @@ def _advance_address_claim(gossip: Gossip, member: Member | None, claim: Address
 
 
 def _accept_address_if_confirmed(gossip: Gossip, member: Member, claim: AddressClaim, now_ms: int) -> None:
-    """The member answers at the new address. It has moved there if it says so itself, or is silent at the old one."""
+    """Switch `member` to the address where it answered the probe, if it announced it or is silent at the old one."""
     timeout_ms = gossip.timeout_ms
     if not claim.self_reported and silence_ms(member, now_ms, timeout_ms) * MOVE_SILENCE_DIVISOR < timeout_ms:
         return
     _drop_address_claim(gossip, member)
-    where = f"{claim.address.ip}:{claim.address.port}"
-    gossip.outbox.log(Level.NOTICE, f"Address updated for node {member.display_name}, now {where}")
+    address_text = f"{claim.address.ip}:{claim.address.port}"
+    gossip.outbox.log(Level.NOTICE, f"Address updated for node {member.display_name}, now {address_text}")
     gossip.change_address(member, claim.address, now_ms)
 
 
 def on_probe_reply(gossip: Gossip, link: BusLink, message: Message, now_ms: int) -> None:
-    """A node answers at the address where a member is said to be."""
+    """Handle a message on a probe link. A PONG from the expected member confirms the address; anything else rejects it."""
     member = link.probed_member
     assert member is not None
     claim = gossip.address_claims.get(member.id)
@@ -384,7 +423,7 @@ def on_probe_reply(gossip: Gossip, link: BusLink, message: Message, now_ms: int)
 
 
 def on_probe_closed(gossip: Gossip, link: BusLink) -> None:
-    """No node answers at the address where a member is said to be."""
+    """Drop the address claim that `link` was probing, because the connection has failed or closed."""
     member = link.probed_member
     if member is not None:
         claim = gossip.address_claims.get(member.id)

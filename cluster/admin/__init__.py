@@ -1,1 +1,4 @@
-"""Decisions of administrators' tools about a running cluster, given a picture of it: problems, layouts, moves, repairs."""
+"""Planning for `hashslot cluster`: find problems and plan layouts, slot moves and repairs from an observed cluster.
+
+These are pure functions. `hashslot.admin` queries the nodes and executes the plans.
+"""

@@ -1,6 +1,6 @@
-"""The problems of a cluster, as they show from outside: each with what to do about it.
+"""Find the problems of an observed cluster, each with advice on how to fix it.
 
-An error is something that clients or the next failover will run into; a warning usually heals by itself, or is a choice.
+An error affects clients or the next failover. A warning usually resolves itself, or may be intentional.
 """
 
 from __future__ import annotations
@@ -16,261 +16,275 @@ from hashslot.cluster.slots import SlotRange, format_range, slots_to_ranges
 from hashslot.gossip.ids import NodeId
 
 KeyCounts = Mapping[NodeId, Mapping[int, int]]
-"""How many keys reachable primaries hold in the slots that were asked about: node -> slot -> count above 0."""
+"""Node -> slot -> number of keys, for the reachable primaries and the slots that were queried. Counts of 0 are omitted."""
 
 MAX_RANGES_SHOWN = 8
 
 
 class Severity(Enum):
-    """Whether `check` fails because of it."""
+    """The severity of a problem. Only an ERROR makes `check` fail."""
 
     ERROR = "error"
     WARNING = "warning"
 
 
 class Problem(Struct, frozen=True):
-    """One thing that is wrong. kind: a word for programs. advice: what to do, "" when time will tell."""
+    """One problem found in the cluster."""
 
     kind: str
+    """A stable identifier for programs."""
     text: str
     advice: str = ""
+    """What to do about it. "" if it only needs time."""
     severity: Severity = Severity.ERROR
     slots: tuple[SlotRange, ...] = ()
     nodes: tuple[NodeId, ...] = ()
 
 
 def format_slots(slots: Iterable[int]) -> str:
-    """ "slot 5" or "slots 0-9, 12 (11 in all)": the first ranges and how many slots there are."""
+    """Format `slots` for a message, as "slot 5" or "slots 0-9, 12 (11 in all)". Long lists of ranges are truncated."""
     ranges = slots_to_ranges(slots)
     count = sum(end - start + 1 for start, end in ranges)
     if count == 1:
         return f"slot {ranges[0][0]}"
-    text = ", ".join(format_range(one) for one in ranges[:MAX_RANGES_SHOWN])
+    text = ", ".join(format_range(slot_range) for slot_range in ranges[:MAX_RANGES_SHOWN])
     more = ", ..." if len(ranges) > MAX_RANGES_SHOWN else ""
     return f"slots {text}{more} ({count:,} in all)" if len(ranges) > 1 else f"slots {text}"
 
 
-def find_problems(picture: ObservedCluster, keys: KeyCounts | None = None) -> list[Problem]:
-    """Everything that is wrong, errors first.
+def find_problems(observed: ObservedCluster, keys: KeyCounts | None = None) -> list[Problem]:
+    """Return all problems of the cluster, errors first.
 
-    keys: of all slots, when the search for keys outside their owner was asked for.
+    To also find keys stored outside their slot's owner, pass the key counts of all slots as `keys`.
     """
     found = [
-        *_check_unreachable_nodes(picture),
-        *_check_failure_flags(picture),
-        *_check_mutual_membership(picture),
-        *_check_slot_coverage(picture),
-        *_check_conflicting_claims(picture),
-        *_check_owner_agreement(picture),
-        *_check_open_slots(picture),
-        *_check_cluster_state(picture),
-        *_check_epochs(picture),
-        *_check_replicas(picture),
-        *(_check_stray_keys(picture, keys) if keys is not None else ()),
+        *_check_unreachable_nodes(observed),
+        *_check_failure_flags(observed),
+        *_check_mutual_membership(observed),
+        *_check_slot_coverage(observed),
+        *_check_conflicting_claims(observed),
+        *_check_owner_agreement(observed),
+        *_check_open_slots(observed),
+        *_check_cluster_state(observed),
+        *_check_epochs(observed),
+        *_check_replicas(observed),
+        *(_check_stray_keys(observed, keys) if keys is not None else ()),
     ]
-    return sorted(found, key=lambda one: one.severity is not Severity.ERROR)
+    return sorted(found, key=lambda problem: problem.severity is not Severity.ERROR)
 
 
 _BLOCKING_KINDS = {"uncovered", "two-owners", "disagreement", "open", "strangers", "failed", "down"}
 
 
-def find_blocking_problems(picture: ObservedCluster) -> list[Problem]:
-    """The problems that have to be solved before slots or nodes may move. A replica that is down is none of them."""
+def find_blocking_problems(observed: ObservedCluster) -> list[Problem]:
+    """Return the problems that must be fixed before slots or nodes can be moved. An unreachable replica is not one."""
     return [
-        one
-        for one in find_problems(picture)
-        if one.kind in _BLOCKING_KINDS or (one.kind == "unreachable" and any(picture.slots.get(node) for node in one.nodes))
+        problem
+        for problem in find_problems(observed)
+        if problem.kind in _BLOCKING_KINDS
+        or (problem.kind == "unreachable" and any(observed.slots.get(node) for node in problem.nodes))
     ]
 
 
-def has_errors(found: Iterable[Problem]) -> bool:
-    """Whether one of them is an error."""
-    return any(one.severity is Severity.ERROR for one in found)
+def has_errors(problems: Iterable[Problem]) -> bool:
+    """Return whether any of the `problems` is an error and not just a warning."""
+    return any(problem.severity is Severity.ERROR for problem in problems)
 
 
 # Nodes --------------------------------------------------------------------------------------------------------------
 
 
-def _check_unreachable_nodes(picture: ObservedCluster) -> Iterator[Problem]:
-    for one in picture.members.values():
-        if not one.is_reachable:
-            owned = len(picture.slots.get(one.id, ()))
-            awake = any(replica.is_reachable for replica in picture.replicas_of(one.id))
-            if not picture.is_reported_down(one.id):
+def _check_unreachable_nodes(observed: ObservedCluster) -> Iterator[Problem]:
+    """Yield a problem for each node that could not be queried."""
+    for member in observed.members.values():
+        if not member.is_reachable:
+            owned = len(observed.slots.get(member.id, ()))
+            has_live_replica = any(replica.is_reachable for replica in observed.replicas_of(member.id))
+            if not observed.is_reported_down(member.id):
                 advice = "the other nodes do not miss it: has it just died, or can it only not be asked from here?"
             elif not owned:
                 advice = "start it again, or if it is gone for good: `forget`"
-            elif awake:
+            elif has_live_replica:
                 advice = f"it owns {owned:,} slots: a replica should take over, else CLUSTER FAILOVER TAKEOVER there"
             else:
                 advice = (
                     f"it owns {owned:,} slots and has no replica that answers: start it again, or give its keys up with "
                     "`fix --fix-with-unreachable-primaries`"
                 )
-            yield Problem("unreachable", f"{one.name} {one.id[:8]}: {one.error}", advice, nodes=(one.id,))
+            yield Problem("unreachable", f"{member.name} {member.id[:8]}: {member.error}", advice, nodes=(member.id,))
 
 
-def _check_failure_flags(picture: ObservedCluster) -> Iterator[Problem]:
-    for one in picture.members.values():
-        flags = picture.reported_flags(one.id) & {"fail", "fail?"}
-        if flags and one.is_reachable:
-            said = "failed" if "fail" in flags else "possibly failed"
-            text = f"{one.name} answers clients, but other nodes hold it for {said}"
-            advice = f"is its bus port {one.entry.bus_port} reachable for the other nodes?"
-            yield Problem("failed", text, advice, nodes=(one.id,))
+def _check_failure_flags(observed: ObservedCluster) -> Iterator[Problem]:
+    """Yield a problem for each node that answers this tool but that other nodes flag as failing."""
+    for member in observed.members.values():
+        flags = observed.reported_flags(member.id) & {"fail", "fail?"}
+        if flags and member.is_reachable:
+            state = "failed" if "fail" in flags else "possibly failed"
+            text = f"{member.name} answers clients, but other nodes hold it for {state}"
+            advice = f"is its bus port {member.entry.bus_port} reachable for the other nodes?"
+            yield Problem("failed", text, advice, nodes=(member.id,))
 
 
-def _check_mutual_membership(picture: ObservedCluster) -> Iterator[Problem]:
-    reachable = picture.reachable_nodes
-    for one in reachable:
-        assert one.view is not None
-        missing = [other for other in reachable if other.id not in one.view.nodes]
+def _check_mutual_membership(observed: ObservedCluster) -> Iterator[Problem]:
+    """Yield a problem for each reachable node that does not know all other reachable nodes."""
+    reachable = observed.reachable_nodes
+    for member in reachable:
+        assert member.view is not None
+        missing = [other for other in reachable if other.id not in member.view.nodes]
         if missing:
             names = ", ".join(other.name for other in missing)
-            nodes = (one.id, *(other.id for other in missing))
-            yield Problem("strangers", f"{one.name} does not know {names}", "`fix` makes them meet", nodes=nodes)
+            nodes = (member.id, *(other.id for other in missing))
+            yield Problem("strangers", f"{member.name} does not know {names}", "`fix` makes them meet", nodes=nodes)
 
 
-def _check_cluster_state(picture: ObservedCluster) -> Iterator[Problem]:
-    down = sorted((one for one in picture.reachable_nodes if one.state == "fail"), key=lambda one: one.name)
+def _check_cluster_state(observed: ObservedCluster) -> Iterator[Problem]:
+    """Yield one problem that lists the nodes reporting `cluster_state:fail`, if there are any."""
+    down = sorted((member for member in observed.reachable_nodes if member.state == "fail"), key=lambda member: member.name)
     if down:
-        names = ", ".join(one.name for one in down)
+        names = ", ".join(member.name for member in down)
         yield Problem(
             "down",
             f"cluster_state:fail at {names}",
             "clients get CLUSTERDOWN there until what is wrong is put right",
-            nodes=tuple(one.id for one in down),
+            nodes=tuple(member.id for member in down),
         )
 
 
-def _check_epochs(picture: ObservedCluster) -> Iterator[Problem]:
+def _check_epochs(observed: ObservedCluster) -> Iterator[Problem]:
+    """Yield warnings for primaries that share a config epoch, and for nodes whose current epochs differ."""
     by_epoch: dict[int, list[ObservedNode]] = defaultdict(list)
-    for one in picture.reachable_nodes:
-        if one.is_primary and one.entry.slots:
-            by_epoch[one.entry.config_epoch].append(one)
+    for member in observed.reachable_nodes:
+        if member.is_primary and member.entry.slots:
+            by_epoch[member.entry.config_epoch].append(member)
     for epoch, members in sorted(by_epoch.items()):
         if len(members) > 1:
-            names = ", ".join(one.name for one in members)
+            names = ", ".join(member.name for member in members)
             yield Problem(
                 "epochs",
                 f"{names} have the same config epoch {epoch}",
                 "they settle it as soon as they exchange pings",
                 Severity.WARNING,
-                nodes=tuple(one.id for one in members),
+                nodes=tuple(member.id for member in members),
             )
-    epochs = {one.current_epoch for one in picture.reachable_nodes}
+    epochs = {member.current_epoch for member in observed.reachable_nodes}
     if len(epochs) > 1:
         text = f"the nodes' current epochs differ: {', '.join(map(str, sorted(epochs)))}"
         yield Problem("epochs", text, "a node that stays behind is cut off from the others' bus", Severity.WARNING)
 
 
-def _check_replicas(picture: ObservedCluster) -> Iterator[Problem]:
-    followed = {one.entry.primary for one in picture.members.values() if not one.is_primary}
-    for one in picture.members.values():
-        if one.is_primary:
-            if followed and one.entry.slots and one.id not in followed and one.is_reachable:
-                text, advice = f"{one.name} has no replica, other primaries have", "`add-node --replica-of`"
-                yield Problem("no-replica", text, advice, Severity.WARNING, nodes=(one.id,))
+def _check_replicas(observed: ObservedCluster) -> Iterator[Problem]:
+    """Yield problems with replication: a primary without replicas, an unknown or chained primary, or a
+    link that is not up.
+    """
+    followed = {member.entry.primary for member in observed.members.values() if not member.is_primary}
+    for member in observed.members.values():
+        if member.is_primary:
+            if followed and member.entry.slots and member.id not in followed and member.is_reachable:
+                text, advice = f"{member.name} has no replica, other primaries have", "`add-node --replica-of`"
+                yield Problem("no-replica", text, advice, Severity.WARNING, nodes=(member.id,))
             continue
-        primary = picture.members.get(one.entry.primary) if one.entry.primary else None
+        primary = observed.members.get(member.entry.primary) if member.entry.primary else None
         if primary is None:
-            text = f"{one.name} is a replica of {picture.display_name(one.entry.primary)}"
-            yield Problem("orphan", text, "CLUSTER REPLICATE another primary there, or `del-node`", nodes=(one.id,))
+            text = f"{member.name} is a replica of {observed.display_name(member.entry.primary)}"
+            yield Problem("orphan", text, "CLUSTER REPLICATE another primary there, or `del-node`", nodes=(member.id,))
         elif not primary.is_primary:
-            text = f"{one.name} follows {primary.name}, which is a replica itself"
-            yield Problem("chained", text, "", Severity.WARNING, nodes=(one.id,))
-        elif one.link_status == "syncing":
-            text = f"{one.name} is still loading what {primary.name} has"
-            yield Problem("link", text, "", Severity.WARNING, nodes=(one.id,))
-        elif one.link_status == "down":
-            text = f"{one.name} has no link to its primary {primary.name}"
+            text = f"{member.name} follows {primary.name}, which is a replica itself"
+            yield Problem("chained", text, "", Severity.WARNING, nodes=(member.id,))
+        elif member.link_status == "syncing":
+            text = f"{member.name} is still loading what {primary.name} has"
+            yield Problem("link", text, "", Severity.WARNING, nodes=(member.id,))
+        elif member.link_status == "down":
+            text = f"{member.name} has no link to its primary {primary.name}"
             advice = "its log says why; often masterauth, or an address that it can not reach"
-            yield Problem("link", text, advice, nodes=(one.id,))
+            yield Problem("link", text, advice, nodes=(member.id,))
 
 
 # Slots --------------------------------------------------------------------------------------------------------------
 
 
-def find_uncovered_slots(picture: ObservedCluster) -> list[int]:
-    """Slots that no node claims."""
-    return [slot for slot, owner in enumerate(picture.owners) if owner is None]
+def find_uncovered_slots(observed: ObservedCluster) -> list[int]:
+    """Return the slots that no node claims."""
+    return [slot for slot, owner in enumerate(observed.owners) if owner is None]
 
 
-def _check_slot_coverage(picture: ObservedCluster) -> Iterator[Problem]:
-    if slots := find_uncovered_slots(picture):
+def _check_slot_coverage(observed: ObservedCluster) -> Iterator[Problem]:
+    """Yield one problem that lists the slots without an owner, if there are any."""
+    if slots := find_uncovered_slots(observed):
         text = f"nobody owns {format_slots(slots)}"
         yield Problem(
             "uncovered", text, "`fix` gives them to those that hold their keys", slots=tuple(slots_to_ranges(slots))
         )
 
 
-def find_conflicting_claims(picture: ObservedCluster) -> dict[tuple[NodeId, ...], list[int]]:
-    """Slots that several reachable primaries hold for their own, by these nodes."""
+def find_conflicting_claims(observed: ObservedCluster) -> dict[tuple[NodeId, ...], list[int]]:
+    """Return the slots that several reachable primaries claim, keyed by the tuple of those primaries."""
     found: dict[tuple[NodeId, ...], list[int]] = defaultdict(list)
-    for slot, claims in enumerate(picture.claims):
+    for slot, claims in enumerate(observed.claims):
         if len(claims) > 1:
-            awake = tuple(node for node in claims if picture.members[node].is_reachable)
-            if len(awake) > 1:
-                found[awake].append(slot)
+            claimants = tuple(node for node in claims if observed.members[node].is_reachable)
+            if len(claimants) > 1:
+                found[claimants].append(slot)
     return found
 
 
-def _check_conflicting_claims(picture: ObservedCluster) -> Iterator[Problem]:
-    for nodes, slots in find_conflicting_claims(picture).items():
-        names = " and ".join(picture.display_name(node) for node in nodes)
+def _check_conflicting_claims(observed: ObservedCluster) -> Iterator[Problem]:
+    """Yield a problem for each group of primaries that claim the same slots."""
+    for nodes, slots in find_conflicting_claims(observed).items():
+        names = " and ".join(observed.display_name(node) for node in nodes)
         text = f"{names} both hold {format_slots(slots)} for their own"
         advice = "wait a few seconds for the greater config epoch to win; if it stays, `fix`"
         yield Problem("two-owners", text, advice, slots=tuple(slots_to_ranges(slots)), nodes=nodes)
 
 
-def find_owner_disagreements(picture: ObservedCluster) -> dict[tuple[NodeId, NodeId | None, NodeId], list[int]]:
-    """Slots of whose owner a node has another idea: by (that node, the owner it names, the real owner).
+def find_owner_disagreements(observed: ObservedCluster) -> dict[tuple[NodeId, NodeId | None, NodeId], list[int]]:
+    """Return the slots for which some node reports the wrong owner, keyed by (that node, reported owner, actual owner).
 
-    Nodes that claim the slot for themselves are not listed here.
+    Slots that the node claims for itself are not included; see `find_conflicting_claims`.
     """
     found: dict[tuple[NodeId, NodeId | None, NodeId], list[int]] = defaultdict(list)
-    owners = picture.owners
-    for one in picture.reachable_nodes:
-        assert one.view is not None
-        said = one.view.slot_owners()
-        if said == owners:
+    owners = observed.owners
+    for member in observed.reachable_nodes:
+        assert member.view is not None
+        reported_owners = member.view.slot_owners()
+        if reported_owners == owners:
             continue
-        for slot, (theirs, owner) in enumerate(zip(said, owners, strict=True)):
-            if theirs != owner and theirs != one.id and owner is not None:
-                found[one.id, theirs, owner].append(slot)
+        for slot, (reported, owner) in enumerate(zip(reported_owners, owners, strict=True)):
+            if reported != owner and reported != member.id and owner is not None:
+                found[member.id, reported, owner].append(slot)
     return found
 
 
-def _check_owner_agreement(picture: ObservedCluster) -> Iterator[Problem]:
-    for (node, theirs, owner), slots in find_owner_disagreements(picture).items():
-        whom = f"{picture.display_name(theirs)} owns" if theirs else "nobody owns"
-        text = (
-            f"{picture.display_name(node)} thinks that {whom} {format_slots(slots)}, which {picture.display_name(owner)} has"
-        )
+def _check_owner_agreement(observed: ObservedCluster) -> Iterator[Problem]:
+    """Yield a problem for each node and wrong slot owner that it reports."""
+    for (node, reported, owner), slots in find_owner_disagreements(observed).items():
+        belief = f"{observed.display_name(reported)} owns" if reported else "nobody owns"
+        text = f"{observed.display_name(node)} thinks that {belief} {format_slots(slots)}, which {observed.display_name(owner)} has"
         advice = "gossip settles this within seconds when the bus works; if it stays, `fix`"
         yield Problem("disagreement", text, advice, slots=tuple(slots_to_ranges(slots)), nodes=(node, owner))
 
 
-def _check_open_slots(picture: ObservedCluster) -> Iterator[Problem]:
-    for one in picture.reachable_nodes:
-        assert one.view is not None
-        if not one.is_primary:
+def _check_open_slots(observed: ObservedCluster) -> Iterator[Problem]:
+    """Yield a problem for each primary and peer between which slots are marked migrating or importing."""
+    for member in observed.reachable_nodes:
+        assert member.view is not None
+        if not member.is_primary:
             continue
-        for opened, word in ((one.view.migrating, "migrating to"), (one.view.importing, "importing from")):
-            by_other: dict[NodeId, list[int]] = defaultdict(list)
-            for slot, other in opened.items():
-                by_other[other].append(slot)
-            for other, slots in by_other.items():
-                text = f"{one.name} has {format_slots(slots)} open, {word} {picture.display_name(other)}"
+        for open_slots, direction in ((member.view.migrating, "migrating to"), (member.view.importing, "importing from")):
+            by_peer: dict[NodeId, list[int]] = defaultdict(list)
+            for slot, peer in open_slots.items():
+                by_peer[peer].append(slot)
+            for peer, slots in by_peer.items():
+                text = f"{member.name} has {format_slots(slots)} open, {direction} {observed.display_name(peer)}"
                 advice = "is somebody resharding right now? If not, `fix` completes or undoes it"
-                yield Problem("open", text, advice, slots=tuple(slots_to_ranges(slots)), nodes=(one.id, other))
+                yield Problem("open", text, advice, slots=tuple(slots_to_ranges(slots)), nodes=(member.id, peer))
 
 
-def _check_stray_keys(picture: ObservedCluster, keys: KeyCounts) -> Iterator[Problem]:
+def _check_stray_keys(observed: ObservedCluster, keys: KeyCounts) -> Iterator[Problem]:
+    """Yield a problem for each primary that holds keys in slots owned by another node."""
     for node, counts in keys.items():
-        slots = [slot for slot in counts if picture.owners[slot] not in (node, None)]
+        slots = [slot for slot in counts if observed.owners[slot] not in (node, None)]
         if slots:
             count = sum(counts[slot] for slot in slots)
-            text = f"{picture.display_name(node)} holds {count:,} keys of {format_slots(slots)}, which others own"
+            text = f"{observed.display_name(node)} holds {count:,} keys of {format_slots(slots)}, which others own"
             advice = "`fix --search-multiple-owners` moves them to the owner"
             yield Problem("stray-keys", text, advice, slots=tuple(slots_to_ranges(slots)), nodes=(node,))

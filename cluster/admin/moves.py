@@ -1,7 +1,7 @@
-"""Which slots move where: resharding a number of slots, balancing by weights, emptying a node. Pure arithmetic.
+"""Plan slot moves for resharding, rebalancing by weight and evacuating a node.
 
-Plans move no slot twice and no slot more than needed, and are the same each time for the same cluster, so that one that
-was shown is the one that is carried out, and one that was interrupted continues when it is made again.
+A plan moves no slot twice and no more slots than necessary. Planning is deterministic, so the plan that was displayed
+is the one that runs, and an interrupted plan continues when it is computed again.
 """
 
 from __future__ import annotations
@@ -15,15 +15,15 @@ from hashslot.cluster.slots import SlotRange, slots_to_ranges
 from hashslot.gossip.ids import NodeId
 
 SlotsByNode = Mapping[NodeId, Sequence[int]]
-"""The slots of each primary, ascending; every primary is in it, those without slots too."""
+"""Primary -> its slots in ascending order. Includes primaries without slots."""
 
 
 class MoveError(Exception):
-    """The moves that were asked for can not be planned; the text says why and what to ask for instead."""
+    """The requested moves cannot be planned. The message says why and what to change."""
 
 
 class Move(Struct, frozen=True):
-    """These slots go from source to target. slots: ascending."""
+    """A move of `slots`, in ascending order, from `source` to `target`."""
 
     source: NodeId
     target: NodeId
@@ -31,40 +31,45 @@ class Move(Struct, frozen=True):
 
     @property
     def ranges(self) -> list[SlotRange]:
+        """The slots as a minimal list of ranges."""
         return slots_to_ranges(self.slots)
 
 
-def apportion_slots(total: int, weights: Mapping[NodeId, float], present: Mapping[NodeId, int]) -> dict[NodeId, int]:
-    """`total` divided in proportion to the weights, each node's part rounded down or up.
+def apportion_slots(total: int, weights: Mapping[NodeId, float], current: Mapping[NodeId, int]) -> dict[NodeId, int]:
+    """Divide `total` slots among nodes in proportion to `weights`, and return each node's whole number of slots.
 
-    The nodes whose parts are rounded up are chosen so that the fewest slots must move from `present`: first those that
-    have more than their part rounded down already, then those whose part is cut most. MoveError unless some weight is
-    above 0 and none below.
+    Rounding minimizes the moves from the `current` counts. Nodes that already have more than their rounded-down share
+    are rounded up first, then those with the largest remainder.
+
+    Raises: MoveError if a weight is negative or all weights are 0.
     """
     exact_weights = {node: Fraction(weight) for node, weight in weights.items()}
     sum_of_weights = sum(exact_weights.values())
     if any(weight < 0 for weight in exact_weights.values()) or not sum_of_weights:
         raise MoveError("weights are 0 or more, and at least one node needs a weight above 0")
     exact = {node: total * weight / sum_of_weights for node, weight in exact_weights.items()}
-    parts = {node: int(part) for node, part in exact.items()}
-    cut = [node for node in exact if exact[node] != parts[node]]
-    cut.sort(key=lambda node: (present.get(node, 0) <= parts[node], parts[node] - exact[node], node))
-    for node in cut[: total - sum(parts.values())]:
-        parts[node] += 1
-    return parts
+    counts = {node: int(share) for node, share in exact.items()}
+    fractional = [node for node in exact if exact[node] != counts[node]]
+    fractional.sort(key=lambda node: (current.get(node, 0) <= counts[node], counts[node] - exact[node], node))
+    for node in fractional[: total - sum(counts.values())]:
+        counts[node] += 1
+    return counts
 
 
 def _pick_slots_to_move(slots: Sequence[int], count: int) -> list[int]:
-    """The slots that a node gives away: its last ones, so that what it keeps stays in few ranges."""
+    """Return the last `count` of `slots`. Giving away the last ones keeps a node's remaining slots in few ranges."""
     return list(slots[len(slots) - count :])
 
 
 def _distribute_surplus(surplus: Mapping[NodeId, list[int]], wanted: Mapping[NodeId, int]) -> list[Move]:
-    """Give all surplus slots to the nodes that want some. Both sums must be equal. Greatest first: few pairs."""
+    """Return moves that give each node's `surplus` slots to the nodes in `wanted`, which maps them to the number they need.
+
+    The two totals must be equal. The largest are matched first, which keeps the number of moves small.
+    """
     moves = []
-    givers = ((list(slots), node) for node, slots in surplus.items() if slots)
-    sources = sorted(givers, key=lambda one: (-len(one[0]), one[1]))
-    targets = sorted(((count, node) for node, count in wanted.items() if count), key=lambda one: (-one[0], one[1]))
+    donors = ((list(slots), node) for node, slots in surplus.items() if slots)
+    sources = sorted(donors, key=lambda pair: (-len(pair[0]), pair[1]))
+    targets = sorted(((count, node) for node, count in wanted.items() if count), key=lambda pair: (-pair[0], pair[1]))
     remaining = {node: count for count, node in targets}
     for slots, source in sources:
         for _, target in targets:
@@ -77,13 +82,13 @@ def _distribute_surplus(surplus: Mapping[NodeId, list[int]], wanted: Mapping[Nod
 
 
 def plan_moves_to_counts(slots: SlotsByNode, counts: Mapping[NodeId, int]) -> list[Move]:
-    """The fewest moves of slots after which each node has `counts` of them (nodes not named there keep theirs).
+    """Return the fewest slot moves that leave each node in `counts` with that many slots. Other nodes are unaffected.
 
-    MoveError when the counts do not add up to the slots that these nodes have.
+    Raises: MoveError if `counts` does not add up to the number of slots that those nodes own.
     """
-    have = sum(len(slots[node]) for node in counts)
-    if sum(counts.values()) != have:
-        raise MoveError(f"{have} slots can not become {sum(counts.values())}")
+    total = sum(len(slots[node]) for node in counts)
+    if sum(counts.values()) != total:
+        raise MoveError(f"{total} slots can not become {sum(counts.values())}")
     surplus = {node: _pick_slots_to_move(slots[node], max(0, len(slots[node]) - count)) for node, count in counts.items()}
     wanted = {node: max(0, count - len(slots[node])) for node, count in counts.items()}
     return _distribute_surplus(surplus, wanted)
@@ -92,69 +97,78 @@ def plan_moves_to_counts(slots: SlotsByNode, counts: Mapping[NodeId, int]) -> li
 def plan_rebalance(
     slots: SlotsByNode, weights: Mapping[NodeId, float], *, threshold: float = 2.0, use_empty: bool = False
 ) -> list[Move]:
-    """Give every primary its part of the slots, in proportion to its weight: 1 unless said otherwise, 0 empties it.
+    """Return the moves that give each primary a share of the slots proportional to its weight.
 
-    threshold: percent; as long as no node is further off its part, nothing moves. use_empty: primaries without slots get
-    their part too; one that is given a weight does anyway. MoveError when no node would be left with slots.
+    Args:
+        weights: The default weight is 1, and 0 empties a node.
+        threshold: Nothing moves unless some node is more than this percentage off its share.
+        use_empty: Include primaries without slots. Those listed in `weights` are always included.
+
+    Raises: MoveError if no node would be left with slots.
     """
-    taking_part = {node for node in slots if slots[node] or use_empty or node in weights}
-    used = {node: weights.get(node, 1.0) for node in slots if node in taking_part}
-    if not used:
+    participants = {node for node in slots if slots[node] or use_empty or node in weights}
+    effective_weights = {node: weights.get(node, 1.0) for node in slots if node in participants}
+    if not effective_weights:
         raise MoveError("no primary owns a slot: `fix` assigns slots that nobody owns")
-    present = {node: len(slots[node]) for node in used}
-    counts = apportion_slots(sum(present.values()), used, present)
-    if not any(_exceeds_threshold(present[node], counts[node], threshold) for node in used):
+    current = {node: len(slots[node]) for node in effective_weights}
+    counts = apportion_slots(sum(current.values()), effective_weights, current)
+    if not any(_exceeds_threshold(current[node], counts[node], threshold) for node in effective_weights):
         return []
     return plan_moves_to_counts(slots, counts)
 
 
-def _exceeds_threshold(present: int, wanted: int, threshold: float) -> bool:
-    if not wanted or not present:
-        return present != wanted
-    return abs(present - wanted) * 100 > threshold * wanted
+def _exceeds_threshold(current: int, wanted: int, threshold: float) -> bool:
+    """Return whether a `current` slot count differs from `wanted` by more than `threshold` percent, or only one of them
+    is 0.
+    """
+    if not wanted or not current:
+        return current != wanted
+    return abs(current - wanted) * 100 > threshold * wanted
 
 
 def plan_reshard(slots: SlotsByNode, sources: Sequence[NodeId], target: NodeId, count: int) -> list[Move]:
-    """Move `count` slots from the sources, from each in proportion to what it has, to the target.
+    """Return the moves that bring `count` slots to `target`, taken from the `sources` in proportion to their size.
 
-    MoveError when they have fewer, or the target is one of them.
+    Raises: MoveError if the sources have fewer slots, or include the target.
     """
     if target in sources:
         raise MoveError("a node can not be both source and target: leave it out of --from")
-    givers = {node: len(slots[node]) for node in dict.fromkeys(sources) if slots[node]}
-    have = sum(givers.values())
-    if count < 1 or count > have:
+    source_sizes = {node: len(slots[node]) for node in dict.fromkeys(sources) if slots[node]}
+    total = sum(source_sizes.values())
+    if count < 1 or count > total:
         raise MoveError(
-            f"these nodes have {have} slots: give a number of slots from 1 to {have}"
-            if have
+            f"these nodes have {total} slots: give a number of slots from 1 to {total}"
+            if total
             else "these nodes have no slots that could move"
         )
-    # Without `present`, which would spare the nodes that have most: here they are to give most.
-    parts = apportion_slots(count, {node: float(number) for node, number in givers.items()}, {})
+    # Pass no current counts: they would favour the largest nodes, which should give the most here.
+    parts = apportion_slots(count, {node: float(number) for node, number in source_sizes.items()}, {})
     return [Move(node, target, tuple(_pick_slots_to_move(slots[node], part))) for node, part in parts.items() if part]
 
 
 def plan_reshard_of_slots(slots: SlotsByNode, wanted: Iterable[int], target: NodeId) -> list[Move]:
-    """Move exactly these slots to the target, from wherever they are; those that it has already stay.
+    """Return the moves that bring exactly the `wanted` slots to `target`, skipping those that it already owns.
 
-    MoveError when nobody owns one of them.
+    Raises: MoveError if one of them has no owner.
     """
-    asked = set(wanted)
+    remaining = set(wanted)
     moves = []
     for node, owned in slots.items():
-        given = tuple(slot for slot in owned if slot in asked)
-        asked.difference_update(given)
+        given = tuple(slot for slot in owned if slot in remaining)
+        remaining.difference_update(given)
         if given and node != target:
             moves.append(Move(node, target, given))
-    if asked:
-        raise MoveError(f"nobody owns slot {min(asked)}: `fix` assigns slots that nobody owns")
+    if remaining:
+        raise MoveError(f"nobody owns slot {min(remaining)}: `fix` assigns slots that nobody owns")
     return moves
 
 
 def plan_evacuation(slots: SlotsByNode, leaving: NodeId) -> list[Move]:
-    """Give all slots of a node away, so that the others that own slots (else all others) end up as equal as they can.
+    """Return the moves that give away all slots of the node `leaving`, leaving the recipients as even as possible.
 
-    MoveError when there is no other primary.
+    The recipients are the other primaries that own slots or, if there are none, all other primaries.
+
+    Raises: MoveError if there is no other primary.
     """
     others = [node for node in slots if node != leaving and slots[node]] or [node for node in slots if node != leaving]
     if not others:
@@ -164,17 +178,17 @@ def plan_evacuation(slots: SlotsByNode, leaving: NodeId) -> list[Move]:
     return _distribute_surplus({leaving: list(slots[leaving])}, wanted)
 
 
-def level_slot_counts(present: Mapping[NodeId, int], more: int) -> dict[NodeId, int]:
-    """How many slots each node has after `more` were poured over them, the emptiest first, so that they differ least."""
-    order = sorted(present, key=lambda node: (present[node], node))
-    counts = dict(present)
+def level_slot_counts(current: Mapping[NodeId, int], extra: int) -> dict[NodeId, int]:
+    """Return each node's slot count after adding `extra` slots to the `current` counts, filling the emptiest nodes first."""
+    order = sorted(current, key=lambda node: (current[node], node))
+    counts = dict(current)
     for filled in range(1, len(order) + 1):
         below = order[:filled]
-        top = present[order[filled]] if filled < len(order) else None
-        room = None if top is None else sum(top - counts[node] for node in below)
-        if room is None or room >= more:
-            total = sum(counts[node] for node in below) + more
-            for place, node in enumerate(below):
-                counts[node] = total // filled + (place < total % filled)
+        top = current[order[filled]] if filled < len(order) else None
+        capacity = None if top is None else sum(top - counts[node] for node in below)
+        if capacity is None or capacity >= extra:
+            total = sum(counts[node] for node in below) + extra
+            for index, node in enumerate(below):
+                counts[node] = total // filled + (index < total % filled)
             return counts
     return counts

@@ -1,8 +1,7 @@
-"""A cluster as its own nodes describe it, gathered from outside: what every plan of the admin tools is made from.
+"""The cluster as observed from outside: every node's CLUSTER NODES reply. All admin plans are computed from this.
 
-Nodes may contradict each other, which is exactly what the tools look for. So a `Picture` keeps what each node said
-(`View`, one CLUSTER NODES reply) and answers by the rule by which nodes settle it among themselves: of several that claim
-a slot, the one with the greatest config epoch has it.
+Nodes may contradict each other, which is what the checks look for. So `ObservedCluster` keeps each node's own reply
+(`NodesReply`), and resolves conflicts as the nodes do: among several that claim a slot, the highest config epoch wins.
 """
 
 from __future__ import annotations
@@ -20,19 +19,19 @@ from hashslot.gossip.messages import SLOT_COUNT
 _OPEN_SLOT = re.compile(r"\[([0-9]{1,5})-([<>])-([0-9a-f]{40})\]", re.ASCII)
 _MIN_FIELDS = 8
 _MIN_ID_PREFIX_LENGTH = 4
-"""Fewer characters of an id are taken for a mistake: a port or a name."""
+"""Shorter names are not matched as ID prefixes, since they are more likely a mistyped port or name."""
 
 
 class NodesReplyError(Exception):
-    """A node's reply is no description of a cluster; the text says what is wrong with it."""
+    """A CLUSTER NODES reply is malformed. The message says how."""
 
 
 class NodeLookupError(Exception):
-    """No node, or more than one, goes by the name that was given; the text lists those there are."""
+    """A name matches no node, or more than one. The message lists the candidates."""
 
 
 class NodeEntry(Struct, frozen=True):
-    """One node as another (or itself) describes it: a line of CLUSTER NODES. flags: in Redis's words, "master", "fail?"."""
+    """One line of a CLUSTER NODES reply. `flags` holds Redis's flag names, such as "master" and "fail?"."""
 
     id: NodeId
     host: str
@@ -51,12 +50,12 @@ class NodeEntry(Struct, frozen=True):
 
     @property
     def is_member(self) -> bool:
-        """Whether it is known by its lasting id: one in handshake is not yet."""
+        """Whether the node has completed its handshake, so that `id` is its real ID."""
         return "handshake" not in self.flags
 
 
 class NodesReply(Struct, frozen=True):
-    """One node's description of the cluster. migrating, importing: its open slots and the nodes at their other ends."""
+    """One node's parsed CLUSTER NODES reply. `migrating` and `importing` map its open slots to the peer node."""
 
     myself: NodeId
     nodes: Mapping[NodeId, NodeEntry]
@@ -64,7 +63,7 @@ class NodesReply(Struct, frozen=True):
     importing: Mapping[int, NodeId] = field(default_factory=dict)
 
     def slot_owners(self) -> list[NodeId | None]:
-        """The owner of each slot in this node's eyes."""
+        """Return the owner of each slot according to this reply, indexed by slot. Unassigned slots are None."""
         owners: list[NodeId | None] = [None] * SLOT_COUNT
         for node in self.nodes.values():
             for start, end in node.slots:
@@ -73,9 +72,12 @@ class NodesReply(Struct, frozen=True):
 
 
 def parse_nodes_reply(text: str) -> NodesReply:
-    """A CLUSTER NODES reply of Redis 4 or later, of Valkey or of ours. PictureError when it is none."""
+    """Parse a CLUSTER NODES reply from hashslot, Valkey, or Redis 4 or later.
+
+    Raises: NodesReplyError if it is malformed.
+    """
     nodes: dict[NodeId, NodeEntry] = {}
-    opened: dict[str, dict[int, NodeId]] = {">": {}, "<": {}}
+    open_slots: dict[str, dict[int, NodeId]] = {">": {}, "<": {}}
     myself: NodeId | None = None
     for line in text.splitlines():
         fields = line.split()
@@ -83,25 +85,29 @@ def parse_nodes_reply(text: str) -> NodesReply:
             continue
         if len(fields) < _MIN_FIELDS or not is_id(fields[0]):
             raise NodesReplyError(f"{line[:80]!r} is no line of CLUSTER NODES")
-        seen = _parse_node_entry(fields)
-        nodes[seen.id] = seen
-        if "myself" in seen.flags:
-            myself = seen.id
-            for word in fields[_MIN_FIELDS:]:
-                if match := _OPEN_SLOT.fullmatch(word):
-                    opened[match[2]][int(match[1])] = NodeId(match[3])
+        entry = _parse_node_entry(fields)
+        nodes[entry.id] = entry
+        if "myself" in entry.flags:
+            myself = entry.id
+            for token in fields[_MIN_FIELDS:]:
+                if match := _OPEN_SLOT.fullmatch(token):
+                    open_slots[match[2]][int(match[1])] = NodeId(match[3])
     if myself is None:
         raise NodesReplyError("CLUSTER NODES names no node as myself")
-    return NodesReply(myself, nodes, migrating=opened[">"], importing=opened["<"])
+    return NodesReply(myself, nodes, migrating=open_slots[">"], importing=open_slots["<"])
 
 
 def _parse_node_entry(fields: list[str]) -> NodeEntry:
-    where, *names = fields[1].split(",")
-    client, _, bus = where.partition("@")
+    """Parse the whitespace-separated `fields` of one CLUSTER NODES line.
+
+    Raises: NodesReplyError if a port, epoch or slot range is malformed.
+    """
+    address, *names = fields[1].split(",")
+    client, _, bus = address.partition("@")
     host, _, port_text = client.rpartition(":")
     try:
         port = int(port_text)
-        ranges = [_parse_range(word) for word in fields[_MIN_FIELDS:] if not word.startswith("[")]
+        ranges = [_parse_range(token) for token in fields[_MIN_FIELDS:] if not token.startswith("[")]
         bus_port, epoch = int(bus) if bus else port + BUS_PORT_OFFSET, int(fields[6])
     except ValueError:
         raise NodesReplyError(f"{' '.join(fields)[:80]!r} is no line of CLUSTER NODES") from None
@@ -119,43 +125,51 @@ def _parse_node_entry(fields: list[str]) -> NodeEntry:
     )
 
 
-def _parse_range(word: str) -> SlotRange:
-    first, _, last = word.partition("-")
+def _parse_range(text: str) -> SlotRange:
+    """Parse `5` or `5-9` into an inclusive slot range.
+
+    Raises: ValueError if it is malformed or out of range.
+    """
+    first, _, last = text.partition("-")
     start, end = int(first), int(last or first)
     if not 0 <= start <= end < SLOT_COUNT:
-        raise ValueError(word)
+        raise ValueError(text)
     return start, end
 
 
 class HostPort(Struct, frozen=True):
-    """Where clients reach a node."""
+    """The host name or IP address and the client port of a node."""
 
     name: str
     port: int
 
     def __str__(self) -> str:
+        """Return `host:port`, with brackets around an IPv6 address."""
         return f"[{self.name}]:{self.port}" if ":" in self.name else f"{self.name}:{self.port}"
 
 
 class ObservedNode(Struct, frozen=True):
-    """One node of the cluster and what it said when asked.
-
-    view: None when it could not be asked, and `trouble` says why. seen: as it describes itself, else as others do.
-    keys: how many it holds, None when unknown. link: of a replica, to its primary: "up", "down" or "". offset: replication
-    offset in bytes. server: name and version, "valkey 9.1.2".
-    """
+    """One node of the cluster, and what it reported when queried."""
 
     entry: NodeEntry
+    """The node as it describes itself or, if it is unreachable, as another node does."""
     host: HostPort
     view: NodesReply | None = None
+    """Its CLUSTER NODES reply. None if it could not be queried."""
     error: str = ""
+    """Why it could not be queried. "" if it could."""
     state: str = ""
+    """Its `cluster_state`."""
     current_epoch: int = 0
     keys: int | None = None
+    """The number of keys that it holds. None if unknown."""
     link_status: str = ""
+    """A replica's replication link: "up", "down" or "syncing". "" for a primary or if unknown."""
     offset: int = 0
+    """The replication offset in bytes."""
     nodename: str = ""
     server: str = ""
+    """The server's name and version, such as "valkey 9.1.2"."""
 
     @property
     def id(self) -> NodeId:
@@ -167,21 +181,22 @@ class ObservedNode(Struct, frozen=True):
 
     @property
     def is_reachable(self) -> bool:
+        """Whether the node answered this tool's queries."""
         return self.view is not None
 
     @property
     def name(self) -> str:
-        """The name for messages: human nodename and address."""
+        """The node's name in messages: its address, preceded by its human-readable name if it has one."""
         return f"{self.nodename} ({self.host})" if self.nodename else str(self.host)
 
 
 class ObservedCluster(Struct, frozen=True, dict=True):
-    """All nodes that anybody knows, by id; the one that was asked first comes first."""
+    """Every node that any queried node knows, by ID. The seed node comes first."""
 
     members: Mapping[NodeId, ObservedNode]
 
     def display_name(self, node: NodeId | None) -> str:
-        """How to call this node in a message."""
+        """Return the name to use for `node` in messages, even if it is None or unknown."""
         if node is None:
             return "nobody"
         member = self.members.get(node)
@@ -189,29 +204,39 @@ class ObservedCluster(Struct, frozen=True, dict=True):
 
     @cached_property
     def reachable_nodes(self) -> list[ObservedNode]:
-        return [one for one in self.members.values() if one.is_reachable]
+        """The nodes that answered this tool's queries."""
+        return [member for member in self.members.values() if member.is_reachable]
 
     @cached_property
     def primaries(self) -> list[ObservedNode]:
-        """All primaries that are not failed, with and without slots, by address."""
-        found = [one for one in self.members.values() if one.is_primary and "fail" not in self.reported_flags(one.id)]
-        return sorted(found, key=lambda one: (one.host.name, one.host.port))
+        """All primaries that are not flagged as failed, including those without slots, sorted by address."""
+        found = [
+            member for member in self.members.values() if member.is_primary and "fail" not in self.reported_flags(member.id)
+        ]
+        return sorted(found, key=lambda member: (member.host.name, member.host.port))
 
     def reported_flags(self, node: NodeId) -> set[str]:
-        """The flags that other reachable nodes give this one."""
-        views = [one.view for one in self.reachable_nodes if one.view and one.id != node]
+        """Return all flags that the other reachable nodes report for `node`."""
+        views = [member.view for member in self.reachable_nodes if member.view and member.id != node]
         return {flag for view in views if node in view.nodes for flag in view.nodes[node].flags}
 
     def is_reported_down(self, node: NodeId) -> bool:
-        """Whether another node can not reach it either. Else it may well serve, and only this tool can not reach it."""
+        """Return whether another node flags `node` as failing or without an address.
+
+        If none does, the node may be serving normally and be unreachable only for this tool.
+        """
         return not self.reported_flags(node).isdisjoint({"fail", "fail?", "noaddr"})
 
     def replicas_of(self, primary: NodeId) -> list[ObservedNode]:
-        return [one for one in self.members.values() if not one.is_primary and one.entry.primary == primary]
+        """Return the nodes that replicate `primary`."""
+        return [member for member in self.members.values() if not member.is_primary and member.entry.primary == primary]
 
     @cached_property
     def claims(self) -> list[list[NodeId]]:
-        """Claims to each slot: reachable primaries claim for themselves, the others as a reachable node describes them."""
+        """The primaries that claim each slot, indexed by slot.
+
+        The claims of unreachable nodes come from other nodes' replies.
+        """
         claims: list[list[NodeId]] = [[] for _ in range(SLOT_COUNT)]
         for member in self.members.values():
             if member.is_primary:
@@ -221,55 +246,59 @@ class ObservedCluster(Struct, frozen=True, dict=True):
 
     @cached_property
     def owners(self) -> list[NodeId | None]:
-        """The owner of each slot: of those that claim it, the one with the greatest config epoch (then the least id)."""
+        """The owner of each slot, indexed by slot: the claimant with the highest config epoch, then the
+        lowest ID, or None.
+        """
         return [min(claim, key=self._claim_priority) if claim else None for claim in self.claims]
 
     def _claim_priority(self, node: NodeId) -> tuple[int, NodeId]:
-        # In a collision of epochs the node with the lesser id takes a new, greater one.
+        """Sort key that puts the winning claimant first."""
+        # In an epoch collision, the node with the lower ID takes a new, higher epoch.
         return -self.members[node].entry.config_epoch, node
 
     @cached_property
     def slots(self) -> dict[NodeId, list[int]]:
-        """The slots of every primary that is not failed or that owns some, ascending."""
-        slots: dict[NodeId, list[int]] = {one.id: [] for one in self.primaries}
+        """Primary -> its slots in ascending order. Failed primaries are included only if they own slots."""
+        slots: dict[NodeId, list[int]] = {member.id: [] for member in self.primaries}
         for slot, owner in enumerate(self.owners):
             if owner is not None:
                 slots.setdefault(owner, []).append(slot)
         return slots
 
     def slot_ranges(self, node: NodeId) -> list[SlotRange]:
-        """The slots of a node as the fewest ranges."""
+        """Return the slots that `node` owns as a minimal list of ranges."""
         return slots_to_ranges(self.slots.get(node, []))
 
     def find_node(self, name: str) -> ObservedNode:
-        """The node of this name: an id or a prefix that only one id has, HOST:PORT, a port that only one has, or a human
-        nodename.
+        """Return the node identified by `name`: an ID, a unique ID prefix, HOST:PORT, a unique port, a hostname or a
+        node name.
 
-        UnknownName when it fits none or several.
+        Raises: NodeLookupError if it matches no node or several.
         """
-        everybody = self.members.values()
+        members = self.members.values()
         text = name.strip()
         exact = [
-            one
-            for one in everybody
-            if text in (one.id, str(one.host), one.nodename, f"{one.entry.host}:{one.entry.port}")
-            or (one.entry.hostname and text in (one.entry.hostname, f"{one.entry.hostname}:{one.entry.port}"))
-            or (text.startswith("localhost:") and str(one.host) == text.replace("localhost", "127.0.0.1", 1))
+            member
+            for member in members
+            if text in (member.id, str(member.host), member.nodename, f"{member.entry.host}:{member.entry.port}")
+            or (member.entry.hostname and text in (member.entry.hostname, f"{member.entry.hostname}:{member.entry.port}"))
+            or (text.startswith("localhost:") and str(member.host) == text.replace("localhost", "127.0.0.1", 1))
         ]
         found = exact if text else []
         if not found and text.isdecimal():
-            by_port = [one for one in everybody if str(one.host.port) == text]
+            by_port = [member for member in members if str(member.host.port) == text]
             found = by_port if len(by_port) == 1 else []
         if not found and len(text) >= _MIN_ID_PREFIX_LENGTH:
-            found = [one for one in everybody if one.id.startswith(text.lower())]
+            found = [member for member in members if member.id.startswith(text.lower())]
         if len(found) == 1:
             return found[0]
         if found:
             raise NodeLookupError(
                 f"{name!r} fits several nodes: {_format_node_list(found)}; give more of the id, or HOST:PORT"
             )
-        raise NodeLookupError(f"no node is called {name!r}; there are: {_format_node_list(everybody)}")
+        raise NodeLookupError(f"no node is called {name!r}; there are: {_format_node_list(members)}")
 
 
 def _format_node_list(members: Iterable[ObservedNode]) -> str:
-    return ", ".join(f"{one.name} {one.id[:8]}" for one in members)
+    """Format `members` for an error message, as a comma-separated list of names and short IDs."""
+    return ", ".join(f"{member.name} {member.id[:8]}" for member in members)

@@ -1,1 +1,4 @@
-"""`hashslot cluster ...`: asks the nodes of a running cluster, ours or real ones, and carries plans out."""
+"""The `hashslot cluster` commands: query a running hashslot, Redis or Valkey cluster and execute plans on it.
+
+The plans themselves are computed in `hashslot.cluster.admin`.
+"""

@@ -1,4 +1,4 @@
-"""`hashslot cluster call` and `set-timeout`: one command to all nodes at once, and their replies readable. I/O."""
+"""`hashslot cluster call` and `set-timeout`: run a command on all nodes and print the replies. Performs I/O."""
 
 from __future__ import annotations
 
@@ -13,22 +13,32 @@ from hashslot.admin.remote_cluster import RemoteCluster, reply_to_text
 from hashslot.cluster.admin.observed import HostPort, ObservedNode
 
 
-def call_all_nodes(entry: HostPort, access: ConnectOptions, words: Sequence[str], only: str | None) -> bool:
-    """Send the command to all nodes (only: "primaries" or "replicas") and print each reply. Whether all took it."""
-    with RemoteCluster(entry, access) as running:
-        asked = [one for one in running.observed.members.values() if only is None or one.is_primary == (only == "primaries")]
-        if not asked:
+def call_all_nodes(seed: HostPort, options: ConnectOptions, command: Sequence[str], only: str | None) -> bool:
+    """Run `command` on all nodes and print each reply. Return whether it succeeded on all of them.
+
+    `only` may be "primaries" or "replicas" to restrict the nodes.
+
+    Raises: AdminError if the seed node is unreachable or no node has that role.
+    """
+    with RemoteCluster(seed, options) as cluster:
+        targets = [
+            member
+            for member in cluster.observed.members.values()
+            if only is None or member.is_primary == (only == "primaries")
+        ]
+        if not targets:
             raise AdminError(f"the cluster has no {only}")
-        replies = running.execute_on_each([one.id for one in asked], [words])
-        good = True
-        for one in sorted(asked, key=lambda one: (one.host.name, one.host.port)):
-            reply = replies[one.id][0]
-            good = good and not isinstance(reply, AdminError)
-            _print_reply(one, reply)
-    return good
+        replies = cluster.execute_on_each([member.id for member in targets], [command])
+        all_ok = True
+        for member in sorted(targets, key=lambda member: (member.host.name, member.host.port)):
+            reply = replies[member.id][0]
+            all_ok = all_ok and not isinstance(reply, AdminError)
+            _print_reply(member, reply)
+    return all_ok
 
 
 def _print_reply(member: ObservedNode, reply: Any) -> None:
+    """Print the `reply` of `member` after its name, on the same line if it has only one."""
     lines = list(format_reply_lines(reply))
     if len(lines) == 1:
         click.echo(f"{member.name}: {lines[0]}")
@@ -39,7 +49,7 @@ def _print_reply(member: ObservedNode, reply: Any) -> None:
 
 
 def format_reply_lines(reply: Any) -> Iterator[str]:
-    """The lines of a reply, nested arrays indented."""
+    """Yield the lines of `reply` in the style of redis-cli, with array items numbered and nested arrays indented."""
     if isinstance(reply, AdminError):
         yield f"(error) {getattr(reply, 'text', '') or getattr(reply, 'reason', '') or reply}"
     elif reply is None:
@@ -48,28 +58,30 @@ def format_reply_lines(reply: Any) -> Iterator[str]:
         if not reply:
             yield "(empty)"
         for number, item in enumerate(reply, 1):
-            mark = f"{number}) "
-            for place, line in enumerate(format_reply_lines(item)):
-                yield (mark if place == 0 else " " * len(mark)) + line
+            prefix = f"{number}) "
+            for index, line in enumerate(format_reply_lines(item)):
+                yield (prefix if index == 0 else " " * len(prefix)) + line
     else:
         yield from reply_to_text(reply).splitlines() or [""]
 
 
-def set_node_timeout(entry: HostPort, access: ConnectOptions, milliseconds: int) -> bool:
-    """CONFIG SET cluster-node-timeout everywhere, and CONFIG REWRITE. Whether all took it."""
-    with RemoteCluster(entry, access) as running:
-        members = list(running.observed.members.values())
-        replies = running.execute_on_each(
-            [one.id for one in members],
+def set_node_timeout(seed: HostPort, options: ConnectOptions, milliseconds: int) -> bool:
+    """Set `cluster-node-timeout` on all nodes and run CONFIG REWRITE. Return whether every node accepted the setting."""
+    with RemoteCluster(seed, options) as cluster:
+        members = list(cluster.observed.members.values())
+        replies = cluster.execute_on_each(
+            [member.id for member in members],
             [("CONFIG", "SET", "cluster-node-timeout", milliseconds), ("CONFIG", "REWRITE")],
         )
-        good = True
-        for one in members:
-            done, kept = replies[one.id]
-            if isinstance(done, AdminError):
-                good = False
-                display.print_line(f"{one.name}: {next(format_reply_lines(done))}")
+        all_ok = True
+        for member in members:
+            set_reply, rewrite_reply = replies[member.id]
+            if isinstance(set_reply, AdminError):
+                all_ok = False
+                display.print_line(f"{member.name}: {next(format_reply_lines(set_reply))}")
             else:
-                where = " (not in a file: it has none, so a restart forgets it)" if isinstance(kept, AdminError) else ""
-                display.print_line(f"{one.name}: {milliseconds} ms{where}")
-    return good
+                note = (
+                    " (not in a file: it has none, so a restart forgets it)" if isinstance(rewrite_reply, AdminError) else ""
+                )
+                display.print_line(f"{member.name}: {milliseconds} ms{note}")
+    return all_ok

@@ -1,8 +1,8 @@
-"""Slots that move key by key, as between all servers: SETSLOT, GETKEYSINSLOT, MIGRATE, as redis-cli does it. I/O.
+"""Move slots key by key with SETSLOT, GETKEYSINSLOT and MIGRATE, as redis-cli does. Performs I/O.
 
-Several batches of slots are under way at once, each over connections of its own: while a node waits for its disk, for a
-replica or for the other node, it works for the others. However a move ends, these batches are all that it leaves open, and
-`fix` completes them.
+This works between any servers. Several batches of slots are moved at once, each over its own connections, so that a
+node can work on one while another waits for the disk, a replica or the peer. However a move ends, only those batches
+can be left open, and `fix` completes them.
 """
 
 from __future__ import annotations
@@ -23,37 +23,37 @@ from hashslot.cluster.admin.observed import parse_nodes_reply
 from hashslot.gossip.ids import NodeId
 
 BATCH_SLOTS = 16
-"""Slots that are opened, emptied and handed over together."""
+"""The number of slots that are opened, emptied and reassigned together."""
 MAX_WORKERS = 8
-"""Batches under way at once."""
+"""The number of batches in progress at once."""
 
 _POLL_S = 0.2
 
 
 class ProgressReporter(Protocol):
-    """Hears from a move how far it is."""
+    """Receives progress reports from slot moves and repairs."""
 
     def advance(self, slots: int, keys: int) -> None:
-        """More slots, or more keys, have arrived."""
+        """Report that `slots` more slots and `keys` more keys have been moved."""
 
     def print_line(self, text: str) -> None:
-        """Something that the user should know."""
+        """Show `text` to the user."""
 
 
 class ClassicMove:
-    """One move. Its lanes take batches until there are none left, one has failed, or the user has asked to stop."""
+    """Executes one `Move` key by key. Workers take batches until none is left, one fails, or the user interrupts."""
 
     def __init__(
         self,
         cluster: RemoteCluster,
         move: Move,
-        transfer: MigrateOptions,
+        migrate_options: MigrateOptions,
         progress: ProgressReporter,
         interrupt: InterruptHandler,
     ) -> None:
         self.cluster = cluster
         self.move = move
-        self.transfer = transfer
+        self.transfer = migrate_options
         self.errors: list[AdminError] = []
         self._progress = progress
         self._interrupt = interrupt
@@ -62,56 +62,66 @@ class ClassicMove:
         self._pending_batches = deque(slots[start : start + BATCH_SLOTS] for start in range(0, len(slots), BATCH_SLOTS))
 
     def run(self) -> bool:
-        """Whether all slots are where they should be; else the user has asked to stop, and none is open. AdminError."""
-        lanes = [_BatchWorker(self) for _ in range(min(MAX_WORKERS, len(self._pending_batches)))]
-        how = ""
+        """Move the slots. Return True when all have moved, or False if the user stopped the move, which leaves no slot
+        open.
+
+        Raises: AdminError if the move fails or is aborted by a second Ctrl-C.
+        """
+        workers = [_BatchWorker(self) for _ in range(min(MAX_WORKERS, len(self._pending_batches)))]
+        failure = ""
         with ThreadPoolExecutor(MAX_WORKERS) as pool:
-            running = [pool.submit(lane.run) for lane in lanes]
+            futures = [pool.submit(worker.run) for worker in workers]
             try:
-                while wait(running, _POLL_S).not_done:
+                while wait(futures, _POLL_S).not_done:
                     pass
             except KeyboardInterrupt:
-                how = "interrupted"
+                failure = "interrupted"
                 self._pending_batches.clear()
-                for lane in lanes:
-                    lane.abort()
-        for one in running:
-            one.result()  # An error of ours is not to be hidden.
-        how = how or (str(self.errors[0]) if self.errors else "")
-        if how:
-            self._abort(how, sorted(slot for lane in lanes for slot in lane.batch))
+                for worker in workers:
+                    worker.abort()
+        for future in futures:
+            future.result()  # Re-raise any unexpected exception from the worker.
+        failure = failure or (str(self.errors[0]) if self.errors else "")
+        if failure:
+            self._abort(failure, sorted(slot for worker in workers for slot in worker.batch))
         if self._pending_batches:
             return False
         announce_owner(self.cluster, self.move.slots, self.move.target, {self.move.source, self.move.target})
         return True
 
     def next_batch(self) -> Sequence[int]:
-        """What a lane is to move next; nothing when it is to end."""
+        """Return the next batch of slots for a worker, or an empty one if the worker should stop."""
         with self._lock:
-            go_on = self._pending_batches and not self.errors and not self._interrupt.stop_requested
-            return self._pending_batches.popleft() if go_on else ()
+            should_continue = self._pending_batches and not self.errors and not self._interrupt.stop_requested
+            return self._pending_batches.popleft() if should_continue else ()
 
     def report_progress(self, slots: int, keys: int) -> None:
-        """A lane has got on."""
+        """Pass a worker's progress, as additional `slots` and `keys` moved, to the reporter. Thread-safe."""
         with self._lock:
             self._progress.advance(slots, keys)
 
-    def _abort(self, how: str, open_slots: Sequence[int]) -> None:
-        left = self._close_untouched_slots(open_slots)
-        if not left:
-            raise AdminError(f"{how}. No slot is left open") from None
+    def _abort(self, reason: str, open_slots: Sequence[int]) -> None:
+        """Close as many of `open_slots` as possible, then raise an AdminError that gives `reason` and
+        the slots still open.
+        """
+        still_open = self._close_untouched_slots(open_slots)
+        if not still_open:
+            raise AdminError(f"{reason}. No slot is left open") from None
         next_step = f"`hashslot cluster fix {self.cluster.seed}` completes it"
-        raise AdminError(f"{how}. Left open, at most: {format_slots(left)}; {next_step}") from None
+        raise AdminError(f"{reason}. Left open, at most: {format_slots(still_open)}; {next_step}") from None
 
     def _close_untouched_slots(self, slots: Sequence[int]) -> list[int]:
-        """Close those slots again of which nothing has arrived at the target. Those that may still be open."""
+        """Clear the migration state of those `slots` that have no keys on the target yet.
+
+        Return the slots that may still be open.
+        """
         source, target = (self.cluster.connection_to(node) for node in (self.move.source, self.move.target))
-        counting = [("CLUSTER", "COUNTKEYSINSLOT", slot) for slot in slots]
+        count_commands = [("CLUSTER", "COUNTKEYSINSLOT", slot) for slot in slots]
         try:
-            empty = [slot for slot, count in zip(slots, target.execute_many(counting), strict=True) if count == 0]
+            empty = [slot for slot, count in zip(slots, target.execute_many(count_commands), strict=True) if count == 0]
             send_setslot(source, empty, "STABLE")
-            # A client that the source sent to the target may have written there before that.
-            filled = [slot for slot, count in zip(slots, target.execute_many(counting), strict=True) if count != 0]
+            # Count again: a client that was redirected with ASK may have written to the target in the meantime.
+            filled = [slot for slot, count in zip(slots, target.execute_many(count_commands), strict=True) if count != 0]
             send_setslot(source, [slot for slot in filled if slot in empty], "MIGRATING", self.move.target)
             send_setslot(target, [slot for slot in empty if slot not in filled], "STABLE")
         except AdminError:
@@ -120,16 +130,16 @@ class ClassicMove:
 
 
 class _BatchWorker:
-    """Moves one batch after the other. batch: the one under way, which may be open."""
+    """Moves one batch of slots after another. `batch` is the batch in progress, whose slots may be open."""
 
-    def __init__(self, whole: ClassicMove) -> None:
+    def __init__(self, parent: ClassicMove) -> None:
         self.batch: Sequence[int] = ()
-        self._parent = whole
-        self._key_mover = KeyMover(whole.cluster, whole.transfer, lambda count: whole.report_progress(0, count))
+        self._parent = parent
+        self._key_mover = KeyMover(parent.cluster, parent.transfer, lambda count: parent.report_progress(0, count))
         self._aborted = False
 
     def run(self) -> None:
-        """Return when there is nothing more to do."""
+        """Move batches until there are no more. An AdminError is added to the parent's `errors` instead of being raised."""
         move = self._parent.move
         try:
             while batch := self._parent.next_batch():
@@ -148,41 +158,51 @@ class _BatchWorker:
             self._key_mover.close()
 
     def abort(self) -> None:
-        """End its connections: it is to wait for no answer any longer."""
+        """Close this worker's connections, so that it stops waiting for replies."""
         self._aborted = True
         self._key_mover.close()
 
     def _open_slots(self, move: Move, slots: Sequence[int]) -> None:
-        # The target first: a source that sends clients there with ASK must not send them to a node that refuses them.
+        """Mark `slots` as importing on the move's target and as migrating on its source."""
+        # The target goes first, so that it accepts the clients that the source redirects with ASK.
         self._setslot(move.target, slots, "IMPORTING", move.source)
         self._setslot(move.source, slots, "MIGRATING", move.target)
 
     def _assign_to_target(self, move: Move, slots: Sequence[int]) -> None:
-        # The target first: from its new epoch on the slots are its own, whoever dies next.
+        """Run SETSLOT NODE for `slots` on the move's target and then on its source."""
+        # The target goes first. With its new epoch it owns the slots, whichever node dies next.
         self._setslot(move.target, slots, "NODE", move.target)
         try:
             self._setslot(move.source, slots, "NODE", move.target)
-        except ErrorReply as refusal:
-            # Who gives its last slot away may become a replica of who got it, as soon as gossip tells.
-            if "only with masters" not in refusal.text:
+        except ErrorReply as error:
+            # A source that loses its last slot may already have become the target's replica.
+            if "only with masters" not in error.text:
                 raise
 
-    def _setslot(self, node: NodeId, slots: Sequence[int], *words: CommandArg) -> None:
-        send_setslot(self._key_mover.connection_to(node), slots, *words)
+    def _setslot(self, node: NodeId, slots: Sequence[int], *args: CommandArg) -> None:
+        """Run `CLUSTER SETSLOT <slot> <args>` on `node` for each of `slots`, over this worker's connection."""
+        send_setslot(self._key_mover.connection_to(node), slots, *args)
 
 
-def send_setslot(link: AdminConnection, slots: Sequence[int], *words: CommandArg) -> None:
-    """Give a node the same SETSLOT for each of these slots. Refusal when it refuses one."""
-    raise_first_error(link.execute_many(_build_setslot_commands(slots, *words)))
+def send_setslot(connection: AdminConnection, slots: Sequence[int], *args: CommandArg) -> None:
+    """Run `CLUSTER SETSLOT <slot> <args>` for each of `slots` in one pipeline.
+
+    Raises: ErrorReply if the node refuses one.
+    """
+    raise_first_error(connection.execute_many(_build_setslot_commands(slots, *args)))
 
 
-def _build_setslot_commands(slots: Sequence[int], *words: CommandArg) -> list[Sequence[CommandArg]]:
-    return [("CLUSTER", "SETSLOT", slot, *words) for slot in slots]
+def _build_setslot_commands(slots: Sequence[int], *args: CommandArg) -> list[Sequence[CommandArg]]:
+    """Return the command `CLUSTER SETSLOT <slot> <args>` for each of `slots`."""
+    return [("CLUSTER", "SETSLOT", slot, *args) for slot in slots]
 
 
 def announce_owner(cluster: RemoteCluster, slots: Sequence[int], owner: NodeId, informed: set[NodeId]) -> None:
-    """Tell those other primaries who owns these slots that have not heard of it by gossip. Who does not answer will."""
-    others = [one.id for one in cluster.observed.primaries if one.is_reachable and one.id not in informed]
+    """Run SETSLOT NODE on each primary outside `informed` that does not know yet that `owner` owns `slots`.
+
+    Errors are ignored, since gossip will inform those nodes.
+    """
+    others = [primary.id for primary in cluster.observed.primaries if primary.is_reachable and primary.id not in informed]
     for node, (reply,) in cluster.execute_on_each(others, [("CLUSTER", "NODES")]).items():
         if not isinstance(reply, AdminError):
             owners = parse_nodes_reply(reply_to_text(reply)).slot_owners()

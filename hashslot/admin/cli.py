@@ -1,6 +1,6 @@
-"""`hashslot cluster ...`: what is typed. Each command looks at the cluster, shows its plan, asks, and carries it out. I/O.
+"""The command line of `hashslot cluster`. Commands inspect the cluster, print a plan, confirm it and run it. Performs I/O.
 
-Everything heavy is imported inside the commands: `hashslot --help` reads this module.
+Expensive imports are inside the commands, because `hashslot --help` imports this module.
 """
 
 from __future__ import annotations
@@ -27,22 +27,25 @@ if TYPE_CHECKING:
 
 @click.group("cluster")
 def cluster() -> None:
-    """Create, check, repair, grow, shrink and balance a running cluster.
+    """Create, check, repair and reshard a running cluster.
 
-    CLUSTER is HOST:PORT of any of its nodes, of hashslot, Redis or Valkey. Nodes are named by id, by the first characters
-    of it, by HOST:PORT or by their human nodename. What would be done is shown first and asked for: --yes goes on without
-    asking, --dry-run only shows. Ctrl-C stops between two steps; every command can be run again to go on.
+    CLUSTER is the HOST:PORT of any node, which may be hashslot, Redis or Valkey. NODE is a node ID, a unique prefix of
+    one, HOST:PORT or a human-readable node name.
+
+    Commands that change the cluster print their plan and ask for confirmation: --yes skips the question, and --dry-run
+    only prints the plan. Ctrl-C stops after the current step. Run the same command again to resume.
 
     \b
       hashslot cluster check 127.0.0.1:7000
       hashslot cluster add-node 127.0.0.1:7006 127.0.0.1:7000
       hashslot cluster rebalance 127.0.0.1:7000 --use-empty-primaries
 
-    Exit status: 0 done, 1 refused, failed or (check) problems found, 2 typed wrong, 130 interrupted.
+    Exit status: 0 on success; 1 if the command was declined or failed, or `check` found errors; 2 for a usage error;
+    130 if interrupted.
     """
 
 
-# Looking --------------------------------------------------------------------------------------------------------------
+# Inspecting -----------------------------------------------------------------------------------------------------------
 
 _SEARCH_OWNERS_OPTION = click.option(
     "--search-multiple-owners", "strays", is_flag=True, help="Look in all slots for keys that lie outside their owner."
@@ -53,7 +56,7 @@ _SEARCH_OWNERS_OPTION = click.option(
 @click.option("--json", "as_json", is_flag=True, help="For programs.")
 @OPTIONAL_CLUSTER_ARGUMENT
 def info(access: ConnectOptions, entry: HostPort, as_json: bool) -> None:
-    """Show the nodes: roles, slots, keys, versions.
+    """List the nodes with their roles, slots and keys.
 
     \b
       hashslot cluster info 127.0.0.1:7000
@@ -62,12 +65,12 @@ def info(access: ConnectOptions, entry: HostPort, as_json: bool) -> None:
     from hashslot.admin import display
     from hashslot.admin.remote_cluster import RemoteCluster
 
-    with RemoteCluster(entry, access) as running:
+    with RemoteCluster(entry, access) as remote:
         if as_json:
-            display.print_json(display.cluster_to_json(running.observed))
+            display.print_json(display.cluster_to_json(remote.observed))
             return
-        display.print_nodes(running.observed)
-        display.print_line(display.format_summary(running.observed))
+        display.print_nodes(remote.observed)
+        display.print_line(display.format_summary(remote.observed))
 
 
 @admin_command(cluster, "check")
@@ -76,10 +79,11 @@ def info(access: ConnectOptions, entry: HostPort, as_json: bool) -> None:
 @click.option("--json", "as_json", is_flag=True, help="For programs.")
 @OPTIONAL_CLUSTER_ARGUMENT
 def check(access: ConnectOptions, entry: HostPort, strays: bool, wait: float, as_json: bool) -> None:
-    """Tell what is wrong; exit status 1 if something is.
+    """Check the cluster for problems.
 
-    All nodes are asked: whether every slot has one owner and all agree who, slots left open by a reshard, nodes that are
-    down or do not know each other, replicas without a link, epochs.
+    Queries every node and reports slots without exactly one owner, disagreements about owners, slots left open by
+    resharding, nodes that are down or do not know each other, broken replication links and epoch conflicts. Exits with
+    status 1 if it finds an error.
 
     \b
       hashslot cluster check 127.0.0.1:7000
@@ -90,19 +94,21 @@ def check(access: ConnectOptions, entry: HostPort, strays: bool, wait: float, as
     from hashslot.cluster.admin.checks import find_problems, has_errors
     from hashslot.gossip.messages import SLOT_COUNT
 
-    with RemoteCluster(entry, access) as running:
-        running.let_gossip_settle(wait)
-        found = find_problems(running.observed, running.count_keys(range(SLOT_COUNT)) if strays else None)
+    with RemoteCluster(entry, access) as remote:
+        remote.let_gossip_settle(wait)
+        problems = find_problems(remote.observed, remote.count_keys(range(SLOT_COUNT)) if strays else None)
         if as_json:
-            wrong = [display.problem_to_json(one) for one in found]
-            display.print_json({"ok": not has_errors(found), "problems": wrong, **display.cluster_to_json(running.observed)})
+            problems_json = [display.problem_to_json(problem) for problem in problems]
+            display.print_json(
+                {"ok": not has_errors(problems), "problems": problems_json, **display.cluster_to_json(remote.observed)}
+            )
         else:
-            display.print_nodes(running.observed)
-            display.print_line(display.format_summary(running.observed))
-            display.print_problems(found)
-            if not found:
+            display.print_nodes(remote.observed)
+            display.print_line(display.format_summary(remote.observed))
+            display.print_problems(problems)
+            if not problems:
                 display.print_line("No problem found.")
-    if has_errors(found):
+    if has_errors(problems):
         sys.exit(1)
 
 
@@ -130,17 +136,21 @@ _MOVE_OPTIONS = combine_options(
 
 
 def _plan_and_move(access: ConnectOptions, entry: HostPort, plan: Any, *, yes: bool, dry_run: bool, **how: Any) -> None:
-    """Plan moves in a sound cluster and carry them out. plan: from the cluster's picture to moves."""
+    """Check that the cluster is healthy, compute moves by calling `plan` with the observed cluster, and run them if
+    confirmed.
+
+    `move_args` holds the values of `_MOVE_OPTIONS`.
+    """
     from hashslot.admin import display, resharding
     from hashslot.admin.remote_cluster import RemoteCluster
 
-    moving = resharding.build_move_options(how["method"], how["pipeline"], how["migrate_timeout"], how["replace"])
-    with RemoteCluster(entry, access) as running:
-        resharding.require_healthy(running)
-        moves = plan(running.observed)
+    move_options = resharding.build_move_options(how["method"], how["pipeline"], how["migrate_timeout"], how["replace"])
+    with RemoteCluster(entry, access) as remote:
+        resharding.require_healthy(remote)
+        moves = plan(remote.observed)
         if not moves:
             display.print_line("Nothing has to move.")
-        elif resharding.confirm_and_move(running, moves, moving, yes=yes, dry_run=dry_run):
+        elif resharding.confirm_and_move(remote, moves, move_options, yes=yes, dry_run=dry_run):
             display.print_line("Done: all nodes agree.")
 
 
@@ -161,7 +171,7 @@ def reshard(
     ranges: str | None,
     **how: Any,
 ) -> None:
-    """Move slots to a node, from some or all others.
+    """Move slots from other primaries to one primary.
 
     \b
       hashslot cluster reshard 127.0.0.1:7000 --to 127.0.0.1:7006 --slots 1000
@@ -174,15 +184,18 @@ def reshard(
 
     if (slots is None) == (ranges is None) or (ranges is not None and sources):
         raise click.UsageError("give --slots (with --from or without), or --ranges")
-    exactly = parse_slot_list(ranges) if ranges is not None else []
+    exact_slots = parse_slot_list(ranges) if ranges is not None else []
 
-    def plan(picture: ObservedCluster) -> list[moves.Move]:
-        to = find_primary(picture, target).id
+    def plan(observed: ObservedCluster) -> list[moves.Move]:
+        """Return the moves that the options ask for."""
+        target_id = find_primary(observed, target).id
         if slots is None:
-            return moves.plan_reshard_of_slots(picture.slots, exactly, to)
-        named = [name for text in sources for name in text.split(",") if name and name != "all"]
-        givers = [find_primary(picture, name).id for name in named] or [node for node in picture.slots if node != to]
-        return moves.plan_reshard(picture.slots, givers, to, slots)
+            return moves.plan_reshard_of_slots(observed.slots, exact_slots, target_id)
+        source_names = [name for text in sources for name in text.split(",") if name and name != "all"]
+        source_ids = [find_primary(observed, name).id for name in source_names] or [
+            node for node in observed.slots if node != target_id
+        ]
+        return moves.plan_reshard(observed.slots, source_ids, target_id, slots)
 
     _plan_and_move(access, entry, plan, **how)
 
@@ -203,9 +216,9 @@ def reshard(
 def rebalance(
     access: ConnectOptions, entry: HostPort, weights: tuple[str, ...], threshold: float, use_empty: bool, **how: Any
 ) -> None:
-    """Spread the slots evenly, or by weights.
+    """Spread slots over the primaries, evenly or by weight.
 
-    As few slots as possible move, none twice.
+    Moves as few slots as possible, and no slot twice.
 
     \b
       hashslot cluster rebalance 127.0.0.1:7000
@@ -216,11 +229,12 @@ def rebalance(
     from hashslot.cluster.admin import moves
     from hashslot.cluster.admin.observed import ObservedCluster
 
-    asked = parse_weights(weights)
+    named_weights = parse_weights(weights)
 
-    def plan(picture: ObservedCluster) -> list[moves.Move]:
-        by_id = {find_primary(picture, name).id: weight for name, weight in asked}
-        return moves.plan_rebalance(picture.slots, by_id, threshold=threshold, use_empty=use_empty)
+    def plan(observed: ObservedCluster) -> list[moves.Move]:
+        """Return the moves that the options ask for."""
+        by_id = {find_primary(observed, name).id: weight for name, weight in named_weights}
+        return moves.plan_rebalance(observed.slots, by_id, threshold=threshold, use_empty=use_empty)
 
     _plan_and_move(access, entry, plan, **how)
 
@@ -251,10 +265,11 @@ def rebalance(
 @PLAN_OPTIONS
 @CLUSTER_ARGUMENT
 def fix(access: ConnectOptions, entry: HostPort, yes: bool, dry_run: bool, **how: Any) -> None:
-    """Put right what `check` finds wrong with slots.
+    """Repair the slot problems that `check` reports.
 
-    Slots without an owner go to whoever holds their keys; moves that broke off are completed; keys outside their owner are
-    brought home; nodes that do not know each other meet. Nothing is deleted, unless --on-conflict says which value loses.
+    Assigns unowned slots to the nodes that hold their keys, completes interrupted migrations, moves stray keys to their
+    slot's owner, and introduces nodes that do not know each other. No data is discarded unless --on-conflict says which
+    value to keep.
 
     \b
       hashslot cluster fix 127.0.0.1:7000 --dry-run
@@ -265,7 +280,7 @@ def fix(access: ConnectOptions, entry: HostPort, yes: bool, dry_run: bool, **how
     fix_cluster(entry, access, yes=yes, dry_run=dry_run, **how)
 
 
-# Members --------------------------------------------------------------------------------------------------------------
+# Membership -----------------------------------------------------------------------------------------------------------
 
 
 @admin_command(cluster, "create")
@@ -276,10 +291,10 @@ def fix(access: ConnectOptions, entry: HostPort, yes: bool, dry_run: bool, **how
 def create(
     access: ConnectOptions, nodes: tuple[HostPort, ...], replicas: int, allow_few: bool, yes: bool, dry_run: bool
 ) -> None:
-    """Make a cluster of running, empty nodes.
+    """Create a cluster from running, empty nodes.
 
-    They were started with `cluster-enabled yes` and know nobody. Less than three primaries need --allow-few.
-    Nodes of one host become different shards as far as that is possible, and primaries are spread over the hosts.
+    The nodes must run with `cluster-enabled yes` and must not belong to a cluster. Fewer than three primaries require
+    --allow-few. Nodes on the same host go to different shards where possible, and primaries are spread over the hosts.
 
     \b
       hashslot cluster create 10.0.0.1:7000 10.0.0.2:7000 10.0.0.3:7000
@@ -288,15 +303,15 @@ def create(
     from hashslot.admin import display
     from hashslot.admin.create import ClusterCreator
 
-    creation = ClusterCreator(nodes, replicas, access, allow_few=allow_few)
+    creator = ClusterCreator(nodes, replicas, access, allow_few=allow_few)
     try:
-        display.print_layout(creation.shards)
+        display.print_layout(creator.shards)
         if confirm_plan(yes, dry_run, f"Make a cluster of these {len(nodes)} nodes?"):
-            picture = creation.run()
-            display.print_nodes(picture)
-            display.print_line(display.format_summary(picture))
+            observed = creator.run()
+            display.print_nodes(observed)
+            display.print_line(display.format_summary(observed))
     finally:
-        creation.close()
+        creator.close()
 
 
 @admin_command(cluster, "add-node")
@@ -308,7 +323,7 @@ def create(
 def add_node(
     access: ConnectOptions, new: HostPort, entry: HostPort, replica_of: str | None, replica: bool, yes: bool, dry_run: bool
 ) -> None:
-    """Let an empty node join, as primary or replica.
+    """Add an empty node as a primary or a replica.
 
     \b
       hashslot cluster add-node 127.0.0.1:7006 127.0.0.1:7000
@@ -328,7 +343,9 @@ def add_node(
 @CLUSTER_ARGUMENT
 @click.argument("node")
 def del_node(access: ConnectOptions, entry: HostPort, node: str, evacuate: bool, **how: Any) -> None:
-    """Take a node out of the cluster and reset it. Its replicas follow other primaries.
+    """Remove a node from the cluster and reset it.
+
+    Its replicas are moved to other primaries.
 
     \b
       hashslot cluster del-node 127.0.0.1:7000 127.0.0.1:7006 --evacuate
@@ -343,7 +360,7 @@ def del_node(access: ConnectOptions, entry: HostPort, node: str, evacuate: bool,
 @CLUSTER_ARGUMENT
 @click.argument("node")
 def forget(access: ConnectOptions, entry: HostPort, node: str, yes: bool, dry_run: bool) -> None:
-    """Make all nodes forget one that is gone for good.
+    """Make all nodes forget a node that is gone for good.
 
     \b
       hashslot cluster forget 127.0.0.1:7000 3f2a91c0
@@ -358,7 +375,9 @@ def forget(access: ConnectOptions, entry: HostPort, node: str, yes: bool, dry_ru
 @CLUSTER_ARGUMENT
 @click.argument("node")
 def failover(access: ConnectOptions, entry: HostPort, node: str, yes: bool, dry_run: bool) -> None:
-    """Let a replica take its primary's place, which becomes its replica. No write is lost or refused.
+    """Promote a replica without losing writes.
+
+    Its primary becomes its replica. Writes are paused briefly, and none is refused.
 
     \b
       hashslot cluster failover 127.0.0.1:7000 127.0.0.1:7003
@@ -368,7 +387,7 @@ def failover(access: ConnectOptions, entry: HostPort, node: str, yes: bool, dry_
     run_failover(entry, access, node, yes=yes, dry_run=dry_run)
 
 
-# All nodes at once ----------------------------------------------------------------------------------------------------
+# Commands for all nodes -----------------------------------------------------------------------------------------------
 
 
 @admin_command(cluster, "call", context_settings={"ignore_unknown_options": True, "allow_interspersed_args": False})
@@ -378,7 +397,7 @@ def failover(access: ConnectOptions, entry: HostPort, node: str, yes: bool, dry_
 def call(access: ConnectOptions, entry: HostPort, only: str | None, words: tuple[str, ...]) -> None:
     """Run a command on all nodes.
 
-    Options go before CLUSTER. Exit status 1 when a node refuses or does not answer.
+    Put options before CLUSTER. Exits with status 1 if a node returns an error or does not answer.
 
     \b
       hashslot cluster call 127.0.0.1:7000 CONFIG GET maxmemory
@@ -398,7 +417,7 @@ def call(access: ConnectOptions, entry: HostPort, only: str | None, words: tuple
 def set_timeout(access: ConnectOptions, entry: HostPort, milliseconds: int) -> None:
     """Set cluster-node-timeout on all nodes.
 
-    In their configuration files too, where they have one.
+    Also saves it in the configuration file of each node that has one.
 
     \b
       hashslot cluster set-timeout 127.0.0.1:7000 5000

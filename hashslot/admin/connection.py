@@ -1,6 +1,7 @@
-"""One connection of an administrator's tool to a node, and errors that tell in one line what to do. I/O.
+"""The admin tool's connection to one node, and its one-line errors. Performs I/O.
 
-redis-py speaks; it is imported only here, when the first connection is made. Its replies are taken raw, as RESP2.
+The connection uses redis-py, which is imported only here and only on first use. Replies are returned as raw RESP2
+values.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from hashslot.cluster.admin.observed import HostPort
 DEFAULT_PORT = 6379
 AUTH_HINT = "give the cluster's password with -a, or in HASHSLOT_AUTH or REDISCLI_AUTH"
 _MAX_PIPELINE = 1024
-"""Requests on their way to one node: more would fill both sides' buffers."""
+"""The most requests in flight to one node. More could fill the socket buffers on both sides."""
 _POLL_S = 0.05
 
 _HOST_AND_PORT = re.compile(r"(?:\[(?P<bracketed>[^\]]+)\]|(?P<name>[^\[\]]*?)):(?P<port>[0-9]{1,5})")
@@ -31,15 +32,15 @@ _TLS_HINTS = {
     "has expired": "its certificate has expired: it needs a new one (--insecure takes it even so)",
     "CERTIFICATE_VERIFY_FAILED": "nobody here knows who signed its certificate: name that with --cacert (or --insecure)",
 }
-"""By a part of what OpenSSL says, the first that fits."""
+"""Substring of an OpenSSL error -> advice. The first match is used."""
 
 
 class AdminError(Exception):
-    """Something can not be done. The text is one line: why, and what to do about it."""
+    """An admin command failed. The message is one line that gives the reason and what to do."""
 
 
 class NodeUnreachable(AdminError):
-    """A node does not answer, or not as a node does. host: which."""
+    """The node at `host` does not answer, or does not answer like a cluster node."""
 
     def __init__(self, host: HostPort, reason: str) -> None:
         super().__init__(f"{host}: {reason}")
@@ -48,32 +49,36 @@ class NodeUnreachable(AdminError):
 
 
 class ErrorReply(AdminError):
-    """A node answered with an error. text: its words, with Redis's code in front where it has one of its own."""
+    """A node returned an error reply. `text` is its message, including Redis's error code unless that is ERR."""
 
-    def __init__(self, host: HostPort, words: Sequence[CommandArg], text: str) -> None:
-        shown = " ".join(_format_argument(word) for word in words[:6])
-        super().__init__(f"{host} refused {shown}: {text}")
+    def __init__(self, host: HostPort, args: Sequence[CommandArg], text: str) -> None:
+        command = " ".join(_format_argument(arg) for arg in args[:6])
+        super().__init__(f"{host} refused {command}: {text}")
         self.text = text
 
 
 def raise_first_error(replies: Iterable[object]) -> None:
-    """Raise the first refusal among these replies, if there is one."""
+    """Raise the first `ErrorReply` among `replies`, if there is one."""
     for reply in replies:
         if isinstance(reply, ErrorReply):
             raise reply
 
 
-def _format_argument(word: CommandArg) -> str:
-    text = word.decode("utf-8", "replace") if isinstance(word, bytes) else str(word)
+def _format_argument(arg: CommandArg) -> str:
+    """Format a command argument for an error message."""
+    text = arg.decode("utf-8", "replace") if isinstance(arg, bytes) else str(arg)
     return text if text else '""'
 
 
 def parse_host_port(text: str) -> HostPort:
-    """HOST:PORT, [IPv6]:PORT, an IPv6 address and port without brackets, :PORT or PORT. ValueError for anything else."""
-    whole = text.strip()
-    if whole.isdecimal():
-        whole = f":{whole}"
-    match = _HOST_AND_PORT.fullmatch(whole)
+    """Parse HOST:PORT, [IPv6]:PORT, IPv6:PORT, :PORT or PORT. The default host is 127.0.0.1.
+
+    Raises: ValueError for anything else.
+    """
+    address = text.strip()
+    if address.isdecimal():
+        address = f":{address}"
+    match = _HOST_AND_PORT.fullmatch(address)
     if not match:
         raise ValueError(f"{text!r} is not HOST:PORT")
     port = int(match["port"])
@@ -84,50 +89,65 @@ def parse_host_port(text: str) -> HostPort:
 
 @dataclass(frozen=True, slots=True)
 class ConnectOptions:
-    """How to get in. timeout_s: for a connection and for a reply. tls: redis-py's ssl_... arguments, None for plain TCP."""
+    """The credentials and connection options for all nodes."""
 
     user: str = ""
     password: str = field(default="", repr=False)
     timeout_s: float = 10.0
+    """The timeout for connecting and for each reply."""
     tls: dict[str, Any] | None = None
+    """redis-py's `ssl_*` keyword arguments. None for plain TCP."""
 
 
 class AdminConnection:
-    """A connection to the node at `host`, made by the first request and again after it was lost."""
+    """A connection to the node at `host`. It connects on the first request, and reconnects on the next
+    one after a failure.
+    """
 
     def __init__(self, host: HostPort, access: ConnectOptions) -> None:
         self.host = host
         self._access = access
         self._connection: Any = None
 
-    def execute(self, *words: CommandArg) -> Any:
-        """One request's reply. Refusal when it is an error, Unreachable when there is none.
+    def execute(self, *args: CommandArg) -> Any:
+        """Run one command and return its reply.
 
-        A node that loads is asked again for as long as one waits for a reply: one that was emptied a moment ago may just
-        have begun to follow who took its last slot.
+        LOADING errors are retried until the timeout: a node that just lost its last slot may be syncing with the new
+        owner.
+
+        Raises: ErrorReply if the node returns an error, or NodeUnreachable if it does not answer.
         """
         deadline = time.monotonic() + self._access.timeout_s
-        while isinstance(reply := self.execute_many([words])[0], ErrorReply):
+        while isinstance(reply := self.execute_many([args])[0], ErrorReply):
             if not reply.text.startswith("LOADING") or time.monotonic() > deadline:
                 raise reply
             time.sleep(_POLL_S)
         return reply
 
     def execute_many(self, requests: Iterable[Sequence[CommandArg]]) -> list[Any]:
-        """The replies to many requests, sent together; an error is a Refusal in its place. Unreachable when one is lost."""
-        waiting = list(requests)
+        """Run `requests` in pipelines and return their replies.
+
+        An error is returned as an `ErrorReply` in the list, not raised.
+
+        Raises: NodeUnreachable if the connection fails.
+        """
+        pending = list(requests)
         replies: list[Any] = []
-        for start in range(0, len(waiting), _MAX_PIPELINE):
-            replies += self._execute_pipeline(waiting[start : start + _MAX_PIPELINE])
+        for start in range(0, len(pending), _MAX_PIPELINE):
+            replies += self._execute_pipeline(pending[start : start + _MAX_PIPELINE])
         return replies
 
     def _execute_pipeline(self, requests: list[Sequence[CommandArg]]) -> list[Any]:
+        """Send `requests` as one pipeline and return their replies. Closes the connection on any failure.
+
+        Raises: NodeUnreachable if the connection or authentication fails.
+        """
         import redis
 
         try:
             connection = self._ensure_connected()
             connection.send_packed_command(connection.pack_commands(requests))
-            return [self._read_reply(connection, words) for words in requests]
+            return [self._read_reply(connection, args) for args in requests]
         except redis.AuthenticationError as error:
             self.close()
             raise NodeUnreachable(self.host, _explain_auth_error(str(error))) from None
@@ -135,22 +155,24 @@ class AdminConnection:
             self.close()
             raise NodeUnreachable(self.host, self._explain_connection_error(error)) from None
         except BaseException:
-            self.close()  # An interrupted request's reply would else be taken for the next one's.
+            self.close()  # Otherwise the reply to an interrupted request would be read as the next one's.
             raise
 
-    def _read_reply(self, connection: Any, words: Sequence[CommandArg]) -> Any:
+    def _read_reply(self, connection: Any, args: Sequence[CommandArg]) -> Any:
+        """Read the reply to the command `args`. An error is returned as an `ErrorReply`."""
         import redis
 
         try:
             return connection.read_response(disconnect_on_error=False)
         except redis.AuthenticationError:
             raise
-        except redis.exceptions.BusyLoadingError as error:  # To redis-py it is a matter of the connection.
-            return ErrorReply(self.host, words, f"LOADING {error}")
+        except redis.exceptions.BusyLoadingError as error:  # redis-py treats this as a connection error.
+            return ErrorReply(self.host, args, f"LOADING {error}")
         except redis.ResponseError as error:
-            return ErrorReply(self.host, words, _restore_error_code(error))
+            return ErrorReply(self.host, args, _restore_error_code(error))
 
     def _ensure_connected(self) -> Any:
+        """Return the redis-py connection, connecting first if necessary."""
         if self._connection is None:
             from redis.backoff import NoBackoff
             from redis.connection import Connection, SSLConnection
@@ -173,6 +195,7 @@ class AdminConnection:
         return self._connection
 
     def _explain_connection_error(self, error: Exception) -> str:
+        """Return a short explanation of a connection `error`, with a hint at the likely cause."""
         import redis
 
         text = str(error)
@@ -190,23 +213,27 @@ class AdminConnection:
         return text.rstrip(".") or type(error).__name__
 
     def resolve_ip(self) -> str:
-        """The IP address of the node, which CLUSTER MEET wants instead of a host's name. Unreachable."""
+        """Resolve the node's host name to an IP address, which CLUSTER MEET requires.
+
+        Raises: NodeUnreachable if the name cannot be resolved.
+        """
         try:
-            found = socket.getaddrinfo(self.host.name, self.host.port, type=socket.SOCK_STREAM)
+            addresses = socket.getaddrinfo(self.host.name, self.host.port, type=socket.SOCK_STREAM)
         except OSError as error:
             raise NodeUnreachable(self.host, f"its address is not known: {error.strerror or error}") from None
-        # IPv4 first, as the nodes bind it by default.
-        found.sort(key=lambda one: one[0] != socket.AF_INET)
-        return str(found[0][4][0])
+        # Prefer IPv4, which nodes bind by default.
+        addresses.sort(key=lambda info: info[0] != socket.AF_INET)
+        return str(addresses[0][4][0])
 
     def close(self) -> None:
-        """Let go of the connection."""
+        """Close the connection. The next request reopens it."""
         if self._connection is not None:
             self._connection.disconnect()
             self._connection = None
 
 
 def _explain_auth_error(text: str) -> str:
+    """Return an explanation of the authentication error `text`, with advice on how to pass the password."""
     if "without any password" in text:
         return "it has no password set, but one was given (-a, HASHSLOT_AUTH or REDISCLI_AUTH): leave it out"
     if "required" in text.lower() or "NOAUTH" in text:
@@ -215,7 +242,8 @@ def _explain_auth_error(text: str) -> str:
 
 
 def _restore_error_code(error: Exception) -> str:
-    # redis-py takes the codes that it knows off the text, and makes classes of them instead.
+    """Return the message of a redis-py `error`, with its Redis error code (such as MOVED) in front."""
+    # redis-py strips the codes that it knows from the message, and raises specific classes instead.
     import redis
 
     codes = {

@@ -1,6 +1,6 @@
-"""Makes a cluster of running nodes that have none: plan, check that they are free, MEET, slots, replicas. I/O.
+"""`hashslot cluster create`: form a cluster from running nodes with MEET, ADDSLOTS and REPLICATE. Performs I/O.
 
-Safe to interrupt and to run again with the same nodes: what is done already is left as it is.
+It is safe to interrupt and to run again with the same nodes: completed steps are skipped.
 """
 
 from __future__ import annotations
@@ -18,7 +18,10 @@ from hashslot.gossip.ids import NodeId
 
 
 class ClusterCreator:
-    """A cluster to be. shards: its layout. AdminError when the nodes do not suffice or are not free."""
+    """Plans a new cluster (`shards`) and checks its nodes on construction. `run` then creates it.
+
+    Raises: AdminError if there are too few nodes, or one is unreachable or already in use.
+    """
 
     def __init__(self, nodes: Sequence[HostPort], replicas: int, access: ConnectOptions, *, allow_few: bool = False) -> None:
         try:
@@ -32,63 +35,76 @@ class ClusterCreator:
         self._check_nodes_are_unused()
 
     def close(self) -> None:
-        """Let go of the connections."""
-        for link in self._connections.values():
-            link.close()
+        """Close the connections to all nodes."""
+        for connection in self._connections.values():
+            connection.close()
 
     def _query_nodes(self) -> dict[HostPort, ObservedNode]:
-        def look(node: HostPort) -> ObservedNode | NodeUnreachable:
+        """Query all nodes in parallel.
+
+        Raises: AdminError that lists every node that did not answer.
+        """
+
+        def query(node: HostPort) -> ObservedNode | NodeUnreachable:
+            """Return the node's state, or the error if it does not answer."""
             try:
                 return query_node(self._connections[node])
             except NodeUnreachable as error:
                 return error
 
         with ThreadPoolExecutor(16) as pool:
-            found = dict(zip(self._nodes, pool.map(look, self._nodes), strict=True))
-        silent = [str(one) for one in found.values() if isinstance(one, NodeUnreachable)]
-        if silent:
-            raise AdminError("; ".join(silent))
-        return {node: one for node, one in found.items() if isinstance(one, ObservedNode)}
+            results = dict(zip(self._nodes, pool.map(query, self._nodes), strict=True))
+        errors = [str(result) for result in results.values() if isinstance(result, NodeUnreachable)]
+        if errors:
+            raise AdminError("; ".join(errors))
+        return {node: result for node, result in results.items() if isinstance(result, ObservedNode)}
 
     def _check_nodes_are_unused(self) -> None:
-        """Every node must be free: it knows nobody but the others named here, and holds nothing but what is planned."""
+        """Check that the nodes are distinct, know no node outside this cluster, and hold no unplanned slots or keys.
+
+        Raises: AdminError if one of them fails the check.
+        """
         ids = {member.id: node for node, member in self._members.items()}
         if len(ids) < len(self._members):
-            twice = next(node for node, member in self._members.items() if ids[member.id] != node)
-            raise AdminError(f"{twice} and {ids[self._members[twice].id]} are the same node: name each once")
+            duplicate = next(node for node, member in self._members.items() if ids[member.id] != node)
+            raise AdminError(f"{duplicate} and {ids[self._members[duplicate].id]} are the same node: name each once")
         planned = {shard.primary: set(expand_ranges([shard.slots])) for shard in self.shards}
         for node, member in self._members.items():
             assert member.view is not None
-            others = [seen for seen in member.view.nodes.values() if seen.is_member and seen.id not in ids]
+            others = [entry for entry in member.view.nodes.values() if entry.is_member and entry.id not in ids]
             if others:
                 raise AdminError(
                     f"{node} is a member of a cluster already (it knows {others[0].host}:{others[0].port}): "
                     "`del-node` it there, or choose another"
                 )
-            holds = set(expand_ranges(member.entry.slots)) if member.is_primary else set()
-            if holds - planned.get(node, set()):
+            owned = set(expand_ranges(member.entry.slots)) if member.is_primary else set()
+            if owned - planned.get(node, set()):
                 raise AdminError(f"{node} owns other slots than this plan gives it: CLUSTER RESET it if it is free")
-            if member.keys and not holds and member.is_primary:
+            if member.keys and not owned and member.is_primary:
                 raise AdminError(f"{node} holds {member.keys:,} keys: FLUSHALL it if they are of no use, or choose another")
 
     def run(self) -> ObservedCluster:
-        """Carry it out; the cluster is usable when this returns. AdminError."""
+        """Create the cluster, wait until it is usable, and return its observed state.
+
+        Raises: AdminError if a step fails or times out.
+        """
         for epoch, shard in enumerate(self.shards, 1):
-            # Different epochs from the start, so that nodes have no collision to resolve. Refused when it has one already.
+            # Start with distinct epochs, so that there are no collisions to resolve. A node that already has one
+            # refuses, which is fine.
             self._connections[shard.primary].execute_many([("CLUSTER", "SET-CONFIG-EPOCH", epoch)])
         first = self._nodes[0]
         for node in self._nodes[1:]:
-            seen = self._members[node].entry
-            bus = () if seen.bus_port == seen.port + 10000 else (seen.bus_port,)
+            entry = self._members[node].entry
+            bus = () if entry.bus_port == entry.port + 10000 else (entry.bus_port,)
             self._connections[first].execute("CLUSTER", "MEET", self._connections[node].resolve_ip(), node.port, *bus)
         with RemoteCluster(first, self._access) as cluster:
             count = len(self._nodes)
             cluster.wait_until(
-                lambda picture: (
-                    len(picture.reachable_nodes) == count
+                lambda observed: (
+                    len(observed.reachable_nodes) == count
                     and all(
-                        one.view and sum(seen.is_member for seen in one.view.nodes.values()) == count
-                        for one in picture.reachable_nodes
+                        member.view and sum(entry.is_member for entry in member.view.nodes.values()) == count
+                        for member in observed.reachable_nodes
                     )
                 ),
                 "known to each other (are their bus ports, normally port + 10000, reachable for each other?)",
@@ -100,28 +116,31 @@ class ClusterCreator:
                 for replica in shard.replicas:
                     self._make_replica(replica, self._members[shard.primary].id)
             cluster.wait_until(
-                lambda picture: all_nodes_agree(picture) and self._are_replicas_ready(picture),
+                lambda observed: all_nodes_agree(observed) and self._are_replicas_ready(observed),
                 "in sync with their primaries",
             )
             return cluster.observed
 
     def _assign_slots(self, shard: PlannedShard) -> None:
+        """Run ADDSLOTS on the primary of `shard` for the planned slots that it does not own yet."""
         held = set(expand_ranges(self._members[shard.primary].entry.slots))
         missing = [slot for slot in expand_ranges([shard.slots]) if slot not in held]
         if missing:
             self._connections[shard.primary].execute("CLUSTER", "ADDSLOTS", *missing)
 
     def _make_replica(self, replica: HostPort, primary: NodeId) -> None:
+        """Run CLUSTER REPLICATE on `replica`, unless it already replicates `primary`."""
         if self._members[replica].entry.primary != primary:
             try:
                 self._connections[replica].execute("CLUSTER", "REPLICATE", primary)
             except ErrorReply as error:
                 raise AdminError(f"{error}; run `create` again with the same nodes to go on") from None
 
-    def _are_replicas_ready(self, picture: ObservedCluster) -> bool:
+    def _are_replicas_ready(self, observed: ObservedCluster) -> bool:
+        """Return whether all planned replicas have their replication link up and are known as replicas by every node."""
         replicas = sum(len(shard.replicas) for shard in self.shards)
-        # Also in the others' eyes: who asks any node for the replicas should be told of all.
-        return sum(one.link_status == "up" for one in picture.reachable_nodes) == replicas and all(
-            one.view is not None and sum(not seen.is_primary for seen in one.view.nodes.values()) == replicas
-            for one in picture.reachable_nodes
+        # A client may ask any node for the replicas.
+        return sum(member.link_status == "up" for member in observed.reachable_nodes) == replicas and all(
+            member.view is not None and sum(not entry.is_primary for entry in member.view.nodes.values()) == replicas
+            for member in observed.reachable_nodes
         )

@@ -1,4 +1,4 @@
-"""What `hashslot cluster` prints: tables of nodes, problems and plans, progress bars, JSON. I/O (terminal)."""
+"""The output of `hashslot cluster`: tables, problem lists, progress bars and JSON. Performs I/O: the terminal."""
 
 from __future__ import annotations
 
@@ -20,21 +20,22 @@ from hashslot.cluster.admin.repairs import RepairPlan
 from hashslot.cluster.slots import format_range, slots_to_ranges
 
 _PIPE_WIDTH = 110
-"""Where the output is no terminal."""
+"""The line width when the output is not a terminal."""
 
 
 def make_console(*, stderr: bool = False) -> Console:
-    """Where things are printed. A pipe gets lines that are long enough for a table."""
+    """Return a rich console for stdout or `stderr`. If that is not a terminal, it is made wide enough for the tables."""
     out = Console(stderr=stderr, highlight=False)
     return out if out.is_terminal else Console(stderr=stderr, highlight=False, width=_PIPE_WIDTH)
 
 
 def print_line(text: str) -> None:
-    """A line of plain text, never wrapped or marked up."""
+    """Print `text` as one line, without wrapping or markup."""
     make_console().print(text, markup=False, soft_wrap=True)
 
 
 def _make_table(*columns: str, right: Sequence[str] = ()) -> Table:
+    """Return an empty table with the headers `columns`. Those listed in `right` are right-aligned."""
     table = Table(header_style="bold")
     for column in columns:
         table.add_column(column, justify="right" if column in right else "left", overflow="fold")
@@ -42,121 +43,131 @@ def _make_table(*columns: str, right: Sequence[str] = ()) -> Table:
 
 
 def _add_row(table: Table, *cells: str | Text) -> None:
-    """Add a row. A plain text is no markup: [fd00::1] is an address."""
+    """Add a row to `table`. Strings are not parsed as markup, so an address such as [fd00::1] is printed as is."""
     table.add_row(*(Text(cell) if isinstance(cell, str) else cell for cell in cells))
 
 
 # The cluster --------------------------------------------------------------------------------------------------------
 
 
-def _order_by_shard(picture: ObservedCluster) -> list[ObservedNode]:
-    """Primaries with their replicas below them."""
+def _order_by_shard(observed: ObservedCluster) -> list[ObservedNode]:
+    """Return all nodes in display order: each primary followed by its replicas, then any remaining nodes."""
     order: list[ObservedNode] = []
-    for primary in picture.primaries:
-        replicas = sorted(picture.replicas_of(primary.id), key=lambda one: (one.host.name, one.host.port))
+    for primary in observed.primaries:
+        replicas = sorted(observed.replicas_of(primary.id), key=lambda member: (member.host.name, member.host.port))
         order += [primary, *replicas]
-    seen = {one.id for one in order}
-    return order + [one for one in picture.members.values() if one.id not in seen]
+    listed = {member.id for member in order}
+    return order + [member for member in observed.members.values() if member.id not in listed]
 
 
-def _format_node_state(picture: ObservedCluster, one: ObservedNode) -> str:
-    if not one.is_reachable:
+def _format_node_state(observed: ObservedCluster, member: ObservedNode) -> str:
+    """Return the "state" cell for `member` in the node table, as rich markup."""
+    if not member.is_reachable:
         return "[red]unreachable[/]"
-    flags = picture.reported_flags(one.id) & {"fail", "fail?"}
+    flags = observed.reported_flags(member.id) & {"fail", "fail?"}
     if flags:
         return "[red]failed[/]" if "fail" in flags else "[yellow]fail?[/]"
-    if not one.is_primary and one.link_status != "up":
-        return f"[yellow]link {one.link_status or 'unknown'}[/]"
-    return one.state or "unknown"
+    if not member.is_primary and member.link_status != "up":
+        return f"[yellow]link {member.link_status or 'unknown'}[/]"
+    return member.state or "unknown"
 
 
-def print_nodes(picture: ObservedCluster) -> None:
-    """One line a node, replicas below their primary."""
+def print_nodes(observed: ObservedCluster) -> None:
+    """Print a table with one row per node, with replicas below their primary."""
     table = _make_table("node", "id", "role", "slots", "keys", "epoch", "server", "state", right=("slots", "keys", "epoch"))
-    for one in _order_by_shard(picture):
-        role = "primary" if one.is_primary else "replica"
-        slots = f"{len(picture.slots.get(one.id, ())):,}" if one.is_primary else ""
-        keys = "" if one.keys is None else f"{one.keys:,}"
-        name = one.name if one.is_primary else f"└ {one.name}"
-        epoch = str(one.entry.config_epoch)
+    for member in _order_by_shard(observed):
+        role = "primary" if member.is_primary else "replica"
+        slots = f"{len(observed.slots.get(member.id, ())):,}" if member.is_primary else ""
+        keys = "" if member.keys is None else f"{member.keys:,}"
+        name = member.name if member.is_primary else f"└ {member.name}"
+        epoch = str(member.entry.config_epoch)
         _add_row(
-            table, name, one.id[:8], role, slots, keys, epoch, one.server, Text.from_markup(_format_node_state(picture, one))
+            table,
+            name,
+            member.id[:8],
+            role,
+            slots,
+            keys,
+            epoch,
+            member.server,
+            Text.from_markup(_format_node_state(observed, member)),
         )
     make_console().print(table)
 
 
-def format_summary(picture: ObservedCluster) -> str:
-    """One line about the whole."""
-    owning = [one for one in picture.primaries if picture.slots.get(one.id)]
-    covered = sum(len(slots) for slots in picture.slots.values())
-    keys = sum(one.keys or 0 for one in owning)
-    replicas = sum(not one.is_primary for one in picture.members.values())
+def format_summary(observed: ObservedCluster) -> str:
+    """Return a one-line summary of the cluster: its primaries, covered slots, keys, replicas and nodes."""
+    owning = [member for member in observed.primaries if observed.slots.get(member.id)]
+    covered = sum(len(slots) for slots in observed.slots.values())
+    keys = sum(member.keys or 0 for member in owning)
+    replicas = sum(not member.is_primary for member in observed.members.values())
     return (
         f"{_pluralize(len(owning), 'primary owns', 'primaries own')} {covered:,} of 16,384 slots with "
         f"{_pluralize(keys, 'key', 'keys')}; {_pluralize(replicas, 'replica', 'replicas')}, "
-        f"{_pluralize(len(picture.members), 'node', 'nodes')} in all."
+        f"{_pluralize(len(observed.members), 'node', 'nodes')} in all."
     )
 
 
-def _pluralize(count: int, one: str, many: str) -> str:
-    return f"{count:,} {one if count == 1 else many}"
+def _pluralize(count: int, singular: str, plural: str) -> str:
+    """Return `count` followed by the `singular` or `plural` text, as in "1 key" or "2,000 keys"."""
+    return f"{count:,} {singular if count == 1 else plural}"
 
 
 def print_problems(problems: Sequence[Problem]) -> None:
-    """Each problem with what to do about it."""
+    """Print each problem with its severity, followed by its advice."""
     out = make_console()
-    for one in problems:
-        mark, colour = ("ERROR", "red") if one.severity is Severity.ERROR else ("warning", "yellow")
-        out.print(f"[{colour}]{mark}[/]", end=" ")
-        out.print(one.text, markup=False, soft_wrap=True)
-        if one.advice:
-            out.print(f"        {one.advice}", markup=False, soft_wrap=True, style="dim")
+    for problem in problems:
+        label, colour = ("ERROR", "red") if problem.severity is Severity.ERROR else ("warning", "yellow")
+        out.print(f"[{colour}]{label}[/]", end=" ")
+        out.print(problem.text, markup=False, soft_wrap=True)
+        if problem.advice:
+            out.print(f"        {problem.advice}", markup=False, soft_wrap=True, style="dim")
 
 
 def print_json(value: Any) -> None:
-    """For programs."""
+    """Print `value` as indented JSON."""
     print(json.dumps(value, indent=2))
 
 
-def cluster_to_json(picture: ObservedCluster) -> dict[str, Any]:
-    """The nodes as `--json` shows them."""
+def cluster_to_json(observed: ObservedCluster) -> dict[str, Any]:
+    """Return the slot coverage and the nodes of the cluster, as printed by `--json`."""
     return {
-        "slots_covered": sum(len(slots) for slots in picture.slots.values()),
+        "slots_covered": sum(len(slots) for slots in observed.slots.values()),
         "nodes": [
             {
-                "id": one.id,
-                "host": one.host.name,
-                "port": one.host.port,
-                "nodename": one.nodename,
-                "role": "primary" if one.is_primary else "replica",
-                "primary": one.entry.primary,
-                "slots": [list(slots) for slots in picture.slot_ranges(one.id)] if one.is_primary else [],
-                "slot_count": len(picture.slots.get(one.id, ())) if one.is_primary else 0,
-                "keys": one.keys,
-                "config_epoch": one.entry.config_epoch,
-                "current_epoch": one.current_epoch,
-                "server": one.server,
-                "reachable": one.is_reachable,
-                "trouble": one.error,
-                "cluster_state": one.state,
-                "link": one.link_status,
-                "offset": one.offset,
-                "flags": sorted((one.entry.flags | picture.reported_flags(one.id)) - {"myself"}),
+                "id": member.id,
+                "host": member.host.name,
+                "port": member.host.port,
+                "nodename": member.nodename,
+                "role": "primary" if member.is_primary else "replica",
+                "primary": member.entry.primary,
+                "slots": [list(slots) for slots in observed.slot_ranges(member.id)] if member.is_primary else [],
+                "slot_count": len(observed.slots.get(member.id, ())) if member.is_primary else 0,
+                "keys": member.keys,
+                "config_epoch": member.entry.config_epoch,
+                "current_epoch": member.current_epoch,
+                "server": member.server,
+                "reachable": member.is_reachable,
+                "trouble": member.error,
+                "cluster_state": member.state,
+                "link": member.link_status,
+                "offset": member.offset,
+                "flags": sorted((member.entry.flags | observed.reported_flags(member.id)) - {"myself"}),
             }
-            for one in _order_by_shard(picture)
+            for member in _order_by_shard(observed)
         ],
     }
 
 
-def problem_to_json(one: Problem) -> dict[str, Any]:
-    """One problem as `--json` shows it."""
+def problem_to_json(problem: Problem) -> dict[str, Any]:
+    """Return `problem` as printed by `--json`."""
     return {
-        "kind": one.kind,
-        "severity": one.severity.value,
-        "text": one.text,
-        "advice": one.advice,
-        "slots": [list(slots) for slots in one.slots],
-        "nodes": list(one.nodes),
+        "kind": problem.kind,
+        "severity": problem.severity.value,
+        "text": problem.text,
+        "advice": problem.advice,
+        "slots": [list(slots) for slots in problem.slots],
+        "nodes": list(problem.nodes),
     }
 
 
@@ -164,47 +175,47 @@ def problem_to_json(one: Problem) -> dict[str, Any]:
 
 
 def print_layout(shards: Sequence[PlannedShard]) -> None:
-    """What `create` would make."""
+    """Print the shards that `create` would set up."""
     table = _make_table("slots", "primary", "replicas")
     for shard in shards:
         _add_row(table, format_range(shard.slots), str(shard.primary), ", ".join(map(str, shard.replicas)))
     make_console().print(table)
 
 
-def print_moves(picture: ObservedCluster, moves: Sequence[Move], ways: Sequence[str], keys: KeyCounts) -> None:
-    """What would move, with how many keys, and how."""
+def print_moves(observed: ObservedCluster, moves: Sequence[Move], protocols: Sequence[str], keys: KeyCounts) -> None:
+    """Print a table of `moves`, each with its number of keys and its entry in `protocols`."""
     table = _make_table("from", "to", "slots", "which", "keys", "how", right=("slots", "keys"))
-    for move, way in zip(moves, ways, strict=True):
+    for move, protocol in zip(moves, protocols, strict=True):
         count = sum(keys.get(move.source, {}).get(slot, 0) for slot in move.slots)
         _add_row(
             table,
-            picture.display_name(move.source),
-            picture.display_name(move.target),
+            observed.display_name(move.source),
+            observed.display_name(move.target),
             f"{len(move.slots):,}",
-            ", ".join(format_range(one) for one in slots_to_ranges(move.slots)[:6])
+            ", ".join(format_range(slot_range) for slot_range in slots_to_ranges(move.slots)[:6])
             + (", ..." if len(move.ranges) > 6 else ""),
             f"{count:,}",
-            way,
+            protocol,
         )
     make_console().print(table)
 
 
-def print_slot_counts(picture: ObservedCluster, moves: Sequence[Move]) -> None:
-    """How many slots each primary has before and after."""
-    after = {node: len(slots) for node, slots in picture.slots.items()}
+def print_slot_counts(observed: ObservedCluster, moves: Sequence[Move]) -> None:
+    """Print each primary's number of slots before and after `moves`."""
+    after = {node: len(slots) for node, slots in observed.slots.items()}
     for move in moves:
         after[move.source] -= len(move.slots)
         after[move.target] += len(move.slots)
     table = _make_table("primary", "slots now", "afterwards", right=("slots now", "afterwards"))
-    for node, slots in picture.slots.items():
-        _add_row(table, picture.display_name(node), f"{len(slots):,}", f"{after[node]:,}")
+    for node, slots in observed.slots.items():
+        _add_row(table, observed.display_name(node), f"{len(slots):,}", f"{after[node]:,}")
     make_console().print(table)
 
 
-def print_repairs(picture: ObservedCluster, plan: RepairPlan) -> None:
-    """What `fix` would do."""
+def print_repairs(observed: ObservedCluster, plan: RepairPlan) -> None:
+    """Print the meetings and slot repairs that `fix` would perform."""
     for meeting in plan.meetings:
-        print_line(f"{picture.display_name(meeting.initiator)} meets {picture.display_name(meeting.target)}.")
+        print_line(f"{observed.display_name(meeting.initiator)} meets {observed.display_name(meeting.target)}.")
     if plan.slots:
         table = _make_table("what", "why", "owned by", "then by", "keys come from")
         for repair in plan.slots:
@@ -212,9 +223,9 @@ def print_repairs(picture: ObservedCluster, plan: RepairPlan) -> None:
                 table,
                 format_slots(repair.slots),
                 repair.reason,
-                picture.display_name(repair.current_owner),
-                picture.display_name(repair.new_owner),
-                ", ".join(picture.display_name(node) for node in repair.key_sources) or "-",
+                observed.display_name(repair.current_owner),
+                observed.display_name(repair.new_owner),
+                ", ".join(observed.display_name(node) for node in repair.key_sources) or "-",
             )
         make_console().print(table)
 
@@ -223,7 +234,10 @@ def print_repairs(picture: ObservedCluster, plan: RepairPlan) -> None:
 
 
 class ProgressBars:
-    """Progress bars for slots and keys; in a pipe, a line at the end instead. slots, keys: how many there are to move."""
+    """Progress bars for moving a total of `slots` slots and `keys` keys.
+
+    If the output is not a terminal, prints only a summary.
+    """
 
     def __init__(self, slots: int, keys: int) -> None:
         self._console = make_console()
@@ -241,7 +255,7 @@ class ProgressBars:
         self.keys_moved = 0
 
     def advance(self, slots: int, keys: int) -> None:
-        """More slots, or more keys, have arrived."""
+        """Advance the bars by `slots` slots and `keys` keys."""
         self.slots_moved += slots
         self.keys_moved += keys
         self._bars.advance(self._slots, slots)
@@ -249,13 +263,15 @@ class ProgressBars:
             self._bars.advance(self._keys, keys)
 
     def print_line(self, text: str) -> None:
-        """A line above the bars."""
+        """Print `text` above the bars."""
         self._console.print(text, markup=False, soft_wrap=True)
 
     def __enter__(self) -> Self:
+        """Start displaying the bars."""
         self._bars.start()
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
+        """Stop the bars and print how many slots were done."""
         self._bars.stop()
         self.print_line(f"{self.slots_moved:,} slots done.")

@@ -1,4 +1,4 @@
-"""`hashslot cluster failover`: let a replica take its living primary's place, without a lost write or a failed one. I/O."""
+"""`hashslot cluster failover`: promote a replica of a live primary without losing or refusing writes. Performs I/O."""
 
 from __future__ import annotations
 
@@ -13,40 +13,47 @@ from hashslot.cluster.admin.observed import HostPort, ObservedCluster, ObservedN
 from hashslot.gossip.ids import NodeId
 
 _ATTEMPT_S = 7.0
-"""A node gives a manual failover up after 5 s, and says so in its log only."""
+"""How long to wait for each attempt. A node abandons a manual failover after 5 s, and reports that only in its log."""
 _ATTEMPTS = 3
 
 
-def run_failover(entry: HostPort, access: ConnectOptions, node: str, *, yes: bool, dry_run: bool) -> None:
-    """failover. AdminError when the node is no replica in sync, or does not succeed. A primary already is fine."""
-    with RemoteCluster(entry, access) as running:
-        resharding.require_healthy(running)
-        member = running.observed.find_node(node)
+def run_failover(seed: HostPort, access: ConnectOptions, node: str, *, yes: bool, dry_run: bool) -> None:
+    """Run `failover`: promote the replica `node` and wait until its shard replicates it. Does nothing if it is a primary.
+
+    Raises: AdminError if the replica is not in sync or is not elected.
+    """
+    with RemoteCluster(seed, access) as cluster:
+        resharding.require_healthy(cluster)
+        member = cluster.observed.find_node(node)
         if member.is_primary:
             display.print_line(f"{member.name} is a primary already.")
             return
-        old = _require_synced_primary(running.observed, member)
-        siblings = {one.id for one in running.observed.replicas_of(old.id)} - {member.id}
+        old_primary = _require_synced_primary(cluster.observed, member)
+        siblings = {replica.id for replica in cluster.observed.replicas_of(old_primary.id)} - {member.id}
         display.print_line(
-            f"{member.name} takes the place of {old.name}: {format_slots(running.observed.slots.get(old.id, []))}."
+            f"{member.name} takes the place of {old_primary.name}: {format_slots(cluster.observed.slots.get(old_primary.id, []))}."
         )
         if not confirm_plan(yes, dry_run):
             return
         for _ in range(_ATTEMPTS):
-            running.execute(member.id, "CLUSTER", "FAILOVER")
-            if _wait_for_promotion(running, member.id):
+            cluster.execute(member.id, "CLUSTER", "FAILOVER")
+            if _wait_for_promotion(cluster, member.id):
                 break
         else:
             raise AdminError(f"{member.name} asked {_ATTEMPTS} times and was not elected: its log says why")
-        others = {old.id, *siblings}
-        running.wait_until(
-            lambda picture: _is_failover_complete(picture, member.id, others), f"that all others follow {member.name}"
+        others = {old_primary.id, *siblings}
+        cluster.wait_until(
+            lambda observed: _is_failover_complete(observed, member.id, others), f"that all others follow {member.name}"
         )
-        display.print_line(f"Done: {member.name} is the primary, and {old.name} its replica.")
+        display.print_line(f"Done: {member.name} is the primary, and {old_primary.name} its replica.")
 
 
-def _require_synced_primary(picture: ObservedCluster, replica: ObservedNode) -> ObservedNode:
-    primary = picture.members.get(replica.entry.primary) if replica.entry.primary else None
+def _require_synced_primary(observed: ObservedCluster, replica: ObservedNode) -> ObservedNode:
+    """Return the primary of `replica`.
+
+    Raises: AdminError unless both nodes answer and the replication link is up.
+    """
+    primary = observed.members.get(replica.entry.primary) if replica.entry.primary else None
     if not replica.is_reachable:
         raise AdminError(f"{replica.name} does not answer ({replica.error})")
     if primary is None or not primary.is_reachable:
@@ -59,6 +66,7 @@ def _require_synced_primary(picture: ObservedCluster, replica: ObservedNode) -> 
 
 
 def _wait_for_promotion(cluster: RemoteCluster, node: NodeId) -> bool:
+    """Poll until `node` is a primary, for at most `_ATTEMPT_S` seconds. Return whether it became one."""
     deadline = time.monotonic() + _ATTEMPT_S
     while time.monotonic() < deadline:
         if cluster.refresh().members[node].is_primary:
@@ -67,7 +75,7 @@ def _wait_for_promotion(cluster: RemoteCluster, node: NodeId) -> bool:
     return False
 
 
-def _is_failover_complete(picture: ObservedCluster, node: NodeId, others: set[NodeId]) -> bool:
-    """Whether everyone knows the new owner, and the old one and its other replicas, where they answer, follow it."""
-    in_sync = {one.id for one in picture.replicas_of(node) if one.link_status == "up"}
-    return all_nodes_agree(picture) and others & {one.id for one in picture.reachable_nodes} <= in_sync
+def _is_failover_complete(observed: ObservedCluster, node: NodeId, others: set[NodeId]) -> bool:
+    """Return whether all nodes agree, and all reachable nodes in `others` are in-sync replicas of the new primary `node`."""
+    in_sync = {member.id for member in observed.replicas_of(node) if member.link_status == "up"}
+    return all_nodes_agree(observed) and others & {member.id for member in observed.reachable_nodes} <= in_sync

@@ -1,4 +1,4 @@
-"""`hashslot cluster fix`: looks, plans, shows, asks, repairs, and looks again. I/O."""
+"""`hashslot cluster fix`: plan repairs, confirm them, run them and check the result. Performs I/O."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _SETTLE_S = 15.0
 
 
 def fix_cluster(
-    entry: HostPort,
+    seed: HostPort,
     access: ConnectOptions,
     *,
     yes: bool,
@@ -31,58 +31,73 @@ def fix_cluster(
     pipeline: int,
     migrate_timeout: float,
 ) -> None:
-    """Put right what is wrong with slots, and with nodes that do not know each other. AdminError when something remains."""
-    transfer = MigrateOptions(pipeline, migrate_timeout, OnConflict(on_conflict))
-    with RemoteCluster(entry, access) as running:
-        running.let_gossip_settle()  # What gossip is about to settle needs no repair.
-        plan = _build_plan(running, strays, unreachable)
+    """Repair broken slots and introduce nodes that do not know each other.
+
+    `strays` is --search-multiple-owners and `unreachable` is --fix-with-unreachable-primaries. The other keyword
+    arguments are named after their options.
+
+    Raises: AdminError if errors remain afterward.
+    """
+    migrate_options = MigrateOptions(pipeline, migrate_timeout, OnConflict(on_conflict))
+    with RemoteCluster(seed, access) as cluster:
+        cluster.let_gossip_settle()  # Problems that gossip is about to resolve need no repair.
+        plan = _build_plan(cluster, strays, unreachable)
         for line in plan.skipped:
             display.print_line(line)
         if not plan:
-            _report_empty_plan(running, plan)
+            _report_empty_plan(cluster, plan)
             return
-        display.print_repairs(running.observed, plan)
+        display.print_repairs(cluster.observed, plan)
         if not confirm_plan(yes, dry_run, "Repair this?"):
             return
         if plan.meetings:
-            introduce_nodes(running, plan.meetings)
-            running.let_gossip_settle(_SETTLE_S)
-            plan = _build_plan(running, strays, unreachable)  # Nodes that have met may agree by now.
+            introduce_nodes(cluster, plan.meetings)
+            cluster.let_gossip_settle(_SETTLE_S)
+            plan = _build_plan(cluster, strays, unreachable)  # The nodes that just met may have resolved some problems.
         slots = sum(len(repair.slots) for repair in plan.slots)
         with InterruptHandler(display.print_line) as interrupt, display.ProgressBars(slots, 0) as bars:
-            Repairer(running, transfer, bars, interrupt).run(plan.slots)
-        running.refresh()
-        running.let_gossip_settle(_SETTLE_S)
-        found = find_problems(running.observed, running.count_keys(range(SLOT_COUNT)) if strays else None)
-        if has_errors(found):
-            display.print_problems(found)
+            Repairer(cluster, migrate_options, bars, interrupt).run(plan.slots)
+        cluster.refresh()
+        cluster.let_gossip_settle(_SETTLE_S)
+        problems = find_problems(cluster.observed, cluster.count_keys(range(SLOT_COUNT)) if strays else None)
+        if has_errors(problems):
+            display.print_problems(problems)
             raise AdminError("done what could be done; the problems above remain")
         display.print_line(
             "Repaired: every slot has one owner, and all nodes agree."
-            if _all_slots_covered(running.observed)
+            if _all_slots_covered(cluster.observed)
             else "Repaired."
         )
 
 
-def _build_plan(running: RemoteCluster, strays: bool, unreachable: bool) -> RepairPlan:
-    slots = list(range(SLOT_COUNT)) if strays else find_broken_slots(running.observed)
+def _build_plan(cluster: RemoteCluster, search_all_slots: bool, include_unreachable: bool) -> RepairPlan:
+    """Count the keys of the broken slots, or of all slots if `search_all_slots` is true, and plan their repair."""
+    slots = list(range(SLOT_COUNT)) if search_all_slots else find_broken_slots(cluster.observed)
     if not slots:
-        return RepairPlan(plan_meetings(running.observed))
-    return plan_repairs(running.observed, running.count_keys(slots), slots, reassign_unreachable=unreachable)
+        return RepairPlan(plan_meetings(cluster.observed))
+    return plan_repairs(cluster.observed, cluster.count_keys(slots), slots, reassign_unreachable=include_unreachable)
 
 
-def _all_slots_covered(picture: ObservedCluster) -> bool:
-    return all(picture.owners)
+def _all_slots_covered(observed: ObservedCluster) -> bool:
+    """Return whether every slot has an owner."""
+    return all(observed.owners)
 
 
-def _report_empty_plan(running: RemoteCluster, plan: RepairPlan) -> None:
-    found = find_problems(running.observed)
-    if has_errors(found):
-        display.print_problems(found)
+def _report_empty_plan(cluster: RemoteCluster, plan: RepairPlan) -> None:
+    """Report that there is nothing to repair.
+
+    Raises: AdminError if the cluster has errors that `fix` cannot repair.
+    """
+    problems = find_problems(cluster.observed)
+    if has_errors(problems):
+        display.print_problems(problems)
         _raise_unfixable(plan)
     display.print_line("Nothing to repair.")
 
 
 def _raise_unfixable(plan: RepairPlan) -> NoReturn:
-    why = "what is wrong is left alone, see above" if plan.skipped else "what is wrong is nothing that `fix` can put right"
-    raise AdminError(why)
+    """Raise the AdminError which says that the remaining problems were skipped or cannot be repaired."""
+    message = (
+        "what is wrong is left alone, see above" if plan.skipped else "what is wrong is nothing that `fix` can put right"
+    )
+    raise AdminError(message)

@@ -1,4 +1,4 @@
-"""Ctrl-C while slots move: the first one lets the step that runs end, the second one does not wait. I/O (signals)."""
+"""Ctrl-C handling during slot moves: the first stops after the current step, the second at once. Performs I/O: signals."""
 
 from __future__ import annotations
 
@@ -10,28 +10,34 @@ from typing import Self
 
 
 class Interrupted(Exception):
-    """Somebody asked to stop, and what ran has come to an end of its own. The text says how things stand."""
+    """The user interrupted the command, and it stopped cleanly. The message describes the resulting state."""
 
 
 class InterruptHandler:
-    """`asked` is true from the first Ctrl-C on; the second one raises KeyboardInterrupt. tell: says so to the user."""
+    """A context manager that turns the first Ctrl-C into `stop_requested`. A second Ctrl-C raises KeyboardInterrupt.
 
-    def __init__(self, tell: Callable[[str], None]) -> None:
+    `notify` is called with a message for the user on the first Ctrl-C.
+    """
+
+    def __init__(self, notify: Callable[[str], None]) -> None:
         self.stop_requested = False
-        self._notify = tell
+        self._notify = notify
         self._previous_handler: object = None
 
     def _on_signal(self, number: int, frame: FrameType | None) -> None:
+        """Handle SIGINT: request a stop the first time, and raise KeyboardInterrupt the second time."""
         if self.stop_requested:
             raise KeyboardInterrupt
         self.stop_requested = True
         self._notify("Stopping after this step; Ctrl-C again stops at once.")
 
     def __enter__(self) -> Self:
+        """Install the SIGINT handler, if this is the main thread."""
         if threading.current_thread() is threading.main_thread():
             self._previous_handler = signal.signal(signal.SIGINT, self._on_signal)
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
+        """Restore the previous SIGINT handler."""
         if self._previous_handler is not None:
             signal.signal(signal.SIGINT, self._previous_handler)  # type: ignore[arg-type]

@@ -1,4 +1,4 @@
-"""Keys from one node to another with MIGRATE, slot by slot: what every classic move and every repair is made of. I/O."""
+"""Move the keys of slots between nodes with MIGRATE. Classic moves and repairs both use this. Performs I/O."""
 
 from __future__ import annotations
 
@@ -18,7 +18,9 @@ _IDLE_PAUSE_S = 0.1
 
 
 class OnConflict(Enum):
-    """What happens to a key that both nodes have, with different values."""
+    """What to do if a key has different values on the two nodes: stop with an error, or keep the
+    source's or the target's.
+    """
 
     STOP = "stop"
     SOURCE = "source"
@@ -27,7 +29,7 @@ class OnConflict(Enum):
 
 @dataclass(frozen=True, slots=True)
 class MigrateOptions:
-    """How keys travel. pipeline: keys a MIGRATE. timeout_s: for a node to take one MIGRATE's keys."""
+    """The options for MIGRATE. `pipeline` is the number of keys per command, and `timeout_s` is the command's timeout."""
 
     pipeline: int = 100
     timeout_s: float = MIGRATE_TIMEOUT_S
@@ -35,32 +37,35 @@ class MigrateOptions:
 
 
 class KeyMover:
-    """Moves the keys of slots that are open on the source. on_keys: told of keys that have arrived."""
+    """Moves the keys of slots that are open on the source. Calls `on_keys` with the number of keys moved in each round."""
 
-    def __init__(self, cluster: RemoteCluster, transfer: MigrateOptions, on_keys: Callable[[int], None]) -> None:
+    def __init__(self, cluster: RemoteCluster, options: MigrateOptions, on_keys: Callable[[int], None]) -> None:
         self._cluster = cluster
-        self._options = transfer
+        self._options = options
         self._on_keys = on_keys
         self._connections: dict[NodeId, AdminConnection] = {}
 
     def close(self) -> None:
-        """Let go of the connections."""
-        for link in self._connections.values():
-            link.close()
+        """Close all connections of this mover."""
+        for connection in self._connections.values():
+            connection.close()
 
     def connection_to(self, node: NodeId) -> AdminConnection:
-        """A connection that waits as long as a MIGRATE may take."""
-        link = self._connections.get(node)
-        if link is None:
-            access = self._cluster.access
-            patient = replace(access, timeout_s=self._options.timeout_s + access.timeout_s)
-            link = self._connections[node] = AdminConnection(self._cluster.observed.members[node].host, patient)
-        return link
+        """Return this mover's own connection to `node`, whose timeout is long enough for a MIGRATE."""
+        connection = self._connections.get(node)
+        if connection is None:
+            options = self._cluster.access
+            extended = replace(options, timeout_s=self._options.timeout_s + options.timeout_s)
+            connection = self._connections[node] = AdminConnection(self._cluster.observed.members[node].host, extended)
+        return connection
 
     def move_keys(self, source: NodeId, target: NodeId, slots: Sequence[int]) -> None:
-        """Return when the source holds no key of these slots any longer. AdminError when some can not be moved."""
+        """Move all keys in `slots` from `source` to `target`, and return when the source has none left.
+
+        Raises: AdminError if some keys cannot be moved.
+        """
         remaining = list(slots)
-        stale = 0
+        idle_rounds = 0
         while remaining:
             listed = self._execute_checked(
                 source, [("CLUSTER", "GETKEYSINSLOT", slot, self._options.pipeline) for slot in remaining]
@@ -77,36 +82,46 @@ class KeyMover:
                 elif reply != b"NOKEY":
                     moved += len(batch)
             self._on_keys(moved)
-            stale = 0 if moved else stale + 1
-            if stale > _MAX_IDLE_ROUNDS:
+            idle_rounds = 0 if moved else idle_rounds + 1
+            if idle_rounds > _MAX_IDLE_ROUNDS:
                 name = self._cluster.observed.display_name(source)
                 raise AdminError(f"{name} names keys of {format_slots(remaining)} and yet has none of them to migrate")
-            if stale:
-                time.sleep(_IDLE_PAUSE_S)  # Expired keys that are counted until they are collected.
+            if idle_rounds:
+                time.sleep(_IDLE_PAUSE_S)  # Expired keys are still listed until the server deletes them.
 
     def _execute_checked(self, node: NodeId, requests: Sequence[Sequence[CommandArg]]) -> list[list[bytes]]:
+        """Run `requests` on `node` in one pipeline and return the replies.
+
+        Raises: ErrorReply for the first one that is an error.
+        """
         replies = self.connection_to(node).execute_many(requests)
         raise_first_error(replies)
         return replies
 
     def _build_migrate_command(self, target: NodeId, keys: Sequence[bytes]) -> list[CommandArg]:
+        """Return the MIGRATE command that moves `keys` to `target`, with REPLACE and credentials as configured."""
         member = self._cluster.observed.members[target]
         access = self._cluster.access
         timeout_ms = int(self._options.timeout_s * 1000)
-        # Where the other nodes reach it, which need not be where we do.
-        words: list[CommandArg] = ["MIGRATE", member.entry.host or member.host.name, member.entry.port, "", 0, timeout_ms]
+        # Use the address at which the other nodes reach the target, which may differ from ours.
+        command: list[CommandArg] = ["MIGRATE", member.entry.host or member.host.name, member.entry.port, "", 0, timeout_ms]
         if self._options.on_conflict is OnConflict.SOURCE:
-            words.append("REPLACE")
+            command.append("REPLACE")
         if access.password:
-            words += ["AUTH2", access.user, access.password] if access.user else ["AUTH", access.password]
-        return [*words, "KEYS", *keys]
+            command += ["AUTH2", access.user, access.password] if access.user else ["AUTH", access.password]
+        return [*command, "KEYS", *keys]
 
-    # When a MIGRATE fails -----------------------------------------------------------------------------------------
+    # MIGRATE errors ---------------------------------------------------------------------------------------------------
 
-    def _retry_keys_individually(self, source: NodeId, target: NodeId, keys: Sequence[bytes], refusal: ErrorReply) -> int:
-        """How many keys moved after all, one by one. AdminError when one can not be."""
-        if "BUSYKEY" not in refusal.text:
-            raise AdminError(self._explain_migrate_error(source, target, refusal.text))
+    def _retry_keys_individually(self, source: NodeId, target: NodeId, keys: Sequence[bytes], error: ErrorReply) -> int:
+        """Retry a MIGRATE that failed with BUSYKEY one key at a time, resolving each conflict.
+
+        Return the number of keys handled.
+
+        Raises: AdminError if `error` is another error, or a conflict cannot be resolved.
+        """
+        if "BUSYKEY" not in error.text:
+            raise AdminError(self._explain_migrate_error(source, target, error.text))
         moved = 0
         for key in keys:
             reply = self.connection_to(source).execute_many([self._build_migrate_command(target, [key])])[0]
@@ -118,33 +133,39 @@ class KeyMover:
         return moved
 
     def _resolve_conflict(self, source: NodeId, target: NodeId, key: bytes) -> None:
-        """Both have this key, and the target's is not simply to be replaced."""
-        here, there = (self.connection_to(node) for node in (source, target))
-        ours, theirs = (link.execute_many([("ASKING",), ("DUMP", key)])[1] for link in (here, there))
-        if ours != theirs and self._options.on_conflict is OnConflict.STOP:
+        """Delete `key` from `source`, given that `target` has it too and keeps its own copy.
+
+        Raises: AdminError if the values differ and the conflict policy is STOP.
+        """
+        source_connection, target_connection = (self.connection_to(node) for node in (source, target))
+        source_value, target_value = (
+            connection.execute_many([("ASKING",), ("DUMP", key)])[1] for connection in (source_connection, target_connection)
+        )
+        if source_value != target_value and self._options.on_conflict is OnConflict.STOP:
             name = self._cluster.observed.display_name
             raise AdminError(
                 f"key {key!r} has different values at {name(source)} and {name(target)}: choose with "
                 f"--on-conflict source ({name(source)}) or --on-conflict target ({name(target)})"
             )
-        # An open slot lets one key through after ASKING, on the node that does not own it.
-        reply = here.execute_many([("ASKING",), ("DEL", key)])[1]
+        # ASKING allows one command on an importing slot, which the node does not own.
+        reply = source_connection.execute_many([("ASKING",), ("DEL", key)])[1]
         if isinstance(reply, ErrorReply):
             raise reply
 
     def _explain_migrate_error(self, source: NodeId, target: NodeId, text: str) -> str:
+        """Return a message that explains the MIGRATE error `text` and suggests a remedy."""
         name = self._cluster.observed.display_name
-        between = f"{name(source)} can not hand keys to {name(target)}"
+        prefix = f"{name(source)} can not hand keys to {name(target)}"
         if "DUMP payload" in text or "Bad data format" in text:
             server = self._cluster.observed.members[target].server
-            return f"{between}: {server} does not read what the source writes; move slots to servers as new as the source"
+            return f"{prefix}: {server} does not read what the source writes; move slots to servers as new as the source"
         if "NOAUTH" in text or "WRONGPASS" in text:
-            return f"{between}: the target wants another password than the one given here"
+            return f"{prefix}: the target wants another password than the one given here"
         if "CLUSTERDOWN" in text:
-            return f"{between} while the cluster is down: slots without a living owner come first"
+            return f"{prefix} while the cluster is down: slots without a living owner come first"
         if "IOERR" in text:
             host = self._cluster.observed.members[target].entry.host
-            return f"{between}: {text} (the source must reach {host}; --migrate-timeout may help)"
+            return f"{prefix}: {text} (the source must reach {host}; --migrate-timeout may help)"
         if "unknown command" in text.lower():
-            return f"{between}: it has no MIGRATE; use --method atomic"
-        return f"{between}: {text}"
+            return f"{prefix}: it has no MIGRATE; use --method atomic"
+        return f"{prefix}: {text}"

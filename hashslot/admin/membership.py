@@ -1,4 +1,4 @@
-"""Nodes that come and go: add one that is empty, take one out in order, make all forget one that is gone. I/O."""
+"""Change a cluster's membership: add an empty node, remove a live node, or forget a dead one. Performs I/O."""
 
 from __future__ import annotations
 
@@ -14,7 +14,10 @@ EMPTY_TIMEOUT_S = 5.0
 
 
 def require_empty_node(cluster: RemoteCluster, node: HostPort) -> ObservedNode:
-    """The node at this address, which may join: it is alone and empty. AdminError, also when it is a member already."""
+    """Query the node at `node` and return it, after checking that it is empty and belongs to no cluster.
+
+    Raises: AdminError if it is unreachable, is a member of this or another cluster, or has slots or keys.
+    """
     try:
         member = query_node(cluster.connection_to_address(node))
     except NodeUnreachable as error:
@@ -23,7 +26,7 @@ def require_empty_node(cluster: RemoteCluster, node: HostPort) -> ObservedNode:
     assert member.view is not None
     if member.id in cluster.observed.members:
         raise AdminError(f"{node} is a member of this cluster already ({member.id[:8]})")
-    others = [seen for seen in member.view.nodes.values() if seen.id != member.id and seen.is_member]
+    others = [entry for entry in member.view.nodes.values() if entry.id != member.id and entry.is_member]
     if others:
         raise AdminError(
             f"{node} is a member of another cluster (it knows {others[0].host}:{others[0].port}): `del-node` it there first"
@@ -36,91 +39,114 @@ def require_empty_node(cluster: RemoteCluster, node: HostPort) -> ObservedNode:
 
 
 def format_owned_slots(member: ObservedNode) -> str:
-    """The slots that a node says it owns, in short."""
+    """Format the slots that `member` claims, for a message."""
     return format_slots(slot for start, end in member.entry.slots for slot in range(start, end + 1))
 
 
-def choose_primary_for_replica(picture: ObservedCluster, exclude: NodeId | None = None) -> ObservedNode:
-    """The primary that needs a replica most: it owns slots and has the fewest. AdminError when none is there."""
-    candidates = [one for one in picture.primaries if one.is_reachable and one.entry.slots and one.id != exclude]
+def choose_primary_for_replica(observed: ObservedCluster, exclude: NodeId | None = None) -> ObservedNode:
+    """Return the reachable slot-owning primary with the fewest replicas, other than `exclude`.
+
+    Raises: AdminError if there is none.
+    """
+    candidates = [other for other in observed.primaries if other.is_reachable and other.entry.slots and other.id != exclude]
     if not candidates:
         raise AdminError("no primary that answers owns slots: there is nobody to be a replica of")
-    return min(candidates, key=lambda one: (len(picture.replicas_of(one.id)), one.host.name, one.host.port))
+    return min(candidates, key=lambda other: (len(observed.replicas_of(other.id)), other.host.name, other.host.port))
 
 
-def choose_replacement_primary(picture: ObservedCluster, leaving: ObservedNode) -> ObservedNode:
-    """The primary that the replicas of a leaving node follow: its own, if it has become a replica itself. AdminError."""
-    primary = picture.members.get(leaving.entry.primary) if leaving.entry.primary else None
+def choose_replacement_primary(observed: ObservedCluster, leaving: ObservedNode) -> ObservedNode:
+    """Return the primary to which the replicas of the node `leaving` should move.
+
+    That is its own primary if it has become a replica, and otherwise the primary with the fewest replicas.
+
+    Raises: AdminError if there is none.
+    """
+    primary = observed.members.get(leaving.entry.primary) if leaving.entry.primary else None
     return (
-        primary if primary is not None and primary.is_reachable else choose_primary_for_replica(picture, exclude=leaving.id)
+        primary if primary is not None and primary.is_reachable else choose_primary_for_replica(observed, exclude=leaving.id)
     )
 
 
 def add_member(cluster: RemoteCluster, member: ObservedNode, primary: ObservedNode | None) -> None:
-    """Let the node join, as a replica of `primary` if there is one. Returns when all know it. AdminError."""
-    link = cluster.connection_to_address(member.host)
+    """Add `member` to the cluster and wait until all nodes know it. If `primary` is given, make it a replica of that node.
+
+    Raises: AdminError if a step fails or times out.
+    """
+    connection = cluster.connection_to_address(member.host)
     _copy_functions(cluster, member)
-    helper = next(one for one in cluster.observed.primaries if one.is_reachable)
-    seen = helper.entry
-    bus = () if seen.bus_port == seen.port + 10000 else (seen.bus_port,)
-    link.execute("CLUSTER", "MEET", seen.host or cluster.connection_to(helper.id).resolve_ip(), seen.port, *bus)
-    cluster.wait_until(lambda picture: _is_known_to_all(picture, member.id), f"aware of {member.host}")
+    existing = next(other for other in cluster.observed.primaries if other.is_reachable)
+    entry = existing.entry
+    bus = () if entry.bus_port == entry.port + 10000 else (entry.bus_port,)
+    connection.execute("CLUSTER", "MEET", entry.host or cluster.connection_to(existing.id).resolve_ip(), entry.port, *bus)
+    cluster.wait_until(lambda observed: _is_known_to_all(observed, member.id), f"aware of {member.host}")
     if primary is not None:
         make_replica(cluster, member.id, primary)
 
 
 def make_replica(cluster: RemoteCluster, node: NodeId, primary: ObservedNode) -> None:
-    """Make the node a replica and wait until it is in sync. AdminError."""
+    """Make `node` a replica of `primary`, and wait until it is in sync.
+
+    Raises: AdminError if that fails or times out.
+    """
     cluster.execute(node, "CLUSTER", "REPLICATE", primary.id)
     name = cluster.observed.display_name(node)
     cluster.wait_until(
-        lambda picture: picture.members[node].link_status == "up" and picture.members[node].entry.primary == primary.id,
+        lambda observed: observed.members[node].link_status == "up" and observed.members[node].entry.primary == primary.id,
         f"that {name} is in sync with {primary.name}",
     )
 
 
-def _is_known_to_all(picture: ObservedCluster, node: NodeId) -> bool:
-    """Whether all know this node, and it knows them: it may be told next to follow one of them."""
-    member = picture.members.get(node)
+def _is_known_to_all(observed: ObservedCluster, node: NodeId) -> bool:
+    """Return whether `node` and all reachable nodes know each other, so that it can replicate any of them."""
+    member = observed.members.get(node)
     return (
         member is not None
         and member.view is not None
         and all(
-            one.view is not None and node in one.view.nodes and one.id in member.view.nodes
-            for one in picture.reachable_nodes
+            other.view is not None and node in other.view.nodes and other.id in member.view.nodes
+            for other in observed.reachable_nodes
         )
     )
 
 
 def _copy_functions(cluster: RemoteCluster, member: ObservedNode) -> None:
-    """Functions are each node's own: a new one gets those that the others have."""
-    helper = next((one for one in cluster.observed.primaries if one.is_reachable), None)
-    if helper is None:
+    """Copy the cluster's function libraries to the new node `member`, since they are stored per node."""
+    source = next((other for other in cluster.observed.primaries if other.is_reachable), None)
+    if source is None:
         raise AdminError("no primary of the cluster answers")
     try:
-        dump = cluster.execute(helper.id, "FUNCTION", "DUMP")
+        dump = cluster.execute(source.id, "FUNCTION", "DUMP")
         cluster.connection_to_address(member.host).execute("FUNCTION", "RESTORE", dump)
-    except ErrorReply as refusal:
-        if "nknown" in refusal.text or "already exists" in refusal.text:
-            return  # Servers without functions, and a run before this one that was interrupted.
-        raise AdminError(f"functions can not be copied to {member.host}: {refusal.text}") from None
+    except ErrorReply as error:
+        if "nknown" in error.text or "already exists" in error.text:
+            return  # The server has no functions, or an interrupted earlier run copied them.
+        raise AdminError(f"functions can not be copied to {member.host}: {error.text}") from None
 
 
 def check_removable(cluster: RemoteCluster, member: ObservedNode, *, evacuate: bool) -> None:
-    """AdminError unless this node can be taken out."""
-    picture = cluster.observed
+    """Check that `member` can be removed: it answers, is not the only node that does, and owns no slots unless
+    `evacuate` is set.
+
+    Raises: AdminError otherwise.
+    """
+    observed = cluster.observed
     if not member.is_reachable:
         raise AdminError(f"{member.name} does not answer ({member.error}): `forget` makes the others forget it")
-    if len(picture.reachable_nodes) == 1:
+    if len(observed.reachable_nodes) == 1:
         raise AdminError(f"{member.name} is the only node that answers: there is no cluster to take it out of")
-    owned = len(picture.slots.get(member.id, ())) if member.is_primary else 0
+    owned = len(observed.slots.get(member.id, ())) if member.is_primary else 0
     if owned and not evacuate:
         raise AdminError(f"{member.name} owns {owned:,} slots: --evacuate moves them to the other primaries first")
 
 
 def remove_member(cluster: RemoteCluster, member: ObservedNode) -> list[str]:
-    """Take the node, which owns nothing, out of the cluster and reset it. Lines about what else was done. AdminError."""
-    told = []
+    """Remove `member`, which must own no slots: move its replicas, make all nodes forget it, and reset it.
+
+    Returns lines for the user that describe what was done.
+
+    Raises: AdminError if it still holds keys or a step fails.
+    """
+    lines = []
     if keys := _count_leftover_keys(cluster, member):
         raise AdminError(
             f"{member.name} holds {keys:,} keys of slots that others own: `fix --search-multiple-owners` brings them home"
@@ -129,46 +155,60 @@ def remove_member(cluster: RemoteCluster, member: ObservedNode) -> list[str]:
         if replica.is_reachable:
             primary = choose_replacement_primary(cluster.observed, member)
             make_replica(cluster, replica.id, primary)
-            told.append(f"{replica.name} follows {primary.name} now.")
+            lines.append(f"{replica.name} follows {primary.name} now.")
     forget_everywhere(cluster, member.id)
     cluster.execute(member.id, "CLUSTER", "RESET", "HARD")
-    told.append(f"{member.name} is out and reset: it knows nobody, under a new id.")
-    return told
+    lines.append(f"{member.name} is out and reset: it knows nobody, under a new id.")
+    return lines
 
 
 def _count_leftover_keys(cluster: RemoteCluster, member: ObservedNode) -> int:
-    """How many keys a primary without slots keeps. One that has just been emptied still removes them for a moment, or is
-    about to become a replica of who took its last slot: then they are that one's."""
+    """Return the number of keys that `member`, which owns no slots, still holds as a primary.
 
-    def holds(picture: ObservedCluster) -> int:
-        now = picture.members[member.id]
-        return (now.keys or 0) if now.is_primary else 0
+    Waits up to `EMPTY_TIMEOUT_S` for that to reach 0. A node that was just evacuated may still be deleting keys, or may
+    be about to become a replica of the new owner.
+    """
 
-    if holds(cluster.refresh()):
+    def key_count(observed: ObservedCluster) -> int:
+        """Return the member's number of keys, or 0 if it is a replica."""
+        current = observed.members[member.id]
+        return (current.keys or 0) if current.is_primary else 0
+
+    if key_count(cluster.refresh()):
         with suppress(AdminError):
-            cluster.wait_until(lambda picture: not holds(picture), f"{member.name} is empty", EMPTY_TIMEOUT_S)
-    return holds(cluster.observed)
+            cluster.wait_until(lambda observed: not key_count(observed), f"{member.name} is empty", EMPTY_TIMEOUT_S)
+    return key_count(cluster.observed)
 
 
 def check_forgettable(cluster: RemoteCluster, member: ObservedNode) -> None:
-    """AdminError unless it is gone and nothing hangs on it."""
-    picture = cluster.observed
+    """Check that `member` may be forgotten: it is unreachable, owns no slots and has no reachable replicas.
+
+    Raises: AdminError otherwise.
+    """
+    observed = cluster.observed
     if member.is_reachable:
         raise AdminError(f"{member.name} answers: `del-node` takes it out in order; forgotten it would come back by itself")
-    owned = picture.slots.get(member.id, [])
+    owned = observed.slots.get(member.id, [])
     if owned:
         raise AdminError(
             f"{member.name} still owns {format_slots(owned)}: wait until a replica has taken over, or give them up with "
             "`fix --fix-with-unreachable-primaries`"
         )
-    following = [one.name for one in picture.replicas_of(member.id) if one.is_reachable]
-    if following:
-        raise AdminError(f"{', '.join(following)} still follows it: wait for a failover, or make it follow another primary")
+    replica_names = [other.name for other in observed.replicas_of(member.id) if other.is_reachable]
+    if replica_names:
+        raise AdminError(
+            f"{', '.join(replica_names)} still follows it: wait for a failover, or make it follow another primary"
+        )
 
 
 def forget_everywhere(cluster: RemoteCluster, node: NodeId) -> None:
-    """Make all others that answer forget this node, at once: gossip brings it back where only some do. AdminError."""
-    others = [one.id for one in cluster.observed.reachable_nodes if one.id != node]
+    """Run CLUSTER FORGET for `node` on all other reachable nodes in parallel.
+
+    If only some forgot it, gossip would restore it.
+
+    Raises: AdminError if any of them fails.
+    """
+    others = [other.id for other in cluster.observed.reachable_nodes if other.id != node]
     replies = cluster.execute_on_each(others, [("CLUSTER", "FORGET", node)])
     failed = [reply for (reply,) in replies.values() if isinstance(reply, AdminError) and not _is_unknown_node_error(reply)]
     if failed:
@@ -176,4 +216,5 @@ def forget_everywhere(cluster: RemoteCluster, node: NodeId) -> None:
 
 
 def _is_unknown_node_error(error: AdminError) -> bool:
+    """Return whether `error` is the "Unknown node" reply, which means that the node was already forgotten."""
     return isinstance(error, ErrorReply) and "unknown node" in error.text.lower()

@@ -1,4 +1,4 @@
-"""`hashslot cluster add-node`, `del-node` and `forget`: show what would happen, ask, do it, say what comes next. I/O."""
+"""`hashslot cluster add-node`, `del-node` and `forget`: print the plan, confirm it and run it. Performs I/O."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from hashslot.cluster.admin.observed import HostPort
 
 def run_add_node(
     new: HostPort,
-    entry: HostPort,
+    seed: HostPort,
     access: ConnectOptions,
     *,
     replica_of: str | None,
@@ -22,68 +22,81 @@ def run_add_node(
     yes: bool,
     dry_run: bool,
 ) -> None:
-    """add-node. AdminError when the node is not free or the cluster is not sound."""
-    with RemoteCluster(entry, access) as running:
-        resharding.require_healthy(running)
+    """Run `add-node`: add the empty node `new` as a primary, or as a replica if `replica_of` or `replica` is given.
+
+    Raises: AdminError if the node is in use or the cluster is not healthy.
+    """
+    with RemoteCluster(seed, access) as cluster:
+        resharding.require_healthy(cluster)
         primary = None
         if replica_of:
-            primary = resharding.find_primary(running.observed, replica_of)
+            primary = resharding.find_primary(cluster.observed, replica_of)
         elif replica:
-            primary = membership.choose_primary_for_replica(running.observed)
-        member = membership.require_empty_node(running, new)
+            primary = membership.choose_primary_for_replica(cluster.observed)
+        member = membership.require_empty_node(cluster, new)
         role = f"as a replica of {primary.name}" if primary else "as a primary without slots"
         display.print_line(f"{new} ({member.server}) joins the cluster {role}.")
         if not confirm_plan(yes, dry_run):
             return
-        membership.add_member(running, member, primary)
-        display.print_line(f"Done: all {len(running.observed.reachable_nodes)} nodes know {new}.")
+        membership.add_member(cluster, member, primary)
+        display.print_line(f"Done: all {len(cluster.observed.reachable_nodes)} nodes know {new}.")
         if not primary:
-            display.print_line(f"To give it slots: hashslot cluster rebalance {entry} --use-empty-primaries")
+            display.print_line(f"To give it slots: hashslot cluster rebalance {seed} --use-empty-primaries")
 
 
 def run_del_node(
-    entry: HostPort, access: ConnectOptions, node: str, *, evacuate: bool, yes: bool, dry_run: bool, **how: Any
+    seed: HostPort, access: ConnectOptions, node: str, *, evacuate: bool, yes: bool, dry_run: bool, **move_args: Any
 ) -> None:
-    """del-node. AdminError when it owns slots and is not to be emptied, or can not be."""
-    with RemoteCluster(entry, access) as running:
-        member = running.observed.find_node(node)
-        membership.check_removable(running, member, evacuate=evacuate)
-        owned = member.is_primary and running.observed.slots.get(member.id)
+    """Run `del-node`: remove `node` from the cluster and reset it, after moving its slots away if `evacuate` is true.
+
+    `move_args` holds the command's slot-moving options.
+
+    Raises: AdminError if the node owns slots and `evacuate` is false, or if moving them fails.
+    """
+    with RemoteCluster(seed, access) as cluster:
+        member = cluster.observed.find_node(node)
+        membership.check_removable(cluster, member, evacuate=evacuate)
+        owned = member.is_primary and cluster.observed.slots.get(member.id)
         if owned:
-            resharding.require_healthy(running)
-        for one in running.observed.replicas_of(member.id):
-            primary = membership.choose_replacement_primary(running.observed, member)
+            resharding.require_healthy(cluster)
+        for replica in cluster.observed.replicas_of(member.id):
+            primary = membership.choose_replacement_primary(cluster.observed, member)
             display.print_line(
-                f"{one.name}, its replica, follows {primary.name} then, unless that has more replicas by then."
+                f"{replica.name}, its replica, follows {primary.name} then, unless that has more replicas by then."
             )
         display.print_line(f"{member.name} {member.id[:8]} leaves the cluster and is reset.")
         if owned:
-            moves = evacuation(running.observed.slots, member.id)
+            moves = evacuation(cluster.observed.slots, member.id)
             if not resharding.confirm_and_move(
-                running,
+                cluster,
                 moves,
-                resharding.build_move_options(how["method"], how["pipeline"], how["migrate_timeout"], how["replace"]),
+                resharding.build_move_options(
+                    move_args["method"], move_args["pipeline"], move_args["migrate_timeout"], move_args["replace"]
+                ),
                 yes=yes,
                 dry_run=dry_run,
             ):
                 return
-            # Real servers that are emptied may have become a replica of who took their last slot.
-            member = running.observed.members[member.id]
+            # A Redis or Valkey node that lost its last slot may have become a replica of the new owner.
+            member = cluster.observed.members[member.id]
         elif not confirm_plan(yes, dry_run):
             return
-        for line in membership.remove_member(running, member):
+        for line in membership.remove_member(cluster, member):
             display.print_line(line)
 
 
-def run_forget(entry: HostPort, access: ConnectOptions, node: str, *, yes: bool, dry_run: bool) -> None:
-    """forget. AdminError when it is not gone, or something hangs on it."""
-    with RemoteCluster(entry, access) as running:
-        member = running.observed.find_node(node)
-        membership.check_forgettable(running, member)
-        others = len(running.observed.reachable_nodes)
+def run_forget(seed: HostPort, access: ConnectOptions, node: str, *, yes: bool, dry_run: bool) -> None:
+    """Run `forget`: make all reachable nodes forget the dead node `node`.
+
+    Raises: AdminError if it still answers, owns slots or has replicas.
+    """
+    with RemoteCluster(seed, access) as cluster:
+        member = cluster.observed.find_node(node)
+        membership.check_forgettable(cluster, member)
+        others = len(cluster.observed.reachable_nodes)
         display.print_line(f"{member.name} {member.id[:8]} ({member.error}) is forgotten by {others} nodes.")
         if confirm_plan(yes, dry_run):
-            membership.forget_everywhere(running, member.id)
+            membership.forget_everywhere(cluster, member.id)
             display.print_line(
                 "Done. It stays out as long as it does not come back within a minute, or for good once reset."
             )

@@ -1,6 +1,6 @@
-"""What all `hashslot cluster` commands take and how they end: connection options, names of nodes, errors as one line.
+"""Options and error handling shared by all `hashslot cluster` commands.
 
-Only click is imported before a command runs: `hashslot --help` has to stay quick.
+Only click is imported at module level, so that `hashslot --help` stays fast.
 """
 
 from __future__ import annotations
@@ -22,7 +22,10 @@ INTERRUPTED_STATUS = 130
 
 
 def parse_host_argument(context: click.Context, parameter: click.Parameter, value: Any) -> Any:
-    """For arguments that are HOST:PORT, one or several."""
+    """Parse one HOST:PORT argument, or a tuple of them. This is a click callback.
+
+    Raises: click.BadParameter if one is malformed.
+    """
     from hashslot.admin.connection import parse_host_port
 
     if value is None:
@@ -34,12 +37,12 @@ def parse_host_argument(context: click.Context, parameter: click.Parameter, valu
 
 
 CLUSTER_ARGUMENT = click.argument("entry", metavar="CLUSTER", callback=parse_host_argument)
-"""Any node of the cluster."""
+"""The address of any node of the cluster."""
 
 OPTIONAL_CLUSTER_ARGUMENT = click.argument(
     "entry", metavar="[CLUSTER]", default="127.0.0.1:7000", callback=parse_host_argument
 )
-"""The same where it does no harm to guess: the first node of `hashslot up`."""
+"""For read-only commands: like `CLUSTER_ARGUMENT`, but defaults to the first node of `hashslot up`."""
 
 _CONNECTION_OPTIONS = [
     click.option("-a", "--password", envvar=AUTH_VARIABLES, help="Password  [env: HASHSLOT_AUTH, REDISCLI_AUTH]"),
@@ -55,69 +58,92 @@ _CONNECTION_OPTIONS = [
 ]
 
 
-def admin_command(group: click.Group, name: str, **facts: Any) -> Callable[[Callable[..., Any]], click.Command]:
-    """A command of the group that takes `access` as its first argument and ends as all do, whatever goes wrong."""
+def admin_command(group: click.Group, name: str, **click_settings: Any) -> Callable[[Callable[..., Any]], click.Command]:
+    """Return a decorator that registers a function as the subcommand `name` of `group`.
 
-    def declare(function: Callable[..., Any]) -> click.Command:
+    The subcommand gets the connection options as its first argument, and reports errors as one line and an exit status.
+    `click_settings` are passed to `group.command`.
+    """
+
+    def register(function: Callable[..., Any]) -> click.Command:
+        """Register `function` as the subcommand."""
+
         @functools.wraps(function)
-        def run(access: ConnectOptions, **given: Any) -> None:
-            _run_reporting_errors(name, lambda: function(access, **given))
+        def run(access: ConnectOptions, **params: Any) -> None:
+            """Call the command, and turn its errors into an exit status."""
+            _run_reporting_errors(name, lambda: function(access, **params))
 
-        return group.command(name, **facts)(with_connection_options(run))
+        return group.command(name, **click_settings)(with_connection_options(run))
 
-    return declare
+    return register
 
 
 def with_connection_options(function: Callable[..., None]) -> Callable[..., None]:
-    """The function of a command with the options that say how to get into a cluster, which it takes first, as `access`."""
+    """Add the connection options to a click command. `function` receives them as a `ConnectOptions` in
+    its first argument.
+    """
 
     @functools.wraps(function)
-    def run(**given: Any) -> None:
-        access = _pop_connection_options(given)
-        function(access, **given)
+    def run(**params: Any) -> None:
+        """Call the command with the connection options combined into one argument."""
+        access = _pop_connection_options(params)
+        function(access, **params)
 
-    # Below the command's own options in its help: click lists what was declared last first.
-    own = getattr(function, "__click_params__", [])
+    # List these after the command's own options in its help. click lists options in reverse order of declaration.
+    own_options = getattr(function, "__click_params__", [])
     wrapped: Any = run
     wrapped.__click_params__ = []
     for option in reversed(_CONNECTION_OPTIONS):
         wrapped = option(wrapped)
-    wrapped.__click_params__ += own
+    wrapped.__click_params__ += own_options
     return run
 
 
 _TLS_OPTION_NAMES = {"cacert": "ssl_ca_certs", "cacertdir": "ssl_ca_path", "cert": "ssl_certfile", "key": "ssl_keyfile"}
-"""Options, and what redis-py calls them."""
+"""Option name -> redis-py's keyword argument."""
 
 
-def to_command_line_args(access: ConnectOptions) -> list[str]:
-    """The options that say the same again, but for the password, which nobody is to see in a list of processes."""
-    words = ["--user", access.user] if access.user else []
-    if access.tls is not None:
-        words.append("--tls")
-        for name, theirs in _TLS_OPTION_NAMES.items():
-            words += [f"--{name}", access.tls[theirs]] if theirs in access.tls else []
-        words += ["--insecure"] if access.tls.get("ssl_cert_reqs") == "none" else []
-    return words
+def to_command_line_args(options: ConnectOptions) -> list[str]:
+    """Return the command-line options that reproduce the user and TLS settings of `options`.
+
+    The password is omitted, because it would be visible in the process list.
+    """
+    args = ["--user", options.user] if options.user else []
+    if options.tls is not None:
+        args.append("--tls")
+        for name, keyword in _TLS_OPTION_NAMES.items():
+            args += [f"--{name}", options.tls[keyword]] if keyword in options.tls else []
+        args += ["--insecure"] if options.tls.get("ssl_cert_reqs") == "none" else []
+    return args
 
 
-def _pop_connection_options(given: dict[str, Any]) -> ConnectOptions:
+def _pop_connection_options(params: dict[str, Any]) -> ConnectOptions:
+    """Remove the connection options from click's `params` and return them combined. Prompts for the password with
+    --askpass.
+
+    Raises: click.UsageError if a TLS option is given without --tls.
+    """
     from hashslot.admin.connection import ConnectOptions
 
-    tls, insecure = given.pop("tls"), given.pop("insecure")
-    options: dict[str, Any] = {theirs: value for name, theirs in _TLS_OPTION_NAMES.items() if (value := given.pop(name))}
-    if (options or insecure) and not tls:
+    tls, insecure = params.pop("tls"), params.pop("insecure")
+    tls_options: dict[str, Any] = {
+        keyword: value for name, keyword in _TLS_OPTION_NAMES.items() if (value := params.pop(name))
+    }
+    if (tls_options or insecure) and not tls:
         raise click.UsageError("--cacert, --cacertdir, --cert, --key and --insecure go with --tls")
     if insecure:
-        options |= {"ssl_cert_reqs": "none", "ssl_check_hostname": False}
-    password, ask = given.pop("password"), given.pop("askpass")
-    if ask:
+        tls_options |= {"ssl_cert_reqs": "none", "ssl_check_hostname": False}
+    password, askpass = params.pop("password"), params.pop("askpass")
+    if askpass:
         password = click.prompt("Password", hide_input=True, err=True)
-    return ConnectOptions(given.pop("user"), password or "", given.pop("timeout"), options if tls else None)
+    return ConnectOptions(params.pop("user"), password or "", params.pop("timeout"), tls_options if tls else None)
 
 
 def _run_reporting_errors(name: str, run: Callable[[], None]) -> None:
-    """Run the command; what goes wrong becomes one line and an exit status: 1, or 2 for what was typed wrong."""
+    """Call `run`, the body of the subcommand `name`, and on an error print one line and exit.
+
+    The exit status is 1 for a failure, 2 for invalid arguments and 130 for an interruption.
+    """
     from hashslot.admin.connection import AdminError
     from hashslot.admin.interrupt import Interrupted
     from hashslot.cluster.admin.moves import MoveError
@@ -136,15 +162,16 @@ def _run_reporting_errors(name: str, run: Callable[[], None]) -> None:
 
 
 def exit_with_error(name: str, text: str, status: int) -> None:
-    """End with one line on standard error."""
+    """Print `text` to standard error, prefixed with the subcommand `name`, and exit with `status`."""
     click.echo(f"hashslot cluster {name}: {text}", err=True)
     sys.exit(status)
 
 
 def combine_options(*options: Callable[[CommandT], CommandT]) -> Callable[[CommandT], CommandT]:
-    """Several options as one decorator."""
+    """Return one decorator that applies all the click `options`."""
 
     def decorate(function: CommandT) -> CommandT:
+        """Apply the options so that the help lists them in the order given."""
         for option in reversed(options):
             function = option(function)
         return function
@@ -159,18 +186,21 @@ PLAN_OPTIONS = combine_options(
 
 
 def confirm_plan(yes: bool, dry_run: bool, question: str = "Go on?") -> bool:
-    """Whether the plan that was just shown is to be carried out. Asks, unless it was said before."""
+    """Return whether to execute the plan that was just printed: False for `dry_run`, True for `yes`, and otherwise ask.
+
+    Exits with status 1 if the user declines.
+    """
     if dry_run:
         click.echo("Dry run: nothing was changed.")
         return False
     if yes:
         return True
     try:
-        agreed = click.confirm(question)
+        confirmed = click.confirm(question)
     except click.Abort:
         click.echo()
-        agreed = False
-    if not agreed:
+        confirmed = False
+    if not confirmed:
         click.echo("Nothing was changed. (--yes goes on without asking.)", err=True)
         sys.exit(1)
     return True

@@ -1,6 +1,6 @@
-"""A running cluster: asks all its nodes at once what they see, and keeps a connection to each. I/O.
+"""A client for a running cluster: queries all nodes in parallel and keeps a connection to each. Performs I/O.
 
-Nodes are found through each other, those too that only some of the others know.
+Nodes are discovered through each other's CLUSTER NODES replies, including nodes that only some of the others know.
 """
 
 from __future__ import annotations
@@ -32,68 +32,78 @@ _CLUSTER_DISABLED = "it runs without cluster-enabled, so it can not be a cluster
 
 
 def reply_to_text(reply: Any) -> str:
-    """A status or a bulk string as text."""
+    """Convert a reply to a string, decoding bytes as UTF-8 with replacement characters."""
     return reply.decode("utf-8", "replace") if isinstance(reply, bytes) else str(reply)
 
 
 def parse_info_fields(reply: Any) -> dict[str, str]:
-    """`name:value` lines, as INFO and CLUSTER INFO have them."""
+    """Parse the `name:value` lines of an INFO or CLUSTER INFO reply into a dict."""
     pairs = (line.partition(":") for line in reply_to_text(reply).splitlines() if ":" in line)
     return {name: value for name, _, value in pairs}
 
 
 def reply_to_dict(reply: Any) -> dict[str, str]:
-    """A map of texts, in RESP2 (names and values in turn) or RESP3."""
+    """Convert a map reply to a dict of strings. Accepts a RESP3 map or a flat RESP2 array of names and values."""
     pairs = reply.items() if isinstance(reply, dict) else zip(reply[::2], reply[1::2], strict=True)
     return {reply_to_text(name): reply_to_text(value) for name, value in pairs}
 
 
-def query_node(link: AdminConnection) -> ObservedNode:
-    """What the node says of itself and of the others. Unreachable, also for what is no cluster node."""
-    asked = [("CLUSTER", "NODES"), ("CLUSTER", "INFO"), ("INFO", "replication"), ("INFO", "server"), ("DBSIZE",)]
-    asked.append(("CONFIG", "GET", "cluster-announce-human-nodename"))
-    nodes, info, replication, server, size, nodename = link.execute_many(asked)
+def query_node(connection: AdminConnection) -> ObservedNode:
+    """Query the node behind `connection` for its own state and its view of the cluster.
+
+    Raises: NodeUnreachable if it does not answer or is not a cluster node.
+    """
+    commands = [("CLUSTER", "NODES"), ("CLUSTER", "INFO"), ("INFO", "replication"), ("INFO", "server"), ("DBSIZE",)]
+    commands.append(("CONFIG", "GET", "cluster-announce-human-nodename"))
+    nodes, info, replication, server, size, nodename = connection.execute_many(commands)
     if isinstance(nodes, ErrorReply):
-        raise NodeUnreachable(link.host, _CLUSTER_DISABLED if "support disabled" in nodes.text else nodes.text)
+        raise NodeUnreachable(connection.host, _CLUSTER_DISABLED if "support disabled" in nodes.text else nodes.text)
     try:
         view = parse_nodes_reply(reply_to_text(nodes))
     except NodesReplyError as error:
-        raise NodeUnreachable(link.host, str(error)) from None
-    state, facts, version = (
+        raise NodeUnreachable(connection.host, str(error)) from None
+    state, replication_info, version = (
         {} if isinstance(reply, ErrorReply) else parse_info_fields(reply) for reply in (info, replication, server)
     )
-    named = nodename if isinstance(nodename, list) and len(nodename) == 2 else [b"", b""]
+    nodename_reply = nodename if isinstance(nodename, list) and len(nodename) == 2 else [b"", b""]
     return ObservedNode(
         entry=view.nodes[view.myself],
-        host=link.host,
+        host=connection.host,
         view=view,
         state=state.get("cluster_state", ""),
         current_epoch=int(state.get("cluster_current_epoch", 0)),
         keys=size if isinstance(size, int) else None,
-        link_status=_replication_link_status(facts),
-        nodename=reply_to_text(named[1]),
+        link_status=_replication_link_status(replication_info),
+        nodename=reply_to_text(nodename_reply[1]),
         server=_server_name_and_version(version),
-        offset=int(facts.get("slave_repl_offset") or facts.get("master_repl_offset") or 0),
+        offset=int(replication_info.get("slave_repl_offset") or replication_info.get("master_repl_offset") or 0),
     )
 
 
-def _replication_link_status(facts: dict[str, str]) -> str:
-    if facts.get("role") != "slave":
+def _replication_link_status(fields: dict[str, str]) -> str:
+    """Return "up", "down" or "syncing" from the fields of a replica's INFO replication, or "" for a primary."""
+    if fields.get("role") != "slave":
         return ""
-    return "syncing" if facts.get("master_sync_in_progress") == "1" else facts.get("master_link_status", "")
+    return "syncing" if fields.get("master_sync_in_progress") == "1" else fields.get("master_link_status", "")
 
 
 def _server_name_and_version(fields: dict[str, str]) -> str:
+    """Return a text such as "valkey 9.1.2" from the fields of INFO server."""
     kind = fields.get("server_name", "redis")
     version = fields.get(f"{kind}_version") or fields.get("redis_version", "")
     return f"{kind} {version}".strip()
 
 
 class RemoteCluster:
-    """The cluster that the node at `entry` is a member of. AdminError when that node does not answer."""
+    """A client for the cluster that the node at `seed` belongs to. As a context manager, it closes its connections on exit.
 
-    def __init__(self, entry: HostPort, access: ConnectOptions) -> None:
-        self.seed = entry
+    `observed` holds the result of the last `refresh`, which the constructor calls once.
+
+    Raises: AdminError if the seed node does not answer.
+    """
+
+    def __init__(self, seed: HostPort, access: ConnectOptions) -> None:
+        self.seed = seed
         self.access = access
         self._connections: dict[HostPort, AdminConnection] = {}
         self._supported: dict[tuple[NodeId, str], bool] = {}
@@ -104,13 +114,14 @@ class RemoteCluster:
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
-        for link in self._connections.values():
-            link.close()
+        """Close all connections."""
+        for connection in self._connections.values():
+            connection.close()
 
-    # Looking ------------------------------------------------------------------------------------------------------
+    # Observing --------------------------------------------------------------------------------------------------------
 
     def refresh(self) -> ObservedCluster:
-        """Ask all nodes again."""
+        """Query all nodes again, store the result in `observed` and return it."""
         first = query_node(self.connection_to_address(self.seed))
         assert first.view is not None
         members: dict[NodeId, ObservedNode] = {first.id: replace(first, entry=self._fill_in_seed_host(first.entry))}
@@ -121,64 +132,76 @@ class RemoteCluster:
         self.observed = ObservedCluster(members)
         return self.observed
 
-    def _fill_in_seed_host(self, seen: NodeEntry) -> NodeEntry:
-        # A node that nobody has met yet does not know its own address.
-        return seen if seen.host else replace(seen, host=self.connection_to_address(self.seed).resolve_ip())
+    def _fill_in_seed_host(self, entry: NodeEntry) -> NodeEntry:
+        """Return the seed node's `entry`, with the IP that this tool connects to if the node does not know its own."""
+        # A node learns its own address only when it meets another node.
+        return entry if entry.host else replace(entry, host=self.connection_to_address(self.seed).resolve_ip())
 
     def _find_unvisited(self, members: dict[NodeId, ObservedNode]) -> list[NodeEntry]:
+        """Return the nodes that `members` know of but that have not been queried, each as its entry with
+        the highest epoch.
+        """
         best: dict[NodeId, NodeEntry] = {}
         for member in members.values():
-            for seen in member.view.nodes.values() if member.view else ():
-                if seen.id in members or not seen.is_member:
+            for entry in member.view.nodes.values() if member.view else ():
+                if entry.id in members or not entry.is_member:
                     continue
-                if seen.id not in best or seen.config_epoch > best[seen.id].config_epoch:
-                    best[seen.id] = seen
+                if entry.id not in best or entry.config_epoch > best[entry.id].config_epoch:
+                    best[entry.id] = entry
         return list(best.values())
 
-    def _visit_node(self, seen: NodeEntry) -> ObservedNode:
-        host = HostPort(seen.host or seen.hostname, seen.port)
-        if "noaddr" in seen.flags or not host.name or not host.port:
-            return ObservedNode(seen, host, error="nobody knows its address")
+    def _visit_node(self, entry: NodeEntry) -> ObservedNode:
+        """Query the node that `entry` describes. If that fails or another node answers, return it as unreachable."""
+        host = HostPort(entry.host or entry.hostname, entry.port)
+        if "noaddr" in entry.flags or not host.name or not host.port:
+            return ObservedNode(entry, host, error="nobody knows its address")
         try:
             member = query_node(self.connection_to_address(host))
         except NodeUnreachable as error:
-            return ObservedNode(seen, host, error=error.reason)
-        if member.id != seen.id:
-            return ObservedNode(seen, host, error=f"another node answers there ({member.id[:8]})")
-        return replace(member, entry=member.entry if member.entry.host else replace(member.entry, host=seen.host))
+            return ObservedNode(entry, host, error=error.reason)
+        if member.id != entry.id:
+            return ObservedNode(entry, host, error=f"another node answers there ({member.id[:8]})")
+        return replace(member, entry=member.entry if member.entry.host else replace(member.entry, host=entry.host))
 
     def connection_to_address(self, host: HostPort) -> AdminConnection:
-        """The connection to this address."""
-        link = self._connections.get(host)
-        if link is None:
-            link = self._connections[host] = AdminConnection(host, self.access)
-        return link
+        """Return the cached connection to `host`, creating it if necessary."""
+        connection = self._connections.get(host)
+        if connection is None:
+            connection = self._connections[host] = AdminConnection(host, self.access)
+        return connection
 
     def connection_to(self, node: NodeId) -> AdminConnection:
-        """The connection to this node."""
+        """Return the cached connection to the node with the ID `node`."""
         return self.connection_to_address(self.observed.members[node].host)
 
-    # Asking -------------------------------------------------------------------------------------------------------
+    # Commands ---------------------------------------------------------------------------------------------------------
 
-    def execute(self, node: NodeId, *words: CommandArg) -> Any:
-        """One request to this node. Refusal, Unreachable."""
-        return self.connection_to(node).execute(*words)
+    def execute(self, node: NodeId, *args: CommandArg) -> Any:
+        """Run one command on `node` and return its reply.
+
+        Raises: ErrorReply if the node returns an error, or NodeUnreachable if it does not answer.
+        """
+        return self.connection_to(node).execute(*args)
 
     def execute_on_each(self, nodes: Iterable[NodeId], requests: Sequence[Sequence[CommandArg]]) -> dict[NodeId, list[Any]]:
-        """The same requests to several nodes at once; a node that does not answer has its Unreachable for each reply."""
-        asked = list(nodes)
+        """Run the same `requests` on all `nodes` in parallel, and return each node's replies.
 
-        def one(node: NodeId) -> list[Any]:
+        Errors are returned, not raised. For a node that does not answer, every reply is its `NodeUnreachable`.
+        """
+        targets = list(nodes)
+
+        def execute_on(node: NodeId) -> list[Any]:
+            """Return the replies of one node."""
             try:
                 return self.connection_to(node).execute_many(requests)
             except NodeUnreachable as error:
                 return [error] * len(requests)
 
         with ThreadPoolExecutor(_MAX_THREADS) as pool:
-            return dict(zip(asked, pool.map(one, asked), strict=True))
+            return dict(zip(targets, pool.map(execute_on, targets), strict=True))
 
     def supports_subcommand(self, node: NodeId, subcommand: str) -> bool:
-        """Whether a node knows `CLUSTER subcommand`."""
+        """Return whether `node` supports `CLUSTER <subcommand>`. The answer is cached."""
         key = (node, subcommand)
         if key not in self._supported:
             try:
@@ -189,8 +212,11 @@ class RemoteCluster:
         return self._supported[key]
 
     def count_keys(self, slots: Sequence[int]) -> dict[NodeId, dict[int, int]]:
-        """How many keys each reachable primary holds in these slots; slots without any are left out. AdminError."""
-        nodes = [one.id for one in self.observed.primaries if one.is_reachable]
+        """Return node -> slot -> number of keys, for `slots` on every reachable primary. Counts of 0 are omitted.
+
+        Raises: AdminError if a primary does not answer.
+        """
+        nodes = [member.id for member in self.observed.primaries if member.is_reachable]
         replies = self.execute_on_each(nodes, [("CLUSTER", "COUNTKEYSINSLOT", slot) for slot in slots])
         counts: dict[NodeId, dict[int, int]] = {}
         for node, counted in replies.items():
@@ -201,33 +227,46 @@ class RemoteCluster:
 
     # Waiting ------------------------------------------------------------------------------------------------------
 
-    def wait_until(self, holds: Callable[[ObservedCluster], bool], what: str, timeout_s: float = SETTLE_TIMEOUT_S) -> None:
-        """Look again and again until it holds. AdminError naming `what` when it does not in time."""
+    def wait_until(
+        self, condition: Callable[[ObservedCluster], bool], description: str, timeout_s: float = SETTLE_TIMEOUT_S
+    ) -> None:
+        """Refresh repeatedly until `condition` is true of the observed cluster.
+
+        Raises: AdminError that mentions `description` after `timeout_s` seconds.
+        """
         deadline = time.monotonic() + timeout_s
-        while not holds(self.refresh()):
+        while not condition(self.refresh()):
             if time.monotonic() > deadline:
-                raise AdminError(f"after {timeout_s:g} s still not {what}: see `hashslot cluster check {self.seed}`")
+                raise AdminError(f"after {timeout_s:g} s still not {description}: see `hashslot cluster check {self.seed}`")
             time.sleep(_POLL_S)
 
-    def wait_until_agreed(self, what: str = "agreed by all nodes who owns which slot") -> None:
-        """Wait until all reachable nodes tell the same about slots and serve them. AdminError."""
-        self.wait_until(all_nodes_agree, what)
+    def wait_until_agreed(self, description: str = "agreed by all nodes who owns which slot") -> None:
+        """Wait until `all_nodes_agree` is true of the cluster.
+
+        Raises: AdminError that mentions `description` on timeout.
+        """
+        self.wait_until(all_nodes_agree, description)
 
     def let_gossip_settle(self, timeout_s: float = 3.0) -> None:
-        """Give gossip a moment to resolve what it can. No error when it can not."""
+        """Wait up to `timeout_s` seconds for all nodes to agree. Unlike `wait_until_agreed`, a timeout is not an error."""
         deadline = time.monotonic() + timeout_s
         while not all_nodes_agree(self.observed) and time.monotonic() < deadline:
             time.sleep(_POLL_S)
             self.refresh()
 
 
-def all_nodes_agree(picture: ObservedCluster) -> bool:
-    """Whether all reachable nodes know each other, name the same owners and hold the cluster for whole."""
-    if find_owner_disagreements(picture) or find_conflicting_claims(picture):
+def all_nodes_agree(observed: ObservedCluster) -> bool:
+    """Return whether all reachable nodes know each other and report the same slot owners.
+
+    If all slots are covered, every node must also report `cluster_state:ok`.
+    """
+    if find_owner_disagreements(observed) or find_conflicting_claims(observed):
         return False
-    reachable = picture.reachable_nodes
-    whole = not find_uncovered_slots(picture)
+    reachable = observed.reachable_nodes
+    all_covered = not find_uncovered_slots(observed)
     return all(
-        one.view is not None and (one.state == "ok" or not whole) and all(other.id in one.view.nodes for other in reachable)
-        for one in reachable
+        member.view is not None
+        and (member.state == "ok" or not all_covered)
+        and all(other.id in member.view.nodes for other in reachable)
+        for member in reachable
     )

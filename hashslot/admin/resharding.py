@@ -1,4 +1,4 @@
-"""What the commands have in common once a plan is made: show it, ask, move slots with progress, wait for agreement. I/O."""
+"""Steps shared by the commands that move slots: parse options, check health, confirm the plan and run it. Performs I/O."""
 
 from __future__ import annotations
 
@@ -20,50 +20,62 @@ from hashslot.gossip.messages import SLOT_COUNT
 
 
 def build_move_options(method: str, pipeline: int, migrate_timeout: float, replace: bool) -> MoveOptions:
-    """How slots are moved, as it was asked for on the command line."""
+    """Return the `MoveOptions` for the values of --method, --pipeline, --migrate-timeout and --replace."""
     conflict = OnConflict.SOURCE if replace else OnConflict.STOP
     return MoveOptions(method, MigrateOptions(pipeline, migrate_timeout, conflict))
 
 
 def require_healthy(cluster: RemoteCluster) -> None:
-    """AdminError unless slots may move: nothing must be wrong before. What gossip can settle gets a moment to."""
+    """Check that the cluster is healthy enough to move slots or nodes, after giving gossip a moment to settle.
+
+    Raises: AdminError that names the first blocking problem.
+    """
     cluster.let_gossip_settle()
-    found = find_blocking_problems(cluster.observed)
-    if found:
-        more = f" (and {len(found) - 1} more)" if len(found) > 1 else ""
+    problems = find_blocking_problems(cluster.observed)
+    if problems:
+        more = f" (and {len(problems) - 1} more)" if len(problems) > 1 else ""
         next_step = f"`hashslot cluster check {cluster.seed}` says what to do, `fix` does what can be done"
-        raise AdminError(f"the cluster is not sound: {found[0].text}{more}. {next_step}")
+        raise AdminError(f"the cluster is not sound: {problems[0].text}{more}. {next_step}")
 
 
-def find_primary(picture: ObservedCluster, name: str) -> ObservedNode:
-    """The primary of this name. AdminError when it is a replica."""
-    member = picture.find_node(name)
+def find_primary(observed: ObservedCluster, name: str) -> ObservedNode:
+    """Return the primary identified by `name`.
+
+    Raises: NodeLookupError if there is no such node, or AdminError if it is a replica.
+    """
+    member = observed.find_node(name)
     if not member.is_primary:
-        primary = picture.display_name(member.entry.primary)
+        primary = observed.display_name(member.entry.primary)
         raise AdminError(f"{member.name} is a replica and owns no slots; its primary is {primary}")
     return member
 
 
 def confirm_and_move(
-    cluster: RemoteCluster, moves: Sequence[Move], moving: MoveOptions, *, yes: bool, dry_run: bool
+    cluster: RemoteCluster, moves: Sequence[Move], options: MoveOptions, *, yes: bool, dry_run: bool
 ) -> bool:
-    """Show the moves, ask, move, wait until all agree. Whether it was done. AdminError, Interrupted."""
+    """Print `moves`, ask for confirmation, run them and wait until all nodes agree. Return False after a dry run.
+
+    Raises: AdminError if a move fails, or Interrupted on Ctrl-C.
+    """
     keys = cluster.count_keys([slot for move in moves for slot in move.slots])
     count = sum(keys.get(move.source, {}).get(slot, 0) for move in moves for slot in move.slots)
     slots = sum(len(move.slots) for move in moves)
-    ways = [choose_protocol(cluster, move, moving.method) for move in moves]
-    display.print_moves(cluster.observed, moves, ways, keys)
+    protocols = [choose_protocol(cluster, move, options.method) for move in moves]
+    display.print_moves(cluster.observed, moves, protocols, keys)
     display.print_slot_counts(cluster.observed, moves)
     if not confirm_plan(yes, dry_run, f"Move {slots:,} slots with {count:,} keys?"):
         return False
     with InterruptHandler(display.print_line) as interrupt, display.ProgressBars(slots, count) as bars:
-        SlotMover(cluster, moving, bars, interrupt).run(moves)
+        SlotMover(cluster, options, bars, interrupt).run(moves)
     cluster.wait_until_agreed()
     return True
 
 
 def parse_slot_list(text: str) -> list[int]:
-    """The slots of "0-99,200". MoveError when it is no such list."""
+    """Parse a list of slots and ranges such as "0-99,200" into slot numbers.
+
+    Raises: MoveError if it is malformed.
+    """
     slots: list[int] = []
     for part in text.split(","):
         first, _, last = part.strip().partition("-")
@@ -76,7 +88,10 @@ def parse_slot_list(text: str) -> list[int]:
 
 
 def parse_weights(texts: Sequence[str]) -> list[tuple[str, float]]:
-    """Names and weights of NODE=W words. MoveError for what is none."""
+    """Parse `NODE=WEIGHT` arguments into (node name, weight) pairs.
+
+    Raises: MoveError if one is malformed or negative.
+    """
     weights = []
     for text in texts:
         name, _, number = text.rpartition("=")

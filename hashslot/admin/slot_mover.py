@@ -1,7 +1,7 @@
-"""Carries out moves of slots, atomically where both nodes can, else with SETSLOT and MIGRATE as redis-cli does. I/O.
+"""Execute slot moves: atomically if both nodes support it, and otherwise with SETSLOT and MIGRATE. Performs I/O.
 
-A move may end anywhere, by Ctrl-C or by a node that dies. A classic one leaves a few slots open at most, which `fix`
-completes. Atomic ones leave nothing behind: the nodes themselves undo them.
+A move can be cut short at any point by Ctrl-C or a node's death. A classic move then leaves at most a few slots open,
+which `fix` completes. An atomic move leaves nothing behind, because the nodes roll it back themselves.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from hashslot.gossip.ids import NodeId
 
 METHODS = ("auto", "atomic", "classic")
 BY_SOURCE, BY_TARGET, CLASSIC = "atomic (MIGRATESLOTS)", "atomic (MIGRATION IMPORT)", "classic"
-"""The ways there are: Valkey 9's, Redis 8.4's, and the one that every server knows."""
+"""The migration protocols: Valkey 9's, Redis 8.4's, and the one that every server supports."""
 
 _POLL_S = 0.05
 _TAKE_OVER_TIMEOUT_S = 20.0
@@ -31,36 +31,41 @@ _STALL_S = 30.0
 
 @dataclass(frozen=True, slots=True)
 class MoveOptions:
-    """How slots are moved. method: one of METHODS."""
+    """How to move slots. `method` is one of `METHODS`."""
 
     method: str = "auto"
     transfer: MigrateOptions = field(default_factory=MigrateOptions)
 
 
 class _StallDetector:
-    """Notices that an atomic move gets nowhere: nothing that its node tells of it has changed for a while."""
+    """Detects an atomic move that makes no progress."""
 
     def __init__(self) -> None:
         self._last: object = None
         self._since = time.monotonic()
 
-    def is_stalled(self, told: object) -> bool:
-        if told != self._last:
-            self._last, self._since = told, time.monotonic()
+    def is_stalled(self, status: object) -> bool:
+        """Record the move's latest `status`, and return whether it has been unchanged for more than `_STALL_S` seconds."""
+        if status != self._last:
+            self._last, self._since = status, time.monotonic()
         return time.monotonic() - self._since > _STALL_S
 
 
 class _AtomicMoveFailed(Exception):
-    """The nodes could not agree on an atomic move; nothing has changed."""
+    """An atomic move was refused or failed, and nothing has changed."""
 
 
 def choose_protocol(cluster: RemoteCluster, move: Move, method: str) -> str:
-    """The way that this move will go: BY_SOURCE, BY_TARGET or CLASSIC. AdminError when there is none by this method."""
+    """Return the protocol for `move`: BY_SOURCE or BY_TARGET if both nodes support it and `method` allows it, or else
+    CLASSIC.
+
+    Raises: AdminError if `method` is "atomic" and the nodes share no atomic protocol.
+    """
     if method == "classic":
         return CLASSIC
-    for way, subcommand in ((BY_SOURCE, "migrateslots"), (BY_TARGET, "migration")):
+    for protocol, subcommand in ((BY_SOURCE, "migrateslots"), (BY_TARGET, "migration")):
         if all(cluster.supports_subcommand(node, subcommand) for node in (move.source, move.target)):
-            return way
+            return protocol
     if method == "atomic":
         source, target = (cluster.observed.members[node] for node in (move.source, move.target))
         raise AdminError(
@@ -71,27 +76,30 @@ def choose_protocol(cluster: RemoteCluster, move: Move, method: str) -> str:
 
 
 class SlotMover:
-    """Carries out moves in a cluster, one after the other. interrupt: looked at between steps."""
+    """Executes slot moves one after another, checking `interrupt` between steps."""
 
     def __init__(
-        self, cluster: RemoteCluster, moving: MoveOptions, progress: ProgressReporter, interrupt: InterruptHandler
+        self, cluster: RemoteCluster, options: MoveOptions, progress: ProgressReporter, interrupt: InterruptHandler
     ) -> None:
         self._cluster = cluster
-        self._options = moving
+        self._options = options
         self._progress = progress
         self._interrupt = interrupt
         self._atomic_failed_pairs: set[tuple[NodeId, NodeId]] = set()
 
     def run(self, moves: Sequence[Move]) -> None:
-        """Return when all slots are where they should be. AdminError, Interrupted."""
+        """Execute `moves` in order. With method "auto", a failed atomic move is retried key by key.
+
+        Raises: AdminError if a move fails, or Interrupted on Ctrl-C.
+        """
         for move in moves:
             self._stop_if_requested()
-            way = choose_protocol(self._cluster, move, self._options.method)
-            if way == CLASSIC or (move.source, move.target) in self._atomic_failed_pairs:
+            protocol = choose_protocol(self._cluster, move, self._options.method)
+            if protocol == CLASSIC or (move.source, move.target) in self._atomic_failed_pairs:
                 self._move_key_by_key(move)
                 continue
             try:
-                (self._move_with_migrateslots if way == BY_SOURCE else self._move_with_migration_import)(move)
+                (self._move_with_migrateslots if protocol == BY_SOURCE else self._move_with_migration_import)(move)
             except _AtomicMoveFailed as error:
                 if self._options.method == "atomic":
                     raise AdminError(f"{error}; nothing has changed by that. `--method classic` moves key by key") from None
@@ -100,37 +108,42 @@ class SlotMover:
                 self._move_key_by_key(move)
 
     def _stop_if_requested(self) -> None:
+        """Raise Interrupted if the user has pressed Ctrl-C."""
         if self._interrupt.stop_requested:
             raise Interrupted("stopped between two steps: no slot is open; run the same command again to go on")
 
     def _move_key_by_key(self, move: Move) -> None:
-        moving = ClassicMove(self._cluster, move, self._options.transfer, self._progress, self._interrupt)
-        if not moving.run():
+        """Execute `move` with SETSLOT and MIGRATE."""
+        classic_move = ClassicMove(self._cluster, move, self._options.transfer, self._progress, self._interrupt)
+        if not classic_move.run():
             self._stop_if_requested()
 
-    # Atomic, Valkey's way -----------------------------------------------------------------------------------------
+    # Valkey's atomic protocol -----------------------------------------------------------------------------------------
 
     def _move_with_migrateslots(self, move: Move) -> None:
-        """The source is asked to move the slots (Valkey 9)."""
-        before = {job["name"] for job in self._list_migrations(move.source)}
-        ends = [end for slots in move.ranges for end in slots]
+        """Execute `move` with CLUSTER MIGRATESLOTS on the source (Valkey 9), and wait for it to finish.
+
+        Raises: _AtomicMoveFailed if it is refused, fails or stalls.
+        """
+        old_names = {job["name"] for job in self._list_migrations(move.source)}
+        bounds = [end for slots in move.ranges for end in slots]
         try:
-            self._cluster.execute(move.source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", *ends, "NODE", move.target)
-        except ErrorReply as refusal:
-            raise _AtomicMoveFailed(str(refusal)) from None
-        watch = _StallDetector()
+            self._cluster.execute(move.source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", *bounds, "NODE", move.target)
+        except ErrorReply as error:
+            raise _AtomicMoveFailed(str(error)) from None
+        stall_detector = _StallDetector()
         for _ in self._poll_until_interrupted(move.source, "CANCELSLOTMIGRATIONS"):
-            mine = [
+            new_jobs = [
                 job
                 for job in self._list_migrations(move.source)
-                if job["name"] not in before and job.get("target_node") == move.target
+                if job["name"] not in old_names and job.get("target_node") == move.target
             ]
-            state = mine[0].get("state", "") if mine else ""
+            state = new_jobs[0].get("state", "") if new_jobs else ""
             if state in ("failed", "cancelled", "canceled"):
-                raise _AtomicMoveFailed(self._describe_failure(move, state, mine[0].get("message", "")))
+                raise _AtomicMoveFailed(self._describe_failure(move, state, new_jobs[0].get("message", "")))
             if state == "success":
                 break
-            if watch.is_stalled(mine):
+            if stall_detector.is_stalled(new_jobs):
                 self._cluster.execute(move.source, "CLUSTER", "CANCELSLOTMIGRATIONS")
                 raise _AtomicMoveFailed(
                     self._describe_failure(move, f"stood still for {_STALL_S:g} s in state {state or 'unknown'!r}", "")
@@ -138,29 +151,34 @@ class SlotMover:
         self._wait_for_new_owner(move)
 
     def _list_migrations(self, node: NodeId) -> list[dict[str, str]]:
+        """Return the jobs that CLUSTER GETSLOTMIGRATIONS reports on `node`."""
         return [reply_to_dict(job) for job in self._cluster.execute(node, "CLUSTER", "GETSLOTMIGRATIONS")]
 
-    # Atomic, Redis's way ------------------------------------------------------------------------------------------
+    # Redis's atomic protocol ------------------------------------------------------------------------------------------
 
     def _move_with_migration_import(self, move: Move) -> None:
-        """The target is asked to import the slots (Redis 8.4)."""
-        ends = [end for slots in move.ranges for end in slots]
+        """Execute `move` with CLUSTER MIGRATION IMPORT on the target (Redis 8.4), and wait for it to finish.
+
+        Raises: _AtomicMoveFailed if it is refused, fails or stalls.
+        """
+        bounds = [end for slots in move.ranges for end in slots]
         try:
-            task = reply_to_text(self._cluster.execute(move.target, "CLUSTER", "MIGRATION", "IMPORT", *ends))
-        except ErrorReply as refusal:
-            raise _AtomicMoveFailed(str(refusal)) from None
-        watch = _StallDetector()
+            task = reply_to_text(self._cluster.execute(move.target, "CLUSTER", "MIGRATION", "IMPORT", *bounds))
+        except ErrorReply as error:
+            raise _AtomicMoveFailed(str(error)) from None
+        stall_detector = _StallDetector()
         for _ in self._poll_until_interrupted(move.target, "MIGRATION", "CANCEL", "ID", task):
             found = self._cluster.execute(move.target, "CLUSTER", "MIGRATION", "STATUS", "ID", task)
             status = reply_to_dict(found[0]) if found else {}
             state = status.get("state", "")
             if state in ("failed", "canceled", "cancelled"):
-                # Redis tries a failed one again until it is told not to, and keeps its slots from every other way meanwhile.
+                # Redis retries a failed task until it is cancelled, and blocks any other migration of its slots
+                # meanwhile.
                 self._cluster.execute(move.target, "CLUSTER", "MIGRATION", "CANCEL", "ID", task)
                 raise _AtomicMoveFailed(self._describe_failure(move, state, status.get("last_error", "")))
             if state == "completed":
                 break
-            if watch.is_stalled(status):
+            if stall_detector.is_stalled(status):
                 self._cluster.execute(move.target, "CLUSTER", "MIGRATION", "CANCEL", "ID", task)
                 raise _AtomicMoveFailed(
                     self._describe_failure(move, f"stood still for {_STALL_S:g} s in state {state or 'unknown'!r}", "")
@@ -168,12 +186,16 @@ class SlotMover:
         self._wait_for_new_owner(move)
 
     def _describe_failure(self, move: Move, state: str, message: str) -> str:
+        """Return the error text for an atomic `move` that ended in `state`, with the server's `message` if there is one."""
         name = self._cluster.observed.display_name
-        because = f": {message}" if message else ""
-        return f"the atomic move from {name(move.source)} to {name(move.target)} {state}{because}"
+        detail = f": {message}" if message else ""
+        return f"the atomic move from {name(move.source)} to {name(move.target)} {state}{detail}"
 
     def _poll_until_interrupted(self, node: NodeId, *cancel: CommandArg) -> Iterator[None]:
-        """Until the caller leaves the loop; cancels on Ctrl-C."""
+        """Yield once per polling interval, forever. On Ctrl-C, run `CLUSTER <cancel>` on `node`.
+
+        Raises: Interrupted after cancelling, or AdminError if cancelling fails.
+        """
         while True:
             try:
                 yield None
@@ -188,7 +210,10 @@ class SlotMover:
                 raise Interrupted("cancelled: the slots of this step stay where they were; run it again to go on") from None
 
     def _wait_for_new_owner(self, move: Move) -> None:
-        """Wait until both ends say that the target has the slots."""
+        """Wait until both the source and the target of `move` report the target as the owner of its slots.
+
+        Raises: AdminError on timeout.
+        """
         deadline = time.monotonic() + _TAKE_OVER_TIMEOUT_S
         wanted = set(move.slots)
         for node in (move.target, move.source):
@@ -206,4 +231,5 @@ class SlotMover:
         self._progress.advance(len(move.slots), 0)
 
     def _query_slot_owners(self, node: NodeId) -> list[NodeId | None]:
+        """Return the owner of each slot according to the CLUSTER NODES reply of `node`, indexed by slot."""
         return parse_nodes_reply(reply_to_text(self._cluster.execute(node, "CLUSTER", "NODES"))).slot_owners()

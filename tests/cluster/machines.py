@@ -1,4 +1,4 @@
-"""Machines to test, and peers that talk to them."""
+"""Builders for cluster state machines under test, and fake peers that send them messages."""
 
 from __future__ import annotations
 
@@ -38,14 +38,17 @@ SLOTS = {ME: range(THIRD), B: range(THIRD, 2 * THIRD), C: range(2 * THIRD, SLOT_
 
 
 def address(node: NodeId) -> Address:
+    """Return the fixed test address of `node`."""
     return Address(f"10.0.0.{int(node[0], 16)}", 7000, 17000)
 
 
 def make_saved_state(*nodes: SavedNode, epoch: int = 3) -> SavedState:
+    """Return a saved state with these `nodes` and the current `epoch`."""
     return SavedState(nodes, current_epoch=epoch)
 
 
 def primary(node: NodeId, epoch: int, flags: NodeFlag = NodeFlag.NONE) -> SavedNode:
+    """Return the saved entry of a primary with config `epoch` and its slots from `SLOTS`, if any."""
     return SavedNode(
         node,
         address(node),
@@ -57,20 +60,23 @@ def primary(node: NodeId, epoch: int, flags: NodeFlag = NodeFlag.NONE) -> SavedN
 
 
 def replica(node: NodeId, of: NodeId, flags: NodeFlag = NodeFlag.NONE) -> SavedNode:
+    """Return the saved entry of `node` as a replica of the primary `of`."""
     return SavedNode(node, address(node), NodeFlag.REPLICA | flags, primary=of, shard_id=ShardId(of))
 
 
 def three_shard_machine(**settings: object) -> ClusterMachine:
-    """ME, B and C own a third each, with the epochs 1, 2 and 3; D replicates ME."""
+    """Return the machine of ME. ME, B and C own a third of the slots each, in epochs 1, 2 and 3, and D replicates ME."""
     state = make_saved_state(primary(ME, 1, NodeFlag.MYSELF), primary(B, 2), primary(C, 3), replica(D, ME))
     return ClusterMachine.from_saved(state, replace(SETTINGS, **settings), Random(1), now_ms=NOW)  # type: ignore[arg-type]
 
 
 def effects_of_type(effects: list[Effect], kind: type) -> list[Effect]:
+    """Return the `effects` that are instances of `kind`."""
     return [effect for effect in effects if isinstance(effect, kind)]
 
 
 def header(node: NodeId, epoch: int, **fields: object) -> BusHeader:
+    """Return the header that the primary `node` sends in config `epoch`, with `fields` overridden."""
     given = BusHeader(
         node, 7000, 17000, NodeFlag.PRIMARY, current_epoch=3, config_epoch=epoch, slots=slots_to_bitmap(SLOTS.get(node, []))
     )
@@ -78,7 +84,7 @@ def header(node: NodeId, epoch: int, **fields: object) -> BusHeader:
 
 
 class InboundPeer:
-    """The other end of a link that somebody opened, who says to be `node`: nothing proves it."""
+    """The remote end of an inbound link that claims to be `node`. Its messages are unverified."""
 
     def __init__(self, cluster: ClusterMachine, node: NodeId, ip: str = "") -> None:
         self.cluster = cluster
@@ -87,14 +93,16 @@ class InboundPeer:
         self.step(LinkAccepted(self.link, ip or address(node).ip, address(ME).ip))
 
     def step(self, event: GossipEvent) -> list[Effect]:
+        """Pass `event` to the machine at this peer's current time, and return the effects."""
         return self.cluster.step(event, self.now_ms)
 
     def send(self, message: Message) -> list[Effect]:
+        """Deliver `message` on this link, and return the effects."""
         return self.step(MessageReceived(self.link, message))
 
 
 class OutboundPeer(InboundPeer):
-    """A member at the other end of the link that the machine has made to it."""
+    """A member at the remote end of the machine's outbound link. Its messages are verified."""
 
     def __init__(self, cluster: ClusterMachine, node: NodeId) -> None:
         self.cluster = cluster
@@ -112,4 +120,5 @@ class OutboundPeer(InboundPeer):
 def ping(
     head: BusHeader, *gossip: GossipEntry, kind: MessageType = MessageType.PING, extensions: Extensions | None = None
 ) -> Ping:
+    """Return a PING, or a message of type `kind`, with the header `head` and these gossip entries."""
     return Ping(kind, head, gossip, extensions or Extensions())

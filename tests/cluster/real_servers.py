@@ -1,4 +1,6 @@
-"""Real servers that start on a nodes.conf of ours, with peers that never answer: what they know stays what we wrote."""
+"""Start Redis and Valkey on a nodes.conf written by hashslot. Its peers never answer, so the configuration stays as
+written.
+"""
 
 from __future__ import annotations
 
@@ -16,12 +18,13 @@ SHARD, OTHER_SHARD = ShardId("5" * 40), ShardId("6" * 40)
 
 
 def start_on_nodes_conf(kind: str, directory: Path) -> ServerProcess:
-    """A real server in cluster mode on the nodes.conf that lies in `directory`, if one does."""
+    """Start a server of `kind` in cluster mode in `directory`, using the nodes.conf there if it exists."""
     return start(kind, directory, "--cluster-enabled", "yes", in_place=True)
 
 
 def state_with_silent_peers() -> SavedState:
-    # Ports 1 to 3 answer nobody: what the server knows stays as we wrote it.
+    """Return a saved state of three nodes whose peers are unreachable."""
+    # Nothing listens on ports 1 to 3, so gossip cannot change the server's configuration.
     return SavedState(
         nodes=(
             SavedNode(

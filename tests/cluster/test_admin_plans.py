@@ -1,4 +1,4 @@
-"""Plans of the admin tools: nothing moves twice or needlessly, everybody ends with its part; checks and repairs."""
+"""The admin tool's planning: slot moves, layouts, parsing CLUSTER NODES, checks and repairs."""
 
 from __future__ import annotations
 
@@ -37,15 +37,15 @@ A, B, C, D = NAMES[:4]
 
 @st.composite
 def ownerships(draw: st.DrawFn, least: int = 1) -> dict[NodeId, list[int]]:
-    """Some nodes with all slots between them, a few of them without any."""
+    """Draw a partition of all slots among at least `least` nodes, some of which may be empty."""
     nodes = NAMES[: draw(st.integers(least, len(NAMES)))]
     cuts = sorted(draw(st.lists(st.integers(0, SLOT_COUNT), min_size=len(nodes) - 1, max_size=len(nodes) - 1)))
     edges = [0, *cuts, SLOT_COUNT]
-    return {node: list(range(edges[place], edges[place + 1])) for place, node in enumerate(nodes)}
+    return {node: list(range(edges[index], edges[index + 1])) for index, node in enumerate(nodes)}
 
 
 def apply_moves(slots: dict[NodeId, list[int]], plan: list[moves.Move]) -> dict[NodeId, list[int]]:
-    """The slots afterwards. AssertionError when a slot is moved that its source does not have (any longer)."""
+    """Return each node's slots after `plan`, asserting that every move's source owns its slots."""
     after = {node: set(owned) for node, owned in slots.items()}
     moved: set[int] = set()
     for move in plan:
@@ -63,7 +63,7 @@ WEIGHTS = st.one_of(st.just(1.0), st.just(0.0), st.integers(1, 5).map(float), st
 
 @settings(max_examples=60, deadline=None)
 @given(ownerships(), st.dictionaries(st.sampled_from(NAMES), WEIGHTS), st.booleans())
-def test_rebalance_gives_everybody_its_part(
+def test_rebalance_gives_each_node_its_weighted_share(
     slots: dict[NodeId, list[int]], weights: dict[NodeId, float], use_empty: bool
 ) -> None:
     weights = {node: weight for node, weight in weights.items() if node in slots}
@@ -84,8 +84,8 @@ def test_rebalance_gives_everybody_its_part(
 @settings(max_examples=60, deadline=None)
 @given(st.lists(st.tuples(st.integers(0, 40), st.integers(1, 4)), min_size=1, max_size=5))
 def test_rebalance_moves_as_few_as_possible(nodes: list[tuple[int, int]]) -> None:
-    present = {NAMES[place]: count for place, (count, _) in enumerate(nodes)}
-    weights = {NAMES[place]: float(weight) for place, (_, weight) in enumerate(nodes)}
+    present = {NAMES[index]: count for index, (count, _) in enumerate(nodes)}
+    weights = {NAMES[index]: float(weight) for index, (_, weight) in enumerate(nodes)}
     total = sum(present.values())
     counts = moves.apportion_slots(total, weights, present)
     assert sum(counts.values()) == total
@@ -101,14 +101,14 @@ def test_rebalance_moves_as_few_as_possible(nodes: list[tuple[int, int]]) -> Non
     assert moved == min(sum(max(0, present[node] - part) for node, part in zip(present, way, strict=True)) for way in ways)
 
 
-def test_rebalance_leaves_small_differences_alone() -> None:
+def test_rebalance_ignores_differences_below_the_threshold() -> None:
     slots = {A: list(range(8100)), B: list(range(8100, SLOT_COUNT))}
     assert not moves.plan_rebalance(slots, {}, threshold=2)
     assert len(moves.plan_rebalance(slots, {}, threshold=1)[0].slots) == 92
     assert moves.plan_rebalance(slots, {A: 0}, threshold=50) == [moves.Move(A, B, tuple(range(8100)))]
 
 
-def test_empty_primaries_take_part_when_asked_for() -> None:
+def test_rebalance_includes_empty_primaries_only_on_request() -> None:
     slots = {A: list(range(SLOT_COUNT)), B: []}
     assert not moves.plan_rebalance(slots, {})
     assert [len(move.slots) for move in moves.plan_rebalance(slots, {}, use_empty=True)] == [8192]
@@ -133,7 +133,7 @@ def test_reshard_takes_from_each_in_proportion(slots: dict[NodeId, list[int]], c
     assert all(len(move.ranges) == 1 for move in plan), "what was in one piece moves in one piece"
 
 
-def test_reshard_of_named_slots_and_refusals() -> None:
+def test_reshard_moves_exact_slots_and_rejects_invalid_requests() -> None:
     slots = {A: [0, 1, 2], B: [5]}
     assert moves.plan_reshard_of_slots(slots, [1, 2, 5], B) == [moves.Move(A, B, (1, 2))]
     with pytest.raises(moves.MoveError, match="nobody owns slot 9"):
@@ -159,7 +159,7 @@ def test_evacuation_levels_the_others(slots: dict[NodeId, list[int]], data: st.D
         assert max(took.values()) <= min(len(after[node]) for node in takers) + 1, "who has most gets nothing more"
 
 
-def test_the_last_primary_can_not_be_emptied() -> None:
+def test_last_primary_cannot_be_evacuated() -> None:
     with pytest.raises(moves.MoveError, match="no other primary"):
         moves.plan_evacuation({A: [1]}, A)
 
@@ -194,16 +194,16 @@ def test_layout_on_one_host_takes_the_first_ones_as_primaries() -> None:
     assert [shard.primary.port for shard in plan_layout(nodes, 1)] == [7000, 7001, 7002]
 
 
-def test_layout_refuses_what_is_no_cluster() -> None:
-    one = HostPort("h", 1)
+def test_layout_rejects_duplicate_or_too_few_nodes() -> None:
+    item = HostPort("h", 1)
     with pytest.raises(TopologyError, match="named twice"):
-        plan_layout([one, one, one], 0)
+        plan_layout([item, item, item], 0)
     with pytest.raises(TopologyError, match="at least 6 nodes"):
         plan_layout([HostPort("h", port) for port in range(5)], 1)
-    assert len(plan_layout([one], 0, allow_few=True)) == 1
+    assert len(plan_layout([item], 0, allow_few=True)) == 1
 
 
-# Pictures -------------------------------------------------------------------------------------------------------------
+# Observed clusters ----------------------------------------------------------------------------------------------------
 
 LINES = f"""{A} 127.0.0.1:7000@17000,alpha,shard-id=x myself,master - 0 0 3 connected 0-8191 9000 [5->-{B}] [9001-<-{B}]
 {B} ::1:7001@17001 master,fail? - 1 2 4 disconnected 8192-8999 9001-16383
@@ -212,7 +212,7 @@ LINES = f"""{A} 127.0.0.1:7000@17000,alpha,shard-id=x myself,master - 0 0 3 conn
 """
 
 
-def test_a_view_is_read() -> None:
+def test_cluster_nodes_reply_is_parsed() -> None:
     view = parse_nodes_reply(LINES)
     assert view.myself == A and view.migrating == {5: B} and view.importing == {9001: B}
     assert view.nodes[A].hostname == "alpha" and view.nodes[A].slots == ((0, 8191), (9000, 9000))
@@ -222,13 +222,15 @@ def test_a_view_is_read() -> None:
 
 
 @pytest.mark.parametrize("text", ["", "x", f"{A} a:b@c master - 0 0 1 connected", f"{B} h:1@2 master - 0 0 1 connected"])
-def test_what_is_no_view_is_refused(text: str) -> None:
+def test_malformed_cluster_nodes_reply_is_rejected(text: str) -> None:
     with pytest.raises(NodesReplyError):
         parse_nodes_reply(text)
 
 
 class FakeObservedCluster:
-    """A made-up cluster: nodes that agree, until a test makes them differ. slots: by node; epochs: place + 1."""
+    """Builds an `ObservedCluster` whose nodes agree until a test changes them. Config epochs are 1, 2, ... in `NAMES`
+    order.
+    """
 
     def __init__(self, slots: dict[NodeId, list[int]], replicas: dict[NodeId, NodeId] | None = None) -> None:
         self.slots = slots
@@ -241,6 +243,7 @@ class FakeObservedCluster:
         self.link = "up"
 
     def observe(self) -> ObservedCluster:
+        """Return the cluster as the admin tool would observe it."""
         everybody = [*self.slots, *self.replicas]
         members = {}
         for node in everybody:
@@ -259,90 +262,92 @@ class FakeObservedCluster:
         return ObservedCluster(members)
 
     def _node_entry(self, node: NodeId, slots: list[int]) -> NodeEntry:
-        place = NAMES.index(node)
+        index = NAMES.index(node)
         primary = self.replicas.get(node)
         flags = frozenset({"slave" if primary else "master", *(["fail"] if node in self.dead else [])})
         return NodeEntry(
-            node, "127.0.0.1", 7000 + place, 17000 + place, flags, primary, place + 1, slots=tuple(slots_to_ranges(slots))
+            node, "127.0.0.1", 7000 + index, 17000 + index, flags, primary, index + 1, slots=tuple(slots_to_ranges(slots))
         )
 
 
 def healthy_cluster() -> FakeObservedCluster:
+    """Return three primaries that own a third of the slots each."""
     third = SLOT_COUNT // 3
     return FakeObservedCluster(
         {A: list(range(third)), B: list(range(third, 2 * third)), C: list(range(2 * third, SLOT_COUNT))}
     )
 
 
-def problem_kinds(made: FakeObservedCluster) -> set[str]:
-    return {one.kind for one in find_problems(made.observe())}
+def problem_kinds(fake: FakeObservedCluster) -> set[str]:
+    """Return the kinds of all problems found in the cluster."""
+    return {item.kind for item in find_problems(fake.observe())}
 
 
-def test_names_of_nodes() -> None:
-    picture = healthy_cluster().observe()
+def test_node_is_found_by_id_prefix_address_or_name() -> None:
+    observed = healthy_cluster().observe()
     for name in (A, "aaaa", "127.0.0.1:7000", "localhost:7000", "na"):
-        assert picture.find_node(name).id == A
+        assert observed.find_node(name).id == A
     for name in ("", "aaa", "zzzz", "127.0.0.1:7009"):
         with pytest.raises(NodeLookupError, match="there are"):
-            picture.find_node(name)
+            observed.find_node(name)
     doubles = [
         ObservedNode(NodeEntry(NodeId("abcd" + end * 36), "h", 1, 2, frozenset({"master"})), HostPort("h", 1))
         for end in "01"
     ]
     with pytest.raises(NodeLookupError, match="fits several"):
-        ObservedCluster({one.id: one for one in doubles}).find_node("abcd")
+        ObservedCluster({item.id: item for item in doubles}).find_node("abcd")
 
 
 # Checks ---------------------------------------------------------------------------------------------------------------
 
 
-def test_a_sound_cluster_has_no_problems() -> None:
+def test_healthy_cluster_has_no_problems() -> None:
     assert find_problems(healthy_cluster().observe()) == []
     assert not find_broken_slots(healthy_cluster().observe()) and not plan_meetings(healthy_cluster().observe())
 
 
 def test_each_problem_is_found() -> None:
-    made = healthy_cluster()
-    made.slots[A].remove(7)
-    assert problem_kinds(made) == {"uncovered"}
-    made = healthy_cluster()
-    made.views[B] = {**made.slots, A: made.slots[A][1:], C: [0, *made.slots[C]]}
-    assert problem_kinds(made) == {"disagreement"}
-    made = healthy_cluster()
-    made.views[B] = {**made.slots, A: made.slots[A][1:], B: [0, *made.slots[B]]}
-    assert problem_kinds(made) == {"two-owners", "disagreement"}
-    made = healthy_cluster()
-    made.opened[A] = ({3: B}, {})
-    made.opened[B] = ({}, {3: A})
-    found = find_problems(made.observe())
-    assert {one.kind for one in found} == {"open"} and [one.slots for one in found] == [((3, 3),), ((3, 3),)]
-    made = healthy_cluster()
-    made.dead.add(B)
-    assert problem_kinds(made) == {"unreachable"} and find_blocking_problems(made.observe())
-    made = healthy_cluster()
-    made.blind.add((A, B))
-    assert "strangers" in problem_kinds(made) and plan_meetings(made.observe()) == [PlannedMeet(A, B)]
+    fake = healthy_cluster()
+    fake.slots[A].remove(7)
+    assert problem_kinds(fake) == {"uncovered"}
+    fake = healthy_cluster()
+    fake.views[B] = {**fake.slots, A: fake.slots[A][1:], C: [0, *fake.slots[C]]}
+    assert problem_kinds(fake) == {"disagreement"}
+    fake = healthy_cluster()
+    fake.views[B] = {**fake.slots, A: fake.slots[A][1:], B: [0, *fake.slots[B]]}
+    assert problem_kinds(fake) == {"two-owners", "disagreement"}
+    fake = healthy_cluster()
+    fake.opened[A] = ({3: B}, {})
+    fake.opened[B] = ({}, {3: A})
+    found = find_problems(fake.observe())
+    assert {item.kind for item in found} == {"open"} and [item.slots for item in found] == [((3, 3),), ((3, 3),)]
+    fake = healthy_cluster()
+    fake.dead.add(B)
+    assert problem_kinds(fake) == {"unreachable"} and find_blocking_problems(fake.observe())
+    fake = healthy_cluster()
+    fake.blind.add((A, B))
+    assert "strangers" in problem_kinds(fake) and plan_meetings(fake.observe()) == [PlannedMeet(A, B)]
 
 
-def test_replicas_are_looked_at() -> None:
-    made = healthy_cluster()
-    made.replicas = {D: A}
-    assert {(one.kind, one.severity) for one in find_problems(made.observe())} == {("no-replica", Severity.WARNING)}
-    made.link = "down"
-    found = find_problems(made.observe())
-    assert has_errors(found) and found[0].kind == "link" and not find_blocking_problems(made.observe())
-    made.link = "syncing"
-    assert not has_errors(find_problems(made.observe()))
-    made.link, made.replicas = "up", {D: NAMES[5]}
-    assert "orphan" in problem_kinds(made)
+def test_replica_problems_are_reported() -> None:
+    fake = healthy_cluster()
+    fake.replicas = {D: A}
+    assert {(item.kind, item.severity) for item in find_problems(fake.observe())} == {("no-replica", Severity.WARNING)}
+    fake.link = "down"
+    found = find_problems(fake.observe())
+    assert has_errors(found) and found[0].kind == "link" and not find_blocking_problems(fake.observe())
+    fake.link = "syncing"
+    assert not has_errors(find_problems(fake.observe()))
+    fake.link, fake.replicas = "up", {D: NAMES[5]}
+    assert "orphan" in problem_kinds(fake)
 
 
 def test_keys_outside_their_owner_are_found() -> None:
     found = find_problems(healthy_cluster().observe(), {A: {0: 5, 16000: 2}, C: {16000: 3}})
-    assert [(one.kind, one.nodes, one.slots) for one in found] == [("stray-keys", (A,), ((16000, 16000),))]
+    assert [(item.kind, item.nodes, item.slots) for item in found] == [("stray-keys", (A,), ((16000, 16000),))]
 
 
-def test_slots_in_words() -> None:
+def test_slots_are_formatted_as_ranges() -> None:
     assert format_slots([5]) == "slot 5" and format_slots(range(10)) == "slots 0-9"
     assert format_slots([*range(10), 12]) == "slots 0-9, 12 (11 in all)"
     assert format_slots(range(0, 40, 2)).endswith(", ... (20 in all)")
@@ -352,106 +357,106 @@ def test_slots_in_words() -> None:
 
 
 def repairs_by_slot(
-    made: FakeObservedCluster, keys: dict[NodeId, dict[int, int]] | None = None, **how: bool
+    fake: FakeObservedCluster, keys: dict[NodeId, dict[int, int]] | None = None, **how: bool
 ) -> dict[int, tuple[object, ...]]:
-    """By slot: home, movers, why."""
-    picture = made.observe()
-    plan = plan_repairs(picture, keys or {}, find_broken_slots(picture), **how)
-    return {slot: (one.new_owner, one.key_sources, one.reason) for one in plan.slots for slot in one.slots}
+    """Plan repairs and return slot -> (new owner, key sources, reason)."""
+    observed = fake.observe()
+    plan = plan_repairs(observed, keys or {}, find_broken_slots(observed), **how)
+    return {slot: (item.new_owner, item.key_sources, item.reason) for item in plan.slots for slot in item.slots}
 
 
-def test_slots_without_owner_go_to_their_keys_and_the_rest_is_spread() -> None:
-    made = healthy_cluster()
-    lost = made.slots[A][-300:]
-    made.slots[A] = made.slots[A][:-300]
-    plan = repairs_by_slot(made, {B: {lost[0]: 2, lost[1]: 1}, C: {lost[0]: 1}})
+def test_unowned_slots_go_to_key_holders_and_empty_ones_are_spread() -> None:
+    fake = healthy_cluster()
+    lost = fake.slots[A][-300:]
+    fake.slots[A] = fake.slots[A][:-300]
+    plan = repairs_by_slot(fake, {B: {lost[0]: 2, lost[1]: 1}, C: {lost[0]: 1}})
     assert plan[lost[0]] == (B, (C,), "nobody owns it") and plan[lost[1]] == (B, (), "nobody owns it")
     assert len(plan) == 300
     assert Counter(home for home, _, _ in plan.values())[A] >= 298, "the emptiest takes what has no keys"
 
 
-def test_a_broken_move_is_completed_once_keys_have_arrived() -> None:
-    made = healthy_cluster()
-    made.opened = {A: ({1: B, 2: B, 3: B}, {}), B: ({}, {1: A, 2: A})}
-    plan = repairs_by_slot(made, {A: {1: 4, 2: 4, 3: 4}, B: {1: 1}})
+def test_interrupted_migration_is_completed_only_if_keys_have_arrived() -> None:
+    fake = healthy_cluster()
+    fake.opened = {A: ({1: B, 2: B, 3: B}, {}), B: ({}, {1: A, 2: A})}
+    plan = repairs_by_slot(fake, {A: {1: 4, 2: 4, 3: 4}, B: {1: 1}})
     assert plan == {1: (B, (A,), "half moved"), 2: (A, (), "nothing moved yet"), 3: (A, (), "open")}
 
 
 def test_a_target_that_has_taken_over_already_keeps_the_slot() -> None:
-    # NODE was said to the target, which has a new epoch, and the tool died before it told the source.
-    made = healthy_cluster()
-    made.views[C] = {**made.slots, A: made.slots[A][1:], C: [0, *made.slots[C]]}
-    made.opened = {A: ({0: C}, {})}
-    assert repairs_by_slot(made, {A: {0: 3}, C: {0: 9}})[0] == (C, (A,), "several owners")
+    # The target got SETSLOT NODE and bumped its epoch, and the tool died before it informed the source.
+    fake = healthy_cluster()
+    fake.views[C] = {**fake.slots, A: fake.slots[A][1:], C: [0, *fake.slots[C]]}
+    fake.opened = {A: ({0: C}, {})}
+    assert repairs_by_slot(fake, {A: {0: 3}, C: {0: 9}})[0] == (C, (A,), "several owners")
 
 
-def test_an_importing_node_gives_back_what_it_has() -> None:
-    made = healthy_cluster()
-    made.opened = {B: ({}, {1: A}), C: ({}, {1: A})}
-    assert repairs_by_slot(made, {A: {1: 1}, B: {1: 2}}) == {1: (A, (B,), "open")}
+def test_keys_on_an_importing_node_return_to_the_owner() -> None:
+    fake = healthy_cluster()
+    fake.opened = {B: ({}, {1: A}), C: ({}, {1: A})}
+    assert repairs_by_slot(fake, {A: {1: 1}, B: {1: 2}}) == {1: (A, (B,), "open")}
 
 
-def test_stray_keys_come_home() -> None:
-    picture = healthy_cluster().observe()
-    plan = plan_repairs(picture, {A: {16000: 2, 0: 1}, B: {}, C: {}}, range(SLOT_COUNT))
-    assert [(one.slots, one.new_owner, one.key_sources) for one in plan.slots] == [((16000,), C, (A,))]
+def test_stray_keys_are_moved_to_the_slot_owner() -> None:
+    observed = healthy_cluster().observe()
+    plan = plan_repairs(observed, {A: {16000: 2, 0: 1}, B: {}, C: {}}, range(SLOT_COUNT))
+    assert [(item.slots, item.new_owner, item.key_sources) for item in plan.slots] == [((16000,), C, (A,))]
 
 
-def test_slots_of_who_does_not_answer_need_a_word() -> None:
-    made = healthy_cluster()
-    made.dead.add(B)
-    picture = made.observe()
-    plan = plan_repairs(picture, {}, find_broken_slots(picture))
+def test_slots_of_unreachable_owner_are_reassigned_only_with_the_flag() -> None:
+    fake = healthy_cluster()
+    fake.dead.add(B)
+    observed = fake.observe()
+    plan = plan_repairs(observed, {}, find_broken_slots(observed))
     assert not plan and len(plan.skipped) == 1 and "--fix-with-unreachable-primaries" in plan.skipped[0]
-    taken = repairs_by_slot(made, reassign_unreachable=True)
-    assert sorted(taken) == made.slots[B]
+    taken = repairs_by_slot(fake, reassign_unreachable=True)
+    assert sorted(taken) == fake.slots[B]
     homes = Counter(home for home, _, _ in taken.values())
     assert set(homes) == {A, C} and abs(homes[A] - homes[C]) <= 2
 
 
-def test_who_is_well_in_the_others_eyes_loses_no_slot() -> None:
-    """It wants another password, say, or a firewall stands between it and the tool."""
-    made = healthy_cluster()
-    made.mute.add(B)
-    picture = made.observe()
-    plan = plan_repairs(picture, {}, find_broken_slots(picture), reassign_unreachable=True)
+def test_node_unreachable_only_for_the_tool_keeps_its_slots() -> None:
+    """For example, it has a different password, or a firewall blocks the tool."""
+    fake = healthy_cluster()
+    fake.mute.add(B)
+    observed = fake.observe()
+    plan = plan_repairs(observed, {}, find_broken_slots(observed), reassign_unreachable=True)
     assert not plan and len(plan.skipped) == 1 and "(gone), but the other nodes do not miss it" in plan.skipped[0]
-    (found,) = find_problems(picture)
+    (found,) = find_problems(observed)
     assert found.kind == "unreachable" and "do not miss it" in found.advice
 
 
 @settings(max_examples=60, deadline=None)
 @given(st.data())
 def test_a_repair_names_every_broken_slot_once_and_loses_no_key(data: st.DataObject) -> None:
-    made = healthy_cluster()
+    fake = healthy_cluster()
     some = data.draw(st.lists(st.integers(0, SLOT_COUNT - 1), min_size=1, max_size=8, unique=True))
     nodes = st.sampled_from([A, B, C])
     keys: dict[NodeId, dict[int, int]] = {A: {}, B: {}, C: {}}
     for slot in some:
         if data.draw(st.booleans()):
-            for owned in made.slots.values():
+            for owned in fake.slots.values():
                 if slot in owned:
                     owned.remove(slot)
         for node in data.draw(st.lists(nodes, unique=True)):
             keys[node][slot] = data.draw(st.integers(1, 5))
-        one, other = data.draw(st.permutations([A, B, C]))[:2]
+        item, other = data.draw(st.permutations([A, B, C]))[:2]
         kind = data.draw(st.sampled_from(["both", "migrating", "importing", "none"]))
         for node in (A, B, C):
-            made.opened.setdefault(node, ({}, {}))
+            fake.opened.setdefault(node, ({}, {}))
         if kind in ("both", "migrating"):
-            made.opened[one][0][slot] = other
+            fake.opened[item][0][slot] = other
         if kind in ("both", "importing"):
-            made.opened[other][1][slot] = one
-    picture = made.observe()
-    plan = plan_repairs(picture, keys, range(SLOT_COUNT))
+            fake.opened[other][1][slot] = item
+    observed = fake.observe()
+    plan = plan_repairs(observed, keys, range(SLOT_COUNT))
     named = [slot for repair in plan.slots for slot in repair.slots]
     assert len(named) == len(set(named))
-    assert set(named) >= set(find_broken_slots(picture))
+    assert set(named) >= set(find_broken_slots(observed))
     homes = {slot: repair for repair in plan.slots for slot in repair.slots}
     for node, counts in keys.items():
         for slot in counts:
             repair = homes.get(slot)
-            home = repair.new_owner if repair else picture.owners[slot]
+            home = repair.new_owner if repair else observed.owners[slot]
             assert node == home or (repair is not None and node in repair.key_sources), "its keys would be left behind"
     for repair in plan.slots:
         assert repair.new_owner not in repair.key_sources

@@ -1,4 +1,4 @@
-"""The clock on the wall may be set while a node runs: nothing is counted by it, and only what is told in it is converted."""
+"""Changing the wall clock does not affect timeouts. Only the times that are sent or displayed are converted."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ HOUR_MS = 3_600_000
 
 
 def running_with_clock_offset(wall_ahead_ms: int) -> ThreeShards:
-    """Three primaries that have run for a while, and the wall's clock of one was set."""
+    """Return three shards that have run for a second, after moving this node's wall clock by `wall_ahead_ms`."""
     world = ThreeShards()
     for _ in range(10):
         world.tick(100)
@@ -23,32 +23,32 @@ def running_with_clock_offset(wall_ahead_ms: int) -> ThreeShards:
 
 
 @pytest.mark.parametrize("ahead_ms", [-HOUR_MS, -1000, 0, HOUR_MS])
-def test_others_are_told_the_time_of_day(ahead_ms: int) -> None:
+def test_gossip_and_views_report_wall_clock_time(ahead_ms: int) -> None:
     world = running_with_clock_offset(ahead_ms)
     member = world.cluster.members[B]
-    told = build_gossip_entry(member, ahead_ms)
-    assert told.pong_received_s == (member.pong_received_ms + ahead_ms) // 1000 and told.ping_sent_s == 0
+    entry = build_gossip_entry(member, ahead_ms)
+    assert entry.pong_received_s == (member.pong_received_ms + ahead_ms) // 1000 and entry.ping_sent_s == 0
     assert world.cluster.node_view(member).pong_received_ms == member.pong_received_ms + ahead_ms
     assert f" {member.pong_received_ms + ahead_ms} 2 connected" in format_nodes_conf(world.cluster.saved_state()).decode()
     assert world.cluster.node_view(world.cluster.myself).pong_received_ms == 0, "never"
 
 
 @pytest.mark.parametrize("ahead_ms", [-HOUR_MS, 0, HOUR_MS])
-def test_what_others_tell_is_read_in_the_time_of_day(ahead_ms: int) -> None:
+def test_gossiped_times_are_read_as_wall_clock_time(ahead_ms: int) -> None:
     world = running_with_clock_offset(ahead_ms)
     member = world.cluster.members[C]
     entry = build_gossip_entry(member, 0)._replace(pong_received_s=(world.now_ms + ahead_ms) // 1000, ping_sent_s=0)
     member.pong_received_ms = NOW - T
-    said = ping(HEADERS[B], kind=MessageType.PONG)
-    world.send_from(B, Ping(said.type, said.header, (entry,), said.extensions))
+    message = ping(HEADERS[B], kind=MessageType.PONG)
+    world.send_from(B, Ping(message.type, message.header, (entry,), message.extensions))
     assert member.pong_received_ms == (world.now_ms + ahead_ms) // 1000 * 1000 - ahead_ms
     later = entry._replace(pong_received_s=entry.pong_received_s + 60)
-    world.send_from(B, Ping(said.type, said.header, (later,), said.extensions))
+    world.send_from(B, Ping(message.type, message.header, (later,), message.extensions))
     assert member.pong_received_ms <= world.now_ms, "of the future nothing is known"
 
 
 @pytest.mark.parametrize("ahead_ms", [-HOUR_MS, -T, -100, 100, T // 2])
-def test_a_clock_that_is_set_changes_nothing_else(ahead_ms: int) -> None:
+def test_wall_clock_change_does_not_affect_the_lease(ahead_ms: int) -> None:
     world = running_with_clock_offset(ahead_ms)
     for _ in range(30):
         world.tick(100)
@@ -57,8 +57,8 @@ def test_a_clock_that_is_set_changes_nothing_else(ahead_ms: int) -> None:
 
 
 @pytest.mark.parametrize("ahead_ms", [T, HOUR_MS])
-def test_a_clock_that_leaps_past_the_lease_tells_of_a_sleep(ahead_ms: int) -> None:
-    """A virtual machine was stopped with its clocks: this node verifies its slots, which its clients hardly notice."""
+def test_wall_clock_jump_past_the_lease_triggers_revalidation(ahead_ms: int) -> None:
+    """A virtual machine was paused together with its monotonic clock. Clients barely notice the revalidation."""
     world = running_with_clock_offset(ahead_ms)
     world.cluster.check_lease(world.now_ms)
     assert world.until_ms() == 0 and world.cluster.ok
@@ -72,7 +72,7 @@ def test_a_clock_that_leaps_past_the_lease_tells_of_a_sleep(ahead_ms: int) -> No
         assert world.now_ms < world.until_ms(), "once"
 
 
-def test_a_sleep_shows_though_the_clock_was_set_back_by_as_much() -> None:
+def test_suspension_is_detected_even_if_the_wall_clock_was_set_back() -> None:
     world = running_with_clock_offset(-3 * T)
     world.now_ms += 3 * T
     world.cluster.check_lease(world.now_ms)

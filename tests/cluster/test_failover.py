@@ -1,4 +1,4 @@
-"""The rules of elections one by one: who gets a vote, which votes count, when a replica asks, what CLUSTER FAILOVER says."""
+"""The election rules: who gets a vote, which votes count, when a replica requests them, and CLUSTER FAILOVER."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ T = SETTINGS.node_timeout_ms
 
 
 def make_voter(**settings: object) -> ClusterMachine:
-    """ME, B and C own a third each; D and E replicate B, which has failed."""
+    """Return the machine of the voter ME. ME, B and C own a third each; B has failed, and D and E are its replicas."""
     state = make_saved_state(primary(ME, 1, NodeFlag.MYSELF), primary(B, 2), primary(C, 3), replica(D, B), replica(E, B))
     cluster = ClusterMachine.from_saved(state, replace(SETTINGS, **settings), Random(1), now_ms=NOW)  # type: ignore[arg-type]
     mark_failed(cluster, B)
@@ -77,7 +77,7 @@ def make_voter(**settings: object) -> ClusterMachine:
 
 
 def make_candidate(**settings: object) -> ClusterMachine:
-    """ME and D replicate B, which has failed; C and A own slots too."""
+    """Return the machine of the replica ME. ME and D replicate B, and C is another voter."""
     state = make_saved_state(primary(B, 2), primary(C, 3), replica(ME, B, NodeFlag.MYSELF), replica(D, B))
     cluster = ClusterMachine.from_saved(state, replace(SETTINGS, **settings), Random(1), now_ms=NOW)  # type: ignore[arg-type]
     cluster.offset = 100
@@ -91,6 +91,7 @@ def make_candidate(**settings: object) -> ClusterMachine:
 
 
 def mark_failed(cluster: ClusterMachine, node: NodeId, since_ms: int = NOW) -> None:
+    """Mark `node` as failed since `since_ms`, with no lease from this node."""
     member = cluster.members[node]
     member.flags |= FAIL
     member.fail_since_ms = since_ms
@@ -98,11 +99,12 @@ def mark_failed(cluster: ClusterMachine, node: NodeId, since_ms: int = NOW) -> N
 
 
 def finish(cluster: ClusterMachine) -> list[Effect]:
+    """End the current step and return its effects."""
     return cluster.outbox.finish()
 
 
 def request_header(of: NodeId, cluster: ClusterMachine, **fields: object) -> BusHeader:
-    """What a replica of B says of itself in its request, in the next epoch."""
+    """Return the header of a vote request from `of`, a replica of B, in the current epoch."""
     return header(
         of,
         2,
@@ -120,9 +122,10 @@ def request_header(of: NodeId, cluster: ClusterMachine, **fields: object) -> Bus
 def request_vote(
     cluster: ClusterMachine, of: NodeId, now_ms: int = NOW, new_epoch: bool = True, alone: bool = False, **fields: object
 ) -> tuple[bool, str]:
-    """A request for a vote: whether it was granted, and the log line. What it does to epochs, `epochs.hear` does.
+    """Deliver a vote request from `of`, and return whether it was granted and the log line.
 
-    alone: no majority answers the voter.
+    `new_epoch` increments the current epoch first, as `epochs.update_epoch_and_offset` would. If `alone` is true, no
+    majority has answered the voter.
     """
     cluster.current_epoch += new_epoch
     if not alone:
@@ -142,18 +145,18 @@ def request_vote(
     return bool(granted), lines[0] if lines else ""
 
 
-def test_a_vote_is_saved_before_it_is_told() -> None:
+def test_vote_is_saved_before_it_is_sent() -> None:
     granted, line = request_vote(make_voter(), D)
     assert granted and line == f"Failover auth granted to {D} () for epoch 4"
 
 
-def test_no_vote_for_a_replica_that_has_gone_to_another_primary_unheard() -> None:
+def test_vote_is_denied_if_the_request_names_a_different_primary() -> None:
     granted, line = request_vote(make_voter(), D, primary=C)
     assert not granted and "the place of another master" in line
 
 
-def test_no_vote_against_a_primary_that_may_hold_a_lease_by_this_node_s_answer() -> None:
-    """Found by seed 6 of storms of partitions: reports add up to a failure that the voter itself knows nothing of."""
+def test_vote_is_denied_while_the_primary_may_hold_a_lease_from_this_voter() -> None:
+    """Other nodes' reports can add up to a FAIL while this voter still hears the primary. Found by partition fault run 6."""
     cluster = make_voter()
     failed = cluster.members[B]
     failed.last_pong_sent_ms = NOW - T + 10
@@ -163,7 +166,7 @@ def test_no_vote_against_a_primary_that_may_hold_a_lease_by_this_node_s_answer()
 
 
 def make_voter_after_vote() -> tuple[ClusterMachine, Callable[[int], int]]:
-    """ME has voted for D in B's place, in epoch 4. And how many PONGs B gets for a PING at that time."""
+    """Return a voter that has voted for D to replace B in epoch 4, and a function that pings as B and counts the PONGs."""
     cluster = make_voter()
     assert request_vote(cluster, D)[0]
     failed = cluster.members[B]
@@ -173,21 +176,21 @@ def make_voter_after_vote() -> tuple[ClusterMachine, Callable[[int], int]]:
     def answers(now_ms: int, epoch: int = 2) -> int:
         ping = Ping(MessageType.PING, header(B, epoch, slots=cluster.slotmap.bitmap(B)))
         effects = cluster.step(MessageReceived(link.id, ping), now_ms)
-        return sum(isinstance(one, SendMessage) and one.link == link.id for one in effects)
+        return sum(isinstance(effect, SendMessage) and effect.link == link.id for effect in effects)
 
     return cluster, answers
 
 
 def deliver_pong(cluster: ClusterMachine, node: NodeId, asked_ms: int, now_ms: int, **fields: object) -> None:
-    """A member answers a ping that this node sent at asked_ms."""
+    """Deliver a verified PONG from `node` that answers a ping sent at `asked_ms`."""
     member = cluster.members[node]
     link = BusLink(cluster.new_link_id(), False, asked_ms, member, opened=True, pending_pings=[asked_ms])
     cluster.gossip.links[link.id] = member.link = link
     cluster.step(MessageReceived(link.id, Ping(MessageType.PONG, request_header(node, cluster, **fields))), now_ms)
 
 
-def test_a_vote_binds_until_the_replica_can_not_have_won() -> None:
-    """Found by seed 700359 of storms: the winner was stopped before anybody had heard of it, and the former came back."""
+def test_vote_blocks_the_old_primary_until_the_candidate_cannot_have_won() -> None:
+    """The winner was suspended before any node heard of it, and the old primary came back. Found by fault run 700359."""
     cluster, answers = make_voter_after_vote()
     assert not answers(NOW + 30) and not answers(NOW + 3 * T), "it would believe that it still has a majority"
     deliver_pong(cluster, D, NOW + T, NOW + 3 * T)
@@ -196,8 +199,8 @@ def test_a_vote_binds_until_the_replica_can_not_have_won() -> None:
     assert answers(NOW + 3 * T) == 1 and cluster.members[B].last_pong_sent_ms == NOW + 3 * T
 
 
-def test_a_ping_that_a_vote_has_left_unanswered_is_answered_later() -> None:
-    """Else the primary would take the voter for dead, when its connection has not broken meanwhile."""
+def test_ping_left_unanswered_after_a_vote_is_answered_later() -> None:
+    """Otherwise the primary would consider the voter dead for as long as the connection lasts."""
     cluster, answers = make_voter_after_vote()
     assert not answers(NOW + 30)
     link = cluster.members[B].inbound_link
@@ -206,7 +209,7 @@ def test_a_ping_that_a_vote_has_left_unanswered_is_answered_later() -> None:
     assert not link.pongs_owed
 
 
-def test_a_vote_binds_no_longer_than_a_restarted_primary_would_wait() -> None:
+def test_vote_stops_blocking_the_old_primary_after_the_maximum_wait() -> None:
     cluster, answers = make_voter_after_vote()
     longest_ms = max_wait_ms(T)
     assert not answers(NOW + longest_ms - 1)
@@ -215,8 +218,8 @@ def test_a_vote_binds_no_longer_than_a_restarted_primary_would_wait() -> None:
 
 
 @pytest.mark.parametrize("known_to_follow", [C, B], ids=["known", "moved unheard"])
-def test_the_votes_of_a_voter_bind_who_takes_its_place(known_to_follow: NodeId) -> None:
-    """ME replicates B and hears D ask for the place of C, which B may have given its vote."""
+def test_promoted_replica_inherits_the_votes_of_its_primary(known_to_follow: NodeId) -> None:
+    """ME replicates B and sees D request votes to replace C, which B may have granted."""
     state = make_saved_state(primary(B, 2), primary(C, 3), replica(ME, B, NodeFlag.MYSELF), replica(D, known_to_follow))
     for knows in (False, True):
         cluster = ClusterMachine.from_saved(state, SETTINGS, Random(1), now_ms=NOW)
@@ -225,13 +228,13 @@ def test_the_votes_of_a_voter_bind_who_takes_its_place(known_to_follow: NodeId) 
         voting.on_vote_request(cluster, cluster.members[D], asks, link, NOW)
         assert not cluster.members[C].lease_blocked_until_ms and not cluster.votes, "it is no voter"
         if knows:
-            cluster.members[D].acked_ping_ms = NOW + T + 1  # It has told that it is a replica when its votes were void.
+            cluster.members[D].acked_ping_ms = NOW + T + 1  # D was still a replica after its votes had expired.
         elections.promote(cluster, cluster.members[B], NOW + 10)
         assert cluster.members[C].lease_blocked_until_ms == (0 if knows else NOW + 10 + max_wait_ms(T))
 
 
 def test_a_vote_binds_across_a_restart() -> None:
-    """Found by seed 700165 of storms."""
+    """Found by fault run 700165."""
     cluster, _ = make_voter_after_vote()
     text = format_nodes_conf(cluster.saved_state())
     again = ClusterMachine.from_saved(parse_nodes_conf(text), SETTINGS, Random(2), now_ms=NOW + 5)
@@ -241,7 +244,7 @@ def test_a_vote_binds_across_a_restart() -> None:
 
 
 def test_a_node_that_is_reset_remembers_no_vote() -> None:
-    """It has another id then, and knows nobody."""
+    """The node has a new ID and knows no other node."""
     cluster, _ = make_voter_after_vote()
     voting.block_lease(cluster, cluster.myself, NOW)
     cluster.votes[ME] = cluster.votes[B]
@@ -257,7 +260,7 @@ def test_a_primary_with_a_greater_epoch_than_the_vote_is_answered_again() -> Non
     assert answers(NOW + 50 + T, 5)
 
 
-def test_a_voter_does_not_count_on_a_primary_that_may_have_been_replaced() -> None:
+def test_answers_of_a_possibly_replaced_primary_do_not_count_toward_the_lease() -> None:
     cluster, _ = make_voter_after_vote()
     cluster.members[B].acked_ping_ms, cluster.members[C].acked_ping_ms = NOW + 10, 0
     assert not lease.majority_acked_ms(cluster)
@@ -265,8 +268,8 @@ def test_a_voter_does_not_count_on_a_primary_that_may_have_been_replaced() -> No
     assert lease.majority_acked_ms(cluster) == NOW + 5
 
 
-def test_a_vote_against_a_primary_that_is_back_ends_its_lease() -> None:
-    """Found by seed 210219 of storms: it had not heard of its replica when it began to serve."""
+def test_vote_against_a_restarted_primary_blocks_its_lease() -> None:
+    """The primary started serving before it had heard from its replica. Found by fault run 210219."""
     cluster = make_voter()
     back = cluster.members[B]
     back.flags &= ~FAIL
@@ -275,7 +278,7 @@ def test_a_vote_against_a_primary_that_is_back_ends_its_lease() -> None:
     assert back.lease_blocked_until_ms == NOW + max_wait_ms(T)
 
 
-def test_who_was_answered_before_a_restart_may_hold_a_lease_by_it() -> None:
+def test_restarted_voter_assumes_it_just_renewed_every_lease() -> None:
     cluster = make_voter()
     again = ClusterMachine.from_saved(cluster.saved_state(), SETTINGS, Random(2), now_ms=NOW)
     again.members[B].flags |= FAIL
@@ -284,7 +287,7 @@ def test_who_was_answered_before_a_restart_may_hold_a_lease_by_it() -> None:
     assert request_vote(again, D, NOW + T + 1)[0]
 
 
-def test_one_vote_an_epoch_also_after_a_restart() -> None:
+def test_only_one_vote_per_epoch_even_after_a_restart() -> None:
     cluster = make_voter()
     assert request_vote(cluster, D)[0]
     assert request_vote(cluster, E, new_epoch=False) == (False, f"Failover auth denied to {E} (): already voted for epoch 4")
@@ -313,12 +316,12 @@ def test_no_second_replica_of_a_primary_gets_a_vote_within_two_timeouts() -> Non
         ({"config_epoch": 1, "message_flags": MessageFlag.FORCE_VOTE}, "slot 5461 epoch (2) > reqEpoch (1)"),
     ],
 )
-def test_who_has_missed_something_gets_no_vote(fields: dict[str, object], why: str) -> None:
+def test_vote_is_denied_for_a_stale_epoch_or_claim(fields: dict[str, object], why: str) -> None:
     assert request_vote(make_voter(), D, **fields) == (False, f"Failover auth denied to {D} (): {why}")
 
 
 def test_a_primary_that_waits_for_its_replica_votes_for_it() -> None:
-    """Found by a storm: its replica had not heard that it waits, and lacked one vote for as long as it waited."""
+    """The replica had missed the RECOVERING flag, and was one vote short for the whole wait. Found by a fault run."""
     cluster = three_shard_machine()
     cluster.rejoining = True
     member = cluster.members[D]
@@ -332,15 +335,15 @@ def test_a_primary_that_waits_for_its_replica_votes_for_it() -> None:
     assert request_vote(cluster, D, **about)[0]
 
 
-def test_pings_that_were_left_unanswered_are_answered_and_no_others() -> None:
-    """A PONG too many would count as the answer to a ping that is still to come: as proof of a lease, for one."""
+def test_exactly_one_pong_is_sent_for_each_ping_ignored_while_muted() -> None:
+    """An extra PONG would count as the answer to a later ping, and could renew a lease."""
     cluster = three_shard_machine()
     finish(cluster)
     owing, other = InboundPeer(cluster, B), InboundPeer(cluster, C)
-    said = {B: ping(header(B, 2)), C: ping(header(C, 3))}
-    assert len(pongs(other.send(said[C]), other.link)) == 1
+    message = {B: ping(header(B, 2)), C: ping(header(C, 3))}
+    assert len(pongs(other.send(message[C]), other.link)) == 1
     cluster.gossip.muted = True
-    assert not pongs(owing.send(said[B]) + owing.send(said[B]), owing.link)
+    assert not pongs(owing.send(message[B]) + owing.send(message[B]), owing.link)
     cluster.gossip.unmute(NOW)
     effects = finish(cluster)
     assert len(pongs(effects, owing.link)) == 2 and not pongs(effects, other.link)
@@ -350,11 +353,16 @@ def test_pings_that_were_left_unanswered_are_answered_and_no_others() -> None:
 
 
 def pongs(effects: list[Effect], link: int) -> list[Effect]:
-    sent = [one for one in effects if isinstance(one, SendMessage) and one.link == link and isinstance(one.message, Ping)]
-    return [one for one in sent if isinstance(one.message, Ping) and one.message.type is MessageType.PONG]
+    """Return the `effects` that send a PONG on `link`."""
+    sent = [
+        effect
+        for effect in effects
+        if isinstance(effect, SendMessage) and effect.link == link and isinstance(effect.message, Ping)
+    ]
+    return [effect for effect in sent if isinstance(effect.message, Ping) and effect.message.type is MessageType.PONG]
 
 
-def test_a_replica_with_a_file_asks_only_while_its_primary_waits() -> None:
+def test_replica_loaded_from_file_requests_failover_only_while_its_primary_waits() -> None:
     cluster = make_candidate()
     cluster.members[B].flags &= ~FAIL
     cluster.on_data_loaded(cluster.shard_name, 100)
@@ -384,7 +392,7 @@ def test_only_replicas_of_failed_primaries_get_votes_unless_forced() -> None:
     assert request_vote(cluster, E) == (False, f"Failover auth denied to {E} (): I don't know its master")
 
 
-def test_who_may_have_been_replaced_votes_about_nobody_but_itself() -> None:
+def test_possibly_replaced_primary_does_not_vote_in_other_shards() -> None:
     why = f"Failover auth denied to {D} (): another node may have taken this one's place"
     assert request_vote(make_voter(), D, NOW + 2 * T, alone=True)[0], "it may just be busy"
     assert request_vote(make_voter(), D, NOW + 2 * T + 1, alone=True) == (False, why)
@@ -400,7 +408,7 @@ def test_a_replica_and_a_primary_without_slots_have_no_vote() -> None:
         assert request_vote(cluster, D) == (False, "")
 
 
-def test_who_has_less_than_a_live_sibling_gets_no_vote_for_a_while() -> None:
+def test_vote_is_denied_during_grace_period_if_a_live_sibling_has_a_higher_offset() -> None:
     cluster = make_voter()
     cluster.members[E].offset = 101
     granted, line = request_vote(cluster, D)
@@ -412,31 +420,36 @@ def test_who_has_less_than_a_live_sibling_gets_no_vote_for_a_while() -> None:
 
 
 @pytest.mark.parametrize("flags", [FAIL, PFAIL, NOFAILOVER])
-def test_a_sibling_that_can_not_take_over_stands_in_nobodys_way(flags: int) -> None:
+def test_ineligible_sibling_with_more_data_does_not_block_a_vote(flags: int) -> None:
     cluster = make_voter()
     cluster.members[E].offset = 101
     cluster.members[E].flags |= flags
     assert request_vote(cluster, D)[0]
 
 
-def test_a_sibling_that_is_silent_stands_in_nobodys_way() -> None:
+def test_silent_sibling_with_more_data_does_not_block_a_vote() -> None:
     cluster = make_voter()
     cluster.members[E].offset = 101
     assert request_vote(cluster, D, NOW + T + 1)[0]
 
 
-# --- the candidate ----------------------------------------------------------------------------------------------------
+# The candidate --------------------------------------------------------------------------------------------------------
 
 ELECTED = 5
-"""The next epoch after 3 for elections of four nodes."""
+"""The first election epoch after 3 in a cluster of four nodes."""
 
 
 def vote_requests(effects: list[Effect]) -> list[FailoverAuthRequest]:
-    return [one.message for one in effects if isinstance(one, SendMessage) and isinstance(one.message, FailoverAuthRequest)]
+    """Return the vote requests sent by `effects`."""
+    return [
+        effect.message
+        for effect in effects
+        if isinstance(effect, SendMessage) and isinstance(effect.message, FailoverAuthRequest)
+    ]
 
 
 def advance_election(cluster: ClusterMachine, now_ms: int, *, caught_up: bool = True) -> list[Effect]:
-    """caught_up: everything that has arrived by now was taken in, as at a tick."""
+    """Advance the election and return the effects. `caught_up` means that all input has been processed, as at a tick."""
     if caught_up:
         cluster.gossip.caught_up_ms = now_ms
     elections.advance_election(cluster, now_ms)
@@ -444,11 +457,12 @@ def advance_election(cluster: ClusterMachine, now_ms: int, *, caught_up: bool = 
 
 
 def due_ms(cluster: ClusterMachine) -> int:
+    """Return the election delay, relative to `NOW`."""
     assert cluster.election.due_ms is not None
     return cluster.election.due_ms - NOW
 
 
-def test_who_knows_its_siblings_offsets_asks_at_once() -> None:
+def test_best_replica_requests_votes_at_once_when_it_knows_its_siblings_offsets() -> None:
     cluster = make_candidate()
     mark_failed(cluster, B)
     assert not vote_requests(advance_election(cluster, NOW))
@@ -457,12 +471,12 @@ def test_who_knows_its_siblings_offsets_asks_at_once() -> None:
     sibling.offset, sibling.offset_updated_ms = 99, NOW + 1
     effects = advance_election(cluster, NOW + 2)
     assert len(vote_requests(effects)) == 3 and isinstance(effects[0], Persist), "everyone is asked, in a saved epoch"
-    assert {one.header.current_epoch for one in vote_requests(effects)} == {ELECTED}
-    kinds = [type(one.message).__name__ for one in effects if isinstance(one, SendMessage)]
+    assert {effect.header.current_epoch for effect in vote_requests(effects)} == {ELECTED}
+    kinds = [type(effect.message).__name__ for effect in effects if isinstance(effect, SendMessage)]
     assert kinds == ["Fail"] * 3 + ["FailoverAuthRequest"] * 3, "the news goes in front"
 
 
-def test_of_equals_the_smallest_id_goes_first() -> None:
+def test_lowest_id_goes_first_among_equal_offsets() -> None:
     for sibling_id, first in [(NodeId("f" * 40), True), (NodeId("1" * 40), False)]:
         cluster = make_candidate()
         cluster.gossip.members.rename(cluster.members[D], sibling_id)
@@ -473,20 +487,20 @@ def test_of_equals_the_smallest_id_goes_first() -> None:
         assert bool(vote_requests(advance_election(cluster, NOW + 2))) is first
 
 
-def test_the_rank_is_looked_at_again_while_waiting() -> None:
+def test_rank_is_updated_during_the_election_delay() -> None:
     cluster = make_candidate()
     mark_failed(cluster, B)
     advance_election(cluster, NOW)
     before_ms = due_ms(cluster)
     cluster.members[D].offset = 101
-    lines = [one.text for one in advance_election(cluster, NOW + 100) if isinstance(one, Log)]
+    lines = [effect.text for effect in advance_election(cluster, NOW + 100) if isinstance(effect, Log)]
     assert lines[0] == "Replica rank updated to #1, added 1000 milliseconds of delay."
     assert due_ms(cluster) == before_ms + RANK_DELAY_MS
     assert not vote_requests(advance_election(cluster, NOW + due_ms(cluster) - 1))
     assert vote_requests(advance_election(cluster, NOW + due_ms(cluster)))
 
 
-def test_votes_count_once_a_voter_in_their_epoch_from_those_who_have_one() -> None:
+def test_votes_count_once_per_voter_and_only_in_the_election_epoch() -> None:
     cluster = make_candidate()
     mark_failed(cluster, B)
     mark_failed(cluster, D)
@@ -507,9 +521,11 @@ def test_votes_count_once_a_voter_in_their_epoch_from_those_who_have_one() -> No
 
 
 @pytest.mark.parametrize(("late_ms", "wins"), [(DELAY_MS + JITTER_MS, True), (T + 1, False)], ids=["late", "asleep"])
-def test_votes_that_lie_in_the_socket_count_before_a_new_attempt(late_ms: int, wins: bool) -> None:
-    """A candidate that wakes late reads them one after the other, with anything else that has come. Those that are older
-    than a node timeout may have been outdated by an answer to the old primary."""
+def test_queued_votes_count_before_a_retry_unless_they_have_expired(late_ms: int, wins: bool) -> None:
+    """A candidate that wakes late reads queued votes before its next tick.
+
+    Votes older than a node timeout do not count, because the voter may have answered the old primary since.
+    """
     cluster = make_candidate()
     mark_failed(cluster, B)
     mark_failed(cluster, D)
@@ -521,20 +537,20 @@ def test_votes_that_lie_in_the_socket_count_before_a_new_attempt(late_ms: int, w
     assert cluster.myself.is_primary is wins
 
 
-def test_who_has_not_voted_yet_is_asked_again_in_the_same_epoch_unless_others_compete_for_it() -> None:
+def test_vote_request_is_repeated_in_the_same_epoch_unless_it_is_contested() -> None:
     cluster = make_candidate()
     mark_failed(cluster, B)
     mark_failed(cluster, D)
     assert vote_requests(advance_election(cluster, NOW))
     soon_ms = NOW + DELAY_MS + JITTER_MS
-    assert {one.header.current_epoch for one in vote_requests(advance_election(cluster, soon_ms))} == {ELECTED}
+    assert {effect.header.current_epoch for effect in vote_requests(advance_election(cluster, soon_ms))} == {ELECTED}
     cluster.rival_election_epoch = ELECTED
     advance_election(cluster, soon_ms + DELAY_MS + JITTER_MS)
     again = vote_requests(advance_election(cluster, soon_ms + DELAY_MS + JITTER_MS))
-    assert again and min(one.header.current_epoch for one in again) > ELECTED
+    assert again and min(effect.header.current_epoch for effect in again) > ELECTED
 
 
-def test_a_successors_lease_counts_from_when_it_asked() -> None:
+def test_winners_lease_starts_when_it_requested_votes() -> None:
     cluster = make_candidate()
     mark_failed(cluster, B)
     mark_failed(cluster, D)
@@ -546,8 +562,8 @@ def test_a_successors_lease_counts_from_when_it_asked() -> None:
     assert lease.expiry_ms(cluster) == NOW + T
 
 
-def test_a_manual_failover_that_has_ended_is_not_won() -> None:
-    """Its primary lets writes in again from then on."""
+def test_manual_failover_cannot_be_won_after_its_deadline() -> None:
+    """The primary resumes writes at the deadline."""
     cluster = make_candidate()
     cluster.operations.failover(FailoverMode.DEFAULT, NOW)
     end_ms = cluster.manual_failover.deadline_ms
@@ -562,7 +578,9 @@ def test_a_manual_failover_that_has_ended_is_not_won() -> None:
 
 
 def test_a_manual_failover_waits_for_votes_that_are_late() -> None:
-    """Real voters give none in a second epoch for two timeouts: who has not answered is asked again in the same one."""
+    """Redis and Valkey voters grant no vote in a second epoch for two node timeouts, so the request is repeated in the
+    same one.
+    """
     cluster = make_candidate()
     cluster.operations.failover(FailoverMode.DEFAULT, NOW)
     manual_failover.record_paused_offset(
@@ -579,21 +597,21 @@ def test_a_manual_failover_waits_for_votes_that_are_late() -> None:
     assert cluster.myself.is_primary
 
 
-def test_old_data_is_not_taken_over_with() -> None:
+def test_replica_with_stale_data_does_not_start_an_election() -> None:
     cluster = make_candidate(replica_validity_factor=3, repl_ping_replica_period_s=1)
     mark_failed(cluster, B)
     mark_failed(cluster, D)
     oldest_ms = NOW - (T + 1000 + 3 * T)
     cluster.replication_link = ReplicationLinkState(False, oldest_ms - 1)
-    lines = [one for one in advance_election(cluster, NOW) if isinstance(one, Log)]
+    lines = [effect for effect in advance_election(cluster, NOW) if isinstance(effect, Log)]
     assert "validity-factor" in lines[0].text and lines[0].level is Level.NOTICE
     assert cluster.election.due_ms is None
     cluster.replication_link = ReplicationLinkState(False, oldest_ms + 100)
     assert vote_requests(advance_election(cluster, NOW + 100))
 
 
-def test_data_of_another_shard_is_not_taken_over_with() -> None:
-    """Also in the moment before the data's side has told that it follows another primary."""
+def test_replica_with_another_shards_data_does_not_start_an_election() -> None:
+    """This holds even before the replication layer has reported the change of primary."""
     cluster = make_candidate()
     mark_failed(cluster, B)
     mark_failed(cluster, D)
@@ -603,10 +621,10 @@ def test_data_of_another_shard_is_not_taken_over_with() -> None:
     assert vote_requests(advance_election(cluster, NOW + 100))
 
 
-# --- CLUSTER FAILOVER -------------------------------------------------------------------------------------------------
+# CLUSTER FAILOVER -----------------------------------------------------------------------------------------------------
 
 
-def test_what_is_answered_when_it_can_not_be() -> None:
+def test_cluster_failover_errors_match_redis() -> None:
     with pytest.raises(ClusterError, match=r"^ERR You should send CLUSTER FAILOVER to a replica$"):
         make_voter().operations.failover(FailoverMode.FORCE, NOW)
     cluster = make_candidate()
@@ -623,10 +641,10 @@ def test_what_is_answered_when_it_can_not_be() -> None:
         cluster.operations.failover(FailoverMode.TAKEOVER, NOW)
 
 
-def test_who_takes_over_without_votes_outbids_its_primary() -> None:
+def test_takeover_bumps_the_epoch_above_the_old_primarys() -> None:
     cluster = make_candidate()
     known = max(member.config_epoch for member in cluster.members.values())
-    cluster.members[B].config_epoch = cluster.myself.config_epoch = known  # nodes.conf notes a replica's like that
+    cluster.members[B].config_epoch = cluster.myself.config_epoch = known  # As nodes.conf stores it for a replica.
     cluster.operations.failover(FailoverMode.TAKEOVER, NOW)
     assert cluster.myself.is_primary and cluster.myself.config_epoch > known
 
@@ -634,20 +652,20 @@ def test_who_takes_over_without_votes_outbids_its_primary() -> None:
 def test_a_replica_starts_at_exactly_its_paused_primarys_offset() -> None:
     cluster = make_candidate()
     effects = cluster.operations.failover(FailoverMode.DEFAULT, NOW)
-    assert [one.message for one in effects if isinstance(one, SendMessage) and isinstance(one.message, MfStart)]
-    said = header(B, 2, offset=120)
-    manual_failover.record_paused_offset(cluster, cluster.members[B], said)
+    assert [effect.message for effect in effects if isinstance(effect, SendMessage) and isinstance(effect.message, MfStart)]
+    message = header(B, 2, offset=120)
+    manual_failover.record_paused_offset(cluster, cluster.members[B], message)
     assert cluster.manual_failover.primary_offset is None, "it has not paused yet"
-    manual_failover.record_paused_offset(cluster, cluster.members[C], replace(said, message_flags=MessageFlag.PAUSED))
+    manual_failover.record_paused_offset(cluster, cluster.members[C], replace(message, message_flags=MessageFlag.PAUSED))
     assert cluster.manual_failover.primary_offset is None, "another primary's"
-    manual_failover.record_paused_offset(cluster, cluster.members[B], replace(said, message_flags=MessageFlag.PAUSED))
+    manual_failover.record_paused_offset(cluster, cluster.members[B], replace(message, message_flags=MessageFlag.PAUSED))
     for offset, follows, starts in [(100, True, False), (121, True, False), (120, False, False), (120, True, True)]:
         asked = vote_requests(cluster.set_offset(offset, NOW, ReplicationLinkState(follows, NOW)))
         assert bool(asked) is starts
-        assert all(one.header.message_flags & MessageFlag.FORCE_VOTE for one in asked)
+        assert all(effect.header.message_flags & MessageFlag.FORCE_VOTE for effect in asked)
 
 
-def test_a_primary_pauses_for_its_own_replica_alone_and_not_for_ever() -> None:
+def test_primary_pauses_only_for_its_own_replica_and_for_a_limited_time() -> None:
     state = make_saved_state(primary(ME, 1, NodeFlag.MYSELF), primary(B, 2), replica(D, ME), replica(E, B))
     cluster = ClusterMachine.from_saved(state, SETTINGS, Random(1), now_ms=NOW)
     finish(cluster)
@@ -667,8 +685,8 @@ def test_a_primary_pauses_for_its_own_replica_alone_and_not_for_ever() -> None:
 
 
 @pytest.mark.parametrize("word", ["won", "not won", "silent"])
-def test_a_primary_that_slept_over_the_end_asks_before_it_lets_writes_in(word: str) -> None:
-    """The only primary there is: its own vote was the majority, and no lease keeps its clients waiting."""
+def test_primary_suspended_past_the_deadline_asks_its_replica_before_resuming_writes(word: str) -> None:
+    """This is the only primary, so its own vote was the majority and no lease holds its clients back."""
     everything = slots_to_bitmap(range(SLOT_COUNT))
     state = make_saved_state(replace(primary(ME, 1, NodeFlag.MYSELF), slots=everything), replica(D, ME))
     cluster = ClusterMachine.from_saved(state, SETTINGS, Random(1), now_ms=NOW)
@@ -679,7 +697,7 @@ def test_a_primary_that_slept_over_the_end_asks_before_it_lets_writes_in(word: s
     cluster.on_writes_paused(100, NOW)
     slept_ms = NOW + 20_000
     effects = cluster.step(Tick(), slept_ms)
-    assert ResumeWrites() not in effects and [one for one in effects if isinstance(one, PauseWrites)]
+    assert ResumeWrites() not in effects and [effect for effect in effects if isinstance(effect, PauseWrites)]
     assert member.link is not None and slept_ms in member.link.pending_pings
     peer.now_ms = slept_ms + 5
     if word == "silent":
@@ -695,10 +713,10 @@ def test_a_primary_that_slept_over_the_end_asks_before_it_lets_writes_in(word: s
         assert ResumeWrites() in cluster.step(Tick(), slept_ms + 100)
 
 
-# --- primaries that come back with less -------------------------------------------------------------------------------
+# Primaries that restart with less data --------------------------------------------------------------------------------
 
 
-def test_another_history_is_refused_only_from_the_primary_that_it_was_and_only_for_so_long() -> None:
+def test_shorter_full_sync_is_refused_only_from_the_synced_primary_and_for_a_limited_time() -> None:
     cluster = make_candidate()
     assert cluster.can_accept_full_sync(0), "it was never in sync"
     cluster.set_offset(100, NOW, ReplicationLinkState(True, NOW))
@@ -715,14 +733,14 @@ def test_another_history_is_refused_only_from_the_primary_that_it_was_and_only_f
 
 
 @pytest.mark.parametrize("gives_in", [True, False])
-def test_who_wins_against_a_primary_that_is_back_serves_when_that_one_does_not(gives_in: bool) -> None:
+def test_winner_serves_only_after_the_restarted_primary_steps_down_or_its_lease_expires(gives_in: bool) -> None:
     cluster = make_candidate(require_full_coverage=False)
     cluster.set_offset(100, NOW, ReplicationLinkState(True, NOW))
     cluster.set_offset(100, NOW, ReplicationLinkState(False, NOW))
     mark_failed(cluster, D)
     asked = vote_requests(cluster.on_full_sync_refused(NOW))
     wanted = MessageFlag.FORCE_VOTE | MessageFlag.RECOVERING
-    assert asked and all(one.header.message_flags & wanted == wanted for one in asked)
+    assert asked and all(effect.header.message_flags & wanted == wanted for effect in asked)
     epoch = cluster.election.epoch
     for node in (C, B):
         head = header(node, 3, current_epoch=epoch)
@@ -743,8 +761,8 @@ def test_who_wins_against_a_primary_that_is_back_serves_when_that_one_does_not(g
     assert cluster.ok
 
 
-def test_who_votes_against_itself_while_it_serves_serves_no_more() -> None:
-    """For its own lease it counts as any voter does: the others alone may be no majority against a successor's."""
+def test_primary_that_votes_for_its_own_replacement_stops_serving() -> None:
+    """It blocks its own lease like any voter. The other voters alone may not outnumber a successor's majority."""
     cluster = three_shard_machine()
     cluster.lease.granted_ms = NOW
     finish(cluster)
@@ -755,10 +773,10 @@ def test_who_votes_against_itself_while_it_serves_serves_no_more() -> None:
 
 
 def test_a_replica_follows_the_successor_that_its_primary_names() -> None:
-    """The primary's own word is the first of a failover: the successor's claim says nothing new afterwards."""
+    """The old primary reports the failover first, so the successor's own claim changes nothing afterward."""
     cluster = make_candidate()
-    before, heir = cluster.members[B], cluster.members[D]
+    before, successor = cluster.members[B], cluster.members[D]
     roles.update_role(cluster, before, header(B, 4, flags=NodeFlag.REPLICA, primary=D, slots=NO_SLOTS))
-    assert heir.is_primary and heir.slot_count and before.primary is heir
-    assert cluster.myself.primary is heir
-    assert any("grandmaster" in one.text for one in finish(cluster) if isinstance(one, Log))
+    assert successor.is_primary and successor.slot_count and before.primary is successor
+    assert cluster.myself.primary is successor
+    assert any("grandmaster" in effect.text for effect in finish(cluster) if isinstance(effect, Log))

@@ -1,4 +1,4 @@
-"""The lease on the machine alone: what proves a majority, and what sleep does to it."""
+"""The lease in the state machine: which answers renew it, and revalidation after a suspension."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ HEADERS = {
 
 
 class ThreeShards:
-    """The machine among peers that answer at once, as far as they do."""
+    """A machine in a three-shard cluster, with peers that answer pings at once if they are in `answering`."""
 
     def __init__(self) -> None:
         self.cluster: ClusterMachine = three_shard_machine()
@@ -49,13 +49,14 @@ class ThreeShards:
         self.tick()
 
     def tick(self, after_ms: int = 0) -> None:
+        """Advance the clock by `after_ms`, run a tick and answer the pings."""
         self.now_ms += after_ms
         effects = self.cluster.step(Tick(), self.now_ms)
-        self.logs += [one.text for one in effects if isinstance(one, Log)]
+        self.logs += [effect.text for effect in effects if isinstance(effect, Log)]
         self.answer_pings()
 
     def answer_pings(self) -> list[Effect]:
-        """Every ping has its pong."""
+        """Answer all pending pings to the peers in `answering`, and return the effects."""
         effects: list[Effect] = []
         for node in HEADERS:
             link = self.cluster.members[node].link
@@ -64,10 +65,12 @@ class ThreeShards:
         return effects
 
     def send_from(self, node: NodeId, message: Ping | Update) -> list[Effect]:
+        """Deliver a verified `message` from `node`, and return the effects."""
         self.peers[node].now_ms = self.now_ms
         return self.peers[node].send(message)
 
     def until_ms(self) -> int:
+        """Return the time until which the machine may serve clients."""
         until_ms = self.cluster.serves_until_ms
         assert until_ms is not None
         return until_ms
@@ -90,7 +93,7 @@ def test_the_lease_counts_from_when_the_answered_ping_was_sent() -> None:
     assert lease.expiry_ms(world.cluster) == sent_ms[C][0] + T, "one other of three is a majority with this node"
 
 
-def test_without_a_majority_it_ends_to_the_tick() -> None:
+def test_lease_expires_on_time_without_a_majority() -> None:
     world = ThreeShards()
     for _ in range(10):
         world.tick(100)
@@ -106,7 +109,7 @@ def test_without_a_majority_it_ends_to_the_tick() -> None:
 
 
 @pytest.mark.parametrize("jump_ms", [5_000, 86_400_000])
-def test_a_sleep_is_verified_and_forgotten(jump_ms: int) -> None:
+def test_primary_serves_again_after_revalidating_a_suspension(jump_ms: int) -> None:
     world = ThreeShards()
     for _ in range(10):
         world.tick(100)
@@ -123,10 +126,11 @@ def test_a_sleep_is_verified_and_forgotten(jump_ms: int) -> None:
     for _ in range(30):
         world.tick(100)
         assert world.cluster.ok and world.now_ms < world.until_ms() <= world.now_ms + T
-        assert not any(one.flags & (NodeFlag.PFAIL | NodeFlag.FAIL) for one in world.cluster.members.values())
+        assert not any(effect.flags & (NodeFlag.PFAIL | NodeFlag.FAIL) for effect in world.cluster.members.values())
 
 
 def after_suspend() -> ThreeShards:
+    """Return a cluster whose machine has just resumed from a suspension of three node timeouts."""
     world = ThreeShards()
     for _ in range(10):
         world.tick(100)
@@ -136,7 +140,7 @@ def after_suspend() -> ThreeShards:
     return world
 
 
-def test_an_answer_to_a_ping_from_before_proves_nothing() -> None:
+def test_answers_to_pings_sent_before_a_suspension_do_not_count() -> None:
     world = ThreeShards()
     for _ in range(10):
         world.tick(100)
@@ -155,7 +159,7 @@ def test_an_answer_to_a_ping_from_before_proves_nothing() -> None:
     assert not world.cluster.lease.in_second_round
 
 
-def test_two_rounds_and_the_replicas_word() -> None:
+def test_revalidation_needs_two_rounds_and_the_replicas_answer() -> None:
     world = after_suspend()
     world.answering = {B, C}
     world.answer_pings()
@@ -170,38 +174,38 @@ def test_two_rounds_and_the_replicas_word() -> None:
     assert world.until_ms() > world.now_ms
 
 
-def test_the_successor_is_heard_before_anything_is_served() -> None:
+def test_resumed_primary_learns_of_its_successor_before_serving() -> None:
     world = after_suspend()
-    heir = header(D, 4, current_epoch=4, slots=slots_to_bitmap(SLOTS[ME]))
+    successor = header(D, 4, current_epoch=4, slots=slots_to_bitmap(SLOTS[ME]))
     for node in (B, C):
         world.send_from(node, ping(HEADERS[node], kind=MessageType.PONG))
-    world.send_from(D, ping(heir, kind=MessageType.PONG))
+    world.send_from(D, ping(successor, kind=MessageType.PONG))
     assert world.cluster.myself.is_replica and world.cluster.serves_until_ms is None
     assert not any(world.cluster.served_slots)
 
 
-def test_a_voter_that_knows_better_says_so_before_its_pong() -> None:
-    """Over the link that the outdated primary has made: there it can believe it."""
+def test_voter_sends_update_before_pong_for_a_stale_claim() -> None:
+    """The UPDATE goes on the link that the stale primary opened, where that primary trusts it."""
     cluster = three_shard_machine()
     cluster.step(Tick(), NOW)
     claim = header(B, 2, slots=slots_to_bitmap([*SLOTS[B], *SLOTS[C]]))
     caller = InboundPeer(cluster, B)
-    sent = [one for one in caller.send(ping(claim)) if isinstance(one, SendMessage) and one.link == caller.link]
-    assert [type(one.message) for one in sent] == [Update, Ping]
+    sent = [effect for effect in caller.send(ping(claim)) if isinstance(effect, SendMessage) and effect.link == caller.link]
+    assert [type(effect.message) for effect in sent] == [Update, Ping]
     world = after_suspend()
     update = Update(replace(header(B, 2), current_epoch=4), 4, D, slots_to_bitmap(SLOTS[ME]))
     world.send_from(B, update)
     assert world.cluster.myself.is_replica and world.cluster.slotmap.count(D) == len(SLOTS[ME])
 
 
-def test_whom_a_rumour_names_as_owner_must_speak() -> None:
-    """A real server sends its UPDATE over its own link: no proof, but a reason to wait for the one it names."""
+def test_revalidation_waits_for_the_owner_named_in_an_unverified_update() -> None:
+    """Redis and Valkey send UPDATE on their own outbound link, so it arrives unverified."""
     world = after_suspend()
     world.answering = {B, C}
     world.cluster.members[D].flags |= NodeFlag.PFAIL
-    rumour = InboundPeer(world.cluster, B)
-    rumour.now_ms = world.now_ms
-    rumour.send(Update(header(B, 2), 4, D, slots_to_bitmap(SLOTS[ME])))
+    inbound = InboundPeer(world.cluster, B)
+    inbound.now_ms = world.now_ms
+    inbound.send(Update(header(B, 2), 4, D, slots_to_bitmap(SLOTS[ME])))
     for _ in range(3):
         world.answer_pings()
         world.now_ms += 1
@@ -212,25 +216,25 @@ def test_whom_a_rumour_names_as_owner_must_speak() -> None:
     assert world.until_ms() > 0, "but not for ever"
 
 
-def test_renewing_asks_no_more_voters_than_the_majority_takes() -> None:
+def test_renewal_pings_only_enough_voters_for_a_majority() -> None:
     world = ThreeShards()
     for member in world.cluster.members.values():
-        member.pong_received_ms = NOW + 60_000  # As gossip tells it: the ordinary pings see no need.
+        member.pong_received_ms = NOW + 60_000  # Gossip reports a recent PONG, so no regular ping is due.
     world.answering = set()
-    asked: set[NodeId] = set()
+    pinged: set[NodeId] = set()
     for at_ms in range(100, 700, 100):
         world.cluster.step(Tick(), NOW + at_ms)
-        asked |= {node for node in (B, C) if world.cluster.members[node].link.pending_pings}  # type: ignore[union-attr]
+        pinged |= {node for node in (B, C) if world.cluster.members[node].link.pending_pings}  # type: ignore[union-attr]
         if at_ms == 600:
-            assert len(asked) == 1
+            assert len(pinged) == 1
     world.now_ms = NOW + 600
     for at_ms in range(700, 1300, 100):
         world.cluster.step(Tick(), NOW + at_ms)
     assert all(world.cluster.members[node].link.pending_pings for node in (B, C)), "another when the first is silent"  # type: ignore[union-attr]
 
 
-def test_who_slept_while_the_cluster_was_down_does_not_serve_on_the_first_answer() -> None:
-    """Down for a slot without an owner, then SIGSTOP: others may have replaced this node meanwhile."""
+def test_primary_suspended_while_cluster_was_down_waits_for_the_rejoin_delay() -> None:
+    """The cluster is down because a slot has no working owner. During the SIGSTOP, this node may have been replaced."""
     world = ThreeShards()
     for _ in range(60):
         world.tick(100)

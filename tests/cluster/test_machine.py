@@ -1,4 +1,4 @@
-"""The machine alone: how it starts, what it answers to orders, to the letter where Redis's users read it."""
+"""The cluster state machine: startup, administrative operations with Redis's exact errors, and the slot map."""
 
 from __future__ import annotations
 
@@ -45,10 +45,10 @@ from tests.cluster.machines import (
     three_shard_machine,
 )
 
-# --- starting -------------------------------------------------------------------------------------
+# Startup --------------------------------------------------------------------------------------------------------------
 
 
-def test_a_new_node_is_saved_before_it_speaks() -> None:
+def test_new_node_saves_its_state_before_sending_anything() -> None:
     cluster = ClusterMachine(SETTINGS, Random(1), now_ms=NOW)
     effects = cluster.operations.meet("10.0.0.9", 7000, 17000, NOW)
     assert effects == [Persist(), Connect(1, "10.0.0.9", 17000)]
@@ -56,13 +56,13 @@ def test_a_new_node_is_saved_before_it_speaks() -> None:
     assert isinstance(sent, SendMessage) and isinstance(sent.message, Ping) and sent.message.type is MessageType.MEET
 
 
-def test_what_is_saved_is_what_was_restored() -> None:
+def test_restored_state_equals_saved_state() -> None:
     state = replace(three_shard_machine().saved_state(), migrating={5: B}, importing={6000: B}, last_vote_epoch=2)
     again = ClusterMachine.from_saved(state, SETTINGS, Random(2), now_ms=NOW).saved_state()
     assert again == state
 
 
-def test_a_replica_follows_its_primary_on_the_first_tick_alone() -> None:
+def test_restored_replica_starts_replicating_once_on_the_first_tick() -> None:
     state = make_saved_state(primary(B, 2), replica(ME, B, NodeFlag.MYSELF))
     cluster = ClusterMachine.from_saved(state, SETTINGS, Random(1), now_ms=NOW)
     assert effects_of_type(cluster.step(Tick(), NOW), RoleChanged) == [RoleChanged(B, address(B))]
@@ -82,7 +82,7 @@ def test_the_table_of_served_slots_is_changed_in_place() -> None:
     assert served[7]
 
 
-# --- orders ---------------------------------------------------------------------------------------
+# Operations -----------------------------------------------------------------------------------------------------------
 
 Operation = Callable[[ClusterMachine], object]
 
@@ -120,7 +120,7 @@ REFUSED: list[tuple[str, Operation]] = [
 
 
 @pytest.mark.parametrize(("error", "order"), REFUSED, ids=[error for error, _ in REFUSED])
-def test_an_order_that_is_refused_changes_nothing(error: str, order: Operation) -> None:
+def test_refused_operation_changes_nothing(error: str, order: Operation) -> None:
     cluster = three_shard_machine()
     before = cluster.saved_state()
     with pytest.raises(ClusterError) as caught:
@@ -129,7 +129,7 @@ def test_an_order_that_is_refused_changes_nothing(error: str, order: Operation) 
     assert cluster.saved_state() == before
 
 
-def test_what_a_replica_may_not() -> None:
+def test_operations_refused_on_a_replica() -> None:
     state = make_saved_state(primary(B, 2), replica(ME, B, NodeFlag.MYSELF))
     cluster = ClusterMachine.from_saved(state, SETTINGS, Random(1), now_ms=NOW)
     with pytest.raises(ClusterError, match=r"^ERR Please use SETSLOT only with masters\.$"):
@@ -141,7 +141,7 @@ def test_what_a_replica_may_not() -> None:
     assert cluster.myself.is_primary and cluster.myself.shard_id != ShardId(B)
 
 
-def test_config_epochs_by_hand() -> None:
+def test_set_config_epoch_and_bumpepoch() -> None:
     cluster = ClusterMachine(SETTINGS, Random(1), now_ms=NOW)
     assert cluster.operations.set_config_epoch(7, NOW)[0] == Persist()
     assert (cluster.current_epoch, cluster.myself.config_epoch) == (7, 7)
@@ -152,7 +152,7 @@ def test_config_epochs_by_hand() -> None:
     assert bumped[:2] == (True, 6) and bumped[2][0] == Persist(), "the first of four by id: 1, 6, 11"
 
 
-def test_adding_slots_ends_their_import_and_reset_ends_all() -> None:
+def test_addslots_clears_importing_and_reset_clears_all_open_slots() -> None:
     cluster = three_shard_machine()
     cluster.operations.set_slot_importing(THIRD, B, NOW)
     cluster.operations.del_slots([THIRD], NOW)
@@ -162,8 +162,8 @@ def test_adding_slots_ends_their_import_and_reset_ends_all() -> None:
     assert cluster.slotmap.assigned_count == 0 and len(cluster.members) == 1 and cluster.myself.id != ME
 
 
-def test_only_owners_wait_for_the_disk() -> None:
-    """As in Redis: a loss of power may forget that a slot was open, and never who has got it."""
+def test_only_ownership_changes_are_fsynced() -> None:
+    """As in Redis, a power loss may lose an open-slot mark but never a change of owner."""
     cluster = three_shard_machine()
     give = cluster.operations
     assert give.set_slot_importing(THIRD, B, NOW)[0] == Persist(durable=False)
@@ -182,15 +182,15 @@ def test_assigning_the_last_slot_away_makes_a_replica() -> None:
     assert cluster.myself.is_replica and cluster.myself.primary is cluster.members[B]
 
 
-# --- the table ------------------------------------------------------------------------------------
+# The slot map ---------------------------------------------------------------------------------------------------------
 
 
-def test_bits_and_slots() -> None:
+def test_slots_round_trip_through_bits() -> None:
     for slots in ([], [0], [SLOT_COUNT - 1], [1, 5, 9], list(range(100, 300)), list(range(SLOT_COUNT))):
         assert bits_to_slots(slots_to_bits(slots)) == slots
 
 
-def test_the_table_against_a_plain_one() -> None:
+def test_slot_map_matches_a_dict_model() -> None:
     random = Random(7)
     table, plain = SlotMap(), dict[int, NodeId]()
     nodes = [ME, B, C, None]

@@ -1,4 +1,4 @@
-"""Whatever peers say, in whatever order: the machine does not fall over, and its tables stay of one piece."""
+"""Fuzz the state machine with random messages and operations: it must not crash, and its tables must stay consistent."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ IPS = ["10.0.0.11", "10.0.0.12", "10.0.0.13", "10.0.0.99", "", "::1"]
 
 
 class MachineFuzzer:
-    """Draws messages and orders that no honest peer would send, beside those that one would."""
+    """Generates random messages and operations, both plausible ones and ones that no honest peer would send."""
 
     def __init__(self, seed: int) -> None:
         self.random = Random(seed)
@@ -117,7 +117,7 @@ class MachineFuzzer:
         )[kind - 6]
 
     def random_step(self) -> list[object]:
-        """One random event or order; its effects."""
+        """Apply one random event or operation, and return its effects."""
         random, cluster = self.random, self.cluster
         self.now_ms += random.choice((0, 1, 50, 100, 900))
         kind = random.randrange(20)
@@ -135,21 +135,21 @@ class MachineFuzzer:
         return list(cluster.step(MessageReceived(random.choice(self.links[-6:]), self._message()), self.now_ms))
 
     def _random_operation(self) -> list[object]:
-        random, orders, now_ms = self.random, self.cluster.operations, self.now_ms
+        random, operations, now_ms = self.random, self.cluster.operations, self.now_ms
         slot, node = random.choice((0, 1, 6000, 16383)), self._node()
         choices = (
-            lambda: orders.meet(random.choice(IPS), 7000, 17000, now_ms),
-            lambda: orders.forget(node, now_ms),
-            lambda: orders.replicate(node, False, now_ms),
-            lambda: orders.reset(random.random() < 0.3, False, now_ms),
-            lambda: orders.add_slots([slot], now_ms) if self.cluster.slot_owner(slot) is None else [],
-            lambda: orders.del_slots([slot], now_ms),
-            lambda: orders.set_slot_migrating(slot, node, now_ms),
-            lambda: orders.set_slot_importing(slot, node, now_ms),
-            lambda: orders.set_slot_node(slot, node, False, now_ms),
-            lambda: orders.bump_epoch(now_ms)[2],
+            lambda: operations.meet(random.choice(IPS), 7000, 17000, now_ms),
+            lambda: operations.forget(node, now_ms),
+            lambda: operations.replicate(node, False, now_ms),
+            lambda: operations.reset(random.random() < 0.3, False, now_ms),
+            lambda: operations.add_slots([slot], now_ms) if self.cluster.slot_owner(slot) is None else [],
+            lambda: operations.del_slots([slot], now_ms),
+            lambda: operations.set_slot_migrating(slot, node, now_ms),
+            lambda: operations.set_slot_importing(slot, node, now_ms),
+            lambda: operations.set_slot_node(slot, node, False, now_ms),
+            lambda: operations.bump_epoch(now_ms)[2],
         )
-        # A reset ends the story so far: rare.
+        # A reset discards all accumulated state, so keep it rare.
         pick = random.randrange(len(choices))
         if pick == 3 and random.random() < 0.9:
             return []
@@ -160,7 +160,7 @@ class MachineFuzzer:
 
 
 def check_invariants(cluster: ClusterMachine) -> None:
-    """What must hold of one machine's tables."""
+    """Assert the invariants of the machine's member table and slot map."""
     table, members = cluster.slotmap, cluster.members
     assert members[cluster.myself.id] is cluster.myself
     assert sorted(member.id for member in cluster.gossip.members.all_members) == sorted(members)
@@ -191,19 +191,19 @@ def check_invariants(cluster: ClusterMachine) -> None:
 
 
 @pytest.mark.parametrize("seed", range(25))
-def test_any_message_in_any_order(seed: int) -> None:
-    chaos = MachineFuzzer(seed)
+def test_invariants_hold_under_random_messages(seed: int) -> None:
+    fuzzer = MachineFuzzer(seed)
     for step in range(400):
-        epoch, own = chaos.cluster.current_epoch, chaos.cluster.myself.id
-        effects = chaos.random_step()
-        chaos.links += [effect.link for effect in effects if isinstance(effect, Connect)]
+        epoch, own = fuzzer.cluster.current_epoch, fuzzer.cluster.myself.id
+        effects = fuzzer.random_step()
+        fuzzer.links += [effect.link for effect in effects if isinstance(effect, Connect)]
         assert Persist() not in effects[1:], "whatever is to be saved is saved first"
         if step % 20 == 0:
-            check_invariants(chaos.cluster)
-        if chaos.cluster.myself.id == own:
-            assert chaos.cluster.current_epoch >= epoch
-        if chaos.cluster.current_epoch > epoch and any(isinstance(effect, SendMessage) for effect in effects):
+            check_invariants(fuzzer.cluster)
+        if fuzzer.cluster.myself.id == own:
+            assert fuzzer.cluster.current_epoch >= epoch
+        if fuzzer.cluster.current_epoch > epoch and any(isinstance(effect, SendMessage) for effect in effects):
             assert effects[0] == Persist()
-    check_invariants(chaos.cluster)
-    state = chaos.cluster.saved_state()
+    check_invariants(fuzzer.cluster)
+    state = fuzzer.cluster.saved_state()
     assert parse_nodes_conf(format_nodes_conf(state)).current_epoch >= state.current_epoch

@@ -1,4 +1,4 @@
-"""The machine alone: what it makes of what peers say, and of silence."""
+"""How the cluster state machine reacts to messages from peers, and to their silence."""
 
 from __future__ import annotations
 
@@ -61,10 +61,10 @@ from tests.cluster.machines import (
     three_shard_machine,
 )
 
-# --- what peers say -------------------------------------------------------------------------------
+# Messages from peers --------------------------------------------------------------------------------------------------
 
 
-def test_a_known_peer_is_heard() -> None:
+def test_verified_ping_updates_epoch_and_offset() -> None:
     cluster = three_shard_machine()
     effects = OutboundPeer(cluster, B).send(ping(header(B, 2, current_epoch=9, offset=123)))
     assert effects[0] == Persist(), "the epoch is saved before the answer"
@@ -91,7 +91,7 @@ def test_a_known_peer_is_heard() -> None:
     ],
     ids=lambda message: type(message).__name__,
 )
-def test_a_stranger_changes_nothing(message: Message) -> None:
+def test_message_from_unknown_node_changes_nothing(message: Message) -> None:
     cluster = three_shard_machine()
     cluster.step(Tick(), NOW)
     before, epoch = cluster.saved_state(), cluster.current_epoch
@@ -101,7 +101,7 @@ def test_a_stranger_changes_nothing(message: Message) -> None:
     assert len(effects_of_type(effects, SendMessage)) == isinstance(message, Ping), "a ping has its pong"
 
 
-def test_a_peer_does_not_speak_for_another() -> None:
+def test_link_cannot_carry_messages_of_another_member() -> None:
     cluster = three_shard_machine()
     peer = InboundPeer(cluster, B)
     peer.send(ping(header(B, 2)))
@@ -111,7 +111,7 @@ def test_a_peer_does_not_speak_for_another() -> None:
     assert not effects_of_type(effects, SendMessage) and cluster.members[B].inbound_link is None, "and its link is closed"
 
 
-def test_a_fail_message_is_obeyed_unless_it_is_about_oneself() -> None:
+def test_fail_message_is_applied_unless_it_names_this_node() -> None:
     cluster = three_shard_machine()
     cluster.step(Tick(), NOW)
     peer = OutboundPeer(cluster, B)
@@ -139,7 +139,7 @@ def test_reports_of_a_majority_of_slot_owners_make_fail() -> None:
     assert effects[0] == Persist()
 
 
-def test_gossip_of_the_future_is_believed_half_a_second() -> None:
+def test_gossiped_pong_time_may_be_at_most_half_a_second_ahead() -> None:
     cluster = three_shard_machine()
     peer = OutboundPeer(cluster, B)
     peer.now_ms = NOW + 10_000
@@ -175,7 +175,7 @@ def test_an_outdated_claim_is_answered_with_an_update() -> None:
     assert isinstance(update.message, Update) and (update.message.node, update.message.config_epoch) == (C, 3)
 
 
-def test_elections_are_no_business_of_this_node_yet_but_their_epoch_is() -> None:
+def test_denied_vote_request_still_advances_the_current_epoch() -> None:
     cluster = three_shard_machine()
     peer = OutboundPeer(cluster, D)
     request = FailoverAuthRequest(header(D, 1, flags=NodeFlag.REPLICA, primary=ME, current_epoch=8))
@@ -186,7 +186,7 @@ def test_elections_are_no_business_of_this_node_yet_but_their_epoch_is() -> None
     )
 
 
-def test_messages_are_published_to_those_who_should_have_them() -> None:
+def test_published_messages_go_to_all_nodes_or_only_the_shard() -> None:
     cluster = three_shard_machine()
     cluster.step(Tick(), NOW)
     for member in list(cluster.members.values()):
@@ -211,7 +211,7 @@ def test_the_light_header_needs_a_link_whose_member_is_known() -> None:
     assert peer.send(LightPublish(b"c", b"m")) == [DeliverPublish(b"c", b"m")]
 
 
-def test_extensions_go_to_those_who_understand_them() -> None:
+def test_extensions_are_sent_only_to_peers_that_support_them() -> None:
     cluster = three_shard_machine(
         announce_hostname="me.example", announce_client_ipv4="192.0.2.5", announce_client_port=7777
     )
@@ -231,7 +231,7 @@ def test_extensions_go_to_those_who_understand_them() -> None:
     assert answer(header(B, 2)).client_address == NO_CLIENT_ADDRESS, "flags are as last announced"
 
 
-def test_settings_that_change_are_told_at_once() -> None:
+def test_changed_address_settings_are_announced_at_once() -> None:
     cluster = three_shard_machine()
     cluster.step(Tick(), NOW)
     assert cluster.reconfigure(replace(cluster.settings, node_timeout_ms=500), NOW) == []
@@ -260,7 +260,7 @@ def test_messages_are_counted() -> None:
     assert cluster.counters.sent == {MessageType.PING: 1, MessageType.PONG: 1}
 
 
-def test_a_forgotten_node_stays_out_for_a_minute_whatever_others_say() -> None:
+def test_forgotten_node_is_banned_for_a_minute_despite_gossip() -> None:
     cluster = three_shard_machine()
     peer = OutboundPeer(cluster, B)
     cluster.operations.forget(C, NOW)
@@ -290,7 +290,7 @@ def test_a_primary_that_was_without_a_majority_waits_before_it_serves() -> None:
         assert cluster.ok is ok
 
 
-def test_reconnecting_is_no_sign_of_life() -> None:
+def test_reconnecting_does_not_reset_the_ping_timeout() -> None:
     cluster = three_shard_machine()
     cluster.step(Tick(), NOW)
     member = cluster.members[B]
@@ -307,7 +307,7 @@ def test_reconnecting_is_no_sign_of_life() -> None:
     assert (member.ping_sent_ms, member.pong_received_ms) == (0, NOW + 160)
 
 
-def test_silence_for_the_timeout_is_suspicious_and_other_traffic_is_not_silence() -> None:
+def test_pfail_is_set_after_the_timeout_unless_other_messages_arrive() -> None:
     cluster = three_shard_machine()
     cluster.step(Tick(), NOW)
     talker = OutboundPeer(cluster, C)
@@ -331,19 +331,19 @@ def test_a_primary_that_became_a_replica_elsewhere_owns_nothing() -> None:
     assert StateChanged(False) in effects and effects[0] == Persist()
 
 
-def test_a_failover_that_the_old_primary_tells_first() -> None:
-    """B's replica has taken over; B says so before the replica does."""
-    heir = NodeId("f" * 40)
-    state = make_saved_state(primary(ME, 1, NodeFlag.MYSELF), primary(B, 2), primary(C, 3), replica(heir, B))
+def test_failover_is_learned_from_the_old_primary() -> None:
+    """B's replica has taken over, and B reports that before the replica does."""
+    successor = NodeId("f" * 40)
+    state = make_saved_state(primary(ME, 1, NodeFlag.MYSELF), primary(B, 2), primary(C, 3), replica(successor, B))
     cluster = ClusterMachine.from_saved(state, SETTINGS, Random(1), now_ms=NOW)
     cluster.step(Tick(), NOW)
-    OutboundPeer(cluster, B).send(ping(header(B, 4, flags=NodeFlag.REPLICA, primary=heir)))
-    assert cluster.members[heir].is_primary and cluster.members[B].is_replica
-    assert cluster.slotmap.count(heir) == THIRD and cluster.members[heir].config_epoch == 4 and cluster.ok
+    OutboundPeer(cluster, B).send(ping(header(B, 4, flags=NodeFlag.REPLICA, primary=successor)))
+    assert cluster.members[successor].is_primary and cluster.members[B].is_replica
+    assert cluster.slotmap.count(successor) == THIRD and cluster.members[successor].config_epoch == 4 and cluster.ok
 
 
-def test_the_last_slots_of_the_own_primary_are_followed() -> None:
-    """A replica goes with the slots: to a sibling that has taken over, too."""
+def test_replica_follows_the_winner_of_its_primarys_last_slots() -> None:
+    """This includes a sibling that has taken over."""
     state = make_saved_state(primary(B, 2), primary(C, 3), replica(ME, B, NodeFlag.MYSELF), replica(D, B))
     cluster = ClusterMachine.from_saved(state, SETTINGS, Random(1), now_ms=NOW)
     cluster.step(Tick(), NOW)
@@ -352,8 +352,8 @@ def test_the_last_slots_of_the_own_primary_are_followed() -> None:
     assert cluster.myself.primary is cluster.members[D] and cluster.members[D].is_primary
 
 
-def test_slots_that_their_owner_claims_no_longer_go_to_whoever_does() -> None:
-    """Whatever its epoch: and until then nobody is told that they are the old owner's."""
+def test_unclaimed_slots_go_to_any_claimant() -> None:
+    """The claimant's epoch does not matter. Until then, UPDATEs do not list the slots for the old owner."""
     cluster = three_shard_machine()
     cluster.step(Tick(), NOW)
     slot = SLOTS[C][0]

@@ -1,4 +1,4 @@
-"""The machine of one atomic slot migration: every stage of both sides, what each may be answered with, and all the ends."""
+"""The atomic slot migration state machines: every stage of the source and the target, and every way a job can end."""
 
 from __future__ import annotations
 
@@ -66,18 +66,19 @@ def make_import(*, tracking: bool = False) -> ImportJob:
 
 
 def step(job: MigrationJob, event: Event, at_ms: int = START) -> list[Effect]:
-    """The effects but for the log."""
+    """Pass `event` to `job` and return its effects, without log lines."""
     return [effect for effect in job.step(event, at_ms) if not isinstance(effect, JobLog)]
 
 
-def receive(job: MigrationJob, word: SyncSlotsMessage, at_ms: int = START) -> list[Effect]:
-    return step(job, PeerMessage(word), at_ms)
+def receive(job: MigrationJob, message: SyncSlotsMessage, at_ms: int = START) -> list[Effect]:
+    """Deliver a SYNCSLOTS message from the peer, and return the effects."""
+    return step(job, PeerMessage(message), at_ms)
 
 
 def export_at(stage: Stage) -> ExportJob:
-    """An export that has come so far on the straight way."""
+    """Return an export that has advanced normally to `stage`."""
     job = make_export()
-    ways: list[Event] = [
+    events: list[Event] = [
         migration.StageReached(Stage.SENDING_ESTABLISH),
         migration.StageReached(Stage.READING_ESTABLISH),
         migration.ImportAccepted(),
@@ -86,7 +87,7 @@ def export_at(stage: Stage) -> ExportJob:
         migration.BacklogDrained(),
         PeerMessage(SyncSlotsMessage.REQUEST_FAILOVER),
     ]
-    for event in ways:
+    for event in events:
         if job.stage is stage:
             break
         step(job, event)
@@ -95,8 +96,9 @@ def export_at(stage: Stage) -> ExportJob:
 
 
 def import_at(stage: Stage) -> ImportJob:
+    """Return an import that has advanced normally to `stage`."""
     job = make_import()
-    ways: list[Event] = [
+    events: list[Event] = [
         PeerMessage(SyncSlotsMessage.ACK),
         PeerMessage(SyncSlotsMessage.SNAPSHOT_EOF),
         PeerMessage(SyncSlotsMessage.PAUSED),
@@ -104,7 +106,7 @@ def import_at(stage: Stage) -> ImportJob:
         OwnershipStatus(SOURCE, peer_answered=True, majority_answered=True),
         PeerMessage(SyncSlotsMessage.FAILOVER_GRANTED),
     ]
-    for event in ways:
+    for event in events:
         if job.stage is stage:
             break
         step(job, event)
@@ -112,10 +114,10 @@ def import_at(stage: Stage) -> ImportJob:
     return job
 
 
-# The straight way -------------------------------------------------------------------------------------------------------
+# Successful migrations ------------------------------------------------------------------------------------------------
 
 
-def test_an_export_from_its_beginning_to_its_end() -> None:
+def test_export_runs_through_all_stages() -> None:
     job = make_export()
     assert (job.slots, job.ranges_text, job.in_progress) == ((5, 6, 7, 1), "5-7 1-1", True)
     assert step(job, migration.StageReached(Stage.READING_ESTABLISH)) == []
@@ -132,7 +134,7 @@ def test_an_export_from_its_beginning_to_its_end() -> None:
     assert (job.stage, job.paused_ms, job.in_progress) == (Stage.SUCCESS, 7, False)
 
 
-def test_an_import_from_its_beginning_to_its_end() -> None:
+def test_import_runs_through_all_stages() -> None:
     job = make_import()
     assert receive(job, SyncSlotsMessage.ACK) == []
     assert receive(job, SyncSlotsMessage.SNAPSHOT_EOF) == [SendToPeer(SyncSlotsMessage.REQUEST_PAUSE)]
@@ -159,7 +161,7 @@ def test_an_import_from_its_beginning_to_its_end() -> None:
     assert job.stage is Stage.SUCCESS
 
 
-def test_a_target_without_a_majority_does_not_ask_for_permission() -> None:
+def test_target_without_a_majority_does_not_request_the_grant() -> None:
     job = import_at(Stage.WAITING_FOR_PAUSED)
     receive(job, SyncSlotsMessage.PAUSED)
     step(job, migration.ReplicasSynced())
@@ -168,19 +170,19 @@ def test_a_target_without_a_majority_does_not_ask_for_permission() -> None:
     assert job.message == "No majority of the cluster has answered in time"
 
 
-def test_a_source_that_is_being_replaced_gives_no_permission() -> None:
+def test_source_in_a_manual_failover_grants_nothing() -> None:
     job = export_at(Stage.FAILOVER_PAUSED)
     assert step(job, OwnershipStatus(SOURCE, owned_by_myself=True, failing_over=True)) == []
     assert receive(job, SyncSlotsMessage.REQUEST_FAILOVER) == [JobAction.DISCONNECT, JobAction.END, JobAction.RESUME]
 
 
-def test_a_target_that_may_outbid_nobody_takes_no_slots() -> None:
+def test_target_that_cannot_bump_its_epoch_takes_no_slots() -> None:
     job = import_at(Stage.FAILOVER_REQUESTED)
     step(job, OwnershipStatus(SOURCE, can_bump_epoch=False))
     assert receive(job, SyncSlotsMessage.FAILOVER_GRANTED) == [JobAction.DISCONNECT, JobAction.REMOVE_KEYS]
 
 
-def test_a_source_that_comes_back_asks_what_became_of_its_permission() -> None:
+def test_restarted_source_queries_the_target_about_its_grant() -> None:
     job = ExportJob.from_saved_grant(SlotGrant(NAME, TARGET, ((5, 7),)), SOURCE, START)
     assert job.stage is Stage.FAILOVER_GRANTED and job.grant == SlotGrant(NAME, TARGET, ((5, 7),))
     assert step(job, JobTick(), START + QUERY_INTERVAL_MS) == [JobAction.QUERY_TARGET]
@@ -194,7 +196,7 @@ def test_a_source_that_comes_back_asks_what_became_of_its_permission() -> None:
 
 
 @pytest.mark.parametrize("valkey", [False, True])
-def test_a_target_that_comes_back_leaves_the_slots_to_a_source_that_has_not_noticed(valkey: bool) -> None:
+def test_restarted_target_leaves_the_slots_to_a_source_that_still_claims_them(valkey: bool) -> None:
     job = ImportJob.from_saved_grant(SlotGrant(NAME, SOURCE, ((5, 7),)), TARGET, START, epoch=9)
     assert job.stage is Stage.FAILOVER_GRANTED and job.grant == SlotGrant(NAME, SOURCE, ((5, 7),))
     assert step(job, JobTick(), START + QUERY_INTERVAL_MS) == [JobAction.POLL]
@@ -217,7 +219,7 @@ def test_a_target_that_comes_back_leaves_the_slots_to_a_source_that_has_not_noti
 
 
 @pytest.mark.parametrize("late", [False, True])
-def test_it_takes_them_again_when_the_source_claims_them_no_more(late: bool) -> None:
+def test_restarted_target_takes_the_slots_if_the_source_has_released_them(late: bool) -> None:
     job = ImportJob.from_saved_grant(SlotGrant(NAME, SOURCE, ((5, 7),)), TARGET, START, epoch=9)
     step(job, JobTick(), START + QUERY_INTERVAL_MS)
     if late:
@@ -245,7 +247,7 @@ def test_it_takes_them_again_when_the_source_claims_them_no_more(late: bool) -> 
     assert job.stage is Stage.SUCCESS
 
 
-def test_slots_that_were_taken_unnoticed_are_the_source_s_after_a_restart() -> None:
+def test_restart_returns_unconfirmed_slots_to_the_source() -> None:
     state = make_saved_state(primary(ME, 1, NodeFlag.MYSELF), primary(B, 2), primary(C, 3))
     cluster = ClusterMachine.from_saved(state, SETTINGS, Random(1), now_ms=NOW)
     slot = SLOTS[B][0]
@@ -260,8 +262,8 @@ def test_slots_that_were_taken_unnoticed_are_the_source_s_after_a_restart() -> N
     assert again.slotmap.owner_of(slot) == ME and not again.slotmap.accepted_grants
 
 
-def test_or_its_successor_s() -> None:
-    """Found by seed 720129 of storms: a replica owned slots, and the next start refused nodes.conf."""
+def test_restart_returns_unconfirmed_slots_to_the_successor_of_the_source() -> None:
+    """Otherwise a replica owns slots, and the next start rejects nodes.conf. Found by fault run 720129."""
     slot = SLOTS[ME][0]
     state = make_saved_state(primary(ME, 1, NodeFlag.MYSELF), primary(C, 3), replica(B, C))
     again = ClusterMachine.from_saved(
@@ -271,7 +273,7 @@ def test_or_its_successor_s() -> None:
     parse_nodes_conf(format_nodes_conf(again.saved_state()))
 
 
-def test_what_is_over_stays_over() -> None:
+def test_finished_job_ignores_all_events() -> None:
     for job in (make_export(), make_import()):
         step(job, JobFailure("why"))
         step(job, migration.KeysRemoved())
@@ -282,10 +284,10 @@ def test_what_is_over_stays_over() -> None:
         ] == [[]] * 4
 
 
-# The permission ---------------------------------------------------------------------------------------------------------
+# The grant ------------------------------------------------------------------------------------------------------------
 
 
-def test_a_permission_that_comes_late_is_not_used() -> None:
+def test_late_grant_is_refused() -> None:
     job = import_at(Stage.FAILOVER_REQUESTED)
     assert receive(job, SyncSlotsMessage.FAILOVER_GRANTED, START + TAKEOVER_WINDOW_MS + 1) == [
         JobAction.DISCONNECT,
@@ -298,7 +300,7 @@ def test_a_permission_that_comes_late_is_not_used() -> None:
     assert receive(job, SyncSlotsMessage.FAILOVER_GRANTED, START + TAKEOVER_WINDOW_MS + 1) == []
 
 
-def test_before_its_permission_the_source_may_go_on() -> None:
+def test_source_resumes_writes_on_timeout_before_the_grant() -> None:
     job = export_at(Stage.FAILOVER_PAUSED)
     assert step(job, JobTick(), START + PAUSE_MS - 1) == [SendToPeer(SyncSlotsMessage.ACK)]
     assert step(job, JobTick(), START + PAUSE_MS) == [JobAction.DISCONNECT, JobAction.END, JobAction.RESUME]
@@ -312,7 +314,7 @@ def test_before_its_permission_the_source_may_go_on() -> None:
     assert job.message == "Unpaused before failover completed"
 
 
-def test_after_its_permission_the_source_waits_until_it_knows() -> None:
+def test_source_keeps_writes_paused_after_the_grant_until_the_outcome_is_known() -> None:
     job = export_at(Stage.FAILOVER_GRANTED)
     for event in (
         CancelRequested(),
@@ -336,7 +338,7 @@ def test_after_its_permission_the_source_waits_until_it_knows() -> None:
     assert job.message == "The target did not take over"
 
 
-def test_it_asks_when_the_connection_is_lost_and_when_it_takes_long() -> None:
+def test_source_queries_the_target_after_a_lost_connection_or_a_delay() -> None:
     job = export_at(Stage.FAILOVER_GRANTED)
     assert step(job, JobTick(), START + 100) == []
     assert step(job, JobFailure("", connection_lost=True), START + 100) == []
@@ -348,7 +350,7 @@ def test_it_asks_when_the_connection_is_lost_and_when_it_takes_long() -> None:
     assert step(job, JobTick(), START + 2 * TAKEOVER_WINDOW_MS) == [JobAction.QUERY_TARGET]
 
 
-def test_a_failed_target_is_outrun_by_a_new_epoch() -> None:
+def test_source_reclaims_slots_from_a_failed_target_with_a_new_epoch() -> None:
     job = export_at(Stage.FAILOVER_GRANTED)
     early = START + 2 * TAKEOVER_WINDOW_MS - 1
     assert step(job, OwnershipStatus(SOURCE, owned_by_myself=True, peer_failed=True), early) == []
@@ -365,7 +367,7 @@ def test_a_failed_target_is_outrun_by_a_new_epoch() -> None:
     )
 
 
-def test_the_target_lets_writes_in_when_the_source_is_dead_or_when_the_slots_are_gone() -> None:
+def test_target_resumes_writes_when_the_source_has_failed_or_the_slots_are_lost() -> None:
     job = import_at(Stage.FAILOVER_GRANTED)
     for event in (
         CancelRequested(),
@@ -385,7 +387,7 @@ def test_the_target_lets_writes_in_when_the_source_is_dead_or_when_the_slots_are
     assert job.stage is Stage.FAILED
 
 
-# Ends -------------------------------------------------------------------------------------------------------------------
+# Failures and cancellation --------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("stage", [Stage.CONNECTING, Stage.SNAPSHOTTING, Stage.REPLICATING, Stage.FAILOVER_PAUSED])
@@ -400,7 +402,7 @@ def test_the_target_lets_writes_in_when_the_source_is_dead_or_when_the_slots_are
         (OwnershipStatus(SOURCE, is_primary=False), Stage.FAILED),
     ],
 )
-def test_whatever_ends_an_export_before_the_permission(stage: Stage, event: Event, end: Stage) -> None:
+def test_failure_before_the_grant_ends_the_export(stage: Stage, event: Event, end: Stage) -> None:
     job = export_at(stage)
     effects = step(job, event)
     assert job.stage is end
@@ -418,7 +420,7 @@ def test_whatever_ends_an_export_before_the_permission(stage: Stage, event: Even
         (PeerMessage(SyncSlotsMessage.FAILOVER_GRANTED), Stage.FAILED),
     ],
 )
-def test_whatever_ends_an_import_removes_its_keys_first(stage: Stage, event: Event, end: Stage) -> None:
+def test_aborted_import_removes_its_keys_before_it_ends(stage: Stage, event: Event, end: Stage) -> None:
     job = import_at(stage)
     assert step(job, event) == [JobAction.DISCONNECT, JobAction.REMOVE_KEYS]
     assert job.stage is Stage.CLEANING_UP and not job.in_progress
@@ -428,13 +430,13 @@ def test_whatever_ends_an_import_removes_its_keys_first(stage: Stage, event: Eve
 
 
 @pytest.mark.parametrize("stage", [Stage.SNAPSHOTTING, Stage.WAITING_TO_PAUSE])
-def test_words_out_of_turn_end_an_export(stage: Stage) -> None:
+def test_unexpected_message_fails_the_export(stage: Stage) -> None:
     job = export_at(stage)
     assert receive(job, SyncSlotsMessage.REQUEST_FAILOVER) == [JobAction.DISCONNECT, JobAction.END]
     assert job.message == "Unexpected state machine transition"
 
 
-def test_silence_ends_both_and_signs_of_life_prevent_it() -> None:
+def test_both_sides_time_out_unless_acks_arrive() -> None:
     out, into = export_at(Stage.REPLICATING), import_at(Stage.WAITING_FOR_PAUSED)
     for at_ms in range(START, START + 2 * TIMEOUT_MS, ACK_INTERVAL_MS):
         assert (
@@ -452,7 +454,7 @@ def test_silence_ends_both_and_signs_of_life_prevent_it() -> None:
 # Replicas ---------------------------------------------------------------------------------------------------------------
 
 
-def test_a_replica_only_notes_what_its_primary_does() -> None:
+def test_tracking_job_on_a_replica_only_mirrors_its_primary() -> None:
     job = make_import(tracking=True)
     assert job.stage is Stage.ON_PRIMARY
     for event in (
@@ -467,7 +469,7 @@ def test_a_replica_only_notes_what_its_primary_does() -> None:
     assert ends == [JobAction.DISCONNECT, JobAction.END] and not job.in_progress
 
 
-def test_a_replica_that_is_promoted_keeps_what_its_primary_had_taken_over_and_nothing_else() -> None:
+def test_promoted_replica_keeps_imported_keys_only_if_it_owns_the_slots() -> None:
     job = make_import(tracking=True)
     assert step(job, OwnershipStatus(SOURCE)) == [JobAction.DISCONNECT, JobAction.REMOVE_KEYS]
     job = make_import(tracking=True)
@@ -475,7 +477,7 @@ def test_a_replica_that_is_promoted_keeps_what_its_primary_had_taken_over_and_no
     assert job.stage is Stage.SUCCESS
 
 
-def test_a_target_that_becomes_a_replica_leaves_it_to_its_primary() -> None:
+def test_demoted_target_switches_to_tracking_its_primary() -> None:
     job = import_at(Stage.RECEIVING_SNAPSHOT)
     assert step(job, OwnershipStatus(SOURCE, is_primary=False)) == [JobAction.DISCONNECT]
     assert job.stage is Stage.ON_PRIMARY and job.tracking
@@ -489,18 +491,18 @@ def test_the_log_names_the_job_and_every_transition() -> None:
     lines = [
         effect.text for effect in export_at(Stage.SNAPSHOTTING).step(CancelRequested(), START) if isinstance(effect, JobLog)
     ]
-    called = f"{{name: {NAME}, operation: export, target_node_id: {TARGET}, slots: 5-7 1-1}}"
+    description = f"{{name: {NAME}, operation: export, target_node_id: {TARGET}, slots: 5-7 1-1}}"
     assert lines == [
-        f"Slot migration {called} state transition: snapshotting -> cancelled",
-        f"Slot migration {called} finished. State: cancelled, Message: none",
+        f"Slot migration {description} state transition: snapshotting -> cancelled",
+        f"Slot migration {description} finished. State: cancelled, Message: none",
     ]
 
 
 # On the bus -------------------------------------------------------------------------------------------------------------
 
 
-def test_a_target_that_owns_nothing_yet_is_believed_from_the_permission_on() -> None:
-    """Claims of newcomers to slots of an owner that is well are not believed else."""
+def test_claim_of_an_empty_target_is_accepted_only_after_the_grant() -> None:
+    """Without a grant, a newcomer cannot take slots from a healthy owner."""
     state = make_saved_state(primary(ME, 1, NodeFlag.MYSELF), primary(B, 2), primary(C, 3), primary(D, 0))
     cluster = ClusterMachine.from_saved(state, SETTINGS, Random(1), now_ms=NOW)
     newcomer = OutboundPeer(cluster, D)
@@ -522,7 +524,7 @@ def test_a_target_that_owns_nothing_yet_is_believed_from_the_permission_on() -> 
     assert owners_after_claim() == (ME, D)
 
 
-def test_a_majority_that_has_heard_of_a_reserved_epoch_lets_nobody_win_in_it() -> None:
+def test_no_election_can_be_won_in_a_reserved_epoch() -> None:
     cluster = ClusterMachine.from_saved(
         make_saved_state(primary(ME, 1, NodeFlag.MYSELF), primary(B, 2), primary(C, 3)), SETTINGS, Random(1), now_ms=NOW
     )
@@ -533,7 +535,7 @@ def test_a_majority_that_has_heard_of_a_reserved_epoch_lets_nobody_win_in_it() -
     assert (cluster.myself.config_epoch, cluster.current_epoch) == (5, 6)
 
 
-def test_who_has_granted_slots_lets_no_replica_take_its_place() -> None:
+def test_manual_failover_is_refused_while_a_grant_is_open() -> None:
     state = make_saved_state(primary(ME, 1, NodeFlag.MYSELF), primary(B, 2), primary(C, 3), replica(D, ME))
     cluster = ClusterMachine.from_saved(state, SETTINGS, Random(1), now_ms=NOW)
     cluster.operations.grant_slots(SlotGrant(NAME, B, ((SLOTS[ME][0], SLOTS[ME][0]),)), NOW)

@@ -1,4 +1,4 @@
-"""Which clients are told the bus's addresses: cluster/networks.py."""
+"""`cluster-internal-networks`: which clients are given the nodes' bus addresses."""
 
 from __future__ import annotations
 
@@ -30,16 +30,16 @@ def test_containers_are_inside_and_the_gateway_is_not(peer: str, internal: bool)
 
 
 @pytest.mark.parametrize("peer", ["127.0.0.1", "172.18.0.7", "::1", ""])
-def test_without_the_setting_nobody_is_inside(peer: str) -> None:
+def test_no_client_is_internal_by_default(peer: str) -> None:
     assert not parse_networks("").is_internal(peer)
 
 
-def test_exceptions_count_wherever_they_stand() -> None:
+def test_exclusions_apply_in_any_order() -> None:
     assert parse_networks("!10.1.0.0/16 10.0.0.0/8 !10.2.0.1") == parse_networks("10.0.0.0/8 !10.1.0.0/16 !10.2.0.1")
     assert not parse_networks("!10.1.0.0/16 10.0.0.0/8").is_internal("10.1.2.3")
 
 
 @pytest.mark.parametrize("text", ["10.0.0.1/8", "10.0.0.0/33", "node-0", "10.0.0.0/8,11.0.0.0/8", "!", "!!10.0.0.1"])
-def test_what_is_no_network_is_refused_by_name(text: str) -> None:
+def test_invalid_network_is_rejected(text: str) -> None:
     with pytest.raises(ValueError, match="Invalid network"):
         parse_networks(text)

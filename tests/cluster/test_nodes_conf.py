@@ -1,4 +1,4 @@
-"""nodes.conf there and back: real servers' files are read, ours are theirs, and a damaged one is refused by line."""
+"""Formatting and parsing nodes.conf: round trips, files from Redis and Valkey, and errors for damaged files."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ A, B, C = NodeId("a" * 40), NodeId("b" * 40), NodeId("c" * 40)
 SHARD = ShardId("5" * 40)
 VARS = "vars currentEpoch 6 lastVoteEpoch 4\n"
 
-# As redis-server 7.0.15 wrote it: no auxiliary fields, a hostname where one was announced.
+# Written by redis-server 7.0.15: no auxiliary fields, and a hostname where one was announced.
 REDIS_70 = """\
 0ded9731f7af239ea80640684b315b7db9f9a179 127.0.0.1:22299@32299 slave e0c3e696924b266a62815252b478adee62ae51b8 0 1795253231236 1 connected
 0ac21d3a0843835a9239f99ff50bd277d90b9ba7 127.0.0.1:24263@34263 master - 0 1795253231236 2 connected 5001-10000
@@ -31,7 +31,7 @@ e0c3e696924b266a62815252b478adee62ae51b8 127.0.0.1:30211@40211,r1.example myself
 vars currentEpoch 5 lastVoteEpoch 0
 """  # noqa: E501
 
-# As valkey-server 9.1.2 wrote it, with auxiliary fields of its own.
+# Written by valkey-server 9.1.2, with Valkey's own auxiliary fields.
 VALKEY_91 = """\
 740e0034c9fb9c26483a706f9e14dc287db36694 127.0.0.1:22383@32383,v2.example,availability-zone=az-1,client-tcp-port=7777,client-ipv6=::1,client-ipv4=127.0.0.9,tls-port=0,shard-id=d414cd846c6c82d6983706973320cd1ea42afca8 myself,slave d31907262c3dc9f6c632b9d6956d6dda3f3ae94a 0 0 3 connected
 d31907262c3dc9f6c632b9d6956d6dda3f3ae94a 127.0.0.1:28488@38488,,client-ipv4=127.0.0.9,tls-port=0,nodename=v-one,shard-id=d414cd846c6c82d6983706973320cd1ea42afca8 master,fail - 1795253229633 1795253228828 3 disconnected 10001-16383
@@ -55,7 +55,7 @@ def nodes_of(state: SavedState) -> dict[NodeId, SavedNode]:
     return {node.id: node for node in state.nodes}
 
 
-def test_our_file_is_read_and_written_to_the_letter() -> None:
+def test_own_file_round_trips_byte_for_byte() -> None:
     state = parse(OURS)
     assert (state.current_epoch, state.last_vote_epoch) == (6, 4)
     assert (dict(state.migrating), dict(state.importing)) == ({7: B}, {9: B})
@@ -72,7 +72,7 @@ def test_our_file_is_read_and_written_to_the_letter() -> None:
     assert format_nodes_conf(state).decode() == OURS
 
 
-def test_the_second_port_is_named_for_what_it_is() -> None:
+def test_secondary_port_is_named_tcp_port_in_a_tls_cluster() -> None:
     state = parse(OURS)
     text = format_nodes_conf(state, tls_cluster=True).decode()
     assert text == OURS.replace("tls-port", "tcp-port")
@@ -115,17 +115,17 @@ def test_nodes_in_handshake_are_neither_written_nor_read() -> None:
         lambda text: text.replace("tls-port=0,", "tls-port=0,zone=x,"),
     ],
 )
-def test_what_real_servers_would_read_the_same_is_read_the_same(change: object) -> None:
+def test_equivalent_spellings_parse_to_the_same_state(change: object) -> None:
     assert callable(change)
     assert parse(change(OURS)) == parse(OURS)
 
 
-def test_a_bus_port_that_is_not_written_is_the_usual_one() -> None:
+def test_missing_bus_port_defaults_to_port_plus_10000() -> None:
     state = parse(f"{A} 10.0.0.1:7000 myself,master - 0 0 0 connected\n{VARS}")
     assert nodes_of(state)[A].address == Address("10.0.0.1", 7000, 17000)
 
 
-def test_an_epoch_that_a_node_has_is_not_above_the_current_one() -> None:
+def test_current_epoch_is_raised_to_the_highest_config_epoch() -> None:
     assert parse(f"{A} :1@2 myself,master - 0 0 30 connected\n{VARS}").current_epoch == 30
 
 
@@ -135,6 +135,7 @@ epochs = st.integers(0, 2**64 - 1)
 
 @st.composite
 def states(draw: st.DrawFn) -> SavedState:
+    """Draw a valid saved state."""
     names = draw(st.lists(ids, min_size=1, max_size=6, unique=True))
     cuts = sorted(draw(st.sets(st.integers(1, 16383), max_size=12)))
     ranges = list(zip([0, *cuts], [*(cut - 1 for cut in cuts), 16383], strict=True))
@@ -202,15 +203,15 @@ def states(draw: st.DrawFn) -> SavedState:
 
 @settings(max_examples=150, deadline=None)
 @given(states())
-def test_every_state_survives_its_file(state: SavedState) -> None:
+def test_any_state_round_trips(state: SavedState) -> None:
     assert parse_nodes_conf(format_nodes_conf(state)) == state
 
 
-# --- damage ---------------------------------------------------------------------------------------
+# Damaged files --------------------------------------------------------------------------------------------------------
 
 
-def test_no_part_of_a_file_is_taken_for_the_whole() -> None:
-    """It is refused, or the node votes in no epoch that it knows of."""
+def test_truncated_file_is_never_considered_complete() -> None:
+    """It is either rejected, or the node votes in no epoch that it knows of."""
     for text in (OURS, REDIS_70, VALKEY_91):
         for length in range(len(text)):
             assert not is_complete(text[:length].encode())
@@ -221,7 +222,7 @@ def test_no_part_of_a_file_is_taken_for_the_whole() -> None:
 
 @settings(max_examples=400, deadline=None)
 @given(st.data())
-def test_a_changed_byte_gives_a_state_or_a_refusal_and_nothing_else(data: st.DataObject) -> None:
+def test_any_changed_byte_either_parses_or_raises_nodes_conf_error(data: st.DataObject) -> None:
     at = data.draw(st.integers(0, len(OURS) - 1))
     damaged = bytearray(OURS.encode())
     damaged[at] = data.draw(st.integers(0, 255))
@@ -234,16 +235,18 @@ def test_a_changed_byte_gives_a_state_or_a_refusal_and_nothing_else(data: st.Dat
 
 
 def me(fields: str = "", where: str = "1.1.1.1:1@2", flags: str = "myself,master", times: str = "0 0 1") -> str:
+    """Return a nodes.conf line for this node, A."""
     return f"{A} {where} {flags} - {times} connected{fields}\n"
 
 
 def other(fields: str = "", flags: str = "master", primary: str = "-", times: str = "0 0 1") -> str:
+    """Return a nodes.conf line for the other node, B."""
     return f"{B} 2.2.2.2:1@2 {flags} {primary} {times} connected{fields}\n"
 
 
 @pytest.mark.parametrize("end", ["", VARS[:-1], VARS.replace("\n", "\r")])
-def test_a_file_that_people_have_edited_may_lack_its_end(end: str) -> None:
-    """It is read, and the node votes in no epoch that the file tells of: in which it has voted last may be cut."""
+def test_file_without_a_complete_vars_line_is_accepted(end: str) -> None:
+    """The last vote epoch may have been cut off, so the node votes in no epoch that the file mentions."""
     text = me(" 0-5") + other(times="0 0 9") + end
     state = parse_nodes_conf(text.encode())
     assert not is_complete(text.encode()) and is_complete((text + "\n").encode()) == bool(end)
@@ -320,7 +323,7 @@ def test_a_file_that_people_have_edited_may_lack_its_end(end: str) -> None:
         (me(where="1.1.1.1:1@2,h\xf6st") + VARS, 1, "not printable ASCII"),
     ],
 )
-def test_damage_is_named_by_line_and_reason(text: str, line: int, reason: str) -> None:
+def test_error_gives_the_line_and_the_reason(text: str, line: int, reason: str) -> None:
     with pytest.raises(NodesConfError) as caught:
         parse(text)
     assert caught.value.line == line

@@ -1,4 +1,4 @@
-"""Real servers start on a nodes.conf that we wrote, and we on what they make of it."""
+"""Redis and Valkey start on a nodes.conf written by hashslot, and hashslot parses what they write back."""
 
 from __future__ import annotations
 
@@ -17,12 +17,13 @@ pytestmark = pytest.mark.real
 
 
 def execute(server: ServerProcess, command: str) -> str:
-    """The reply to a command, as text; an error reply is raised."""
+    """Run `command` and return its reply as text. An error reply is raised."""
     reply: bytes | bool = server.client.execute_command(*command.split())
     return reply.decode() if isinstance(reply, bytes) else str(reply)
 
 
 def check_same_cluster(back: SavedState, *, with_shards: bool) -> None:
+    """Assert that `back`, as rewritten by a server, describes the same cluster as `state_with_silent_peers`."""
     before, after = ({node.id: node for node in saved.nodes} for saved in (state_with_silent_peers(), back))
     assert after.keys() == before.keys()
     assert (back.current_epoch, back.last_vote_epoch) == (12, 11)
@@ -53,14 +54,15 @@ def test_a_real_server_starts_on_our_file_and_we_read_what_it_writes(kind: str, 
     if kind == "valkey":
         check_same_cluster(parse_nodes_conf(written), with_shards=True)
     else:
-        # 7.0 knows no auxiliary fields: it takes all behind the comma for a hostname, until gossip corrects it.
+        # Redis 7.0 has no auxiliary fields. It treats everything after the comma as the hostname until gossip corrects
+        # it.
         for_clients = b"client-tls-port=8888,client-tcp-port=7777,client-ipv4=127.0.0.9"
         assert b"@10002,two.example," + for_clients + b",tls-port=0,nodename=two,shard-id=" in written
         check_same_cluster(parse_nodes_conf(written), with_shards=False)
 
 
 @pytest.mark.parametrize("kind", ["redis", "valkey"])
-def test_a_file_that_a_real_server_began_is_read_written_by_us_and_taken_back(kind: str, tmp_path: Path) -> None:
+def test_file_of_a_real_server_still_loads_there_after_we_rewrite_it(kind: str, tmp_path: Path) -> None:
     file = tmp_path / "nodes.conf"
     with start_on_nodes_conf(kind, tmp_path) as server:
         node = execute(server, "CLUSTER MYID").strip()

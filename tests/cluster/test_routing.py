@@ -1,4 +1,4 @@
-"""Where requests are sent, in Redis's words."""
+"""Request routing: MOVED, ASK, TRYAGAIN and CLUSTERDOWN, with Redis's exact messages."""
 
 from __future__ import annotations
 
@@ -29,6 +29,7 @@ MINE, THEIRS, MOVED = 1, THIRD, f"MOVED {THIRD} 10.0.0.11:7000"
 
 
 def ok_cluster(**settings: object) -> ClusterMachine:
+    """Return a three-shard machine whose cluster state is ok."""
     cluster = three_shard_machine(**settings)
     cluster.step(Tick(), NOW)
     assert cluster.ok
@@ -47,7 +48,7 @@ def route_request(
     sharded: bool = False,
     moves: bool = False,
 ) -> str:
-    """The reply, or `here`."""
+    """Route a request and return the error reply, or "here" if this node serves it."""
 
     def presence() -> KeyPresence:
         assert keys is not None, "nobody should look for keys"
@@ -67,7 +68,7 @@ def route_request(
     return "here" if redirect is None else redirect.text
 
 
-def test_the_owner_serves_and_others_point_to_it() -> None:
+def test_owner_serves_and_other_nodes_redirect() -> None:
     cluster = ok_cluster()
     assert route_request(cluster, MINE) == "here"
     assert route_request(cluster, THEIRS) == route_request(cluster, THEIRS, writes=True, readonly=True, asking=True) == MOVED
@@ -84,7 +85,7 @@ def test_the_owner_serves_and_others_point_to_it() -> None:
         (HALF, "TRYAGAIN Multiple keys request during rehashing of slot"),
     ],
 )
-def test_a_slot_that_leaves(keys: KeyPresence, reply: str) -> None:
+def test_routing_of_a_migrating_slot(keys: KeyPresence, reply: str) -> None:
     cluster = ok_cluster()
     cluster.operations.set_slot_migrating(MINE, B, NOW)
     assert route_request(cluster, MINE, keys) == reply
@@ -101,7 +102,7 @@ def test_a_slot_that_leaves(keys: KeyPresence, reply: str) -> None:
         (NONE, "TRYAGAIN Multiple keys request during rehashing of slot"),
     ],
 )
-def test_a_slot_that_comes(keys: KeyPresence, reply: str) -> None:
+def test_routing_of_an_importing_slot(keys: KeyPresence, reply: str) -> None:
     cluster = ok_cluster()
     cluster.operations.set_slot_importing(THEIRS, B, NOW)
     assert route_request(cluster, THEIRS, keys, asking=True) == reply
@@ -110,7 +111,7 @@ def test_a_slot_that_comes(keys: KeyPresence, reply: str) -> None:
 
 
 def replica_with_open_slots(**open_slots: dict[int, NodeId]) -> ClusterMachine:
-    """This node is a replica of B, which owns THEIRS and has told it of these open slots."""
+    """Return a replica of B, the owner of THEIRS, that has B's `open_slots` recorded."""
     state = replace(make_saved_state(primary(B, 2), primary(C, 3), replica(ME, B, NodeFlag.MYSELF)), **open_slots)
     cluster = ClusterMachine.from_saved(state, replace(SETTINGS, require_full_coverage=False), Random(1), now_ms=NOW)
     cluster.step(Tick(), NOW)
@@ -118,27 +119,27 @@ def replica_with_open_slots(**open_slots: dict[int, NodeId]) -> ClusterMachine:
 
 
 @pytest.mark.parametrize(("keys", "reply"), [(ALL, "here"), (NONE, "ASK {} 10.0.0.12:7000"), (HALF, "TRYAGAIN Mult")])
-def test_a_replica_sends_its_readers_after_a_slot_that_leaves(keys: KeyPresence, reply: str) -> None:
+def test_replica_redirects_reads_of_a_migrating_slot_like_its_primary(keys: KeyPresence, reply: str) -> None:
     cluster = replica_with_open_slots(migrating={THEIRS: C})
     assert route_request(cluster, THEIRS, keys, readonly=True).startswith(reply.format(THEIRS))
     assert route_request(cluster, THEIRS, keys, writes=True, readonly=True) == route_request(cluster, THEIRS, keys) == MOVED
     assert route_request(cluster, THEIRS, sharded=True) == "here"
 
 
-def test_a_replica_takes_nothing_in_for_its_primary() -> None:
+def test_replica_does_not_serve_an_importing_slot() -> None:
     cluster = replica_with_open_slots(importing={2 * THIRD: B})
     assert route_request(cluster, 2 * THIRD, ALL, asking=True).startswith("MOVED ")
 
 
-def test_setslot_on_a_replica_is_its_primarys_to_say() -> None:
+def test_replica_accepts_setslot_only_from_its_primary() -> None:
     cluster = replica_with_open_slots()
-    order = SetSlotRequest(THEIRS, SlotAction.MIGRATING, C)
+    request = SetSlotRequest(THEIRS, SlotAction.MIGRATING, C)
     with pytest.raises(ClusterError, match="Please use SETSLOT only with masters"):
-        cluster.operations.set_slot(order, False, NOW)
-    cluster.operations.set_slot(order, False, NOW, from_primary=True)
+        cluster.operations.set_slot(request, False, NOW)
+    cluster.operations.set_slot(request, False, NOW, from_primary=True)
     assert cluster.slotmap.migrating == {THEIRS: C}
     given = SetSlotRequest(THEIRS, SlotAction.NODE, C)
-    cluster.operations.set_slot(given, True, NOW, from_primary=True)  # Its keys leave with the primary's DEL.
+    cluster.operations.set_slot(given, True, NOW, from_primary=True)  # The primary's DEL removes the keys.
     assert cluster.slot_owner(THEIRS) is cluster.members[C] and not cluster.slotmap.migrating
     cluster.operations.set_slot(SetSlotRequest(THEIRS, SlotAction.IMPORTING, C), False, NOW, from_primary=True)
     epoch = cluster.myself.config_epoch
@@ -153,16 +154,16 @@ def test_open_slots_follow_a_failover_of_the_other_end(way: str) -> None:
     slot = THEIRS if way == "importing" else MINE
     begin = cluster.operations.set_slot_importing if way == "importing" else cluster.operations.set_slot_migrating
     begin(slot, B, NOW)
-    heir = Member(NodeId("e" * 40), Address("10.0.0.14", 7000, 17000), PRIMARY, NOW, shard_id=ShardId("7" * 40))
-    cluster.members[B].shard_id = heir.shard_id
-    cluster.gossip.members.add(heir)
-    heir.config_epoch = 9
-    claims.apply_claim(cluster, heir, 9, cluster.slotmap.bits(B))
-    assert cluster.slotmap.owner_of(THEIRS) == heir.id
-    assert getattr(cluster.slotmap, way) == {slot: heir.id}
+    successor = Member(NodeId("e" * 40), Address("10.0.0.14", 7000, 17000), PRIMARY, NOW, shard_id=ShardId("7" * 40))
+    cluster.members[B].shard_id = successor.shard_id
+    cluster.gossip.members.add(successor)
+    successor.config_epoch = 9
+    claims.apply_claim(cluster, successor, 9, cluster.slotmap.bits(B))
+    assert cluster.slotmap.owner_of(THEIRS) == successor.id
+    assert getattr(cluster.slotmap, way) == {slot: successor.id}
 
 
-def test_a_slot_that_comes_is_not_given_away_by_a_claim() -> None:
+def test_importing_slot_is_not_reassigned_by_a_third_partys_claim() -> None:
     cluster = ok_cluster()
     cluster.operations.set_slot_importing(THEIRS, B, NOW)
     claims.apply_claim(cluster, cluster.members[C], 9, cluster.slotmap.bits(B))
@@ -170,7 +171,7 @@ def test_a_slot_that_comes_is_not_given_away_by_a_claim() -> None:
     assert cluster.slotmap.importing == {THEIRS: B}
 
 
-def test_a_cluster_that_is_down() -> None:
+def test_routing_while_the_cluster_is_down() -> None:
     cluster = ok_cluster()
     cluster.operations.del_slots([THEIRS + 1], NOW)
     assert not cluster.ok
@@ -192,7 +193,7 @@ def test_a_replica_serves_readers_of_its_primarys_slots() -> None:
     assert not any(cluster.served_slots) and cluster.readable_slots[THEIRS]
 
 
-def test_hosts_and_ports_are_those_that_the_client_wants() -> None:
+def test_redirect_uses_the_clients_endpoint_type_and_tls_port() -> None:
     cluster = ok_cluster()
     other = cluster.members[B]
     other.address = Address("10.0.0.11", 7000, 17000, 7443)
@@ -205,7 +206,7 @@ def test_hosts_and_ports_are_those_that_the_client_wants() -> None:
     assert route_request(cluster, THEIRS, viewer=ClientProfile(ipv6=True)) == f"MOVED {THIRD} 2001:db8::b:8000"
 
 
-def test_tls_first_when_the_bus_is_tls() -> None:
+def test_redirect_ports_are_correct_with_tls_cluster() -> None:
     cluster = ok_cluster(tls_cluster=True, tls_port=7443)
     cluster.members[B].address = Address("10.0.0.11", 7443, 17000, 7000)
     assert route_request(cluster, THEIRS) == MOVED

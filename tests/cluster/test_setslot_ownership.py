@@ -1,4 +1,4 @@
-"""Slots that change hands by SETSLOT while epochs grow for other reasons: nobody loses one to who had it before."""
+"""Slots moved with SETSLOT stay with their new owner, even if the former owner's epoch grows for another reason."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ T = SETTINGS.node_timeout_ms
 
 
 def cluster_of_four() -> ClusterMachine:
-    """ME, B and C own a third each, with the epochs 1, 2 and 3; D replicates B."""
+    """Return the machine of ME. ME, B and C own a third each, in epochs 1, 2 and 3, and D replicates B."""
     state = make_saved_state(primary(ME, 1, NodeFlag.MYSELF), primary(B, 2), primary(C, 3), replica(D, B))
     return ClusterMachine.from_saved(state, SETTINGS, Random(1), now_ms=NOW)
 
@@ -46,7 +46,7 @@ def cluster_of_four() -> ClusterMachine:
 def send_claim(
     peer: OutboundPeer, node: NodeId, epoch: int, *, gets: int | None = None, gives: int | None = None, **fields: object
 ) -> list[object]:
-    """The member's word: its slots with one more or one less."""
+    """Deliver a verified PONG in which `node` claims its usual slots, plus the slot `gets` and minus the slot `gives`."""
     slots = sorted({*SLOTS.get(node, ()), *(() if gets is None else (gets,))} - {gives})
     head = header(node, epoch, **{"current_epoch": max(epoch, 3), "slots": slots_to_bitmap(slots), **fields})
     return list(peer.send(ping(head, kind=MessageType.PONG)))
@@ -55,18 +55,18 @@ def send_claim(
 # The source -------------------------------------------------------------------------------------------------------------
 
 
-def test_the_source_gives_a_migrating_slot_with_the_targets_first_claim_whatever_the_epochs() -> None:
+def test_source_yields_a_migrating_slot_to_the_targets_first_claim_in_any_epoch() -> None:
     cluster = cluster_of_four()
     target = OutboundPeer(cluster, B)
     send_claim(target, B, 2)
     cluster.operations.set_slot_migrating(MINE, B, NOW)
     cluster.myself.config_epoch = cluster.current_epoch = 9
-    lost = [one for one in send_claim(target, B, 2, gets=MINE) if isinstance(one, SlotsLost)]
+    lost = [item for item in send_claim(target, B, 2, gets=MINE) if isinstance(item, SlotsLost)]
     assert lost == [SlotsLost((MINE,))]
     assert cluster.slotmap.owner_of(MINE) == B and not cluster.slotmap.migrating
 
 
-def test_nobody_else_and_no_old_claim_gets_it() -> None:
+def test_migrating_slot_is_not_yielded_to_other_nodes_or_to_an_old_claim() -> None:
     cluster = cluster_of_four()
     target, other = OutboundPeer(cluster, B), OutboundPeer(cluster, C)
     cluster.myself.config_epoch = cluster.current_epoch = 9
@@ -81,7 +81,7 @@ def test_nobody_else_and_no_old_claim_gets_it() -> None:
     assert cluster.slotmap.owner_of(MINE) == B
 
 
-def test_a_replica_of_the_source_sees_it_the_same_way() -> None:
+def test_replica_of_the_source_also_yields_the_migrating_slot() -> None:
     state = make_saved_state(primary(B, 9), primary(C, 3), replica(ME, B, NodeFlag.MYSELF), epoch=9)
     cluster = ClusterMachine.from_saved(state, SETTINGS, Random(1), now_ms=NOW)
     target = OutboundPeer(cluster, C)
@@ -91,8 +91,8 @@ def test_a_replica_of_the_source_sees_it_the_same_way() -> None:
     assert cluster.slotmap.owner_of(THEIRS) == C, "it will not claim the slot when it is elected"
 
 
-def test_a_slot_on_its_way_here_that_nobody_has_is_taken() -> None:
-    """Its source gave it to this node's predecessor, which died before anybody else knew."""
+def test_importing_slot_that_no_node_claims_is_taken() -> None:
+    """The source gave it to this node's predecessor, which died before any other node knew."""
     cluster = cluster_of_four()
     source = OutboundPeer(cluster, B)
     send_claim(source, B, 2)
@@ -109,7 +109,7 @@ def test_a_slot_on_its_way_here_that_nobody_has_is_taken() -> None:
 
 
 @pytest.mark.parametrize("case", ["nobody has it", "a primary is silent", "another has it", "the target is not replaced"])
-def test_a_slot_that_went_to_a_primary_that_was_replaced_comes_back(case: str) -> None:
+def test_source_reclaims_a_slot_whose_target_was_replaced(case: str) -> None:
     cluster = cluster_of_four()
     cluster.operations.set_slot_node(MINE, B, False, NOW)
     if case == "the target is not replaced":
@@ -126,7 +126,7 @@ def test_a_slot_that_went_to_a_primary_that_was_replaced_comes_back(case: str) -
     assert (cluster.slotmap.owner_of(MINE) == ME) == (case == "nobody has it")
 
 
-def test_an_update_counts_although_its_subject_has_told_the_epoch_in_another_message() -> None:
+def test_update_is_applied_even_if_the_owners_epoch_was_seen_in_another_message() -> None:
     cluster = cluster_of_four()
     OutboundPeer(cluster, B).send(Update(header(B, 9, current_epoch=9), 3, C, slots_to_bitmap(SLOTS[C])))
     OutboundPeer(cluster, C).send(Update(header(C, 3, current_epoch=9), 9, B, slots_to_bitmap([MINE, *SLOTS[B]])))
@@ -137,7 +137,7 @@ def test_an_update_counts_although_its_subject_has_told_the_epoch_in_another_mes
 
 
 def after_import() -> ClusterMachine:
-    """ME has just taken a slot of B's."""
+    """Return the machine of ME just after it has imported a slot from B."""
     cluster = cluster_of_four()
     for node, epoch in ((B, 2), (C, 3)):
         send_claim(OutboundPeer(cluster, node), node, epoch)
@@ -155,22 +155,24 @@ def test_a_source_with_a_greater_epoch_does_not_get_the_slot_back(by_update: boo
         effects = list(OutboundPeer(cluster, C).send(update))
     else:
         effects = send_claim(OutboundPeer(cluster, B), B, 50)
-    assert cluster.slotmap.owner_of(THEIRS) == ME and not [one for one in effects if isinstance(one, SlotsLost)]
+    assert cluster.slotmap.owner_of(THEIRS) == ME and not [item for item in effects if isinstance(item, SlotsLost)]
     assert cluster.myself.config_epoch > 50, "it outbids the source, which gives in"
-    assert any(isinstance(one, Log) and "still claims slot" in one.text for one in effects)
+    assert any(isinstance(item, Log) and "still claims slot" in item.text for item in effects)
 
 
-def test_nor_does_a_successor_of_the_source() -> None:
+def test_successor_of_the_source_does_not_get_the_slot_back() -> None:
     cluster = after_import()
     send_claim(OutboundPeer(cluster, D), D, 50, slots=slots_to_bitmap(SLOTS[B]))
     assert cluster.slotmap.owner_of(THEIRS) == ME and cluster.slotmap.owner_of(THEIRS + 1) == D
     assert cluster.myself.config_epoch > 50
 
 
-def test_a_successor_of_its_own_gets_it_with_the_others() -> None:
-    """Also when source and target are of one shard, as after a failover of which the old primary has kept a slot."""
+def test_own_successor_gets_the_imported_slot_with_the_others() -> None:
+    """This holds even if source and target share a shard, as after a failover in which the old primary kept a slot."""
     state = make_saved_state(primary(ME, 1, NodeFlag.MYSELF), primary(B, 2), primary(C, 3), replica(D, ME))
-    state = replace(state, nodes=tuple(replace(one, shard_id=ShardId(ME)) if one.id == B else one for one in state.nodes))
+    state = replace(
+        state, nodes=tuple(replace(item, shard_id=ShardId(ME)) if item.id == B else item for item in state.nodes)
+    )
     cluster = ClusterMachine.from_saved(state, SETTINGS, Random(1), now_ms=NOW)
     cluster.operations.set_slot_importing(THEIRS, B, NOW)
     cluster.operations.set_slot_node(THEIRS, ME, True, NOW)
@@ -180,13 +182,13 @@ def test_a_successor_of_its_own_gets_it_with_the_others() -> None:
     assert cluster.slotmap.owner_of(THEIRS) == D and cluster.myself.is_replica and not cluster.slotmap.recent_imports
 
 
-def test_anybody_else_gets_it_with_a_greater_epoch() -> None:
+def test_third_node_wins_the_imported_slot_with_a_higher_epoch() -> None:
     cluster = after_import()
     send_claim(OutboundPeer(cluster, C), C, 50, gets=THEIRS)
     assert cluster.slotmap.owner_of(THEIRS) == C and not cluster.slotmap.recent_imports
 
 
-def test_a_slot_on_its_way_back_is_not_kept_from_its_source() -> None:
+def test_slot_migrating_back_is_not_defended_against_its_source() -> None:
     cluster = after_import()
     send_claim(OutboundPeer(cluster, B), B, 2, gives=THEIRS)
     cluster.operations.set_slot_migrating(THEIRS, B, NOW)
@@ -194,15 +196,15 @@ def test_a_slot_on_its_way_back_is_not_kept_from_its_source() -> None:
     assert cluster.slotmap.owner_of(THEIRS) == B
 
 
-def test_a_target_that_has_forgotten_its_import_takes_the_slot_all_the_same() -> None:
-    """A failover on the way ends what was open: without a new epoch the claim would lose to the source's."""
+def test_setslot_node_bumps_the_epoch_even_without_an_importing_mark() -> None:
+    """A failover clears open slots. Without a new epoch, the claim would lose to the source's."""
     cluster = cluster_of_four()
     cluster.operations.set_slot_node(THEIRS, ME, True, NOW)
     assert cluster.myself.config_epoch > 3 and cluster.slotmap.recent_import_bits() == 1 << THEIRS
 
 
-def test_nor_is_one_that_is_granted_to_it() -> None:
-    """As a whole it goes back by an atomic migration."""
+def test_slot_granted_back_is_not_defended_against_its_source() -> None:
+    """The slot returns by an atomic migration."""
     cluster = after_import()
     send_claim(OutboundPeer(cluster, B), B, 2, gives=THEIRS)
     cluster.operations.grant_slots(SlotGrant("e" * 40, B, ((THEIRS, THEIRS),)), NOW)
@@ -229,8 +231,8 @@ def test_a_replica_forgets_what_its_primary_has_given_away_again() -> None:
 
 @pytest.mark.parametrize("restarted", [False, True], ids=["running", "restarted"])
 @pytest.mark.parametrize("claimed", [False, True], ids=["which-never-claims-it", "which-claims-it"])
-def test_a_replica_gives_in_to_its_primary(claimed: bool, restarted: bool) -> None:
-    """It notes a move ahead of its primary, which may die before it does so itself: the source goes on with the slot."""
+def test_replica_drops_an_import_that_its_primary_does_not_claim(claimed: bool, restarted: bool) -> None:
+    """A replica applies SETSLOT before its primary, which may die first. The source then keeps the slot."""
     state = make_saved_state(primary(B, 2), primary(C, 3), replica(ME, B, NodeFlag.MYSELF))
     cluster = ClusterMachine.from_saved(state, SETTINGS, Random(1), now_ms=NOW)
     slot = SLOTS[C][0]
@@ -254,7 +256,7 @@ def test_a_replica_gives_in_to_its_primary(claimed: bool, restarted: bool) -> No
     assert cluster.slotmap.recent_import_bits() == (1 << slot if claimed else 0)
 
 
-def test_it_is_remembered_across_a_restart_until_a_majority_has_known_for_long() -> None:
+def test_import_record_survives_a_restart_and_expires_once_a_majority_knows() -> None:
     cluster = after_import()
     again = ClusterMachine.from_saved(
         parse_nodes_conf(format_nodes_conf(cluster.saved_state())), SETTINGS, Random(1), now_ms=NOW
@@ -283,8 +285,8 @@ def test_it_is_remembered_across_a_restart_until_a_majority_has_known_for_long()
     assert not again.slotmap.recent_imports
 
 
-def test_it_is_not_forgotten_under_a_smaller_epoch_than_its_source_has() -> None:
-    """The source has given the slot all the same; a replica of it that did not hear so would be elected with it."""
+def test_epoch_is_bumped_above_the_sources_before_the_import_is_forgotten() -> None:
+    """Otherwise a replica of the source that missed the handover could be elected with the slot."""
     cluster = after_import()
     send_claim(OutboundPeer(cluster, B), B, 50, gives=THEIRS)
     assert cluster.myself.config_epoch < 50
@@ -297,8 +299,8 @@ def test_it_is_not_forgotten_under_a_smaller_epoch_than_its_source_has() -> None
     assert cluster.slotmap.recent_imports[B].released_ms == NOW + 100, "a majority has to know of that"
 
 
-def test_a_replica_that_asks_for_votes_leaves_out_what_its_primary_has_just_taken() -> None:
-    """Voters may think it another's, under a greater epoch than they know of its primary's; once elected it claims it."""
+def test_replica_header_omits_its_primarys_recent_imports() -> None:
+    """Voters may still know the previous owner, in a higher epoch. Once elected, the replica claims the slot."""
     state = make_saved_state(primary(B, 2), primary(C, 3), replica(ME, B, NodeFlag.MYSELF))
     cluster = ClusterMachine.from_saved(state, SETTINGS, Random(1), now_ms=NOW)
     slot = SLOTS[C][0]
@@ -310,7 +312,7 @@ def test_a_replica_that_asks_for_votes_leaves_out_what_its_primary_has_just_take
     )
 
 
-def test_who_follows_a_primary_of_another_shard_forgets_what_its_former_one_had_open() -> None:
+def test_replica_clears_open_slots_when_it_changes_shard() -> None:
     state = make_saved_state(primary(B, 2), primary(C, 3), replica(ME, B, NodeFlag.MYSELF))
     cluster = ClusterMachine.from_saved(state, SETTINGS, Random(1), now_ms=NOW)
     for slot, action, node in (
@@ -326,13 +328,13 @@ def test_who_follows_a_primary_of_another_shard_forgets_what_its_former_one_had_
     assert not (slotmap.migrating or slotmap.importing or slotmap.recent_imports)
 
 
-# Others -----------------------------------------------------------------------------------------------------------------
+# Other nodes ----------------------------------------------------------------------------------------------------------
 
 
-def test_an_update_tells_nothing_that_its_owner_has_ceased_to_claim() -> None:
-    """B has failed over to D, of which this node has not heard, and comes back with one slot that it was given since.
+def test_update_omits_slots_that_the_owner_has_stopped_claiming() -> None:
+    """B has failed over to D without this node's knowledge, and returns with one slot that it was given since.
 
-    Whoever is told that B has all of them in its new epoch, D first of all, gives up what nobody has then.
+    If an UPDATE listed all of B's old slots in its new epoch, D would give them up and leave them unowned.
     """
     cluster = cluster_of_four()
     given = SLOTS[C][0]
@@ -340,15 +342,15 @@ def test_an_update_tells_nothing_that_its_owner_has_ceased_to_claim() -> None:
     send_claim(OutboundPeer(cluster, B), B, 9, slots=slots_to_bitmap([given]))
     assert cluster.slotmap.owner_of(THEIRS) == B, "there is nobody else yet"
     effects = send_claim(OutboundPeer(cluster, C), C, 3)
-    told = [one.message for one in effects if isinstance(one, SendMessage) and isinstance(one.message, Update)]
-    assert [(one.node, one.config_epoch, list(bitmap_to_slots(one.slots))) for one in told] == [(B, 9, [given])]
+    told = [item.message for item in effects if isinstance(item, SendMessage) and isinstance(item.message, Update)]
+    assert [(item.node, item.config_epoch, list(bitmap_to_slots(item.slots))) for item in told] == [(B, 9, [given])]
     again = ClusterMachine.from_saved(
         parse_nodes_conf(format_nodes_conf(cluster.saved_state())), SETTINGS, Random(1), now_ms=NOW
     )
     assert again.slotmap.claimed_bits(B) == 1 << given and again.slotmap.owner_of(THEIRS) == B, "nor after a restart"
 
 
-def test_slots_that_are_claimed_again_are_told_again() -> None:
+def test_unclaimed_mark_is_cleared_when_the_owner_claims_the_slot_again() -> None:
     cluster = cluster_of_four()
     send_claim(OutboundPeer(cluster, B), B, 2, gives=THEIRS)
     assert not cluster.slotmap.claimed_bits(B) >> THEIRS & 1
@@ -356,8 +358,8 @@ def test_slots_that_are_claimed_again_are_told_again() -> None:
     assert cluster.slotmap.claimed_bits(B) >> THEIRS & 1
 
 
-def test_what_a_failover_is_thought_to_have_moved_is_anybodys_until_the_new_primary_says_so() -> None:
-    """B says that it is D's replica: D may have failed over long ago, and have lost or given away some of the slots."""
+def test_slots_inferred_from_a_failover_stay_unclaimed_until_the_new_primary_claims_them() -> None:
+    """B reports that it replicates D. D may have taken over long ago, and lost or given away some slots since."""
     cluster = cluster_of_four()
     shard = ShardId(B)
     cluster.members[D].shard_id = cluster.members[B].shard_id = shard
@@ -383,7 +385,7 @@ def test_no_two_members_and_no_election_take_the_same_epoch(known: int) -> None:
     ]
     clusters = [
         ClusterMachine.from_saved(
-            replace(state, nodes=tuple(replace(one, slots=header(one.id, 1).slots) for one in state.nodes)),
+            replace(state, nodes=tuple(replace(item, slots=header(item.id, 1).slots) for item in state.nodes)),
             SETTINGS,
             Random(1),
             now_ms=NOW,
@@ -395,6 +397,6 @@ def test_no_two_members_and_no_election_take_the_same_epoch(known: int) -> None:
     assert set(taken) == set(range(known + 1, known + 6)), "and none is left out"
 
 
-def test_a_lone_node_counts_as_redis_does() -> None:
+def test_single_node_bumps_its_epoch_by_one_like_redis() -> None:
     cluster = ClusterMachine(SETTINGS, Random(1), now_ms=NOW)
     assert cluster.operations.bump_epoch(NOW)[:2] == (True, 1)

@@ -1,4 +1,4 @@
-"""Slots of keys as the specification and real servers have them, and the spellings of sets of slots."""
+"""Key hash slots against the specification and Redis, and conversions between slot arguments, ranges and bitmaps."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ slot_sets = st.sets(st.integers(0, 16383), max_size=200)
 @pytest.mark.parametrize(
     ("key", "slot"),
     [
-        (b"123456789", 0x31C3),  # the specification's check value, already below 16384
+        (b"123456789", 0x31C3),  # The specification's check value, which is below 16384.
         (b"foo", 12182),
         (b"bar", 5061),
         (b"", 0),
@@ -39,7 +39,7 @@ slot_sets = st.sets(st.integers(0, 16383), max_size=200)
         (b"b", 3300),
     ],
 )
-def test_slots_of_keys_as_redis_70_answers_keyslot(key: bytes, slot: int) -> None:
+def test_key_slot_matches_redis_70(key: bytes, slot: int) -> None:
     assert key_slot(key) == slot
 
 
@@ -65,7 +65,7 @@ def test_hash_tags_of_the_specification(key: bytes, tag: bytes) -> None:
 
 
 def key_slot_by_hand(data: bytes) -> int:
-    """CRC16 as the specification describes it, bit by bit."""
+    """Compute CRC16 bit by bit, as the specification describes it."""
     crc = 0
     for byte in data:
         crc ^= byte << 8
@@ -79,7 +79,7 @@ def test_slots_are_the_specifications_crc16(key: bytes) -> None:
     assert key_slot(key) == key_slot_by_hand(key)
 
 
-# --- arguments ------------------------------------------------------------------------------------
+# Command arguments ----------------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(("argument", "slot"), [(b"0", 0), (b"7", 7), (b"16383", 16383)])
@@ -108,7 +108,7 @@ def test_slot_arguments(argument: bytes, slot: int) -> None:
         b"0x10",
     ],
 )
-def test_what_redis_70_does_not_take_as_a_slot(argument: bytes) -> None:
+def test_slot_arguments_rejected_by_redis_70_are_rejected(argument: bytes) -> None:
     with pytest.raises(SlotError, match=r"^Invalid or out of range slot$"):
         parse_slot(argument)
 
@@ -118,7 +118,7 @@ SLOTS: Parser = parse_slot_assignment
 RANGES: Parser = parse_range_assignment
 
 
-# Every line was put to redis-server 7.0.15 and valkey-server 9.1.2, with slot 5 assigned and no other.
+# Every case was checked against redis-server 7.0.15 and valkey-server 9.1.2, with only slot 5 assigned.
 @pytest.mark.parametrize(
     ("parser", "adding", "arguments", "error"),
     [
@@ -134,22 +134,20 @@ RANGES: Parser = parse_range_assignment
         (RANGES, False, b"5 6 3 2", "Slot 6 is already unassigned"),
     ],
 )
-def test_refusals_of_assignments_in_redis_words_and_order(
-    parser: Parser, adding: bool, arguments: bytes, error: str
-) -> None:
+def test_assignment_errors_match_redis_in_text_and_order(parser: Parser, adding: bool, arguments: bytes, error: str) -> None:
     with pytest.raises(SlotError) as caught:
         parser(arguments.split(), lambda slot: slot == 5, adding=adding)
     assert str(caught.value) == error
 
 
-def test_assignments_that_are_taken() -> None:
+def test_valid_assignments_keep_their_order() -> None:
     assert parse_slot_assignment([b"9", b"2"], lambda slot: False, adding=True) == [9, 2]
     assert parse_slot_assignment([b"9", b"2"], lambda slot: True, adding=False) == [9, 2]
     assert parse_range_assignment([b"4", b"6", b"1", b"1"], lambda slot: False, adding=True) == [4, 5, 6, 1]
     assert parse_range_assignment([], lambda slot: False, adding=True) == []
 
 
-# --- ranges and bitmaps ---------------------------------------------------------------------------
+# Ranges and bitmaps ---------------------------------------------------------------------------------------------------
 
 
 def test_ranges_are_the_fewest_that_hold_the_slots() -> None:
@@ -162,7 +160,7 @@ def test_ranges_are_the_fewest_that_hold_the_slots() -> None:
 
 @settings(max_examples=150, deadline=None)
 @given(slot_sets)
-def test_every_spelling_holds_the_same_slots(slots: set[int]) -> None:
+def test_ranges_and_bitmaps_round_trip(slots: set[int]) -> None:
     ranges = slots_to_ranges(slots)
     bitmap = slots_to_bitmap(slots)
     assert expand_ranges(ranges) == sorted(slots)
@@ -173,7 +171,7 @@ def test_every_spelling_holds_the_same_slots(slots: set[int]) -> None:
     assert all(first[1] + 1 < second[0] for first, second in pairwise(ranges))
 
 
-def test_bits_stand_where_the_bus_has_them() -> None:
+def test_bitmap_bit_order_matches_the_bus() -> None:
     assert slots_to_bitmap([0, 7, 9, 16383])[:2] == b"\x81\x02"
     assert slots_to_bitmap([16383])[2047] == 0x80
     assert bitmap_to_ranges(b"\xff" * 2048) == [(0, 16383)]
@@ -181,7 +179,7 @@ def test_bits_stand_where_the_bus_has_them() -> None:
 
 
 @pytest.mark.parametrize("slot", [-1, 16384, 2**40])
-def test_bitmaps_hold_slots_only(slot: int) -> None:
+def test_bitmaps_reject_out_of_range_slots(slot: int) -> None:
     with pytest.raises(IndexError):
         slots_to_bitmap([slot])
     with pytest.raises(IndexError):

@@ -1,4 +1,4 @@
-"""Whoever connects and speaks in a member's name changes nothing, however much it knows; the member itself is believed."""
+"""Message verification: a forged message on an inbound link changes nothing, and the member's own message is applied."""
 
 from __future__ import annotations
 
@@ -57,47 +57,49 @@ PONG = MessageType.PONG
 
 
 def connected_machine() -> tuple[ClusterMachine, dict[NodeId, OutboundPeer]]:
-    """A machine to which all its members have spoken over the links that it made, and over established ones of theirs."""
+    """Return a machine that has verified messages from all its members and an established link from
+    each, and those peers.
+    """
     cluster = three_shard_machine()
     cluster.step(Tick(), NOW)
     peers = {}
-    for node, told in ((B, header(B, 2)), (C, header(C, 3)), (D, replica_header())):
+    for node, advertised in ((B, header(B, 2)), (C, header(C, 3)), (D, replica_header())):
         peers[node] = OutboundPeer(cluster, node)
         link = cluster.members[node].link
         while link is not None and link.pending_pings:
-            peers[node].send(ping(told, kind=PONG))
-        InboundPeer(cluster, node).send(ping(told, kind=PONG))
+            peers[node].send(ping(advertised, kind=PONG))
+        InboundPeer(cluster, node).send(ping(advertised, kind=PONG))
     return cluster, peers
 
 
 def replica_header(**fields: object) -> BusHeader:
-    """What D, this node's replica, says of itself."""
-    told = header(D, 1, flags=NodeFlag.REPLICA, primary=ME, slots=slots_to_bitmap(SLOTS[ME]))
-    return replace(told, **fields)  # type: ignore[arg-type]
+    """Return the header that D, this node's replica, sends."""
+    advertised = header(D, 1, flags=NodeFlag.REPLICA, primary=ME, slots=slots_to_bitmap(SLOTS[ME]))
+    return replace(advertised, **fields)  # type: ignore[arg-type]
 
 
 def snapshot_state(cluster: ClusterMachine) -> tuple[object, ...]:
-    """All that a message could have changed."""
-    facts = [
+    """Return all the state that a message could change."""
+    members = [
         (
-            one.id,
-            one.address,
-            one.flags,
-            one.config_epoch,
-            one.offset,
-            one.shard_id,
-            one.hostname,
-            one.slot_count,
-            dict(one.failure_reports),
-            one.pong_received_ms,
-            one.data_received_ms,
-            None if one.primary is None else one.primary.id,
+            item.id,
+            item.address,
+            item.flags,
+            item.config_epoch,
+            item.offset,
+            item.shard_id,
+            item.hostname,
+            item.slot_count,
+            dict(item.failure_reports),
+            item.pong_received_ms,
+            item.data_received_ms,
+            None if item.primary is None else item.primary.id,
         )
-        for one in cluster.members.values()
+        for item in cluster.members.values()
     ]
     saved_state = replace(cluster.saved_state(), nodes=())
     return (
-        facts,
+        members,
         saved_state,
         cluster.ok,
         bytes(cluster.served_slots),
@@ -132,13 +134,15 @@ FORGERIES: list[Message] = [
 
 
 @pytest.mark.parametrize("message", FORGERIES, ids=lambda message: type(message).__name__)
-def test_a_forgery_changes_nothing_also_when_the_member_is_asked_and_answers(message: Message) -> None:
-    """The forger calls from the member's own address; the member, asked, says what it always said."""
+def test_forgery_changes_nothing_even_after_the_member_is_pinged(message: Message) -> None:
+    """The forger connects from the member's own address. The member answers the verification ping with
+    its unchanged state.
+    """
     cluster, peers = connected_machine()
     before = snapshot_state(cluster)
     sender = B if isinstance(message, LightPublish) else message.header.sender
     forger = InboundPeer(cluster, sender)
-    forger.now_ms = NOW + 3000  # The epoch that all have is old.
+    forger.now_ms = NOW + 3000  # By this time the current epoch is too old for a vote request.
     for peer in peers.values():
         peer.now_ms = NOW + 3000
     effects: list[Effect] = []
@@ -150,22 +154,22 @@ def test_a_forgery_changes_nothing_also_when_the_member_is_asked_and_answers(mes
         and not effects_of_type(effects, DeliverPublish)
         and not effects_of_type(effects, PauseWrites)
     )
-    sent = [one for one in effects_of_type(effects, SendMessage) if isinstance(one, SendMessage)]
-    assert all(isinstance(one.message, Ping | Update) for one in sent), "answers and questions"
-    asked = [one.link for one in sent if isinstance(one.message, Ping) and one.message.type is MessageType.PING]
+    sent = [item for item in effects_of_type(effects, SendMessage) if isinstance(item, SendMessage)]
+    assert all(isinstance(item.message, Ping | Update) for item in sent), "answers and questions"
+    asked = [item.link for item in sent if isinstance(item.message, Ping) and item.message.type is MessageType.PING]
     assert len(asked) <= 2, "however often it says so"
-    for node, told in ((B, header(B, 2)), (C, header(C, 3)), (D, replica_header())):
+    for node, advertised in ((B, header(B, 2)), (C, header(C, 3)), (D, replica_header())):
         if peers[node].link in asked:
-            effects = peers[node].send(ping(told, kind=PONG))
+            effects = peers[node].send(ping(advertised, kind=PONG))
             assert not effects_of_type(effects, Persist)
             assert not [
-                one
-                for one in effects_of_type(effects, SendMessage)
-                if isinstance(one, SendMessage) and isinstance(one.message, FailoverAuthAck)
+                item
+                for item in effects_of_type(effects, SendMessage)
+                if isinstance(item, SendMessage) and isinstance(item.message, FailoverAuthAck)
             ], "no vote"
     assert cluster.last_vote_epoch == 0 and cluster.current_epoch == 3 and cluster.ok
     assert {node: cluster.slotmap.count(node) for node in (ME, B, C)} == {node: len(slots) for node, slots in SLOTS.items()}
-    assert all(not one.is_failed for one in cluster.members.values()) and not cluster.votes
+    assert all(not item.is_failed for item in cluster.members.values()) and not cluster.votes
 
 
 @pytest.mark.parametrize(
@@ -179,39 +183,39 @@ def test_a_forgery_changes_nothing_also_when_the_member_is_asked_and_answers(mes
     ],
     ids=lambda message: type(message).__name__,
 )
-def test_what_is_refused_is_logged_once_a_second(message: Message) -> None:
+def test_rejections_are_logged_at_most_once_per_second(message: Message) -> None:
     cluster, peers = connected_machine()
     assert not isinstance(message, LightPublish)
     forger = InboundPeer(cluster, message.header.sender)
     lines: list[str] = []
 
     def run(effects: list[Effect]) -> None:
-        lines.extend(one.text for one in effects if isinstance(one, Log) and "not believed" in one.text)
+        lines.extend(item.text for item in effects if isinstance(item, Log) and "not believed" in item.text)
 
     for at_ms in (3000, 3001, 3002, 4500):
         forger.now_ms = NOW + at_ms
         run(forger.send(message))
-        for node, told in ((C, header(C, 3)), (D, replica_header())):
+        for node, advertised in ((C, header(C, 3)), (D, replica_header())):
             peers[node].now_ms = forger.now_ms
-            run(peers[node].send(ping(told, kind=PONG)))
+            run(peers[node].send(ping(advertised, kind=PONG)))
         run(cluster.step(Tick(), forger.now_ms))
     assert 1 <= len(lines) <= 2
     assert "10.0.0." in lines[0], "from where it came"
 
 
-def test_news_over_an_accepted_link_are_asked_for_and_taken_from_the_member_itself() -> None:
+def test_unverified_news_is_applied_only_after_the_member_confirms_it() -> None:
     cluster, peers = connected_machine()
-    told = header(B, 7, current_epoch=7, slots=slots_to_bitmap([3, *SLOTS[B]]))
-    effects = InboundPeer(cluster, B).send(ping(told, kind=PONG))
+    advertised = header(B, 7, current_epoch=7, slots=slots_to_bitmap([3, *SLOTS[B]]))
+    effects = InboundPeer(cluster, B).send(ping(advertised, kind=PONG))
     (question,) = effects_of_type(effects, SendMessage)
     assert isinstance(question, SendMessage) and question.link == peers[B].link
     assert cluster.slotmap.owner_of(3) == ME
-    peers[B].send(ping(told, kind=PONG))
+    peers[B].send(ping(advertised, kind=PONG))
     assert cluster.slotmap.owner_of(3) == B and cluster.current_epoch == 7
-    assert effects_of_type(InboundPeer(cluster, B).send(ping(told, kind=PONG)), SendMessage) == [], "no news any more"
+    assert effects_of_type(InboundPeer(cluster, B).send(ping(advertised, kind=PONG)), SendMessage) == [], "no news any more"
 
 
-def test_a_vote_is_given_when_the_candidate_itself_has_taken_the_epoch() -> None:
+def test_vote_is_granted_once_the_candidate_confirms_the_epoch() -> None:
     state = make_saved_state(primary(ME, 1, NodeFlag.MYSELF), primary(B, 2), primary(C, 3), replica(D, B))
     cluster = ClusterMachine.from_saved(state, SETTINGS, Random(1), now_ms=NOW)
     peer, caller = OutboundPeer(cluster, D), InboundPeer(cluster, D)
@@ -228,27 +232,27 @@ def test_a_vote_is_given_when_the_candidate_itself_has_taken_the_epoch() -> None
     effects = peer.send(ping(new, kind=PONG))
     assert cluster.last_vote_epoch == 4 and effects[0] == Persist()
     (vote,) = [
-        one
-        for one in effects_of_type(effects, SendMessage)
-        if isinstance(one, SendMessage) and isinstance(one.message, FailoverAuthAck)
+        item
+        for item in effects_of_type(effects, SendMessage)
+        if isinstance(item, SendMessage) and isinstance(item.message, FailoverAuthAck)
     ]
     assert vote.link == caller.link, "over the candidate's own link, where it believes it at once"
 
 
-def test_a_failure_that_others_have_counted_is_believed_of_who_is_silent_here_too() -> None:
+def test_fail_message_is_applied_if_the_member_is_silent_here_too() -> None:
     cluster, peers = connected_machine()
     for at_ms in (300, 700, 1400):
         cluster.step(Tick(), NOW + at_ms)
-        for node, told in ((B, header(B, 2)), (D, replica_header())):
+        for node, advertised in ((B, header(B, 2)), (D, replica_header())):
             peers[node].now_ms = NOW + at_ms
-            peers[node].send(ping(told, kind=PONG))
+            peers[node].send(ping(advertised, kind=PONG))
     caller = InboundPeer(cluster, B)
     caller.now_ms = NOW + 1400
     caller.send(Fail(header(B, 2), C))
     assert cluster.members[C].is_failed
 
 
-def test_a_failure_that_is_heard_early_is_believed_when_no_answer_comes() -> None:
+def test_early_fail_message_is_applied_once_the_member_stays_silent() -> None:
     cluster, peers = connected_machine()
     caller = InboundPeer(cluster, B)
     caller.now_ms = NOW + 1
@@ -262,11 +266,12 @@ def test_a_failure_that_is_heard_early_is_believed_when_no_answer_comes() -> Non
 
 
 def find_probe(effects: list[Effect]) -> Connect:
-    (probe,) = [one for one in effects if isinstance(one, Connect)]
+    """Return the only `Connect` in `effects`."""
+    (probe,) = [item for item in effects if isinstance(item, Connect)]
     return probe
 
 
-def test_a_member_is_followed_to_a_new_address_when_it_answers_there_and_no_longer_here() -> None:
+def test_new_address_is_accepted_if_the_member_answers_only_there() -> None:
     cluster, peers = connected_machine()
     peers[C].step(LinkClosed(peers[C].link))
     cluster.gossip.members.by_id[C].link = None
@@ -279,8 +284,8 @@ def test_a_member_is_followed_to_a_new_address_when_it_answers_there_and_no_long
     assert cluster.members[C].address == Address("10.9.9.9", 7000, 17000) and Persist() in effects
 
 
-def test_a_member_that_answers_is_not_looked_for_elsewhere() -> None:
-    """Even though the forger listens there and answers in its name."""
+def test_new_address_is_not_probed_while_the_member_answers_at_the_old_one() -> None:
+    """The forger listens at the new address and would answer with the member's ID."""
     cluster, peers = connected_machine()
     forger = InboundPeer(cluster, C, ip="10.9.9.9")
     forger.now_ms = NOW + 100
@@ -290,35 +295,35 @@ def test_a_member_that_answers_is_not_looked_for_elsewhere() -> None:
     peers[C].send(ping(header(C, 3), kind=PONG))
     effects = cluster.step(Tick(), NOW + 200)
     assert cluster.members[C].address == address(C)
-    assert any(isinstance(one, Log) and "10.9.9.9" in one.text for one in effects)
+    assert any(isinstance(item, Log) and "10.9.9.9" in item.text for item in effects)
     forger.now_ms = NOW + 300
     assert len(effects_of_type(forger.send(ping(header(C, 3))), SendMessage)) == 1, (
         "and is not asked again: this is the PONG"
     )
 
 
-def test_a_member_that_announces_what_nobody_reaches_is_kept_where_it_answers() -> None:
-    """cluster-announce-ip with a mistake in it, on all nodes at once: who is connected stays, and hears the correction."""
+def test_unreachable_announced_address_does_not_replace_the_working_one() -> None:
+    """With a wrong `cluster-announce-ip` on all nodes at once, existing links stay up and carry the correction."""
     cluster, peers = connected_machine()
-    told = ping(header(C, 3, ip="10.9.9.9"), kind=PONG)
+    advertised = ping(header(C, 3, ip="10.9.9.9"), kind=PONG)
     peers[C].now_ms = NOW + 100
     for _ in range(3):
-        probe = find_probe(peers[C].send(told))
+        probe = find_probe(peers[C].send(advertised))
         assert (probe.ip, probe.bus_port) == ("10.9.9.9", 17000)
-        assert not effects_of_type(peers[C].send(told), Connect), "one attempt at a time"
+        assert not effects_of_type(peers[C].send(advertised), Connect), "one attempt at a time"
         assert not effects_of_type(cluster.step(Tick(), NOW + 200), Log), (
             "its answers at the old address are no reason to doubt it"
         )
         cluster.step(LinkClosed(probe.link), NOW + 300)
         assert cluster.members[C].address == address(C) and cluster.members[C].link is not None
-    probe = find_probe(peers[C].send(told))
+    probe = find_probe(peers[C].send(advertised))
     cluster.step(LinkOpened(probe.link, "10.0.0.5"), NOW + 301)
-    effects = cluster.step(MessageReceived(probe.link, told), NOW + 302)
+    effects = cluster.step(MessageReceived(probe.link, advertised), NOW + 302)
     assert cluster.members[C].address == Address("10.9.9.9", 7000, 17000) and effects[0] == Persist()
     assert len(effects_of_type(effects, CloseLink)) == 2 and find_probe(effects).ip == "10.9.9.9"
 
 
-def test_somebody_else_at_the_new_address_ends_the_search() -> None:
+def test_address_claim_is_dropped_if_another_node_answers_the_probe() -> None:
     cluster, peers = connected_machine()
     peers[C].step(LinkClosed(peers[C].link))
     mover = InboundPeer(cluster, C, ip="10.9.9.9")
@@ -330,11 +335,11 @@ def test_somebody_else_at_the_new_address_ends_the_search() -> None:
     assert not cluster.gossip.address_claims
 
 
-def test_a_newcomer_takes_no_slots_of_an_owner_that_is_well() -> None:
-    """It has come by MEET, listens and answers, and claims everything in a great epoch."""
+def test_newcomer_cannot_take_slots_from_a_healthy_owner() -> None:
+    """The newcomer has joined with MEET, answers pings, and claims all slots in a high epoch."""
     cluster, _ = connected_machine()
     InboundPeer(cluster, STRANGER).send(ping(header(STRANGER, 0, slots=b"\0" * 2048), kind=MessageType.MEET))
-    member = next(one for one in cluster.members.values() if one.in_handshake)
+    member = next(item for item in cluster.members.values() if item.in_handshake)
     if member.link is None:
         cluster.step(Tick(), NOW)
     assert member.link is not None
@@ -345,14 +350,14 @@ def test_a_newcomer_takes_no_slots_of_an_owner_that_is_well() -> None:
     claim = ping(header(STRANGER, 50, current_epoch=50, slots=ALL), kind=PONG)
     effects = cluster.step(MessageReceived(link, claim), NOW)
     assert {node: cluster.slotmap.count(node) for node in (ME, B, C)} == {node: len(own) for node, own in SLOTS.items()}
-    assert any(isinstance(one, Log) and "not believed" in one.text for one in effects)
+    assert any(isinstance(item, Log) and "not believed" in item.text for item in effects)
     slot = SLOTS[ME][0]
     cluster.operations.set_slot_migrating(slot, STRANGER, NOW)
     cluster.step(MessageReceived(link, claim), NOW)
     assert cluster.slotmap.owner_of(slot) == STRANGER, "what is moved to it, it gets"
 
 
-def test_epochs_do_not_leap_even_at_a_members_word() -> None:
+def test_implausible_epoch_jump_is_rejected_even_if_verified() -> None:
     cluster, peers = connected_machine()
     peers[B].send(ping(header(B, 2, current_epoch=3 + MAX_EPOCH_JUMP + 1), kind=PONG))
     assert cluster.current_epoch == 3
@@ -362,7 +367,7 @@ def test_epochs_do_not_leap_even_at_a_members_word() -> None:
     assert cluster.current_epoch == 3 + MAX_EPOCH_JUMP
 
 
-def test_a_second_link_in_a_members_name_takes_nothing_from_the_first() -> None:
+def test_second_inbound_link_does_not_replace_the_established_one() -> None:
     cluster, _ = connected_machine()
     established = cluster.members[B].inbound_link
     forger = InboundPeer(cluster, B)

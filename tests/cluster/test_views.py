@@ -1,7 +1,7 @@
-"""What CLUSTER shows, against what redis-server 7.0.15 and valkey-server 9.1.2 showed in the same situation.
+"""CLUSTER replies, compared with those that redis-server 7.0.15 and valkey-server 9.1.2 gave for the same cluster.
 
-The cluster is the one that was put to them: `a` (a.example) with slots 0-10 20-30 40, its replica `c` (c.example) and
-`b` without a hostname with slots 11-12.
+That cluster has `a` (a.example) with slots 0-10, 20-30 and 40, its replica `c` (c.example), and `b` (no hostname) with
+slots 11-12.
 """
 
 from __future__ import annotations
@@ -69,6 +69,7 @@ IP, HOSTNAME, UNKNOWN = (ClientProfile(kind) for kind in (EndpointType.IP, Endpo
 
 
 def make_view(*nodes: NodeView, **fields: object) -> ClusterView:
+    """Return the test cluster's view with these `nodes` and with `fields` overridden."""
     return replace(CLUSTER, nodes=nodes, **fields)  # type: ignore[arg-type]
 
 
@@ -86,7 +87,7 @@ def test_nodes() -> None:
     )
 
 
-def test_a_node_that_knows_nobody_and_not_even_its_address() -> None:
+def test_replies_of_a_lone_node_without_a_known_address() -> None:
     me = NodeView(A, Address("", 22808, 32808), NodeFlag.PRIMARY | NodeFlag.MYSELF, connected=True, slots=((5, 5),))
     alone = make_view(me, migrating={})
     assert format_nodes_reply(alone, IP) == f"{A} :22808@32808 myself,master - 0 0 0 connected 5\n".encode()
@@ -96,7 +97,7 @@ def test_a_node_that_knows_nobody_and_not_even_its_address() -> None:
     assert build_shards_reply(alone, IP)[0][b"slots"] == [5, 5]
 
 
-def test_open_slots_are_shown_by_slot_whichever_way_they_go() -> None:
+def test_open_slots_are_listed_in_slot_order() -> None:
     view = make_view(NODE_A, migrating={9: B, 3: B}, importing={7: C})
     assert format_nodes_reply(view, IP).endswith(f" 40 [3->-{B}] [7-<-{C}] [9->-{B}]\n".encode())
 
@@ -156,7 +157,7 @@ def test_slots(
     ]
 
 
-def test_slots_names_replicas_that_can_serve_and_primaries_whatever_their_health() -> None:
+def test_slots_omits_unusable_replicas_but_not_failed_primaries() -> None:
     def ids_of(view: ClusterView) -> list[object]:
         return [entry[2] for entry in build_slots_reply(view, IP)[0][2:] if isinstance(entry, list)]
 
@@ -168,13 +169,13 @@ def test_slots_names_replicas_that_can_serve_and_primaries_whatever_their_health
     assert ids_of(make_view(failed, NODE_C)) == [A.encode(), C.encode()]
 
 
-def test_replicas_come_in_the_same_order_whoever_tells_of_them() -> None:
+def test_replicas_are_sorted_by_id() -> None:
     others = [replace(NODE_C, id=NodeId(letter * 40)) for letter in "e14"]
-    shown = make_view(NODE_A, *others)
-    (first, *_), wanted = build_slots_reply(shown, IP), sorted(one.id.encode() for one in others)
+    reply = make_view(NODE_A, *others)
+    (first, *_), wanted = build_slots_reply(reply, IP), sorted(item.id.encode() for item in others)
     assert [node[2] for node in first[3:]] == wanted  # type: ignore[index]
-    assert [line[:40] for line in build_replicas_reply(shown, IP, A)] == wanted
-    assert [node[b"id"] for node in nodes_of(build_shards_reply(shown, IP)[0])[1:]] == wanted
+    assert [line[:40] for line in build_replicas_reply(reply, IP, A)] == wanted
+    assert [node[b"id"] for node in nodes_of(build_shards_reply(reply, IP)[0])[1:]] == wanted
 
 
 def test_shards() -> None:
@@ -235,11 +236,11 @@ def test_shards() -> None:
     ("viewer", "endpoints"), [(HOSTNAME, [b"a.example", b"c.example", b"?"]), (UNKNOWN, [b"", b"", b""])]
 )
 def test_shards_endpoints(viewer: ClientProfile, endpoints: list[bytes]) -> None:
-    shown = [node[b"endpoint"] for shard in build_shards_reply(CLUSTER, viewer) for node in nodes_of(shard)]
-    assert shown == endpoints
+    reply = [node[b"endpoint"] for shard in build_shards_reply(CLUSTER, viewer) for node in nodes_of(shard)]
+    assert reply == endpoints
 
 
-def test_shards_health_and_what_is_no_member_yet() -> None:
+def test_shards_reports_health_and_omits_nodes_in_handshake() -> None:
     handshake = NodeView(NodeId("1" * 40), Address("127.0.0.1", 9, 10009), NodeFlag.HANDSHAKE)
     view = make_view(replace(NODE_A, flags=NodeFlag.PRIMARY | NodeFlag.FAIL), replace(NODE_C, offset=0), handshake)
     (shard,) = build_shards_reply(view, IP)
@@ -247,13 +248,13 @@ def test_shards_health_and_what_is_no_member_yet() -> None:
     assert b" handshake - 0 0 0 disconnected\n" in format_nodes_reply(view, IP)
 
 
-def test_shards_hold_together_without_shard_ids_and_by_the_primarys_where_a_replica_lags_behind() -> None:
+def test_shards_groups_replicas_by_their_primary_if_shard_ids_are_missing_or_stale() -> None:
     for shard_a, shard_c in ((None, None), (SHARD_A, None), (SHARD_A, ShardId("cc" * 20))):
         view = make_view(replace(NODE_A, shard_id=shard_a), NODE_B, replace(NODE_C, shard_id=shard_c))
         assert [len(nodes_of(shard)) for shard in build_shards_reply(view, IP)] == [2, 1]
 
 
-def test_clients_get_the_address_and_port_of_their_kind() -> None:
+def test_address_and_port_depend_on_the_clients_ip_version_and_tls() -> None:
     node = replace(NODE_A, address=Address("10.0.0.5", 7000, 17000, 7443), client_address=ClientAddress("127.0.0.1", "::1"))
     view = make_view(node)
     assert client_endpoint(node, ClientProfile()) == b"127.0.0.1"
@@ -269,19 +270,19 @@ def test_clients_get_the_address_and_port_of_their_kind() -> None:
     assert (client_port(swapped, node, ClientProfile()), client_port(swapped, node, ClientProfile(tls=True))) == (7443, 7000)
     assert format_nodes_reply(view, ClientProfile(tls=True)).startswith(f"{A} 127.0.0.1:7443@17000,a.example ".encode())
     for cluster, ports in ((view, (7000, 7443)), (swapped, (7443, 7000))):
-        shown = nodes_of(build_shards_reply(cluster, ClientProfile())[0])[0]
-        assert (shown[b"port"], shown[b"tls-port"], shown[b"ip"]) == (*ports, b"127.0.0.1")
+        reply = nodes_of(build_shards_reply(cluster, ClientProfile())[0])[0]
+        assert (reply[b"port"], reply[b"tls-port"], reply[b"ip"]) == (*ports, b"127.0.0.1")
 
 
-def test_ports_for_clients_stand_in_for_those_that_there_are() -> None:
+def test_announced_client_ports_replace_only_ports_that_exist() -> None:
     node = replace(NODE_A, address=Address("10.0.0.5", 7000, 17000), client_address=ClientAddress(port=8000, tls_port=8443))
     view = make_view(node)
     assert (client_port(view, node, ClientProfile()), client_port(view, node, ClientProfile(tls=True))) == (8000, 0)
     assert client_port(view, node, ClientProfile(internal=True)) == 7000
     assert build_slots_reply(view, ClientProfile())[0][2][:2] == [b"10.0.0.5", 8000]  # type: ignore[index]
     assert format_nodes_reply(view, ClientProfile()).startswith(f"{A} 10.0.0.5:8000@17000,a.example ".encode())
-    (shown,) = nodes_of(build_shards_reply(view, ClientProfile())[0])
-    assert shown[b"port"] == 8000 and b"tls-port" not in shown
+    (reply,) = nodes_of(build_shards_reply(view, ClientProfile())[0])
+    assert reply[b"port"] == 8000 and b"tls-port" not in reply
     both = replace(node, address=Address("10.0.0.5", 7443, 17000, 7000))
     view = make_view(both, tls_cluster=True)
     assert (client_port(view, both, ClientProfile()), client_port(view, both, ClientProfile(tls=True))) == (8000, 8443)
@@ -349,13 +350,13 @@ def test_info_counts_messages_by_type_and_slots_by_health() -> None:
 
 
 def test_links_come_in_pairs() -> None:
-    shown = build_links_reply([LinkView(B, True, 1795253948842), LinkView(C, True, 6), LinkView(C, False, 5, "rw", 48, 40)])
-    assert [(one[b"node"], one[b"direction"]) for one in shown] == [
+    reply = build_links_reply([LinkView(B, True, 1795253948842), LinkView(C, True, 6), LinkView(C, False, 5, "rw", 48, 40)])
+    assert [(item[b"node"], item[b"direction"]) for item in reply] == [
         (C.encode(), b"to"),
         (C.encode(), b"from"),
         (B.encode(), b"to"),
     ]
-    assert shown[2] == {
+    assert reply[2] == {
         b"direction": b"to",
         b"node": B.encode(),
         b"create-time": 1795253948842,
@@ -363,4 +364,4 @@ def test_links_come_in_pairs() -> None:
         b"send-buffer-allocated": 0,
         b"send-buffer-used": 0,
     }
-    assert list(shown[1].values()) == [b"from", C.encode(), 5, b"rw", 48, 40]
+    assert list(reply[1].values()) == [b"from", C.encode(), 5, b"rw", 48, 40]

@@ -1,4 +1,4 @@
-"""Our CLUSTER replies and a real server's, of the same nodes.conf: equal but for what only one of them can know."""
+"""CLUSTER replies from hashslot and from Redis or Valkey are equal for the same nodes.conf, apart from runtime fields."""
 
 from __future__ import annotations
 
@@ -34,19 +34,22 @@ pytestmark = pytest.mark.real
 
 @dataclass
 class ReferenceServer:
-    """A running server and what we would show in its place."""
+    """A running Redis or Valkey server, and the view that hashslot would have in its place."""
 
     name: str
     connection: Any
     view: ClusterView
 
-    def execute(self, *words: str) -> Any:
-        self.connection.send_command(*words)
+    def execute(self, *args: str) -> Any:
+        """Run a command and return its raw reply."""
+        self.connection.send_command(*args)
         return self.connection.read_response()
 
 
 def view_of(saved: SavedState, port: int) -> ClusterView:
-    def look(node: SavedNode) -> NodeView:
+    """Return the view that a node listening on `port` would have after loading `saved`."""
+
+    def node_view(node: SavedNode) -> NodeView:
         address = Address("127.0.0.1", port, port + 10000) if node.id == ME else node.address
         return NodeView(
             id=node.id,
@@ -62,7 +65,7 @@ def view_of(saved: SavedState, port: int) -> ClusterView:
         )
 
     return ClusterView(
-        tuple(look(node) for node in saved.nodes),
+        tuple(node_view(node) for node in saved.nodes),
         current_epoch=saved.current_epoch,
         migrating=saved.migrating,
         importing=saved.importing,
@@ -73,7 +76,7 @@ def view_of(saved: SavedState, port: int) -> ClusterView:
 def judge(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ReferenceServer]:
     directory: Path = tmp_path_factory.mktemp("nodes")
     saved = state_with_silent_peers()
-    if request.param == "redis":  # it reads no auxiliary fields, so it gets none
+    if request.param == "redis":  # Redis 7.0 cannot read auxiliary fields.
         saved = replace(saved, nodes=tuple(replace(node, client_address=NO_CLIENT_ADDRESS) for node in saved.nodes))
         lines = format_nodes_conf(saved).decode().splitlines(keepends=True)
         text = "".join(line.replace(line.split()[1], without_aux(line.split()[1])) for line in lines)
@@ -88,13 +91,14 @@ def judge(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFacto
 
 
 def without_aux(where: str) -> str:
+    """Strip the auxiliary fields from the address field of a CLUSTER NODES line."""
     address, _, names = where.partition(",")
     hostname = names.partition(",")[0]
     return f"{address},{hostname}" if hostname else address
 
 
 def comparable_lines(text: bytes) -> list[list[str]]:
-    """The lines by node, without the times of ping and pong and the state of links, which the server sets itself."""
+    """Return the sorted CLUSTER NODES lines as fields, without the ping times and link states."""
     fields = [line.split(" ") for line in text.decode().splitlines() if line]
     return sorted([*line[:4], line[6], *line[8:]] for line in fields)
 
@@ -115,15 +119,14 @@ def test_slots_and_shards(judge: ReferenceServer, kind: EndpointType) -> None:
     assert build_slots_reply(judge.view, ClientProfile(kind)) == judge.execute("CLUSTER", "SLOTS")
     theirs = judge.execute("CLUSTER", "SHARDS")
     for shard in theirs:
-        shard.pop(b"id", None)  # Valkey 9 names the shard here, Redis 7.2 does not
+        shard.pop(b"id", None)  # Valkey 9 includes the shard ID, and Redis 7.2 does not.
     ours = build_shards_reply(judge.view, ClientProfile(kind))
-    # Servers list shards in the order of a hash table. As text, for in RESP2 the order of the fields shows.
+    # Servers list shards in hash table order. Compare them as text, because field order is visible in RESP2.
     assert sorted(map(repr, ours)) == sorted(map(repr, theirs))
 
 
 def stable_info_lines(text: bytes) -> list[str]:
-    """The lines that the file decides: not the counters of pings that already went out, nor what is computed a moment
-    after the start, nor what Valkey alone has."""
+    """Return the CLUSTER INFO lines that depend only on nodes.conf and that all servers have."""
     late = ("cluster_state:", "cluster_size:", "cluster_stats_messages_", *VALKEYS_OWN)
     return [line for line in text.decode().splitlines() if not line.startswith(late)]
 

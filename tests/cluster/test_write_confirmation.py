@@ -1,4 +1,4 @@
-"""Contact on the machine alone: what covers writes, who is asked for it and when, and when nobody need be."""
+"""Write confirmation in the state machine: what confirms writes, which nodes are asked and when, and when it is skipped."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from tests.cluster.test_lease import ThreeShards
 
 WINDOW_MS = write_confirmation.MIN_WINDOW_MS
 GETACK_BYTES = 37
-"""So many bytes has a GETACK."""
+"""The size of REPLCONF GETACK in the replication stream."""
 
 
 class WritingPrimary(ThreeShards):
-    """The machine writes; its replica acknowledges when it is told to."""
+    """A primary that executes writes, with a replica that acknowledges only when the test calls `ack`."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -29,6 +29,7 @@ class WritingPrimary(ThreeShards):
         self.answering: set[NodeId] = set()
 
     def write(self, after_ms: int = 0) -> list[Effect]:
+        """Advance the clock by `after_ms`, execute one write, and return the effects."""
         self.now_ms += after_ms
         self.offset += 30
         asks_ms = self.cluster.next_confirmation_request_ms
@@ -38,6 +39,7 @@ class WritingPrimary(ThreeShards):
         return self.apply_effects(self.cluster.on_writes(self.now_ms))
 
     def apply_effects(self, effects: list[Effect]) -> list[Effect]:
+        """Advance the stream for each GETACK in `effects`, as the server would, and return them."""
         for _ in effects_of_type(effects, RequestReplicaAcks):
             self.offset += GETACK_BYTES
             self.cluster.stream_end = self.offset
@@ -45,29 +47,32 @@ class WritingPrimary(ThreeShards):
         return effects
 
     def check(self, after_ms: int = 0) -> list[Effect]:
-        """What happens while replies wait."""
+        """Advance the clock and run the check that the server runs while replies are withheld."""
         self.now_ms += after_ms
         self.cluster.stream_end = self.offset
         return self.apply_effects(self.cluster.check_lease(self.now_ms))
 
     def ack(self, node: NodeId = D, offset: int = 0, after_ms: int = 0) -> None:
+        """Acknowledge `offset` (by default the whole stream) from the replica `node`."""
         self.now_ms += after_ms
         self.cluster.stream_end = self.offset
         where = address(node)
         self.cluster.on_replica_ack(where.ip, where.port, offset or self.offset, self.now_ms)
 
     def time_left_ms(self) -> int | None:
+        """Return how much longer write replies may be sent, or None if there is no limit."""
         until_ms = self.cluster.reply_deadline_ms
         return None if until_ms is None else until_ms - self.now_ms
 
 
 def voter_pings(effects: list[Effect]) -> list[Ping]:
-    pings = [one.message for one in effects if isinstance(one, SendMessage) and isinstance(one.message, Ping)]
-    assert all(one.type is MessageType.PING and not one.gossip for one in pings), "as light as a ping can be"
+    """Return the pings in `effects`, asserting that they carry no gossip."""
+    pings = [item.message for item in effects if isinstance(item, SendMessage) and isinstance(item.message, Ping)]
+    assert all(item.type is MessageType.PING and not item.gossip for item in pings), "as light as a ping can be"
     return pings
 
 
-def test_the_first_write_asks_the_replicas_and_waits_for_nobody() -> None:
+def test_first_write_sends_getack_and_does_not_wait() -> None:
     shard = WritingPrimary()
     assert shard.time_left_ms() is None and shard.cluster.next_confirmation_request_ms == 0
     effects = shard.write()
@@ -81,7 +86,7 @@ def test_the_first_write_asks_the_replicas_and_waits_for_nobody() -> None:
         assert not effects_of_type(shard.check(), RequestReplicaAcks), "no write, no question"
 
 
-def test_under_load_replicas_are_asked_twice_a_bound_and_cover_always_comes_in_time() -> None:
+def test_under_load_getack_is_sent_twice_per_window_and_confirms_in_time() -> None:
     shard, asked, left = WritingPrimary(), 0, WINDOW_MS
     for _ in range(1000):
         if effects_of_type(shard.write(after_ms=1), RequestReplicaAcks):
@@ -94,7 +99,7 @@ def test_under_load_replicas_are_asked_twice_a_bound_and_cover_always_comes_in_t
     assert not shard.cluster.confirmation.stalled
 
 
-def test_an_acknowledgement_of_less_than_was_written_covers_nothing() -> None:
+def test_ack_below_the_required_offset_confirms_nothing() -> None:
     shard = WritingPrimary()
     shard.write()
     shard.ack(offset=shard.offset - GETACK_BYTES - 1, after_ms=1)
@@ -105,7 +110,7 @@ def test_an_acknowledgement_of_less_than_was_written_covers_nothing() -> None:
     assert shard.time_left_ms() is None, "the question itself need not be in it"
 
 
-def test_what_is_written_after_the_question_is_not_covered_by_the_answer() -> None:
+def test_writes_after_getack_are_not_confirmed_by_its_ack() -> None:
     shard = WritingPrimary()
     shard.write()
     shard.write(after_ms=5)
@@ -117,7 +122,7 @@ def test_what_is_written_after_the_question_is_not_covered_by_the_answer() -> No
     assert shard.time_left_ms() is None
 
 
-def test_all_replicas_that_could_take_over_must_answer() -> None:
+def test_all_failover_candidates_must_acknowledge() -> None:
     shard = WritingPrimary()
     cluster = shard.cluster
     other = cluster.members[C]
@@ -133,7 +138,7 @@ def test_all_replicas_that_could_take_over_must_answer() -> None:
     assert shard.time_left_ms() is None, "but one that will not"
 
 
-def test_a_replica_that_is_silent_delays_nobody_whom_a_majority_answers() -> None:
+def test_silent_replica_delays_no_reply_if_a_majority_answers() -> None:
     shard = WritingPrimary()
     shard.answering = {B, C}
     pings, least, at_ms = 0, WINDOW_MS, shard.now_ms
@@ -149,7 +154,7 @@ def test_a_replica_that_is_silent_delays_nobody_whom_a_majority_answers() -> Non
     )
 
 
-def test_a_cover_by_a_majority_ends_the_matter_when_nothing_more_is_written() -> None:
+def test_majority_confirmation_clears_the_deadline_if_there_are_no_newer_writes() -> None:
     shard = WritingPrimary()
     shard.answering = {B, C}
     shard.write()
@@ -159,7 +164,7 @@ def test_a_cover_by_a_majority_ends_the_matter_when_nothing_more_is_written() ->
     assert shard.time_left_ms() is None
 
 
-def test_an_answer_to_a_ping_from_before_the_write_covers_nothing() -> None:
+def test_answer_to_a_ping_sent_before_the_write_confirms_nothing() -> None:
     shard = WritingPrimary()
     shard.tick(300)
     shard.write(after_ms=10)
@@ -169,7 +174,7 @@ def test_an_answer_to_a_ping_from_before_the_write_covers_nothing() -> None:
     assert shard.time_left_ms() == WINDOW_MS
 
 
-def test_who_is_cut_off_lets_replies_wait_asks_everybody_and_is_heard_of() -> None:
+def test_partitioned_primary_withholds_replies_pings_all_voters_and_logs() -> None:
     shard = WritingPrimary()
     shard.write()
     assert shard.time_left_ms() == WINDOW_MS
@@ -185,8 +190,8 @@ def test_who_is_cut_off_lets_replies_wait_asks_everybody_and_is_heard_of() -> No
     assert left_ms is None and not shard.cluster.are_writes_stalled
 
 
-def test_who_has_heard_of_nobody_lately_waits_with_the_first_write() -> None:
-    """Cut off while nobody wrote."""
+def test_first_write_waits_if_recent_pings_went_unanswered() -> None:
+    """The primary was partitioned while it was idle."""
     shard = WritingPrimary()
     for _ in range(6):
         shard.tick(100)
@@ -207,7 +212,7 @@ def test_who_has_heard_of_nobody_lately_waits_with_the_first_write() -> None:
     assert shard.time_left_ms() == WINDOW_MS
 
 
-def test_its_lease_ends_as_ever() -> None:
+def test_lease_still_expires_while_writes_are_unconfirmed() -> None:
     shard = WritingPrimary()
     shard.write()
     end_ms = shard.cluster.serves_until_ms
@@ -220,18 +225,18 @@ def test_its_lease_ends_as_ever() -> None:
     )
 
 
-def test_a_way_that_takes_long_makes_the_bound_long_up_to_half_the_timeout() -> None:
+def test_slow_round_trips_extend_the_window_up_to_half_the_node_timeout() -> None:
     shard = WritingPrimary()
     shard.answering = {B, C}
 
-    def answered_after(way_ms: int) -> int | None:
+    def answered_after(round_trip_ms: int) -> int | None:
         shard.tick(300)
         shard.write()
         left_ms = shard.time_left_ms()
-        shard.ack(after_ms=way_ms)
+        shard.ack(after_ms=round_trip_ms)
         return left_ms
 
-    assert [answered_after(way_ms) for way_ms in (80, 1500, 900, 700, 2, 2)] == [
+    assert [answered_after(round_trip_ms) for round_trip_ms in (80, 1500, 900, 700, 2, 2)] == [
         WINDOW_MS,
         WINDOW_MS,
         WINDOW_MS,
@@ -242,7 +247,7 @@ def test_a_way_that_takes_long_makes_the_bound_long_up_to_half_the_timeout() -> 
 
 
 @pytest.mark.parametrize("why", ["no replica", "an unwilling replica", "two primaries", "a replica"])
-def test_who_can_not_be_replaced_has_nothing_to_fear(why: str) -> None:
+def test_no_confirmation_is_needed_if_no_replica_could_be_elected(why: str) -> None:
     shard = WritingPrimary()
     cluster = shard.cluster
     if why == "no replica":
@@ -259,8 +264,8 @@ def test_who_can_not_be_replaced_has_nothing_to_fear(why: str) -> None:
 
 
 @pytest.mark.parametrize("factor", [10, 0])
-def test_a_replica_that_has_failed_may_be_back_as_long_as_its_data_is_young(factor: int) -> None:
-    """Where this node is not heard: so a majority has to say that it is."""
+def test_failed_replica_counts_as_candidate_while_its_data_is_recent(factor: int) -> None:
+    """The replica may be back on the other side of a partition, so a majority must confirm the writes."""
     shard = WritingPrimary()
     cluster = shard.cluster
     settings = replace(cluster.settings, replica_validity_factor=factor)
@@ -282,7 +287,7 @@ def test_a_replica_that_has_failed_may_be_back_as_long_as_its_data_is_young(fact
     assert seen == ({False, True} if factor else {False})
 
 
-def test_a_replica_that_goes_elsewhere_is_waited_for_no_longer() -> None:
+def test_replica_that_moves_to_another_primary_is_not_awaited() -> None:
     shard = WritingPrimary()
     shard.write()
     shard.cluster.gossip.members.set_primary(shard.cluster.members[D], shard.cluster.members[B])

@@ -1,7 +1,7 @@
-"""The bus codec against what real servers sent, and against itself: what is encoded is decoded to the same.
+"""The bus codec: round trips, and frames captured from Redis and Valkey.
 
-The frames in `frames/` were taken from redis-server 7.0.15 and valkey-server 9.1.2 talking to a fake member on
-127.0.0.1; the name tells which server and what. Hostile bytes are the business of `test_codec_hostile.py`.
+The files in `frames/` were captured from redis-server 7.0.15 and valkey-server 9.1.2 talking to a fake member on
+127.0.0.1. Each name gives the server and the message. Malformed input is tested in `test_codec_malformed.py`.
 """
 
 from __future__ import annotations
@@ -115,7 +115,7 @@ def header(**fields: object) -> BusHeader:
 
 @settings(max_examples=300, deadline=None)
 @given(messages)
-def test_what_is_encoded_is_decoded_to_the_same(message: Message) -> None:
+def test_any_message_round_trips(message: Message) -> None:
     frame = encode(message)
     assert frame_length(frame) == len(frame)
     assert decode(frame) == message
@@ -128,12 +128,12 @@ def test_a_real_frame_is_encoded_again_to_the_same_bytes(name: str) -> None:
     assert encode(decode(frame)) == frame
 
 
-def test_there_is_a_real_frame_of_every_kind_that_servers_send_unasked() -> None:
+def test_captured_frames_cover_all_message_types_except_module() -> None:
     kinds = {type(decode(frame)) for frame in FRAMES.values()}
     assert kinds == {Ping, Fail, Publish, LightPublish, FailoverAuthRequest, FailoverAuthAck, Update, MfStart}
 
 
-def test_what_redis_70_says_in_a_ping() -> None:
+def test_redis_70_ping_is_decoded() -> None:
     ping = decode(FRAMES["redis70_ping_hostname"])
     assert isinstance(ping, Ping)
     assert ping.type is MessageType.PING
@@ -146,7 +146,7 @@ def test_what_redis_70_says_in_a_ping() -> None:
     assert len(ping.gossip) == 3
 
 
-def test_what_valkey_91_says_in_pings() -> None:
+def test_valkey_91_pings_are_decoded() -> None:
     names = decode(FRAMES["valkey91_pong_names"])
     assert isinstance(names, Ping)
     assert (names.extensions.hostname, names.extensions.human_nodename) == ("node-v1.example", "v-one")
@@ -169,7 +169,7 @@ def test_a_ping_with_extensions_carries_the_flag_though_the_header_lacked_it() -
     assert decoded.extensions == ping.extensions
 
 
-def test_an_extension_count_without_the_flag_counts_nothing() -> None:
+def test_extension_count_is_ignored_without_the_flag() -> None:
     frame = bytearray(encode(Ping(MessageType.PING, header())))
     frame[2215] = 3
     ping = decode(bytes(frame))
@@ -178,7 +178,7 @@ def test_an_extension_count_without_the_flag_counts_nothing() -> None:
 
 
 @pytest.mark.parametrize("data", [b"s3cret!!" * 5, b"1.2.3.4\0" * 2, b"1.2.3.4\0" + bytes(8), b"::1" + bytes(5), b""])
-def test_type_4_that_is_no_address_is_another_servers_business(data: bytes) -> None:
+def test_extension_type_4_is_kept_as_unknown_if_it_is_not_an_address(data: bytes) -> None:
     ping = Ping(MessageType.PING, header(message_flags=MessageFlag.EXTENSIONS), (), Extensions(unknown=((4, data),)))
     assert decode(encode(ping)) == ping
 
@@ -205,7 +205,7 @@ def test_unknown_node_flags_are_kept() -> None:
         (MfStart(header()), 2256),
     ],
 )
-def test_lengths_are_those_of_the_format(message: Message, length: int) -> None:
+def test_encoded_lengths_match_the_format(message: Message, length: int) -> None:
     assert len(encode(message)) == length
 
 
@@ -228,6 +228,6 @@ def test_lengths_are_those_of_the_format(message: Message, length: int) -> None:
         (Ping(MessageType.PING, header(), (), Extensions(client_address=ClientAddress(None, "fe80::1%eth0"))), "no IPv6"),
     ],
 )
-def test_what_has_no_bytes_is_refused_with_the_reason(message: Message, reason: str) -> None:
+def test_unencodable_message_raises_codec_error(message: Message, reason: str) -> None:
     with pytest.raises(CodecError, match=reason):
         encode(message)

@@ -1,4 +1,4 @@
-"""The bus port takes bytes from anybody: whatever they are, the codec answers with a message or with CodecError."""
+"""Malformed bus input: for any bytes, the codec returns a message or raises CodecError."""
 
 from __future__ import annotations
 
@@ -36,6 +36,7 @@ SAMPLES = REAL | {"module": encode(ModuleMessage(HEADER, 1, 2, b"data")), "named
 
 
 def decode_or_refuse(frame: bytes) -> Message | None:
+    """Decode `frame`, or return None if it is rejected with a reason."""
     try:
         return decode(frame)
     except CodecError as error:
@@ -44,16 +45,17 @@ def decode_or_refuse(frame: bytes) -> Message | None:
 
 
 def with_length(frame: bytes) -> bytes:
-    """The frame with its total length corrected, as a peer that means harm would send it."""
+    """Return `frame` with its total-length field set to its actual length."""
     return frame[:4] + struct.pack(">I", len(frame)) + frame[8:]
 
 
 def patched(frame: bytes, at: int, data: bytes) -> bytes:
+    """Return `frame` with `data` written at offset `at`."""
     return frame[:at] + data + frame[at + len(data) :]
 
 
 @pytest.mark.parametrize("name", sorted(SAMPLES))
-def test_every_truncation_is_refused_whether_or_not_it_owns_up(name: str) -> None:
+def test_truncated_frame_is_rejected_even_with_a_matching_length_field(name: str) -> None:
     frame = SAMPLES[name]
     for length in range(len(frame)):
         with pytest.raises(CodecError):
@@ -64,7 +66,7 @@ def test_every_truncation_is_refused_whether_or_not_it_owns_up(name: str) -> Non
 
 
 @pytest.mark.parametrize("name", sorted(SAMPLES))
-def test_trailing_data_is_refused_whether_or_not_it_is_owned_up_to(name: str) -> None:
+def test_trailing_data_is_rejected_even_with_a_matching_length_field(name: str) -> None:
     for trailing in (b"\0", bytes(8), b"RCmb", bytes(104)):
         with pytest.raises(CodecError):
             decode(SAMPLES[name] + trailing)
@@ -81,7 +83,7 @@ def test_mutating_any_byte_gives_a_message_that_can_be_sent_again_or_a_refusal(n
             message = decode_or_refuse(frame[:at] + bytes((frame[at] ^ flip,)) + frame[at + 1 :])
             if message is not None:
                 decoded += 1
-                # the slot bitmaps are most of the bytes: encoding a sample of them is enough
+                # Most bytes belong to slot bitmaps, so re-encode only a sample of those.
                 if not 80 < at < 2128 and at <= 2304:
                     assert decode(encode(message)) == message
     assert decoded, "some bytes are free (ports, slots, text), so some mutations must survive"
@@ -137,17 +139,17 @@ def test_publish_lengths_that_overflow_are_refused() -> None:
                 decode(patched(sample, at, struct.pack(">II", channel, message)))
 
 
-def test_a_light_header_is_for_publish_alone() -> None:
+def test_light_header_is_valid_only_for_publish() -> None:
     for kind in (0, 3, 9, 11):
         with pytest.raises(CodecError, match="light header"):
             decode(patched(encode(LightPublish(b"c", b"m")), 12, struct.pack(">H", 0x8000 | kind)))
 
 
-# --- cutting frames from a stream ---
+# Splitting a stream into frames ---------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("name", ["valkey91_light_publish", "redis70_fail"])
-def test_the_length_is_told_from_eight_bytes_on_and_never_guessed(name: str) -> None:
+def test_frame_length_is_known_from_eight_bytes_on(name: str) -> None:
     frame = REAL[name]
     for have in range(len(frame) + 1):
         expected = None if have < 8 else len(frame)
@@ -157,7 +159,7 @@ def test_the_length_is_told_from_eight_bytes_on_and_never_guessed(name: str) -> 
 
 
 @pytest.mark.parametrize("start", [b"G", b"GET ", b"RCmB", b"RCx", b"\x16\x03\x01", b"*1\r\n$4\r\nPING\r\n"])
-def test_what_is_no_bus_message_is_told_at_the_first_wrong_byte(start: bytes) -> None:
+def test_wrong_signature_is_detected_at_the_first_wrong_byte(start: bytes) -> None:
     with pytest.raises(CodecError, match="signature"):
         frame_length(start)
 
@@ -181,7 +183,7 @@ def test_what_is_no_bus_message_is_told_at_the_first_wrong_byte(start: bytes) ->
         (24, 0x8004, False),
     ],
 )
-def test_lengths_are_bounded_before_anything_is_kept(length: int, kind: int | None, refused: bool) -> None:
+def test_out_of_bounds_length_is_rejected_before_the_body_arrives(length: int, kind: int | None, refused: bool) -> None:
     start = b"RCmb" + struct.pack(">I", length)
     if kind is not None:
         start += struct.pack(">HHH", 1, 0, kind)
@@ -192,7 +194,7 @@ def test_lengths_are_bounded_before_anything_is_kept(length: int, kind: int | No
         assert frame_length(start) == length
 
 
-def test_the_reader_may_set_a_smaller_limit_for_strangers() -> None:
+def test_frame_length_honours_a_smaller_limit() -> None:
     assert frame_length(PING, limit=len(PING)) == len(PING)
     with pytest.raises(CodecError, match="above the limit"):
         frame_length(PING, limit=len(PING) - 1)

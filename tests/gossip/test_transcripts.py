@@ -1,6 +1,6 @@
-"""Stories that a person can read and review: whoever changes what nodes say to each other changes these files.
+"""Compare bus traffic with the readable transcripts in `transcripts/`, so that any protocol change shows up in review.
 
-HASHSLOT_WRITE_TRANSCRIPTS=1 writes them anew.
+Set HASHSLOT_WRITE_TRANSCRIPTS=1 to regenerate them. Each scenario's docstring is the first line of its file.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ TRANSCRIPT_DIR = Path(__file__).parent / "transcripts"
 
 
 def _world(seed: int) -> CheckedWorld:
+    """Return a simulated world with a fixed network delay of 1 ms."""
     world = CheckedWorld(seed)
     world.set_network_faults(NetworkFaults(delay_ms=(1, 1)))
     return world
@@ -111,9 +112,9 @@ def failure() -> Transcript:
 
 
 @pytest.mark.parametrize("story", [handshake, introduction, nobody_there, collision, failure])
-def test_the_story_is_told_as_before(story: Callable[[], Transcript]) -> None:
+def test_transcript_matches_the_stored_file(story: Callable[[], Transcript]) -> None:
     path = TRANSCRIPT_DIR / f"{story.__name__}.txt"
-    told = f"{story.__doc__}\n\n{story().text()}"
+    text = f"{story.__doc__}\n\n{story().text()}"
     if os.environ.get("HASHSLOT_WRITE_TRANSCRIPTS"):
-        path.write_text(told)
-    assert told == path.read_text()
+        path.write_text(text)
+    assert text == path.read_text()

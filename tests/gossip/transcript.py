@@ -1,7 +1,7 @@
-"""Writes down what nodes hear and do, for people to read: a line an event, under it a line an effect.
+"""Record a readable transcript of simulated nodes: one line per event, followed by one line per effect.
 
-A link is called by the two it joins: `A>B` is the one that A opened to B. Times are ms since the story began. A ping's
-epochs are current/config; its gossip names the members it tells of, with `?` for suspected and `!` for failed.
+`A>B` is the link that A opened to B. Times are milliseconds since the start. A ping's epochs are shown as
+current/config. Its gossip lists members by name, with `?` for PFAIL and `!` for FAIL.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from tests.simulation.world import CheckedWorld
 
 
 class Transcript:
-    """Watches a world. quiet: leave out pings and attempts to connect, for stories in which they are the weather."""
+    """Records the events and effects of a simulated world. If `quiet` is true, pings and connection attempts are omitted."""
 
     def __init__(self, world: CheckedWorld, names: Sequence[str], *, quiet: bool = False) -> None:
         self.lines: list[str] = []
@@ -35,16 +35,17 @@ class Transcript:
         return "\n".join(self.lines) + "\n"
 
     def narrate(self, text: str) -> None:
-        """A line of the storyteller's."""
+        """Add `text` to the transcript as a comment line."""
         self.lines.append(f"{self._world.now_ms - EPOCH_START_MS:6}  -- {text}")
 
     def _record_step(self, node: SimNode, cause: events.Event | None, effects: Sequence[events.Effect]) -> None:
-        done = [line for effect in effects if (line := self._format_effect(node, effect))]
-        heard = self._format_event(node, cause)
-        if self.muted or (not done and (self._quiet or cause is None or isinstance(cause, events.Tick))):
+        """Append the lines for one step of `node`: the event `cause` and its `effects`."""
+        effect_lines = [line for effect in effects if (line := self._format_effect(node, effect))]
+        event_text = self._format_event(node, cause)
+        if self.muted or (not effect_lines and (self._quiet or cause is None or isinstance(cause, events.Tick))):
             return
-        self.lines.append(f"{node.world.now_ms - EPOCH_START_MS:6}  {self._names[node.name]}  {heard or 'a message'}")
-        self.lines += [" " * 15 + line for line in done]
+        self.lines.append(f"{node.world.now_ms - EPOCH_START_MS:6}  {self._names[node.name]}  {event_text or 'a message'}")
+        self.lines += [" " * 15 + line for line in effect_lines]
 
     def _format_event(self, node: SimNode, event: events.Event | None) -> str:
         match event:
@@ -86,11 +87,13 @@ class Transcript:
         return self._links[node.name, link]
 
     def _replace_ids(self, text: str) -> str:
+        """Replace the node IDs in `text` with the nodes' short names."""
         for node in self._world.nodes:
             text = text.replace(f"{node.id} ()", self._names[node.name]).replace(node.id, self._names[node.name])
         return text
 
     def _format_member(self, node_id: NodeId, flags: NodeFlag) -> str:
+        """Return a node's short name, followed by `!` if `flags` has FAIL or `?` if it has PFAIL."""
         mark = "!" if flags & NodeFlag.FAIL else "?" if flags & NodeFlag.PFAIL else ""
         return self._replace_ids(node_id) + mark
 

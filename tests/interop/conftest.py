@@ -1,4 +1,4 @@
-"""One cluster for the tests of this folder that leave it as they found it."""
+"""A shared mixed cluster for the tests in this directory. Tests must leave it as they found it."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.interop.test_mixed_cluster import MixedCluster
 
 @pytest.fixture(scope="package")
 def all_kinds(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MixedCluster]:
-    """Three primaries and four replicas of all kinds."""
+    """A cluster of three primaries and four replicas that mixes hashslot, Redis and Valkey."""
     cluster = MixedCluster(tmp_path_factory.mktemp("mixed"))
     try:
         cluster.start_all()

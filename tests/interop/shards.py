@@ -1,8 +1,9 @@
-"""A cluster of real processes of any kind, three primaries with their replicas, made as an administrator would.
+"""A cluster of hashslot, Redis or Valkey processes with three primaries and their replicas, set up with CLUSTER commands.
 
-with Shards(folder, primaries=["hashslot", "redis", "valkey"], replicas=[("valkey", 0)], timeout_ms=1000) as cluster:
-    cluster.kill(0)
-    cluster.until_serves(0)
+Example:
+    with ProcessCluster(directory, primaries=["hashslot", "redis", "valkey"], replicas=[("valkey", 0)]) as cluster:
+        cluster.nodes[0].kill(signal.SIGKILL)
+        cluster.seconds_until_writable(3, key_in_shard(0))
 """
 
 from __future__ import annotations
@@ -25,12 +26,12 @@ BOUNDS = [(0, 5460), (5461, 10922), (10923, 16383)]
 
 
 def reply_fields(client: Any, *command: Any) -> list[list[str]]:
-    """A reply of lines, each in words."""
+    """Run `command` and return its text reply as a list of lines, each split into fields."""
     return [line.split() for line in client.execute_command(*command).decode().splitlines()]
 
 
 def key_in_shard(shard: int, number: int = 0) -> bytes:
-    """The `number`th key of a series whose slots are all that shard's."""
+    """Return key `number` of a series of keys that all hash to a slot of `shard`."""
     first, last = BOUNDS[shard]
     tag = 0
     while not first <= key_slot(b"{%d}" % tag) <= last:
@@ -39,7 +40,9 @@ def key_in_shard(shard: int, number: int = 0) -> bytes:
 
 
 class ProcessCluster:
-    """nodes: primaries first, then replicas, each (kind, number of its primary)."""
+    """A running cluster. `nodes` lists the primaries, then the replicas. Each of `replicas` is (server
+    kind, shard index).
+    """
 
     def __init__(
         self,
@@ -63,26 +66,28 @@ class ProcessCluster:
             raise
 
     def _form_cluster(self, primaries: int) -> None:
-        for at, node in enumerate(self.nodes):
-            node.client.execute_command("CLUSTER", "SET-CONFIG-EPOCH", at + 1)
-            if at < primaries:
-                node.client.execute_command("CLUSTER", "ADDSLOTSRANGE", *BOUNDS[at])
+        """Assign epochs and slots to the first `primaries` nodes, introduce all nodes, and attach the replicas."""
+        for index, node in enumerate(self.nodes):
+            node.client.execute_command("CLUSTER", "SET-CONFIG-EPOCH", index + 1)
+            if index < primaries:
+                node.client.execute_command("CLUSTER", "ADDSLOTSRANGE", *BOUNDS[index])
         for node in self.nodes[1:]:
             node.client.execute_command("CLUSTER", "MEET", "127.0.0.1", self.nodes[0].port)
         count = len(self.nodes)
         until(lambda: all(self.knows_all(node, count) for node in self.nodes), "everyone known everywhere", 30)
-        for at in range(primaries, count):
-            primary = self.nodes[self.shard_of[at]]
-            self.nodes[at].client.execute_command("CLUSTER", "REPLICATE", self.id_of(primary))
+        for index in range(primaries, count):
+            primary = self.nodes[self.shard_of[index]]
+            self.nodes[index].client.execute_command("CLUSTER", "REPLICATE", self.id_of(primary))
         self.until_healthy()
 
     @staticmethod
     def knows_all(node: ServerProcess, count: int) -> bool:
+        """Return whether `node` knows exactly `count` nodes, none of them in handshake."""
         lines = reply_fields(node.client, "CLUSTER", "NODES")
         return len(lines) == count and not any("handshake" in line[2] for line in lines)
 
     def until_healthy(self) -> None:
-        """Every node says ok and no failure, replicas are in sync and have an offset."""
+        """Wait until every node reports ok and no failures, and every replica is in sync with a nonzero offset."""
         for shard in range(3):
             key = key_in_shard(shard)
             until(lambda key=key, shard=shard: self.is_writable(self.nodes[shard], key), "writable", 30)
@@ -106,38 +111,38 @@ class ProcessCluster:
 
     @staticmethod
     def client_without_retries(node: ServerProcess) -> Any:
-        """A client that tries once."""
+        """Return a client for `node` that does not retry."""
         return node.connect(retry=Retry(NoBackoff(), 0))
 
     @staticmethod
     def is_writable(node: ServerProcess, key: bytes) -> bool:
-        """Whether the node takes a write of this key."""
+        """Return whether `node` accepts a write to `key`."""
         try:
             return bool(node.client.set(key, b"written"))
         except redis.RedisError:
             return False
 
-    def seconds_until_writable(self, at: int, key: bytes, timeout_s: float = 30.0) -> float:
-        """How long until this node takes a write of the key, from now."""
+    def seconds_until_writable(self, index: int, key: bytes, timeout_s: float = 30.0) -> float:
+        """Return how many seconds it takes until the node at `index` accepts a write to `key`."""
         began = time.monotonic()
-        with ProcessCluster.client_without_retries(self.nodes[at]) as client:
+        with ProcessCluster.client_without_retries(self.nodes[index]) as client:
             while time.monotonic() - began < timeout_s:
                 try:
                     if client.set(key, b"written"):
                         return time.monotonic() - began
                 except redis.RedisError:
                     time.sleep(0.005)
-        raise AssertionError(f"{self.nodes[at].kind} is not writable after {timeout_s} s:\n{self.log_tails()}")
+        raise AssertionError(f"{self.nodes[index].kind} is not writable after {timeout_s} s:\n{self.log_tails()}")
 
-    def restart(self, at: int) -> ServerProcess:
-        """Start a node again in its directory, on its port."""
-        old = self.nodes[at]
+    def restart(self, index: int) -> ServerProcess:
+        """Restart the node at `index` with the same directory and port."""
+        old = self.nodes[index]
         old.stop()
-        self.nodes[at] = start(old.kind, self.folder, *self.options, port=old.port)
-        return self.nodes[at]
+        self.nodes[index] = start(old.kind, self.folder, *self.options, port=old.port)
+        return self.nodes[index]
 
     def log_tails(self) -> str:
-        """The ends of all logs."""
+        """Return the last lines of every node's log."""
         return "\n".join(
             f"--- {node.kind} {node.port}\n" + "\n".join(node.log_text().splitlines()[-12:]) for node in self.nodes
         )

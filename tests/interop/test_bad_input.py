@@ -1,6 +1,6 @@
-"""What strangers send: refused, not crashed. Afterwards the node answers, and its memory is bounded.
+"""Malformed and abusive input is rejected without a crash. Afterward the node still answers and its memory is bounded.
 
-One node for the file (cluster mode on, a password set, a second node as a member): damage done by one test shows in the
+All tests share one node (in cluster mode, with a password and one other member), so damage from one test shows in the
 next.
 """
 
@@ -34,7 +34,7 @@ MIB = 1024 * 1024
 
 
 class NodeUnderTest:
-    """The node under attack. `witness`: a member of its cluster that nobody attacks."""
+    """The node that receives the bad input. `witness` is another member of its cluster, which receives none."""
 
     def __init__(self, server: ServerProcess, witness: ServerProcess) -> None:
         self.port = server.port
@@ -47,30 +47,30 @@ class NodeUnderTest:
         self._process = psutil.Process(server.process.pid)
 
     def memory(self) -> int:
-        """Resident bytes."""
+        """Return the node's resident memory in bytes."""
         return int(self._process.memory_info().rss)
 
     def connect(self, timeout_s: float = 10.0, bus: bool = False) -> socket.socket:
         return socket.create_connection(("127.0.0.1", self.bus_port if bus else self.port), timeout=timeout_s)
 
     def log_in(self) -> socket.socket:
-        """A connection that may do everything."""
-        one = self.connect()
-        one.sendall(request(b"AUTH", PASSWORD.encode()))
-        assert one.recv(100) == b"+OK\r\n"
-        return one
+        """Return an authenticated socket."""
+        sock = self.connect()
+        sock.sendall(request(b"AUTH", PASSWORD.encode()))
+        assert sock.recv(100) == b"+OK\r\n"
+        return sock
 
     def connected(self) -> int:
         return int(self.client.info("clients")["connected_clients"])
 
     def members(self) -> list[tuple[str, ...]]:
-        """CLUSTER NODES without what changes by itself: id, address, flags, primary, slots."""
+        """Return the stable fields of CLUSTER NODES: ID, address, flags, primary, link state and slots."""
         lines = self.client.execute_command("CLUSTER", "NODES").decode().splitlines()
         return sorted((*line.split()[:4], *line.split()[7:]) for line in lines)
 
 
 def request(*args: bytes) -> bytes:
-    """A request as clients send it."""
+    """Encode `args` as a RESP request."""
     return b"*%d\r\n" % len(args) + b"".join(b"$%d\r\n%b\r\n" % (len(arg), arg) for arg in args)
 
 
@@ -78,11 +78,11 @@ def request(*args: bytes) -> bytes:
 def target(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeUnderTest]:
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (min(max(soft, 8192), hard), hard))
-    folder = tmp_path_factory.mktemp("bad-input")
+    directory = tmp_path_factory.mktemp("bad-input")
     options = ["--cluster-enabled", "yes", "--cluster-node-timeout", "5000", "--maxclients", "5000"]
     with (
-        start("hashslot", folder, *options, password=PASSWORD, port=find_free_port_range(1)) as server,
-        start("hashslot", folder, *options, password=PASSWORD, port=find_free_port_range(1)) as witness,
+        start("hashslot", directory, *options, password=PASSWORD, port=find_free_port_range(1)) as server,
+        start("hashslot", directory, *options, password=PASSWORD, port=find_free_port_range(1)) as witness,
     ):
         attacked = NodeUnderTest(server, witness)
         attacked.client.execute_command("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
@@ -98,7 +98,7 @@ def target(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeUnderTest]:
 
 @pytest.fixture(autouse=True)
 def unharmed(target: NodeUnderTest) -> Iterator[None]:
-    """Around every test: the same process, with the same cluster and data; no clients and no much larger memory."""
+    """Check after every test that the node has the same cluster and data, no leftover clients, and not much more memory."""
     members, memory = target.members(), target.memory()
     yield
     assert target.client.ping()
@@ -106,28 +106,28 @@ def unharmed(target: NodeUnderTest) -> Iterator[None]:
     assert target.members() == members
     assert target.server.process.poll() is None
     until(lambda: target.connected() == 1, "rid of all clients but the one that asks", 10)
-    # What the allocator keeps of connections that are gone is not given back at once.
+    # The allocator does not immediately return the memory of closed connections.
     grown = (target.memory() - memory) / MIB
     assert grown < 48, f"{grown:.0f} MiB more than before"
     log = target.server.log_text()
     assert "Traceback" not in log and "Internal error" not in log, log[-3000:]
 
 
-def read_all(one: socket.socket) -> bytes:
-    """Everything until the other side closes (or resets)."""
+def read_all(sock: socket.socket) -> bytes:
+    """Read until the peer closes or resets the connection, and return the data."""
     data = b""
     with contextlib.suppress(ConnectionResetError):
-        while chunk := one.recv(65536):
+        while chunk := sock.recv(65536):
             data += chunk
     return data
 
 
-def send_until_closed(one: socket.socket, data: bytes, limit: int) -> int:
-    """Send again and again until the other side closes; bytes sent, AssertionError at `limit`."""
+def send_until_closed(sock: socket.socket, data: bytes, limit: int) -> int:
+    """Send `data` repeatedly until the peer closes the connection, and return the bytes sent. Fails at `limit` bytes."""
     sent = 0
     try:
         while sent < limit:
-            one.sendall(data)
+            sock.sendall(data)
             sent += len(data)
     except (ConnectionResetError, BrokenPipeError):
         return sent
@@ -138,17 +138,17 @@ def send_until_closed(one: socket.socket, data: bytes, limit: int) -> int:
 
 
 def test_commands_before_authentication(target: NodeUnderTest) -> None:
-    with target.connect() as one:
-        one.sendall(request(b"GET", b"kept") * 3)
+    with target.connect() as sock:
+        sock.sendall(request(b"GET", b"kept") * 3)
         expected = b"-NOAUTH Authentication required.\r\n" * 3
-        assert receive(one, len(expected)) == expected
+        assert receive(sock, len(expected)) == expected
 
 
-def receive(one: socket.socket, count: int) -> bytes:
-    """Exactly so many bytes."""
+def receive(sock: socket.socket, count: int) -> bytes:
+    """Read exactly `count` bytes."""
     data = b""
     while len(data) < count:
-        chunk = one.recv(count - len(data))
+        chunk = sock.recv(count - len(data))
         assert chunk, f"closed after {data!r}"
         data += chunk
     return data
@@ -171,24 +171,24 @@ def receive(one: socket.socket, count: int) -> bytes:
     ],
 )
 def test_oversized_before_authentication(target: NodeUnderTest, data: bytes, answer: bytes) -> None:
-    with target.connect() as one:
-        one.sendall(data)
-        assert read_all(one).startswith(answer)
+    with target.connect() as sock:
+        sock.sendall(data)
+        assert read_all(sock).startswith(answer)
 
 
 def test_unauthenticated_floods(target: NodeUnderTest) -> None:
-    """Fifty strangers send as fast as they can what they may not: none gets far, others are served meanwhile."""
+    """Fifty unauthenticated clients send as fast as they can. None gets far, and other clients are still served."""
     with contextlib.ExitStack() as opened:
         flood = [opened.enter_context(target.connect()) for _ in range(50)]
-        for one in flood:
-            one.setblocking(False)
+        for sock in flood:
+            sock.setblocking(False)
         waiting = request(b"SET", b"stolen", b"x" * 1000) * 50
         deadline = time.monotonic() + 1.5
         sent = slowest = 0.0
         while time.monotonic() < deadline:
-            for one in flood:
+            for sock in flood:
                 with contextlib.suppress(BlockingIOError, ConnectionError):
-                    sent += one.send(waiting)
+                    sent += sock.send(waiting)
             began = time.monotonic()
             assert target.client.ping()
             slowest = max(slowest, time.monotonic() - began)
@@ -199,51 +199,51 @@ def test_unauthenticated_floods(target: NodeUnderTest) -> None:
 
 
 def test_wrong_passwords(target: NodeUnderTest) -> None:
-    with target.connect() as one:
+    with target.connect() as sock:
         for _ in range(200):
-            one.sendall(request(b"AUTH", os.urandom(20)))
-            assert one.recv(200).startswith(b"-WRONGPASS ")
-        one.sendall(request(b"GET", b"kept"))
-        assert one.recv(100).startswith(b"-NOAUTH ")
+            sock.sendall(request(b"AUTH", os.urandom(20)))
+            assert sock.recv(200).startswith(b"-WRONGPASS ")
+        sock.sendall(request(b"GET", b"kept"))
+        assert sock.recv(100).startswith(b"-NOAUTH ")
 
 
-# Half requests, announced lengths, idle clients -----------------------------------------------------------------------
+# Partial requests, announced lengths and idle clients -----------------------------------------------------------------
 
 
-def test_half_requests_kept_open(target: NodeUnderTest) -> None:
-    """They cost what was sent, and end with their connection."""
+def test_partial_requests_kept_open(target: NodeUnderTest) -> None:
+    """They use only as much memory as was sent, and are discarded with their connection."""
     whole = request(b"SET", b"half", b"v" * 100)
     with contextlib.ExitStack() as opened:
         for cut in range(1, len(whole)):
-            one = opened.enter_context(target.log_in())
-            one.sendall(whole[:cut])
+            sock = opened.enter_context(target.log_in())
+            sock.sendall(whole[:cut])
         assert target.client.ping()
         assert target.client.exists("half") == 0
         assert target.connected() == len(whole)
 
 
-def test_announced_lengths_cost_nothing(target: NodeUnderTest) -> None:
+def test_announced_bulk_length_allocates_no_memory(target: NodeUnderTest) -> None:
     before = target.memory()
     with contextlib.ExitStack() as opened:
         for _ in range(100):
-            one = opened.enter_context(target.log_in())
-            one.sendall(b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$536870912\r\nonly this")
+            sock = opened.enter_context(target.log_in())
+            sock.sendall(b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$536870912\r\nonly this")
             other = opened.enter_context(target.log_in())
             other.sendall(b"*1048576\r\n$3\r\nDEL\r\n")
         assert target.client.ping()
         assert (target.memory() - before) / MIB < 30
-    with target.log_in() as one:
-        one.sendall(b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$536870913\r\n")
-        assert read_all(one) == b"-ERR Protocol error: invalid bulk length\r\n"
+    with target.log_in() as sock:
+        sock.sendall(b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$536870913\r\n")
+        assert read_all(sock) == b"-ERR Protocol error: invalid bulk length\r\n"
 
 
 def test_request_that_never_ends(target: NodeUnderTest) -> None:
-    """A client that has authenticated may send much, but no more than client-query-buffer-limit."""
+    """An authenticated client may send large requests, but only up to `client-query-buffer-limit`."""
     assert target.client.config_set("client-query-buffer-limit", 4 * MIB)
     try:
-        with target.log_in() as one:
-            one.sendall(b"*100\r\n$4\r\nMSET\r\n$500000000\r\n")
-            assert send_until_closed(one, b"x" * MIB, 100 * MIB) < 40 * MIB
+        with target.log_in() as sock:
+            sock.sendall(b"*100\r\n$4\r\nMSET\r\n$500000000\r\n")
+            assert send_until_closed(sock, b"x" * MIB, 100 * MIB) < 40 * MIB
     finally:
         assert target.client.config_set("client-query-buffer-limit", 1024 * MIB)
 
@@ -256,18 +256,18 @@ def test_thousand_idle_clients(target: NodeUnderTest) -> None:
         assert target.client.ping()
         each = (target.memory() - before) / 1000
         assert each < 40_000, f"{each:.0f} bytes for an idle client"
-        for one in (idle[0], idle[500], idle[-1]):
-            one.sendall(b"PING\r\n")
-            assert one.recv(100).startswith(b"-NOAUTH")
+        for sock in (idle[0], idle[500], idle[-1]):
+            sock.sendall(b"PING\r\n")
+            assert sock.recv(100).startswith(b"-NOAUTH")
 
 
 def test_ten_thousand_quick_connects(target: NodeUnderTest) -> None:
     received = target.client.info("stats")["total_connections_received"]
     for _ in range(10_000):
-        with socket.socket() as one:
-            # Reset when closed: 10,000 ports in TIME_WAIT would be missed by other tests.
-            one.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-            one.connect(("127.0.0.1", target.port))
+        with socket.socket() as sock:
+            # Close with a reset. Other tests would run short of ports if 10,000 were in TIME_WAIT.
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            sock.connect(("127.0.0.1", target.port))
     until(lambda: target.connected() == 1, "rid of them all")
     assert target.client.info("stats")["total_connections_received"] - received > 5000
 
@@ -287,20 +287,20 @@ def test_more_clients_than_allowed(target: NodeUnderTest) -> None:
         assert target.client.config_set("maxclients", 5000)
 
 
-# Readers that do not read ---------------------------------------------------------------------------------------------
+# Clients that do not read ---------------------------------------------------------------------------------------------
 
 
-def test_client_that_never_reads_is_cut(target: NodeUnderTest) -> None:
-    """client-output-buffer-limit normal: what it asks for and does not take is bounded."""
+def test_client_that_never_reads_is_disconnected(target: NodeUnderTest) -> None:
+    """`client-output-buffer-limit normal` bounds the replies that a client has not read."""
     assert target.client.set("large", b"x" * MIB)
     assert target.client.config_set("client-output-buffer-limit", "normal 8388608 0 0")
     cut = target.client.info("stats")["client_output_buffer_limit_disconnections"]
     try:
-        with target.log_in() as one:
-            one.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+        with target.log_in() as sock:
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
             with contextlib.suppress(ConnectionError):
                 for _ in range(200):
-                    one.sendall(request(b"GET", b"large"))
+                    sock.sendall(request(b"GET", b"large"))
             until(lambda: target.connected() == 1, "cut")
         assert target.client.info("stats")["client_output_buffer_limit_disconnections"] == cut + 1
         assert "overcoming of output buffer limits" in target.server.log_text()
@@ -309,14 +309,14 @@ def test_client_that_never_reads_is_cut(target: NodeUnderTest) -> None:
         assert target.client.delete("large") == 1
 
 
-def test_soft_limit_needs_its_time(target: NodeUnderTest) -> None:
+def test_soft_output_limit_disconnects_only_after_its_duration(target: NodeUnderTest) -> None:
     assert target.client.set("large", b"x" * MIB)
     assert target.client.config_set("client-output-buffer-limit", "normal 0 1048576 1")
     try:
-        with target.log_in() as one:
+        with target.log_in() as sock:
             began = time.monotonic()
             for _ in range(10):
-                one.sendall(request(b"GET", b"large"))
+                sock.sendall(request(b"GET", b"large"))
             until(lambda: target.connected() == 1, "cut")
             assert time.monotonic() - began > 0.9
     finally:
@@ -324,7 +324,7 @@ def test_soft_limit_needs_its_time(target: NodeUnderTest) -> None:
         assert target.client.delete("large") == 1
 
 
-# Noise ----------------------------------------------------------------------------------------------------------------
+# Random bytes ---------------------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("logged_in", [False, True])
@@ -332,20 +332,20 @@ def test_random_bytes_on_the_client_port(target: NodeUnderTest, logged_in: bool)
     seed = random.SystemRandom().randrange(1 << 32)
     print(f"seed {seed}")
     source = random.Random(seed)
-    pieces = [b"*", b"$", b"\r\n", b"3", b"-1", b"GET", b"kept", b" ", b'"', b"\0", b"9" * 20, b"'", b"%", b">"]
+    fragments = [b"*", b"$", b"\r\n", b"3", b"-1", b"GET", b"kept", b" ", b'"', b"\0", b"9" * 20, b"'", b"%", b">"]
     for _ in range(300):
         noise = b"".join(
-            source.choice(pieces) if source.random() < 0.8 else source.randbytes(source.randrange(50))
+            source.choice(fragments) if source.random() < 0.8 else source.randbytes(source.randrange(50))
             for _ in range(source.randrange(1, 60))
         )
-        with target.log_in() if logged_in else target.connect() as one, contextlib.suppress(ConnectionError):
-            one.sendall(noise)
-            one.shutdown(socket.SHUT_WR)
-            read_all(one)
+        with target.log_in() if logged_in else target.connect() as sock, contextlib.suppress(ConnectionError):
+            sock.sendall(noise)
+            sock.shutdown(socket.SHUT_WR)
+            read_all(sock)
 
 
 def ping_frame(target: NodeUnderTest) -> bytes:
-    """A real ping of a real stranger, taken off the wire: what a node that is told to MEET us sends first."""
+    """Return a genuine bus frame, captured from a node that was told to MEET a listening socket."""
     with socket.socket() as listener:
         listener.bind(("127.0.0.1", 0))
         listener.listen()
@@ -366,22 +366,22 @@ def test_random_bytes_on_the_bus_port(target: NodeUnderTest) -> None:
         noise = source.randbytes(source.randrange(1, 4000))
         if source.random() < 0.5:
             noise = b"RCmb" + noise
-        with target.connect(bus=True) as one, contextlib.suppress(ConnectionError):
-            one.sendall(noise)
-            one.shutdown(socket.SHUT_WR)
-            assert read_all(one) == b""
+        with target.connect(bus=True) as sock, contextlib.suppress(ConnectionError):
+            sock.sendall(noise)
+            sock.shutdown(socket.SHUT_WR)
+            assert read_all(sock) == b""
 
 
 def test_huge_frame_announced_on_the_bus_port(target: NodeUnderTest) -> None:
     before = target.memory()
     for length in (65_537, 1 << 20, (1 << 32) - 1, 0, 15):
-        with target.connect(bus=True) as one:
-            one.sendall(b"RCmb" + struct.pack(">IHHHH", length, 1, 0, 0, 0))
-            assert read_all(one) == b""
+        with target.connect(bus=True) as sock:
+            sock.sendall(b"RCmb" + struct.pack(">IHHHH", length, 1, 0, 0, 0))
+            assert read_all(sock) == b""
     with contextlib.ExitStack() as opened:
         for _ in range(100):
-            one = opened.enter_context(target.connect(bus=True))
-            one.sendall(b"RCmb" + struct.pack(">IHHHH", 65_000, 1, 0, 0, 0))
+            sock = opened.enter_context(target.connect(bus=True))
+            sock.sendall(b"RCmb" + struct.pack(">IHHHH", 65_000, 1, 0, 0, 0))
         assert target.client.ping()
         assert (target.memory() - before) / MIB < 20
 
@@ -390,13 +390,13 @@ def test_idle_and_half_links_on_the_bus_port(target: NodeUnderTest) -> None:
     frame = ping_frame(target)
     with contextlib.ExitStack() as opened:
         for cut in range(0, len(frame), 50):
-            one = opened.enter_context(target.connect(bus=True))
-            one.sendall(frame[:cut])
+            sock = opened.enter_context(target.connect(bus=True))
+            sock.sendall(frame[:cut])
         assert target.client.ping()
 
 
-def test_valid_frames_of_strangers_change_nothing(target: NodeUnderTest) -> None:
-    """A ping, pong, fail or update from a node that nobody has met: not one of them may touch the member table."""
+def test_valid_frames_from_unknown_nodes_change_nothing(target: NodeUnderTest) -> None:
+    """A PING, PONG, FAIL or UPDATE from a node that was never met must not change the member table."""
     before, epoch = target.members(), target.client.cluster("INFO")["cluster_current_epoch"]
     frame = bytearray(ping_frame(target))
     stranger = b"%040x" % random.SystemRandom().getrandbits(160)
@@ -430,7 +430,7 @@ def test_valid_frames_of_strangers_change_nothing(target: NodeUnderTest) -> None
 
 
 def test_mutated_frames(target: NodeUnderTest) -> None:
-    """Almost valid frames of strangers, of every type: nothing crashes, no node is added, no slot changes hands."""
+    """Nearly valid frames of every type from unknown nodes cause no crash, add no node and move no slot."""
     seed = random.SystemRandom().randrange(1 << 32)
     print(f"seed {seed}")
     source = random.Random(seed)
@@ -446,9 +446,9 @@ def test_mutated_frames(target: NodeUnderTest) -> None:
 
 
 def send_frames(target: NodeUnderTest, data: bytes, wait: bool = True) -> None:
-    """Give the bus these bytes on a link of their own and let it answer or close."""
-    with target.connect(bus=True) as one, contextlib.suppress(ConnectionError):
-        one.sendall(data)
-        one.shutdown(socket.SHUT_WR)
+    """Send `data` to the bus port on a new connection and, if `wait` is true, read until the node closes it."""
+    with target.connect(bus=True) as sock, contextlib.suppress(ConnectionError):
+        sock.sendall(data)
+        sock.shutdown(socket.SHUT_WR)
         if wait:
-            read_all(one)
+            read_all(sock)

@@ -1,6 +1,6 @@
-"""Failovers of real processes: ours among redis-server 7.0 and valkey-server 9.1, as candidates, voters and old primaries.
+"""Failovers between hashslot, redis-server 7.0 and valkey-server 9.1 processes, as candidates, voters and old primaries.
 
-Real time; nothing sleeps for a fixed time, everything is polled until it holds or a deadline passes.
+These run in real time. They poll with a deadline instead of sleeping for a fixed time.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ KEYS = 10_000
 
 
 def fill(cluster: ProcessCluster, shard: int, primary: int, replicas: int = 1) -> list[bytes]:
-    """10,000 keys, each acknowledged by so many replicas."""
+    """Write 10,000 keys to `shard`, wait until `replicas` replicas have acknowledged them, and return the keys."""
     keys = [key_in_shard(shard, number) for number in range(KEYS)]
     client = cluster.nodes[primary].client
     for at in range(0, KEYS, 1000):
@@ -35,9 +35,9 @@ def fill(cluster: ProcessCluster, shard: int, primary: int, replicas: int = 1) -
     return keys
 
 
-def count_missing(cluster: ProcessCluster, at: int, keys: list[bytes]) -> int:
-    """How many of the keys this node, which owns their slots, does not have."""
-    with cluster.nodes[at].client.pipeline(transaction=False) as pipe:
+def count_missing(cluster: ProcessCluster, index: int, keys: list[bytes]) -> int:
+    """Return how many of `keys` are missing on the node at `index`, which owns their slots."""
+    with cluster.nodes[index].client.pipeline(transaction=False) as pipe:
         for key in keys:
             pipe.get(key)
         return sum(value != key for key, value in zip(keys, pipe.execute(), strict=True))
@@ -47,7 +47,7 @@ def role(cluster: ProcessCluster, at: int) -> str:
     return str(cluster.nodes[at].info()["role"])
 
 
-# --- one cluster of all kinds -----------------------------------------------------------------------------------------
+# A cluster of all three servers ---------------------------------------------------------------------------------------
 
 OURS_0, VALKEY_1, REDIS_2, VALKEY_OF_0, OURS_OF_1, OURS_OF_2 = range(6)
 
@@ -64,7 +64,7 @@ def mixed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ProcessCluster]:
 
 
 def check_failover(cluster: ProcessCluster, dead: int, successor: int, shard: int) -> None:
-    """Kill one, see the other take its place with the votes of the rest, start the dead one: it comes back as replica."""
+    """Kill the node `dead`, wait until `successor` accepts writes, then restart it and check that it becomes a replica."""
     cluster.nodes[dead].kill(signal.SIGKILL)
     cluster.seconds_until_writable(successor, key_in_shard(shard, 1))
     back = cluster.restart(dead)
@@ -74,7 +74,7 @@ def check_failover(cluster: ProcessCluster, dead: int, successor: int, shard: in
 
 
 def test_real_primaries_vote_for_our_replica(mixed: ProcessCluster) -> None:
-    """Of three voters one is dead, one ours and one a redis-server: both are needed."""
+    """One of the three voters is dead, so the votes of both hashslot and redis-server are needed."""
     check_failover(mixed, VALKEY_1, OURS_OF_1, 1)
     granted = mixed.nodes[REDIS_2].log_text()
     assert f"Failover auth granted to {mixed.id_of(mixed.nodes[OURS_OF_1])}" in granted
@@ -86,6 +86,7 @@ def test_our_primaries_vote_for_a_real_replica(mixed: ProcessCluster) -> None:
 
 
 def check_manual_failover(cluster: ProcessCluster, replica: int, shard: int, *how: str) -> None:
+    """Run CLUSTER FAILOVER on `replica`, and wait until it is a writable primary and all nodes are healthy."""
     client = cluster.nodes[replica].client
     assert client.execute_command("CLUSTER", "FAILOVER", *how) == b"OK"
     until(lambda: role(cluster, replica) == "master", f"{cluster.nodes[replica].kind} master", 10)
@@ -99,7 +100,7 @@ def test_a_manual_failover_to_ours_from_a_real_primary_and_back(mixed: ProcessCl
     assert "Manual failover timed out" not in mixed.nodes[OURS_OF_2].log_text() + mixed.nodes[REDIS_2].log_text()
 
 
-def test_a_forced_failover_needs_only_votes_and_a_takeover_nothing(mixed: ProcessCluster) -> None:
+def test_force_and_takeover_failovers_succeed(mixed: ProcessCluster) -> None:
     check_manual_failover(mixed, OURS_OF_2, 2, "FORCE")
     check_manual_failover(mixed, REDIS_2, 2, "TAKEOVER")
     check_manual_failover(mixed, OURS_OF_2, 2, "TAKEOVER")
@@ -114,7 +115,9 @@ def test_a_forced_failover_needs_only_votes_and_a_takeover_nothing(mixed: Proces
         ("FAILOVER", "agreed"),
     ],
 )
-def test_what_a_primary_answers_to_failover(mixed: ProcessCluster, command: tuple[str, ...]) -> None:
+def test_cluster_failover_on_a_primary_gives_the_same_error_on_all_servers(
+    mixed: ProcessCluster, command: tuple[str, ...]
+) -> None:
     answers = []
     primaries = [node for node in mixed.nodes if node.info()["role"] == "master"]
     for node in primaries:
@@ -124,12 +127,12 @@ def test_what_a_primary_answers_to_failover(mixed: ProcessCluster, command: tupl
     assert len(primaries) == 3 and len(set(answers)) == 1, answers
 
 
-# --- fast restarts without data ---------------------------------------------------------------------------------------
+# Fast restarts without data -------------------------------------------------------------------------------------------
 
 
 @pytest.fixture(scope="module")
 def pairs(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ProcessCluster]:
-    """Ours with one of ours, ours with one of Valkey's, Valkey's with one of ours."""
+    """Three shards, as primary/replica: hashslot/hashslot, hashslot/Valkey and Valkey/hashslot."""
     with ProcessCluster(
         tmp_path_factory.mktemp("pairs"),
         primaries=["hashslot", "hashslot", "valkey"],
@@ -141,20 +144,20 @@ def pairs(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ProcessCluster]:
 
 @pytest.mark.parametrize("shard", [0, 1, 2], ids=["hashslot-hashslot", "hashslot-valkey", "valkey-hashslot"])
 def test_a_primary_that_restarts_empty_wipes_no_replica(pairs: ProcessCluster, shard: int) -> None:
-    """10,000 acknowledged keys; the primary is killed and is back, without any of them, before anybody calls it failed."""
-    heir = shard + 3
+    """A primary with 10,000 acknowledged keys is killed, and restarts empty before any node marks it as failed."""
+    successor = shard + 3
     keys = fill(pairs, shard, shard)
     pairs.nodes[shard].kill(signal.SIGKILL)
     pairs.restart(shard)
-    until(lambda: role(pairs, heir) == "master", "the replica has taken over", 20)
+    until(lambda: role(pairs, successor) == "master", "the replica has taken over", 20)
     until(lambda: pairs.nodes[shard].info().get("master_link_status") == "up", "the old one replicates it", 20)
-    assert count_missing(pairs, heir, keys) == 0
+    assert count_missing(pairs, successor, keys) == 0
     pairs.nodes[shard].client.execute_command("READONLY")
-    assert pairs.nodes[shard].client.dbsize() == pairs.nodes[heir].client.dbsize() >= KEYS
+    assert pairs.nodes[shard].client.dbsize() == pairs.nodes[successor].client.dbsize() >= KEYS
 
 
 def test_writes_during_a_manual_failover_are_neither_lost_nor_refused(pairs: ProcessCluster) -> None:
-    """A counter that is incremented all the while, wherever it lives, counts every increment that was acknowledged."""
+    """A counter that is incremented throughout the failovers ends up with every acknowledged increment."""
     with ExitStack() as stack:
         client: Any = stack.enter_context(redis.cluster.RedisCluster(host="127.0.0.1", port=pairs.nodes[0].port))
         key = key_in_shard(0, KEYS + 5)

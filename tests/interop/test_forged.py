@@ -1,6 +1,6 @@
-"""Messages in members' names from this very host, without credentials, by somebody who knows every id and epoch: refused.
+"""Forged bus messages from the same host are rejected, even if the forger knows every node ID and epoch.
 
-And the primary that was asleep (SIGSTOP) while its replica took over: what clients had sent meanwhile is not acknowledged.
+Also checks that a primary that was suspended (SIGSTOP) during a failover does not acknowledge the writes queued at it.
 """
 
 from __future__ import annotations
@@ -66,20 +66,22 @@ def info(up: UpProcess, port: int) -> str:
 
 
 def nodes_lines(client: Any) -> list[list[str]]:
-    """CLUSTER NODES in words."""
+    """Return the CLUSTER NODES reply as a list of fields per line."""
     return [line.split() for line in client.execute_command("CLUSTER", "NODES").decode().splitlines()]
 
 
 def view(up: UpProcess, port: int) -> list[tuple[str, ...]]:
-    """What a node believes of everybody: id, address, flags, primary, config epoch, slots; and the current epoch."""
+    """Return one node's view: each node's ID, address, flags, primary, config epoch and slots, and the current epoch."""
     with up.connect(port, protocol=2) as client:
         lines = nodes_lines(client)
         epoch = str(client.cluster("INFO")["cluster_current_epoch"])
-    return [*sorted((*words[:4], words[6], *words[8:]) for words in lines), (epoch,)]
+    return [*sorted((*fields[:4], fields[6], *fields[8:]) for fields in lines), (epoch,)]
 
 
 def forgeries(members: dict[str, NodeId], epoch: int) -> dict[str, Message]:
-    """members: `primary`, `replica` (its), `victim` (another primary)."""
+    """Return forged messages by name. `members` has the IDs of a `primary`, its `replica` and another primary, the
+    `victim`.
+    """
     primary, replica, victim = members["primary"], members["replica"], members["victim"]
     giant = BusHeader(primary, 1, 2, NodeFlag.PRIMARY, GIANT, GIANT, 1 << 40, EVERYTHING)
     small = replace(giant, current_epoch=epoch + 1, config_epoch=epoch + 1)
@@ -105,11 +107,11 @@ def forgeries(members: dict[str, NodeId], epoch: int) -> dict[str, Message]:
 
 def test_forged_messages_change_nothing(six: UpProcess) -> None:
     before = {port: view(six, port) for port in six.ports}
-    nodes = {words[0]: words for words in before[six.port][:-1]}
-    mine = next(node for node, words in nodes.items() if "myself" in words[2])
-    primary = next(node for node, words in nodes.items() if "master" in words[2] and node != mine)
+    nodes = {fields[0]: fields for fields in before[six.port][:-1]}
+    mine = next(node for node, fields in nodes.items() if "myself" in fields[2])
+    primary = next(node for node, fields in nodes.items() if "master" in fields[2] and node != mine)
     members = {"primary": NodeId(primary), "victim": NodeId(mine)}
-    members["replica"] = NodeId(next(node for node, words in nodes.items() if words[3] == primary))
+    members["replica"] = NodeId(next(node for node, fields in nodes.items() if fields[3] == primary))
     with six.connect() as subscriber:
         heard = subscriber.pubsub(ignore_subscribe_messages=True)
         heard.subscribe("channel")
@@ -125,64 +127,64 @@ def test_forged_messages_change_nothing(six: UpProcess) -> None:
             for port in six.ports:
                 assert view(six, port) == before[port], name
         assert heard.get_message(timeout=0.05) is None
-    time.sleep(0.5)  # Whatever a forgery has set in motion has had its time: five ticks and many pings.
+    time.sleep(0.5)  # Allow five ticks and many pings for any effect of the forgeries to show.
     for port in six.ports:
         assert view(six, port) == before[port]
         assert "cluster_state:ok" in info(six, port)
 
 
 def keys_of(count: int, first: int, last: int) -> list[bytes]:
-    """So many keys of these slots."""
+    """Return `count` keys whose slots are between `first` and `last`."""
     keys = (b"paused:%d" % number for number in itertools.count())
     return list(itertools.islice((key for key in keys if first <= key_slot(key) <= last), count))
 
 
 def encode_sets(keys: list[bytes]) -> bytes:
-    """A SET of each, as a client sends them in one pipeline."""
+    """Return a RESP pipeline with one SET for each of `keys`."""
     return b"".join(b"*3\r\n$3\r\nSET\r\n$%d\r\n%b\r\n$1\r\n1\r\n" % (len(key), key) for key in keys)
 
 
-def test_what_came_while_a_primary_slept_is_not_acknowledged_and_lost(six: UpProcess) -> None:
+def test_writes_queued_at_a_suspended_primary_are_not_acknowledged_and_then_lost(six: UpProcess) -> None:
     """5,000 writes wait in the sockets of a stopped primary while its replica takes over."""
     with six.connect(protocol=2) as client:
         nodes = nodes_lines(client)
-    own = next(words for words in nodes if "myself" in words[2])
-    heir = next(words for words in nodes if words[3] == own[0])
-    heir_port = int(heir[1].split("@")[0].rsplit(":", 1)[1])
+    own = next(fields for fields in nodes if "myself" in fields[2])
+    successor = next(fields for fields in nodes if fields[3] == own[0])
+    successor_port = int(successor[1].split("@")[0].rsplit(":", 1)[1])
     first, last = (int(bound) for bound in own[8].split("-"))
     keys = keys_of(5000, first, last)
     pid = six.pid_of(six.port)
     with contextlib.ExitStack() as opened:
         clients = [opened.enter_context(socket.create_connection(("127.0.0.1", six.port))) for _ in range(5)]
-        for one in clients:
-            one.sendall(b"*1\r\n$4\r\nPING\r\n")
-            assert one.recv(100) == b"+PONG\r\n"
+        for sock in clients:
+            sock.sendall(b"*1\r\n$4\r\nPING\r\n")
+            assert sock.recv(100) == b"+PONG\r\n"
         os.kill(pid, signal.SIGSTOP)
         try:
-            for index, one in enumerate(clients):
-                one.sendall(encode_sets(keys[index * 1000 : (index + 1) * 1000]))
-            until(lambda: role(six, heir_port) == "master", "taken over", 40)
-            until(lambda: serves(six, heir_port, keys[0]), "the heir serves", 20)
+            for index, sock in enumerate(clients):
+                sock.sendall(encode_sets(keys[index * 1000 : (index + 1) * 1000]))
+            until(lambda: role(six, successor_port) == "master", "taken over", 40)
+            until(lambda: serves(six, successor_port, keys[0]), "the heir serves", 20)
         finally:
             os.kill(pid, signal.SIGCONT)
         acknowledged = 0
-        for one in clients:
-            acknowledged += read_replies(one, 1000).count(b"+OK\r\n")
+        for sock in clients:
+            acknowledged += read_replies(sock, 1000).count(b"+OK\r\n")
     until(lambda: role(six, six.port) == "slave", "the sleeper follows", 20)
-    with six.connect(heir_port) as client:
+    with six.connect(successor_port) as client:
         kept = sum(client.exists(key) for key in keys)
     print(f"acknowledged {acknowledged}, kept {kept}")
     assert acknowledged <= kept, f"{acknowledged - kept} acknowledged writes are lost"
     assert acknowledged == 0, "the heir had taken over long before"
 
 
-def read_replies(one: socket.socket, count: int) -> bytes:
-    """So many lines, or what there is when the other end closes."""
-    one.settimeout(20)
+def read_replies(sock: socket.socket, count: int) -> bytes:
+    """Read `count` reply lines, or as many as arrive before the peer closes the connection."""
+    sock.settimeout(20)
     data = b""
     with contextlib.suppress(ConnectionError):
         while data.count(b"\r\n") < count:
-            chunk = one.recv(65536)
+            chunk = sock.recv(65536)
             if not chunk:
                 break
             data += chunk

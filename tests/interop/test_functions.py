@@ -1,4 +1,4 @@
-"""Libraries of functions between real servers and ours: in full syncs, in the stream, in files. Real processes."""
+"""Function libraries pass between hashslot, Redis and Valkey in full syncs, the replication stream and RDB files."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ redis.register_function{function_name='two', callback=function() return 2 end, f
     ("primary_kind", "replica_kind"),
     [("hashslot", "redis"), ("redis", "hashslot"), ("hashslot", "valkey"), ("valkey", "hashslot"), ("hashslot", "hashslot")],
 )
-def test_replicas_have_them(primary_kind: str, replica_kind: str, tmp_path: Path) -> None:
+def test_functions_are_replicated(primary_kind: str, replica_kind: str, tmp_path: Path) -> None:
     with (
         start(primary_kind, tmp_path, "--repl-diskless-sync-delay", "0") as primary,
         start(replica_kind, tmp_path) as replica,
@@ -45,7 +45,7 @@ def test_replicas_have_them(primary_kind: str, replica_kind: str, tmp_path: Path
 
 
 @pytest.mark.parametrize(("writer", "reader"), [("hashslot", "valkey"), ("redis", "hashslot"), ("hashslot", "hashslot")])
-def test_files_hold_them(writer: str, reader: str, tmp_path: Path) -> None:
+def test_functions_are_saved_in_rdb_files(writer: str, reader: str, tmp_path: Path) -> None:
     with start(writer, tmp_path) as first:
         first.client.execute_command("FUNCTION", "LOAD", FIRST)
         first.client.execute_command("FUNCTION", "LOAD", SECOND)
@@ -62,8 +62,8 @@ def test_files_hold_them(writer: str, reader: str, tmp_path: Path) -> None:
         assert b"name=second" in (folder / "dump.rdb").read_bytes()
 
 
-def test_a_library_that_can_not_be_loaded_stops_the_start(tmp_path: Path) -> None:
-    """Else it would be gone with the next save."""
+def test_library_that_cannot_be_loaded_stops_startup(tmp_path: Path) -> None:
+    """Otherwise the next save would drop it."""
     from hashslot.node.persistence.rdb import RdbWriter
 
     writer = RdbWriter()

@@ -1,7 +1,7 @@
-"""A node's messages reach a real server in another order than it sent them.
+"""Bus messages that reach a Valkey server in a different order than they were sent.
 
-Two nodes talk over two connections, one made by each: what was sent first over the one may be read last. Our side is the
-machine alone here, and the test decides when its messages leave.
+Two nodes have two connections, one opened by each, so a message sent first on one may be read last. Here hashslot's
+side is only the state machine, and the test decides when its messages are sent.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ OURS, THEIRS = NodeId("a" * 40), NodeId("b" * 40)
 
 
 class ScriptedBusPeer:
-    """Our machine, connected to one other node. unsent: what it has to say, until the test lets it go."""
+    """A cluster state machine connected to one real node. Its messages stay in `unsent` until the test sends them."""
 
     def __init__(self, state: SavedState, port: int) -> None:
         settings = MachineSettings(port=port, bus_port=port + 10000)
@@ -43,8 +43,8 @@ class ScriptedBusPeer:
         self._sockets: dict[int, socket.socket] = {}
 
     def close(self) -> None:
-        for one in (self._listener, *self._sockets.values()):
-            one.close()
+        for item in (self._listener, *self._sockets.values()):
+            item.close()
 
     @property
     def now_ms(self) -> int:
@@ -54,7 +54,7 @@ class ScriptedBusPeer:
         self.apply_effects(self.machine.step(event, self.now_ms))
 
     def apply_effects(self, effects: list[Effect]) -> None:
-        """Connect at once, and keep what is to be said."""
+        """Open the connections that `effects` request, and queue their messages in `unsent`."""
         for effect in effects:
             if isinstance(effect, SendMessage):
                 self.unsent.append(effect)
@@ -63,7 +63,7 @@ class ScriptedBusPeer:
                 self.step(LinkOpened(effect.link, "127.0.0.1"))
 
     def accept(self) -> int:
-        """The link that the other node makes."""
+        """Accept the other node's connection, and return its link ID."""
         self._listener.settimeout(10)
         link = self.machine.new_link_id()
         self._sockets[link], _ = self._listener.accept()
@@ -72,7 +72,7 @@ class ScriptedBusPeer:
         return link
 
     def receive(self, link: int) -> None:
-        """Take in the next message that comes over a link."""
+        """Read the next message on `link` and pass it to the machine."""
         frame = b""
         while (length := frame_length(frame)) is None or len(frame) < length:
             chunk = self._sockets[link].recv(14 - len(frame) if len(frame) < 14 else length - len(frame))
@@ -81,22 +81,25 @@ class ScriptedBusPeer:
         self.step(MessageReceived(link, decode(frame)))
 
     def send(self, messages: list[SendMessage]) -> None:
-        """Let these go, and take in the answers to pings."""
-        for one in messages:
-            self._sockets[one.link].sendall(encode(one.message))
-            if isinstance(one.message, Ping) and one.message.type is MessageType.PING:
-                self.receive(one.link)
+        """Send `messages`, and process the answer to each PING."""
+        for item in messages:
+            self._sockets[item.link].sendall(encode(item.message))
+            if isinstance(item.message, Ping) and item.message.type is MessageType.PING:
+                self.receive(item.link)
 
     def send_all(self) -> None:
-        """Let go what has been held back until now."""
+        """Send all queued messages."""
         messages, self.unsent = self.unsent, []
         self.send(messages)
 
 
 @pytest.mark.parametrize("late", [MessageType.PONG, MessageType.PING], ids=["pong", "ping"])
-def test_a_late_message_of_a_new_replica(late: MessageType, tmp_path: Path) -> None:
-    """Valkey reads of a node's new primary first, and then that it is a primary itself. It would hold on to that: a primary
-    of the same shard with a greater epoch can not have become a replica. So what is told late must name its shard."""
+def test_delayed_ping_does_not_make_valkey_see_a_new_replica_as_primary(late: MessageType, tmp_path: Path) -> None:
+    """Valkey first reads that a node has become a replica, then an older message in which it is a primary.
+
+    Valkey would keep that view, because a primary of the same shard with a higher epoch cannot have become a replica.
+    So the delayed message must carry its shard ID.
+    """
     port, their_port = free_port(), free_port()
     state = SavedState(
         (
@@ -124,7 +127,7 @@ def test_a_late_message_of_a_new_replica(late: MessageType, tmp_path: Path) -> N
                 peer.send_all()
                 peer.step(Tick())
             overtaken, peer.unsent = peer.unsent, []
-            assert {one.message.type for one in overtaken if isinstance(one.message, Ping)} == {late}
+            assert {item.message.type for item in overtaken if isinstance(item.message, Ping)} == {late}
             peer.apply_effects(peer.machine.operations.replicate(THEIRS, False, peer.now_ms))
             if late is MessageType.PING:
                 peer.receive(their_link)
@@ -144,22 +147,23 @@ def test_a_late_message_of_a_new_replica(late: MessageType, tmp_path: Path) -> N
 
 
 def as_seen_by(node: NodeId, state: SavedState) -> SavedState:
+    """Return `state` with the MYSELF flag set on `node`."""
     nodes = []
-    for one in state.nodes:
-        flags = one.flags | NodeFlag.MYSELF if one.id == node else one.flags
-        nodes.append(replace(one, flags=flags))
+    for item in state.nodes:
+        flags = item.flags | NodeFlag.MYSELF if item.id == node else item.flags
+        nodes.append(replace(item, flags=flags))
     return replace(state, nodes=tuple(nodes))
 
 
 def count_pings_received(valkey: ServerProcess) -> int:
-    """How many PINGs and PONGs it has read."""
+    """Return how many PINGs and PONGs `valkey` has received."""
     lines = valkey.client.execute_command("CLUSTER", "INFO").decode().splitlines()
     counts = dict(line.split(":") for line in lines)
     return sum(int(counts.get(f"cluster_stats_messages_{kind}_received", 0)) for kind in ("ping", "pong"))
 
 
 def role_of_ours(valkey: ServerProcess) -> list[str]:
-    """Our node's role and primary, as Valkey shows them."""
+    """Return the flags and the primary of the hashslot node, as Valkey reports them."""
     lines = [line.split() for line in valkey.client.execute_command("CLUSTER", "NODES").decode().splitlines()]
-    (own,) = [words for words in lines if words[0] == OURS]
+    (own,) = [fields for fields in lines if fields[0] == OURS]
     return own[2:4]

@@ -1,9 +1,12 @@
-"""What of "every combination" no other test has: redis-server's own failovers with ours, replicas of one kind beside a slot
-migration between two others, hash fields that expire through every way between nodes.
+"""The server combinations that no other test covers.
 
-The rest of the matrix: `test_mixed_cluster` (meet, replicate, slots by hand), `test_failover` and `test_walk` (failovers
-with Valkey), `test_migration`, `tests/clients/test_redis_cli_cluster` and `test_admin` (moving slots), `test_pubsub_bus`.
-What cannot be: a redis-server 7.0 as replica of valkey-server 9, whose RDB version it does not read.
+These are failovers with redis-server, slot migration between shards whose replicas are other servers, and hash field
+expiry over every path between nodes.
+
+For the rest, see `test_mixed_cluster` (MEET, REPLICATE, manual slot moves), `test_failover` and
+`test_rolling_replacement` (failovers with Valkey), `test_migration`, `test_pubsub_bus`, and the tests of redis-cli and
+`hashslot cluster` in `tests/clients`. redis-server 7.0 cannot replicate valkey-server 9, whose RDB version it does not
+read.
 """
 
 from __future__ import annotations
@@ -44,8 +47,8 @@ def shards(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ProcessCluster]
 # Failing over ---------------------------------------------------------------------------------------------------------
 
 
-def test_a_redis_server_dies_and_ours_takes_over_and_the_other_way(shards: ProcessCluster) -> None:
-    """The voters are ours and Valkey's: both are needed."""
+def test_automatic_failover_from_redis_to_hashslot_and_back(shards: ProcessCluster) -> None:
+    """The votes of both hashslot and Valkey are needed."""
     check_failover(shards, REDIS_0, OURS_OF_0, 0)
     granted = f"Failover auth granted to {shards.id_of(shards.nodes[OURS_OF_0])}"
     assert all(granted in shards.nodes[voter].log_text() for voter in (OURS_1, VALKEY_2))
@@ -55,13 +58,13 @@ def test_a_redis_server_dies_and_ours_takes_over_and_the_other_way(shards: Proce
 
 
 @pytest.mark.parametrize("how", [(), ("FORCE",), ("TAKEOVER",)], ids=["agreed", "force", "takeover"])
-def test_valkey_hands_over_to_ours_and_back(shards: ProcessCluster, how: tuple[str, ...]) -> None:
+def test_manual_failover_from_valkey_to_hashslot_and_back(shards: ProcessCluster, how: tuple[str, ...]) -> None:
     check_manual_failover(shards, OURS_OF_2, 2, *how)
     check_manual_failover(shards, VALKEY_2, 2, *how)
 
 
 def test_valkey_takes_over_from_a_redis_server_by_our_votes(tmp_path: Path) -> None:
-    """No way back: redis-server 7.0 does not read what Valkey writes, and stays a replica without a link."""
+    """There is no way back: redis-server 7.0 cannot read Valkey's RDB, and stays a replica with its link down."""
     primaries = ["redis", "hashslot", "hashslot"]
     with ProcessCluster(tmp_path, primaries=primaries, replicas=[("valkey", 0)], timeout_ms=1000) as cluster:
         keys = fill_shard(cluster, 0, 0)
@@ -72,11 +75,11 @@ def test_valkey_takes_over_from_a_redis_server_by_our_votes(tmp_path: Path) -> N
         assert count_missing(cluster, 3, keys[2:]) == 0
 
 
-# Moving slots, with replicas of other kinds on both ends --------------------------------------------------------------
+# Slot migration with replicas of other servers on both sides ----------------------------------------------------------
 
 
 def owned_by(cluster: Any, at: int, key: bytes) -> bool:
-    """Whether the client finds the key's slot there, and everybody agrees."""
+    """Assert that the client, after refreshing its slot map, finds the owner of `key` on port `at`."""
     cluster.nodes_manager.initialize()
     node = cluster.get_node_from_key(key)
     assert node is not None and node.port == at, f"{node} has it"
@@ -84,7 +87,7 @@ def owned_by(cluster: Any, at: int, key: bytes) -> bool:
 
 
 def test_slots_move_atomically_between_shards_with_replicas_of_other_kinds(shards: ProcessCluster) -> None:
-    """Ours with a redis-server, which knows nothing of such a thing, to Valkey with one of ours; then back."""
+    """The slots move from hashslot (with a Redis 7.0 replica) to Valkey (with a hashslot replica), and back."""
     ours, valkey = shards.nodes[OURS_1], shards.nodes[VALKEY_2]
     key = key_in_shard(1)
     slot = int(ours.client.execute_command("CLUSTER", "KEYSLOT", key))
@@ -114,8 +117,8 @@ def test_slots_move_atomically_between_shards_with_replicas_of_other_kinds(shard
     until(lambda: all(shards._is_healthy(node) for node in shards.nodes), "everyone well", 30)
 
 
-def test_a_replica_of_valkey_that_comes_in_the_middle_of_an_import(tmp_path: Path) -> None:
-    """Valkey tells it in the payload what it imports: ours hides those keys until they are its primary's."""
+def test_replica_that_joins_valkey_during_an_import_hides_the_imported_keys(tmp_path: Path) -> None:
+    """Valkey lists its imports in the RDB. The hashslot replica hides those keys until its primary owns them."""
     with three_primaries(tmp_path, "hashslot", "valkey", "hashslot") as cluster:
         source, target, third = cluster.nodes
         (newcomer,) = cluster.add_nodes("hashslot")
@@ -140,15 +143,15 @@ def test_a_replica_of_valkey_that_comes_in_the_middle_of_an_import(tmp_path: Pat
         assert third.client.ping() and not target.client.exists(TAG + b"no")
 
 
-# Fields of hashes that expire -----------------------------------------------------------------------------------------
+# Hash field expiry ----------------------------------------------------------------------------------------------------
 
 
 def fields(server: ServerProcess) -> Any:
     return server.client.execute_command("HPEXPIRETIME", "hash", "FIELDS", 3, "f", "g", "h")
 
 
-def test_field_deadlines_reach_all_replicas_that_know_them(tmp_path: Path) -> None:
-    """Three replicas ask at the same time; redis-server 7.0 knows no such thing, but the others must not miss theirs."""
+def test_field_expiry_times_reach_all_replicas_that_support_them(tmp_path: Path) -> None:
+    """Three replicas sync at once. redis-server 7.0 has no field expiry, which must not affect the others."""
     options = ("--repl-diskless-sync-delay", "0")
     with (
         start("hashslot", tmp_path, *options) as ours,
@@ -173,8 +176,8 @@ def test_field_deadlines_reach_all_replicas_that_know_them(tmp_path: Path) -> No
             valkey.client.replicaof("NO", "ONE")
 
 
-def test_field_deadlines_go_with_migrate(tmp_path: Path) -> None:
-    """From Valkey to ours and back. (To Redis 7.0, which has none: `test_foreign`.)"""
+def test_migrate_preserves_field_expiry_times(tmp_path: Path) -> None:
+    """From Valkey to hashslot and back. For Redis 7.0, see `test_unsupported_features`."""
     with start("valkey", tmp_path) as one, start("hashslot", tmp_path) as other:
         one.client.hset("hash", mapping={"f": "v", "g": "w", "h": "x"})
         one.client.execute_command("HPEXPIRE", "hash", 10**7, "FIELDS", 2, "f", "g")
@@ -184,8 +187,8 @@ def test_field_deadlines_go_with_migrate(tmp_path: Path) -> None:
             assert fields(target) == expected and not source.client.exists("hash")
 
 
-def test_the_failover_command(shards: ProcessCluster) -> None:
-    """It tells what it would do, does it, and finds nothing to do for a primary."""
+def test_failover_command_works_between_valkey_and_hashslot(shards: ProcessCluster) -> None:
+    """The command prints its plan, executes it, and does nothing for a node that is already a primary."""
     valkey, ours = (f"127.0.0.1:{shards.nodes[at].port}" for at in (VALKEY_2, OURS_OF_2))
     assert f"{ours} takes the place of {valkey}" in run("failover", valkey, ours, "--dry-run").output
     assert shards.nodes[OURS_OF_2].info()["role"] == "slave"

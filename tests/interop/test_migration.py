@@ -1,7 +1,7 @@
-"""Atomic slot migration on real processes: our nodes among themselves, and with valkey-server 9.1 by its own protocol.
+"""Atomic slot migration between hashslot processes, and with valkey-server 9.1 over its own protocol.
 
-What moved must be there with every type, every TTL and every write that was acknowledged meanwhile; what did not must not be
-seen anywhere. Real processes and real time; everything is polled until it holds.
+Migrated slots must keep every type, every TTL and every write acknowledged during the move. Keys of an unfinished
+migration must not be visible on the target. The tests run in real time and poll with a deadline.
 """
 
 from __future__ import annotations
@@ -30,16 +30,16 @@ TAG = next(b"{t%d}" % number for number in range(1000) if key_slot(b"{t%d}" % nu
 
 
 class ThreePrimaries:
-    """Three primaries, of these kinds, and replicas that follow some of them."""
+    """A cluster of three primaries of the given server `kinds`, to which tests can add replicas."""
 
-    def __init__(self, folder: Path, kinds: list[str]) -> None:
-        self._folder = folder
-        # Replicas stay where the test puts them; real primaries begin a sync at once.
+    def __init__(self, directory: Path, kinds: list[str]) -> None:
+        self._folder = directory
+        # Disable replica migration and the delay before a full sync.
         self._options = (
             *("--cluster-enabled", "yes", "--cluster-node-timeout", "3000"),
             *("--repl-diskless-sync-delay", "0", "--cluster-allow-replica-migration", "no"),
         )
-        self.nodes = start_all(kinds, folder, *self._options)
+        self.nodes = start_all(kinds, directory, *self._options)
         for number, (node, (first, last)) in enumerate(zip(self.nodes, RANGES, strict=True)):
             node.client.execute_command("CLUSTER", "ADDSLOTSRANGE", first, last)
             node.client.execute_command("CLUSTER", "SET-CONFIG-EPOCH", number + 1)
@@ -65,7 +65,7 @@ class ThreePrimaries:
         return str(self.nodes[number].client.execute_command("CLUSTER", "MYID").decode())
 
     def owns_moved_slots(self, number: int) -> bool:
-        """Whether the slots that move are this node's, in its own eyes."""
+        """Return whether node `number` believes that it owns the `MOVED` slots."""
         try:
             self.nodes[number].client.exists(TAG)
         except redis.ResponseError:
@@ -73,11 +73,12 @@ class ThreePrimaries:
         return True
 
     def migrate(self, source: int, target: int, *slots: int) -> None:
-        words = ("SLOTSRANGE", *(slots or MOVED), "NODE", self.id_of(target))
-        assert self.nodes[source].client.execute_command("CLUSTER", "MIGRATESLOTS", *words) == b"OK"
+        """Start migrating the range `slots` (by default `MOVED`) from node `source` to node `target`."""
+        args = ("SLOTSRANGE", *(slots or MOVED), "NODE", self.id_of(target))
+        assert self.nodes[source].client.execute_command("CLUSTER", "MIGRATESLOTS", *args) == b"OK"
 
     def reset_to_owner(self, owner: int) -> None:
-        """No keys anywhere, and the slots that move are this node's, of the first two."""
+        """Delete all keys, and move the `MOVED` slots to node `owner` (0 or 1) if necessary."""
         if not self.owns_moved_slots(owner):
             self.migrate(1 - owner, owner)
             self.until_state(1 - owner, b"success")
@@ -89,6 +90,8 @@ class ThreePrimaries:
         return [job if isinstance(job, dict) else dict(zip(job[::2], job[1::2], strict=True)) for job in jobs]
 
     def until_state(self, number: int, *states: bytes, timeout_s: float = 30.0) -> dict[bytes, Any]:
+        """Wait until the newest job on node `number` is in one of `states`, and return it."""
+
         def newest() -> dict[bytes, Any] | None:
             jobs = self.jobs(number)
             assert jobs, "no job"
@@ -104,8 +107,8 @@ class ThreePrimaries:
 
 
 @contextlib.contextmanager
-def three_primaries(folder: Path, *kinds: str) -> Iterator[ThreePrimaries]:
-    cluster = ThreePrimaries(folder, list(kinds))
+def three_primaries(directory: Path, *kinds: str) -> Iterator[ThreePrimaries]:
+    cluster = ThreePrimaries(directory, list(kinds))
     try:
         yield cluster
     finally:
@@ -114,21 +117,21 @@ def three_primaries(folder: Path, *kinds: str) -> Iterator[ThreePrimaries]:
 
 @pytest.fixture(scope="module")
 def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ThreePrimaries]:
-    """Three of our nodes, for the tests that end no process."""
+    """Three hashslot nodes, shared by the tests that kill no process."""
     with three_primaries(tmp_path_factory.mktemp("migration"), "hashslot", "hashslot", "hashslot") as cluster:
         yield cluster
 
 
 @pytest.fixture(scope="module")
 def mixed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ThreePrimaries]:
-    """One of ours, one of Valkey's, one of ours."""
+    """Three primaries: hashslot, Valkey and hashslot."""
     with three_primaries(tmp_path_factory.mktemp("mixed"), "hashslot", "valkey", "hashslot") as cluster:
         yield cluster
 
 
 @pytest.fixture
 def ours(shared: ThreePrimaries) -> Iterator[ThreePrimaries]:
-    """The same, with the slots where they were in the beginning and without a key."""
+    """The shared cluster, reset after the test to its initial slots and no keys."""
     yield shared
     shared.reset_to_owner(0)
 
@@ -168,19 +171,19 @@ SYNCSLOTS_ARGS = [
     "ESTABLISH SOURCE {other} SLOTSRANGE {theirs} {theirs}",
     f"ESTABLISH SOURCE {'b' * 40} {_NAME} SLOTSRANGE {{theirs}} {{theirs}}",
 ]
-"""Without FINISH of an unknown job: Valkey 9.1 gives two replies to it, +OK and the error that is given here."""
+"""FINISH of an unknown job is omitted: Valkey 9.1 gives two replies to it, +OK and the error that hashslot returns."""
 
 
-def test_errors_are_valkeys(mixed: ThreePrimaries) -> None:
-    """Before there was any job, since the lists are compared too."""
+def test_errors_match_valkey(mixed: ThreePrimaries) -> None:
+    """This must run before any job exists, because the job lists are compared too."""
     ids = [mixed.id_of(number) for number in range(3)]
 
-    def told(number: int, *words: str) -> str:
+    def reply_of(number: int, *args: str) -> str:
         first, last = RANGES[number]
         names = {"own": ids[number], "other": ids[1 - number], "theirs": str(RANGES[1 - number][0])}
         names |= {"a": str(first + 1), "b": str(first + 2), "c": str(first + 3)}
         names |= {"last": str(last), "behind": str(last + 1)}
-        asked = [one.format(**names) for one in words]
+        asked = [one.format(**names) for one in args]
         try:
             reply = repr(mixed.nodes[number].client.execute_command("CLUSTER", *asked))
         except redis.ResponseError as error:
@@ -190,13 +193,13 @@ def test_errors_are_valkeys(mixed: ThreePrimaries) -> None:
     asked = [("MIGRATESLOTS", *one.split()) for one in MIGRATESLOTS_ARGS] + [
         ("SYNCSLOTS", *one.split()) for one in SYNCSLOTS_ARGS
     ]
-    for words in [*asked, ("CANCELSLOTMIGRATIONS",), ("GETSLOTMIGRATIONS",), ("GETSLOTMIGRATIONS", "x")]:
-        ours, theirs = told(0, *words), told(1, *words)
-        assert ours == theirs, words
+    for args in [*asked, ("CANCELSLOTMIGRATIONS",), ("GETSLOTMIGRATIONS",), ("GETSLOTMIGRATIONS", "x")]:
+        ours, theirs = reply_of(0, *args), reply_of(1, *args)
+        assert ours == theirs, args
 
 
 def write_every_type(client: Any) -> dict[bytes, Any]:
-    """A key of every type under the tag, with and without a TTL. Returns what has to be found again."""
+    """Write a key of every type under `TAG`, with and without TTLs, and return what must be read back."""
     client.set(TAG + b"string", "text", px=1_000_000)
     client.set(TAG + b"number", 12)
     client.rpush(TAG + b"list", *range(700))
@@ -216,12 +219,13 @@ def write_every_type(client: Any) -> dict[bytes, Any]:
 
 
 def read_every_type(client: Any) -> dict[bytes, Any]:
+    """Read the keys written by `write_every_type`, with their expiry times."""
     stream = TAG + b"stream"
-    deadlines = {
+    expiry_times = {
         key: client.execute_command("PEXPIRETIME", TAG + key) for key in (b"string", b"number", b"list", b"zset", b"hash")
     }
     return {
-        b"deadlines": deadlines,
+        b"deadlines": expiry_times,
         b"strings": client.mget(TAG + b"string", TAG + b"number", TAG + b"log"),
         b"list": client.lrange(TAG + b"list", 0, -1),
         b"sets": (client.smembers(TAG + b"ints"), client.smembers(TAG + b"set")),
@@ -245,7 +249,7 @@ def test_slots_move_with_everything_in_them_under_load(
 
 
 def move_under_load(cluster: ThreePrimaries, source: int, target: int, count_of_keys: int) -> None:
-    """With keys of every type, and a writer."""
+    """Migrate slots that hold keys of every type while a client keeps writing, and check the result."""
     first, second = cluster.nodes[source], cluster.nodes[target]
     slots = group_by_slot(find_migrating_keys(count_of_keys))
     fill(first, slots)
@@ -288,8 +292,8 @@ def move_under_load(cluster: ThreePrimaries, source: int, target: int, count_of_
         first.client.get(TAG + b"string")
 
 
-def test_big_keys_and_what_is_not_yet_there(ours: ThreePrimaries) -> None:
-    """Keys of 100,000 elements go in pieces; until it is owned, nobody sees it at the target. Then cancel, then again."""
+def test_large_keys_stay_hidden_on_the_target_until_it_owns_them(ours: ThreePrimaries) -> None:
+    """Keys of 100,000 elements are sent in chunks. The migration is cancelled once and then repeated."""
     first, second = ours.nodes[:2]
     pipe = first.client.pipeline(transaction=False)
     for at in range(0, 100_000, 5000):
@@ -324,7 +328,7 @@ def test_flushall_ends_a_migration(ours: ThreePrimaries) -> None:
     assert ours.nodes[0].client.dbsize() == ours.nodes[1].client.dbsize() == 0
 
 
-def test_import_as_redis_does(ours: ThreePrimaries) -> None:
+def test_cluster_migration_import_works_as_in_redis(ours: ThreePrimaries) -> None:
     first, second = ours.nodes[:2]
     slots = group_by_slot(find_migrating_keys(2000))
     fill(first, slots)
@@ -345,7 +349,7 @@ def test_import_as_redis_does(ours: ThreePrimaries) -> None:
 def test_either_side_dies_in_the_middle(tmp_path: Path) -> None:
     with three_primaries(tmp_path, "hashslot", "hashslot", "hashslot") as cluster:
         first, second, third = cluster.nodes
-        first.client.config_set("cluster-require-full-coverage", "no")  # One will be missing for as long as this takes.
+        first.client.config_set("cluster-require-full-coverage", "no")  # One node will be down for the whole test.
         slots = group_by_slot(find_migrating_keys(40_000))
         fill(first, slots)
         cluster.migrate(0, 1)
@@ -363,7 +367,10 @@ def test_either_side_dies_in_the_middle(tmp_path: Path) -> None:
 
 
 def test_replicas_follow_both_sides(tmp_path: Path) -> None:
-    """The target's replicas, ours and Valkey's, get what moves, one with a full sync meanwhile; the source's lose it."""
+    """The target's hashslot and Valkey replicas get the keys, one of them by a full sync midway.
+
+    The source's replica drops them.
+    """
     names = find_migrating_keys(4000)
     with three_primaries(tmp_path, "hashslot", "hashslot", "hashslot") as cluster:
         leaving, *replicas = cluster.add_nodes("hashslot", "hashslot", "valkey", "hashslot")
@@ -387,8 +394,8 @@ def test_replicas_follow_both_sides(tmp_path: Path) -> None:
         until(lambda: leaving.client.dbsize() == 0, "gone from the replica of the source")
 
 
-def test_what_valkey_has_no_module_for_stays(mixed: ThreePrimaries) -> None:
-    """In what is there when the move begins, and in what is written meanwhile. Nothing is lost, and the reason is told."""
+def test_migration_to_valkey_fails_safely_for_types_that_it_lacks(mixed: ThreePrimaries) -> None:
+    """This covers both existing keys and keys written during the move. Nothing is lost, and the job reports the reason."""
     mixed.reset_to_owner(0)
     ours, valkey = mixed.nodes[:2]
     slots = group_by_slot(find_migrating_keys(5000))

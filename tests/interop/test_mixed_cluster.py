@@ -1,7 +1,7 @@
-"""One cluster of redis-server 7.0, valkey-server 9.1 and our nodes: three primaries and four replicas, across kinds.
+"""One cluster of hashslot, redis-server 7.0 and valkey-server 9.1 processes, with three primaries and four replicas.
 
-They MEET each other, agree on slots, redirect to each other, replicate across kinds, see each other fail and come back.
-Real processes and real time; nothing sleeps for a fixed time, everything is polled until it holds or a deadline passes.
+The nodes meet, agree on slots, redirect to each other, replicate across servers, and detect each other's failure and
+return. The tests run in real time, and poll with a deadline instead of sleeping for a fixed time.
 """
 
 from __future__ import annotations
@@ -39,21 +39,21 @@ FOLLOWS["redis-of-hashslot"] = "hashslot"
 
 
 class MixedCluster:
-    """The cluster. Names: a kind for the primary of that kind, "ours-of-theirs" for replicas."""
+    """The cluster. A primary is named after its server kind, and a replica is named like "hashslot-of-valkey"."""
 
-    def __init__(self, folder: Path) -> None:
-        self._folder = folder
+    def __init__(self, directory: Path) -> None:
+        self._folder = directory
         self.nodes: dict[str, ServerProcess] = {}
 
     def start(self, name: str, port: int = 0) -> ServerProcess:
-        """Start this node, on the port and directory that it had before, if it had."""
+        """Start the node `name`. Pass its previous `port` to restart it with the same directory."""
         node = start(name.partition("-")[0], self._folder, *OPTIONS, port=port)
         node.client = resp2_client(node)
         self.nodes[name] = node
         return node
 
     def start_all(self) -> None:
-        """Start the seven nodes that are there from the beginning."""
+        """Start the seven initial nodes."""
         names = [*KINDS, *FOLLOWS]
         started = start_all([name.partition("-")[0] for name in names], self._folder, *OPTIONS)
         self.nodes = dict(zip(names, started, strict=True))
@@ -71,7 +71,7 @@ class MixedCluster:
         return str(node.client.execute_command("CLUSTER", "MYID").decode())
 
     def form_cluster(self) -> None:
-        """MEET in a chain, so that most nodes learn of each other by gossip; slots; then replicas."""
+        """Introduce the nodes in a chain, so that most meet through gossip. Then assign slots and attach the replicas."""
         names = list(self.nodes)
         for one, other in itertools.pairwise(names):
             self.nodes[one].client.execute_command("CLUSTER", "MEET", "127.0.0.1", self.nodes[other].port)
@@ -81,7 +81,7 @@ class MixedCluster:
         for replica, primary in FOLLOWS.items():
             self.nodes[replica].client.execute_command("CLUSTER", "REPLICATE", self.id_of(primary))
         self.until_healthy()
-        # A replica is shown to clients once it has told of an offset above 0.
+        # A replica is listed for clients only once it has advertised a nonzero offset.
         with client_of(self, "hashslot") as cluster:
             for number in range(50):
                 cluster.set(f"first:{number}", number)
@@ -91,18 +91,18 @@ class MixedCluster:
         )
 
     def count_nodes_in_slots_reply(self, client: Any) -> int:
-        """How many nodes clients learn of from CLUSTER SLOTS."""
+        """Return the number of nodes in the CLUSTER SLOTS reply from `client`."""
         return sum(1 + len(entry[3]) for entry in slots_view(client))
 
     def all_know_all(self) -> bool:
         for client in self.clients().values():
             lines = nodes_lines(client)
-            if len(lines) != len(self.nodes) or any("handshake" in words[2] for words in lines):
+            if len(lines) != len(self.nodes) or any("handshake" in fields[2] for fields in lines):
                 return False
         return True
 
     def until_healthy(self, timeout_s: float = 40.0) -> None:
-        """All states ok, all views equal, all replicas in sync."""
+        """Wait until all nodes report ok, all views are equal and all replicas are in sync."""
         until(self.is_healthy, "healthy", timeout_s)
 
     def is_healthy(self) -> bool:
@@ -121,27 +121,27 @@ class MixedCluster:
 
 
 def nodes_lines(client: Any) -> list[list[str]]:
-    """CLUSTER NODES, line by line, in words."""
+    """Return the CLUSTER NODES reply as a list of fields per line."""
     return [line.split() for line in client.execute_command("CLUSTER", "NODES").decode().splitlines()]
 
 
 def cluster_info(client: Any) -> dict[str, str]:
-    """The fields of CLUSTER INFO."""
+    """Return the fields of CLUSTER INFO."""
     lines = client.execute_command("CLUSTER", "INFO").decode().splitlines()
     return {name: value for name, _, value in (line.partition(":") for line in lines)}
 
 
 def members(client: Any) -> dict[str, tuple[str, ...]]:
-    """Node id -> address, flags but for `myself`, primary, config epoch and slots: what all must agree on."""
+    """Return node ID -> what all nodes must agree on: address, flags without `myself`, primary, config epoch and slots."""
     seen = {}
-    for words in nodes_lines(client):
-        flags = ",".join(flag for flag in words[2].split(",") if flag not in ("myself", "nofailover"))
-        seen[words[0]] = (words[1].split(",")[0], flags, words[3], words[6], *words[8:])
+    for fields in nodes_lines(client):
+        flags = ",".join(flag for flag in fields[2].split(",") if flag not in ("myself", "nofailover"))
+        seen[fields[0]] = (fields[1].split(",")[0], flags, fields[3], fields[6], *fields[8:])
     return seen
 
 
 def slots_view(client: Any) -> list[Any]:
-    """CLUSTER SLOTS as first slot, last slot, primary, replicas in order of id."""
+    """Return CLUSTER SLOTS as (first slot, last slot, primary, sorted replicas) tuples."""
     view = []
     for first, last, primary, *replicas in client.execute_command("CLUSTER", "SLOTS"):
         view.append((first, last, tuple(primary[:3]), sorted(tuple(replica[:3]) for replica in replicas)))
@@ -149,7 +149,7 @@ def slots_view(client: Any) -> list[Any]:
 
 
 def shards_view(client: Any) -> list[Any]:
-    """CLUSTER SHARDS as slots and the members' id, role, port and health."""
+    """Return CLUSTER SHARDS as each shard's slots and its members' ID, role, port and health."""
     view = []
     for shard in client.execute_command("CLUSTER", "SHARDS"):
         fields = as_dict(shard)
@@ -160,12 +160,12 @@ def shards_view(client: Any) -> list[Any]:
 
 
 def as_dict(reply: Any) -> dict[bytes, Any]:
-    """A map of RESP3, or the flat array that it is in RESP2."""
+    """Convert a RESP3 map or a flat RESP2 array to a dict."""
     return dict(reply) if isinstance(reply, dict) else dict(zip(reply[::2], reply[1::2], strict=True))
 
 
 def resp2_client(node: ServerProcess) -> Any:
-    """A client of RESP2 that does not try again."""
+    """Return a RESP2 client for `node` that does not retry."""
     return node.connect(protocol=2, retry=Retry(NoBackoff(), 0))
 
 
@@ -179,7 +179,7 @@ def client_of(mixed: MixedCluster, start_at: str, **options: Any) -> Any:
     return RedisCluster(startup_nodes=nodes, **options)
 
 
-# Agreeing -------------------------------------------------------------------------------------------------------------
+# Agreement ------------------------------------------------------------------------------------------------------------
 
 
 def test_all_views_are_equal(mixed: MixedCluster) -> None:
@@ -202,7 +202,7 @@ def test_all_views_are_equal(mixed: MixedCluster) -> None:
 
 
 def all_equal(views: dict[str, Any]) -> bool:
-    """Whether all views are equal; AssertionError that tells which differ."""
+    """Assert that all `views` are equal, naming any that differ, and return True."""
     first_name, first = next(iter(views.items()))
     for name, view in views.items():
         assert view == first, f"{first_name}: {first}\n{name}: {view}"
@@ -241,7 +241,7 @@ def test_redis_py_over_all_kinds(mixed: MixedCluster, start_at: str) -> None:
         assert found == {name.encode() + tail for name in names for tail in (b"", b":hash")}
 
 
-# Replicating ----------------------------------------------------------------------------------------------------------
+# Replication ----------------------------------------------------------------------------------------------------------
 
 
 def test_replicas_of_another_kind_follow(mixed: MixedCluster) -> None:
@@ -260,7 +260,7 @@ def test_replicas_of_another_kind_follow(mixed: MixedCluster) -> None:
 
 
 def read_keys(node: ServerProcess, keys: list[bytes]) -> Iterator[tuple[bytes, Any]]:
-    """Values and deadlines of keys as this node has them, replicas included."""
+    """Yield each key with its value and expiry time on `node`, which may be a replica."""
     requests = [request for key in keys for request in (
         ("HGETALL" if key.endswith(b":hash") else "GET", key), ("PEXPIRETIME", key)
     )]  # fmt: skip
@@ -279,7 +279,7 @@ def test_reads_from_replicas_of_another_kind(mixed: MixedCluster) -> None:
 
 
 def test_replica_changes_its_primary(mixed: MixedCluster) -> None:
-    """Ours leaves a primary of one kind for one of another, and goes back."""
+    """A hashslot replica switches between primaries of each server kind, and returns to the first."""
     moving = mixed.nodes["hashslot-of-valkey"]
     for primary in ("redis", "hashslot", "valkey"):
         moving.client.execute_command("CLUSTER", "REPLICATE", mixed.id_of(primary))
@@ -290,12 +290,12 @@ def test_replica_changes_its_primary(mixed: MixedCluster) -> None:
         until(lambda: all_equal({name: members(client) for name, client in mixed.clients().items()}), "agreed")
 
 
-# Moving one slot by hand ----------------------------------------------------------------------------------------------
+# Moving one slot manually ---------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(("giver", "taker"), [("hashslot", "valkey"), ("valkey", "hashslot"), ("redis", "hashslot")])
-def test_slot_changes_hands(mixed: MixedCluster, giver: str, taker: str) -> None:
-    """ASK while it moves, MOVED afterwards, in all views; and back again."""
+def test_slot_moves_between_servers_with_setslot(mixed: MixedCluster, giver: str, taker: str) -> None:
+    """Clients get ASK during the move and MOVED afterward, and all views agree. The slot then moves back."""
     give, take = mixed.nodes[giver], mixed.nodes[taker]
     count = ("CLUSTER", "COUNTKEYSINSLOT")
     slot = next(one for one in range(*SLOTS[giver]) if not give.client.execute_command(*count, one))
@@ -321,14 +321,14 @@ def test_slot_changes_hands(mixed: MixedCluster, giver: str, taker: str) -> None
 
 
 def owner_everywhere(mixed: MixedCluster, slot: int, port: int) -> bool:
-    """Whether every node says that the slot belongs to the node on this port."""
+    """Assert that every node reports the node on `port` as the owner of `slot`, and return True."""
     for name, client in mixed.clients().items():
         owner = next(entry[2][1] for entry in slots_view(client) if entry[0] <= slot <= entry[1])
         assert owner == port, f"{name} says {owner}"
     return True
 
 
-# Failing --------------------------------------------------------------------------------------------------------------
+# Failures -------------------------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("victims", [*([kind] for kind in KINDS), ["hashslot-of-redis", "redis-of-hashslot"]], ids=" ".join)
@@ -341,7 +341,7 @@ def test_killed_nodes_are_seen_by_all_and_come_back(mixed: MixedCluster, victims
         node.kill(signal.SIGKILL)
     survivors = mixed.clients()
     try:
-        # Silence is noticed after the timeout; agreeing takes a round of gossip more.
+        # A failure is suspected after the node timeout. Agreement takes one more round of gossip.
         for name in victims:
             until(
                 lambda name=name: all_report_flag(survivors, ids[name], "fail"),
@@ -370,9 +370,9 @@ def test_killed_nodes_are_seen_by_all_and_come_back(mixed: MixedCluster, victims
 
 
 def all_report_flag(clients: dict[str, Any], node_id: str, flag: str) -> bool:
-    """Whether all have this flag for the node."""
+    """Assert that all `clients` report `flag` for the node `node_id`, and return True."""
     for name, client in clients.items():
-        flags = next(words[2] for words in nodes_lines(client) if words[0] == node_id).split(",")
+        flags = next(fields[2] for fields in nodes_lines(client) if fields[0] == node_id).split(",")
         assert flag in flags, f"{name} says {flags}"
     return True
 
@@ -381,11 +381,11 @@ def all_states(clients: dict[str, Any]) -> set[str]:
     return {cluster_info(client)["cluster_state"] for client in clients.values()}
 
 
-# Coming and going -----------------------------------------------------------------------------------------------------
+# Adding and removing nodes --------------------------------------------------------------------------------------------
 
 
 def test_newcomers_are_met_and_forgotten(mixed: MixedCluster) -> None:
-    """One of each kind, each met by one node of another kind, known to all by gossip; after FORGET on all they stay away."""
+    """A new node of each kind meets one node of another kind and becomes known to all. After FORGET, none comes back."""
     names = {kind: f"{kind}-newcomer" for kind in KINDS}
     ids: dict[str, str] = {}
     try:

@@ -1,7 +1,7 @@
-"""Pub/sub across the bus of one cluster of ours, valkey-server 9.1 and redis-server 7.0: primaries and replicas.
+"""Pub/sub over the bus of a mixed cluster of hashslot, valkey-server 9.1 and redis-server 7.0, including replicas.
 
-Plain messages reach every node's subscribers once, sharded ones those of the shard; whoever listens to a shard channel
-is told when its slot goes to another shard. Real processes and real time; everything is polled until it holds.
+A plain message reaches the subscribers on every node once, and a sharded message only those in its shard. Shard-channel
+subscribers are notified when the slot moves to another shard. The tests run in real time and poll with a deadline.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ def cluster(all_kinds: MixedCluster) -> MixedCluster:
 
 
 class ChannelSubscriber:
-    """One connection that listens to one channel. heard: (kind, message) in order, without the confirmation."""
+    """A connection subscribed to one channel. `received` lists (kind, message) in order, without the confirmation."""
 
     def __init__(self, node: ServerProcess, word: str, channel: bytes, protocol: int = 2) -> None:
         self._wire = RawConnection(node.port, protocol)
@@ -42,7 +42,7 @@ class ChannelSubscriber:
         self.received: list[tuple[str, bytes]] = []
 
     def poll(self) -> bool:
-        """Take in what has come."""
+        """Read and parse whatever has arrived, without blocking."""
         with contextlib.suppress(BlockingIOError):
             while data := self._wire.socket.recv(1 << 16):
                 self._data += data
@@ -53,7 +53,7 @@ class ChannelSubscriber:
         return True
 
     def messages(self) -> list[bytes]:
-        """The messages, so far."""
+        """Return the payloads received so far."""
         self.poll()
         return [data for _, data in self.received]
 
@@ -62,7 +62,7 @@ class ChannelSubscriber:
 
 
 def channel_of(shard: str) -> bytes:
-    """A channel whose slot belongs to this shard."""
+    """Return a channel name whose slot belongs to `shard`."""
     first, last = SLOTS[shard]
     return next(b"channel %d" % number for number in range(10_000) if first <= key_slot(b"channel %d" % number) <= last)
 
@@ -75,7 +75,7 @@ def test_plain_messages_reach_all_nodes_once(cluster: MixedCluster, word: str, p
     texts = [f"{round_}: {name} \0\r\n".encode() for round_ in range(3) for name in cluster.nodes]
     for text in texts:
         publisher = text.split()[1].decode()
-        assert cluster.nodes[publisher].client.publish("news", text) == 1  # Receivers elsewhere are not counted.
+        assert cluster.nodes[publisher].client.publish("news", text) == 1  # Subscribers on other nodes are not counted.
     for node, listener in listeners.items():
         until(lambda one=listener: len(one.messages()) >= len(texts), f"heard by {node}")
         assert sorted(listener.messages()) == sorted(texts), node
@@ -107,7 +107,7 @@ def test_sharded_messages_stay_in_the_shard(cluster: MixedCluster, shard: str) -
             assert (moved.value.slot_id, moved.value.port) == (key_slot(channel), cluster.nodes[shard].port)
 
 
-def test_channels_of_two_slots(cluster: MixedCluster) -> None:
+def test_shard_channels_in_different_slots_are_rejected(cluster: MixedCluster) -> None:
     for node in cluster.nodes.values():
         for word in ("SSUBSCRIBE", "SUNSUBSCRIBE"):
             with pytest.raises(redis.ResponseError, match="Keys in request don't hash to the same slot"):
@@ -115,8 +115,8 @@ def test_channels_of_two_slots(cluster: MixedCluster) -> None:
 
 
 @pytest.mark.parametrize(("sender", "receiver"), [("hashslot", "valkey"), ("valkey", "hashslot")])
-def test_headers_are_light(cluster: MixedCluster, sender: str, receiver: str) -> None:
-    """Between our nodes and Valkey's a message costs what it is long, not the full header."""
+def test_publish_uses_light_headers_with_valkey(cluster: MixedCluster, sender: str, receiver: str) -> None:
+    """Between hashslot and Valkey, a message costs about its own length and not a full header."""
     count = 200
     listener = ChannelSubscriber(cluster.nodes[receiver], "SUBSCRIBE", b"light")
     valkey = cluster.nodes["valkey"].client
@@ -127,14 +127,14 @@ def test_headers_are_light(cluster: MixedCluster, sender: str, receiver: str) ->
     until(lambda: len(listener.messages()) == count, "heard")
     spent = int(cluster_info(valkey)[field]) - before
     listener.close()
-    # Valkey sends six messages for each of its own: redis-server's two nodes take full headers only.
+    # Valkey sends each message to six nodes, and the two redis-server nodes accept only full headers.
     takes_full = sum(one.partition("-")[0] == "redis" for one in cluster.nodes)
     full = 0 if receiver == "valkey" else count * HEADER_BYTES * takes_full
     assert count * 16 <= spent - full < count * 600, spent
 
 
 @pytest.mark.parametrize(("giver", "taker"), [("hashslot", "valkey"), ("valkey", "hashslot"), ("redis", "hashslot")])
-def test_listeners_are_told_when_the_slot_leaves(cluster: MixedCluster, giver: str, taker: str) -> None:
+def test_shard_subscribers_are_notified_when_the_slot_moves(cluster: MixedCluster, giver: str, taker: str) -> None:
     channel = channel_of(giver)
     slot = key_slot(channel)
     listeners = {node: ChannelSubscriber(cluster.nodes[node], "SSUBSCRIBE", channel) for node in SHARDS[giver]}

@@ -1,4 +1,4 @@
-"""Replication and a cluster with redis-server 8.8: it knows fields of hashes that expire, and tells no version."""
+"""Replication and clustering with redis-server 8.8, which supports hash field expiry but does not announce its version."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ MS = 4_102_444_800_000
 
 
 def field_expiry_times(server: ServerProcess) -> list[list[int]]:
-    """Of the fields f and g of three hashes."""
+    """Return the expiry times of the fields f and g in three hashes."""
     keys = ("small hash", "big hash", "later hash")
     return [server.client.execute_command("HPEXPIRETIME", key, "FIELDS", 2, "f", "g") for key in keys]
 
 
 @pytest.mark.parametrize(("first", "second"), [("hashslot", "redis8"), ("redis8", "hashslot")])
-def test_data_and_deadlines_of_fields(first: str, second: str, tmp_path: Path) -> None:
-    """In the full sync, and in the stream behind it."""
+def test_data_and_field_expiry_times_are_replicated(first: str, second: str, tmp_path: Path) -> None:
+    """Both in the full sync and in the stream that follows it."""
     options = ("--repl-diskless-sync-delay", "0")
     with start(first, tmp_path, *options) as primary, start(second, tmp_path) as replica:
         fill(primary.client, 200)
@@ -113,25 +113,26 @@ SEEN = """
 
 
 def run(server: ServerProcess, table: str) -> list[object]:
+    """Run each line of `table` as a command, and return the replies."""
     return [server.client.execute_command(*line.split()) for line in table.strip().splitlines()]
 
 
 def read_8_8_features(server: ServerProcess) -> list[object]:
-    """What there is of what 8.8 has added, without how long consumers are idle."""
+    """Read the data that uses features new in Redis 8.8, omitting consumer idle times."""
     pending = server.client.xpending_range("stream", "g", "-", "+", 9)
     consumers = server.client.xinfo_consumers("stream", "g")
-    told = server.client.xinfo_stream("stream")
+    info = server.client.xinfo_stream("stream")
     return [
         *run(server, SEEN),
         [(one["message_id"], one["consumer"], one["times_delivered"]) for one in pending],
         [(one["name"], one["pending"]) for one in consumers],
-        *(told[name] for name in ("idmp-duration", "pids-tracked", "iids-tracked", "iids-added")),
+        *(info[name] for name in ("idmp-duration", "pids-tracked", "iids-tracked", "iids-added")),
     ]
 
 
 @pytest.mark.parametrize(("first", "second"), [("hashslot", "hashslot"), ("redis8", "hashslot")])
-def test_what_8_8_has_added_is_replicated(first: str, second: str, tmp_path: Path) -> None:
-    """In the full sync, and in the stream behind it; and once more from the file of the replica."""
+def test_features_new_in_redis_8_8_are_replicated(first: str, second: str, tmp_path: Path) -> None:
+    """In the full sync, in the stream that follows it, and again from the replica's RDB file."""
     options = ("--repl-diskless-sync-delay", "0")
     with start(first, tmp_path, *options) as primary, start(second, tmp_path) as replica:
         primary.client.xadd("other", {"a": 1})
@@ -152,7 +153,7 @@ def test_what_8_8_has_added_is_replicated(first: str, second: str, tmp_path: Pat
 
 
 def test_arrays_reach_redis_8(tmp_path: Path) -> None:
-    """It does not say that it knows them: that is for the user to say."""
+    """Redis does not announce support for arrays, so the user must declare it."""
     options = ("--repl-diskless-sync-delay", "0", "--foreign-replicas-have-modules", "yes")
     with start("hashslot", tmp_path, *options) as primary, start("redis8", tmp_path) as replica:
         run(primary, NEWER)
@@ -168,7 +169,7 @@ def test_arrays_reach_redis_8(tmp_path: Path) -> None:
 
 
 def test_a_cluster_with_redis_8(tmp_path: Path) -> None:
-    """Slots with all kinds of keys go to it and come back; it takes over from one of ours, and gives the place back."""
+    """Slots with keys of every type move to Redis 8 and back. It also replaces a hashslot primary, and is replaced again."""
     options = ("--cluster-enabled", "yes", "--cluster-node-timeout", "5000", "--repl-diskless-sync-delay", "0")
     kinds = ("hashslot", "redis8", "hashslot", "redis8")
     nodes = start_all(kinds, tmp_path, *options)
@@ -200,6 +201,7 @@ def test_a_cluster_with_redis_8(tmp_path: Path) -> None:
             node.stop()
 
 
-def run_admin_command(*words: str) -> None:
-    done = CliRunner().invoke(main, ["cluster", *words, "--yes"], prog_name="hashslot")
+def run_admin_command(*args: str) -> None:
+    """Run `hashslot cluster <args> --yes` and assert that it succeeds."""
+    done = CliRunner().invoke(main, ["cluster", *args, "--yes"], prog_name="hashslot")
     assert done.exit_code == 0, done.output

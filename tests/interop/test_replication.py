@@ -1,4 +1,4 @@
-"""Replication with real servers, both ways: ours of a real primary, a real replica of ours. Real processes and time."""
+"""Replication between hashslot and Redis or Valkey processes, in both directions and in real time."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def names(pairs: list[tuple[str, str]]) -> list[str]:
 
 @pytest.fixture(params=PAIRS, ids=names(PAIRS))
 def pair(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[tuple[ServerProcess, ServerProcess]]:
-    """A primary and a server that will follow it, one of them ours at least."""
+    """A primary and a server that will replicate it. At least one of them is hashslot."""
     primary_kind, replica_kind = request.param
     with (
         start(primary_kind, tmp_path, "--repl-diskless-sync-delay", "0") as primary,
@@ -41,7 +41,7 @@ def pair(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[tuple[Serve
 
 
 def fill(client: Any, keys: int = 2000) -> None:
-    """Strings of every encoding, hashes small and big, deadlines, several databases."""
+    """Write strings of every encoding, small and large hashes, and TTLs, in several databases."""
     with client.pipeline(transaction=False) as pipe:
         for number in range(keys):
             pipe.set(f"string:{number}", f"value {number} " + "x" * (number % 200))
@@ -58,7 +58,7 @@ def fill(client: Any, keys: int = 2000) -> None:
 
 
 def content(server: ServerProcess) -> dict[tuple[int, bytes], tuple[Any, Any]]:
-    """What a client can see in the databases 0 and 3: values and deadlines."""
+    """Return the values and expiry times of all keys in databases 0 and 3."""
     found: dict[tuple[int, bytes], tuple[Any, Any]] = {}
     for number in (0, 3):
         client = server.connect(db=number)
@@ -133,8 +133,8 @@ def test_writes_during_the_sync(pair: tuple[ServerProcess, ServerProcess]) -> No
     assert content(replica) == content(primary)
 
 
-def test_a_lost_link_is_taken_up_again(pair: tuple[ServerProcess, ServerProcess]) -> None:
-    """CLIENT KILL of the replica's connection: a partial resync, no second full one."""
+def test_lost_link_resumes_with_a_partial_resync(pair: tuple[ServerProcess, ServerProcess]) -> None:
+    """CLIENT KILL of the replica's connection causes no second full sync."""
     primary, replica = pair
     fill(primary.client, 100)
     follow(replica, primary)
@@ -153,7 +153,7 @@ def test_a_lost_link_is_taken_up_again(pair: tuple[ServerProcess, ServerProcess]
 
 
 def test_promotion_and_return(pair: tuple[ServerProcess, ServerProcess]) -> None:
-    """The replica becomes primary and the old primary its replica: both go on without a full sync."""
+    """The replica is promoted and the old primary becomes its replica, without a full sync."""
     primary, replica = pair
     fill(primary.client, 100)
     follow(replica, primary)
@@ -175,7 +175,7 @@ def test_promotion_and_return(pair: tuple[ServerProcess, ServerProcess]) -> None
     assert primary.client.role()[0] in (b"slave", "slave")
 
 
-def test_expiry_is_the_primarys(pair: tuple[ServerProcess, ServerProcess]) -> None:
+def test_keys_expire_on_the_replica_only_through_the_primary(pair: tuple[ServerProcess, ServerProcess]) -> None:
     primary, replica = pair
     follow(replica, primary)
     replica.until_in_sync()
@@ -189,8 +189,8 @@ def test_expiry_is_the_primarys(pair: tuple[ServerProcess, ServerProcess]) -> No
 
 
 @pytest.mark.parametrize("kinds", PAIRS, ids=names(PAIRS))
-def test_passwords_and_old_forms(kinds: tuple[str, str], tmp_path: Path) -> None:
-    """requirepass and masterauth; the payload with a length (`repl-diskless-sync no`)."""
+def test_sync_with_passwords_and_disk_based_payload(kinds: tuple[str, str], tmp_path: Path) -> None:
+    """Uses `requirepass`, `masterauth` and the length-prefixed payload of `repl-diskless-sync no`."""
     primary_kind, replica_kind = kinds
     with start(primary_kind, tmp_path, "--repl-diskless-sync", "no", password="secret") as primary:
         fill(primary.client, 100)
@@ -211,8 +211,8 @@ CHAINS = [("hashslot", "redis", "hashslot"), ("redis", "hashslot", "redis"), ("v
 
 
 @pytest.mark.parametrize("kinds", CHAINS, ids=["-".join(chain) for chain in CHAINS])
-def test_a_chain(kinds: tuple[str, str, str], tmp_path: Path) -> None:
-    """A replica of a replica, with our node at each place."""
+def test_chained_replication(kinds: tuple[str, str, str], tmp_path: Path) -> None:
+    """A replica of a replica, with hashslot at each position."""
     options = ("--repl-diskless-sync-delay", "0")
     with (
         start(kinds[0], tmp_path, *options) as first,
@@ -237,8 +237,8 @@ def test_a_chain(kinds: tuple[str, str, str], tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("kind", REAL)
 def test_fields_of_info_and_role(kind: str, tmp_path: Path) -> None:
-    """INFO replication has the same fields in the same order, ROLE the same shape."""
-    shown: dict[str, list[Any]] = {}
+    """INFO replication has the same fields in the same order, and ROLE has the same shape."""
+    replies: dict[str, list[Any]] = {}
     for name in (kind, "hashslot"):
         with start(name, tmp_path, "--repl-diskless-sync-delay", "0") as primary, start(name, tmp_path) as replica:
             alone = primary.client.role()
@@ -252,8 +252,8 @@ def test_fields_of_info_and_role(kind: str, tmp_path: Path) -> None:
             roles = [primary.client.role(), replica.client.role()]
             shapes = [[type(part).__name__ for part in role] for role in (alone, *roles)]
             slave = primary.info()["slave0"]
-            shown[name] = [fields, shapes, len(roles[0][2][0]), sorted(slave), roles[1][3]]
-    ours, real = shown["hashslot"], shown[kind]
+            replies[name] = [fields, shapes, len(roles[0][2][0]), sorted(slave), roles[1][3]]
+    ours, real = replies["hashslot"], replies[kind]
     newer = {"replicas_waiting_psync", "replicas_repl_buffer_size", "replicas_repl_buffer_peak", "type"}
     for our_fields, real_fields in zip(ours[0], real[0], strict=True):
         assert [one for one in our_fields if one not in newer] == [one for one in real_fields if one not in newer]
@@ -274,7 +274,7 @@ def test_errors_of_replicaof(arguments: tuple[str, str], tmp_path: Path) -> None
 
 @pytest.mark.parametrize("kind", REAL)
 def test_the_primary_dies_and_comes_back(kind: str, tmp_path: Path) -> None:
-    """Our replica keeps its data while its primary is away, and follows the new process of it."""
+    """The hashslot replica keeps its data while its primary is down, and then syncs with the new process."""
     primary = start(kind, tmp_path, "--repl-diskless-sync-delay", "0")
     with start("hashslot", tmp_path) as replica:
         try:
@@ -294,7 +294,7 @@ def test_the_primary_dies_and_comes_back(kind: str, tmp_path: Path) -> None:
 
 
 def test_redis_cli_takes_an_rdb(tmp_path: Path) -> None:
-    """`redis-cli --rdb`: a replica that wants the payload only."""
+    """`redis-cli --rdb` acts as a replica that only wants the payload."""
     program("redis")
     cli = shutil.which("redis-cli")
     assert cli is not None, "redis-server without redis-cli: apt-get install redis-tools"
@@ -314,7 +314,10 @@ def test_redis_cli_takes_an_rdb(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("kinds", PAIRS, ids=names(PAIRS))
 def test_cluster_replicate(kinds: tuple[str, str], tmp_path: Path) -> None:
-    """CLUSTER MEET and REPLICATE, then data and stream: no SELECT but 0, reads on the replica after READONLY."""
+    """CLUSTER MEET and REPLICATE, then a sync and the stream.
+
+    Only database 0 is selected, and READONLY allows replica reads.
+    """
     options = ("--cluster-enabled", "yes", "--cluster-node-timeout", "5000", "--repl-diskless-sync-delay", "0")
     with start(kinds[0], tmp_path, *options) as primary, start(kinds[1], tmp_path, *options) as replica:
         primary.client.execute_command("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
@@ -342,12 +345,12 @@ def test_cluster_replicate(kinds: tuple[str, str], tmp_path: Path) -> None:
 
 
 def _cluster_ok(server: ServerProcess) -> bool:
-    """Redis and ours answer CLUSTER INFO alike; redis-py makes a dict of some of it."""
-    told = server.client.execute_command("CLUSTER", "INFO")
-    return "cluster_state:ok" in str(told) or (isinstance(told, dict) and told.get("cluster_state") == "ok")
+    """Return whether `server` reports `cluster_state:ok`. redis-py may return CLUSTER INFO as text or as a dict."""
+    info = server.client.execute_command("CLUSTER", "INFO")
+    return "cluster_state:ok" in str(info) or (isinstance(info, dict) and info.get("cluster_state") == "ok")
 
 
 def _all_slots_owned(server: ServerProcess) -> bool:
-    """Whether this node knows that somebody owns all slots."""
-    told = server.client.execute_command("CLUSTER", "INFO")
-    return "cluster_slots_ok:16384" in str(told) or (isinstance(told, dict) and told.get("cluster_slots_ok") == "16384")
+    """Return whether `server` reports all 16384 slots as ok."""
+    info = server.client.execute_command("CLUSTER", "INFO")
+    return "cluster_slots_ok:16384" in str(info) or (isinstance(info, dict) and info.get("cluster_slots_ok") == "16384")

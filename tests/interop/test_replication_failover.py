@@ -1,4 +1,6 @@
-"""FAILOVER beside redis-server 7.0: the same words, and the role handed over in both directions with nothing lost."""
+"""The FAILOVER command with Redis and Valkey: the same replies as redis-server 7.0, and no lost writes
+in either direction.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +22,7 @@ PAIRS = [("hashslot", "hashslot"), ("hashslot", "redis"), ("redis", "hashslot"),
 
 
 def reply_or_error(client: Any, *args: Any) -> str:
-    """The reply or the error."""
+    """Run a command and return its reply as text, or its error with a leading `-`."""
     try:
         reply = client.execute_command(*args)
     except redis.ResponseError as error:
@@ -33,7 +35,7 @@ def state(server: ServerProcess) -> str:
 
 
 class CounterWriter(threading.Thread):
-    """Counts one key up as fast as it can, and remembers what was acknowledged. A refusal is no acknowledgement."""
+    """Increments one key as fast as possible, and records the last acknowledged value."""
 
     def __init__(self, server: ServerProcess) -> None:
         super().__init__()
@@ -50,7 +52,7 @@ class CounterWriter(threading.Thread):
 
 
 @pytest.mark.parametrize("kinds", PAIRS, ids=["-to-".join(pair) for pair in PAIRS])
-def test_the_role_goes_over_and_nothing_is_lost(kinds: tuple[str, str], tmp_path: Path) -> None:
+def test_failover_swaps_roles_without_losing_writes(kinds: tuple[str, str], tmp_path: Path) -> None:
     with start(kinds[0], tmp_path, *OPTIONS) as primary, start(kinds[1], tmp_path, *OPTIONS) as replica:
         fill(primary.client, 200)
         follow(replica, primary)
@@ -81,55 +83,58 @@ def test_the_role_goes_over_and_nothing_is_lost(kinds: tuple[str, str], tmp_path
 
 
 def collect_failover_replies(server: ServerProcess, replica: ServerProcess) -> list[str]:
-    """What FAILOVER says before, during and after."""
+    """Return the replies to FAILOVER before, during and after a failover."""
     client = server.client
-    said = [
-        reply_or_error(client, "FAILOVER", *words)
-        for words in (
+    replies = [
+        reply_or_error(client, "FAILOVER", *args)
+        for args in (
             (), ("ABORT",), ("TIMEOUT", 0), ("TIMEOUT", "x"), ("TO", "a"), ("TO", "a", "b"), ("TO", "a", 1), ("FORCE",),
             ("WHAT",), ("ABORT", "FORCE"), ("TIMEOUT", 5, "TIMEOUT", 6), ("TO", "a", 1, "FORCE"),
         )
     ]  # fmt: skip
-    said += [reply_or_error(client, "PSYNC", "?", -1, "FAILOVER"), reply_or_error(client, "PSYNC", "x", "y", "FAILOVER")]
+    replies += [reply_or_error(client, "PSYNC", "?", -1, "FAILOVER"), reply_or_error(client, "PSYNC", "x", "y", "FAILOVER")]
     follow(replica, server)
     replica.until_in_sync()
     replica.until_caught_up(server)
-    said.append(reply_or_error(replica.client, "FAILOVER"))
-    said.append(reply_or_error(replica.client, "PSYNC", "0" * 40, 1, "FAILOVER"))
-    said += [
-        reply_or_error(client, "FAILOVER", *words)
-        for words in (("TO", "127.0.0.1", 1), ("FORCE",), ("TO", "127.0.0.1", replica.port, "FORCE"))
+    replies.append(reply_or_error(replica.client, "FAILOVER"))
+    replies.append(reply_or_error(replica.client, "PSYNC", "0" * 40, 1, "FAILOVER"))
+    replies += [
+        reply_or_error(client, "FAILOVER", *args)
+        for args in (("TO", "127.0.0.1", 1), ("FORCE",), ("TO", "127.0.0.1", replica.port, "FORCE"))
     ]
-    replica.kill(19)  # SIGSTOP: it can not catch up
+    replica.kill(19)  # SIGSTOP, so that it cannot catch up.
     try:
         client.set("k", "only here")
-        said += [reply_or_error(client, "FAILOVER", "TIMEOUT", 60_000), state(server)]
-        said += [
+        replies += [reply_or_error(client, "FAILOVER", "TIMEOUT", 60_000), state(server)]
+        replies += [
             reply_or_error(client, "FAILOVER"),
             reply_or_error(client, "REPLICAOF", "127.0.0.1", 1),
             reply_or_error(client, "GET", "k"),
         ]
-        said += [reply_or_error(client, "FAILOVER", "ABORT"), state(server), reply_or_error(client, "SET", "k", "v")]
-        said += [reply_or_error(client, "FAILOVER", "TIMEOUT", 300)]
+        replies += [reply_or_error(client, "FAILOVER", "ABORT"), state(server), reply_or_error(client, "SET", "k", "v")]
+        replies += [reply_or_error(client, "FAILOVER", "TIMEOUT", 300)]
         server.until(lambda: state(server) == "no-failover", "given up")
-        said += [reply_or_error(client, "SET", "k", "v"), str(server.info()["role"])]
+        replies += [reply_or_error(client, "SET", "k", "v"), str(server.info()["role"])]
     finally:
         replica.kill(18)
-    return said
+    return replies
 
 
-def test_the_words_are_redis_own(tmp_path: Path) -> None:
-    said = []
+def test_failover_replies_match_redis(tmp_path: Path) -> None:
+    replies = []
     for kind in ("redis", "hashslot"):
         with start(kind, tmp_path, *OPTIONS) as server, start(kind, tmp_path, *OPTIONS) as replica:
-            said.append([line.replace("True", "OK") for line in collect_failover_replies(server, replica)])
-    assert said[1] == said[0]
-    assert "waiting-for-sync" in said[0]
+            replies.append([line.replace("True", "OK") for line in collect_failover_replies(server, replica)])
+    assert replies[1] == replies[0]
+    assert "waiting-for-sync" in replies[0]
 
 
 @pytest.mark.parametrize("kind", ["redis", "hashslot"])
-def test_force_goes_without_the_rest_and_abort_comes_back(kind: str, tmp_path: Path) -> None:
-    """The target is stopped: after the time is over we follow it, it does not answer, and ABORT makes us primary again."""
+def test_force_proceeds_after_the_timeout_and_abort_restores_the_primary(kind: str, tmp_path: Path) -> None:
+    """The target is suspended.
+
+    After the timeout this node replicates it and gets no answer, and ABORT makes it a primary again.
+    """
     with start("hashslot", tmp_path, *OPTIONS) as primary, start(kind, tmp_path, *OPTIONS) as replica:
         follow(replica, primary)
         replica.until_in_sync()

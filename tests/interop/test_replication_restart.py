@@ -1,4 +1,6 @@
-"""Restarts with data on disk, ours and real servers in each place: histories go on where they can, and only there."""
+"""Restarts with data on disk, for hashslot, Redis and Valkey in each role: partial resync is used
+exactly when it is safe.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +23,7 @@ SAVING = ("--save", "3600 1", "--repl-diskless-sync-delay", "0")
 
 
 def restart_server(server: ServerProcess, directory: Path, *options: str, kind: str = "") -> ServerProcess:
-    """The same server, or one of another kind with its file, at the same port."""
+    """Restart `server` on the same port and data file, as a server of `kind` if that is given."""
     server.stop()
     own = directory / f"{kind or server.kind}-{server.port}"
     own.mkdir(exist_ok=True)
@@ -33,12 +35,13 @@ def restart_server(server: ServerProcess, directory: Path, *options: str, kind: 
 
 
 def sync_counts(server: ServerProcess) -> tuple[int, int]:
+    """Return the server's numbers of full syncs and of successful partial resyncs."""
     stats = server.info("stats")
     return stats["sync_full"], stats["sync_partial_ok"]
 
 
 @pytest.mark.parametrize("kinds", [("hashslot", "hashslot"), ("redis", "hashslot"), ("valkey", "hashslot")])
-def test_a_replica_that_restarts_goes_on(kinds: tuple[str, str], tmp_path: Path) -> None:
+def test_restarted_replica_resumes_with_a_partial_resync(kinds: tuple[str, str], tmp_path: Path) -> None:
     with start(kinds[0], tmp_path, *SAVING) as primary:
         replica = start(kinds[1], tmp_path, *SAVING)
         try:
@@ -61,7 +64,7 @@ def test_a_replica_that_restarts_goes_on(kinds: tuple[str, str], tmp_path: Path)
 
 
 @pytest.mark.parametrize("kinds", [("hashslot", "hashslot"), ("hashslot", "redis"), ("hashslot", "valkey")])
-def test_a_primary_that_restarts_in_order_is_followed_on(kinds: tuple[str, str], tmp_path: Path) -> None:
+def test_replica_resumes_after_a_clean_restart_of_its_primary(kinds: tuple[str, str], tmp_path: Path) -> None:
     primary = start(kinds[0], tmp_path, *SAVING)
     with start(kinds[1], tmp_path, *SAVING) as replica:
         try:
@@ -84,7 +87,7 @@ def test_a_primary_that_restarts_in_order_is_followed_on(kinds: tuple[str, str],
 
 @pytest.mark.parametrize("kind", ["hashslot", "redis"])
 def test_a_primary_that_comes_back_with_old_data_serves_no_partial_resync(kind: str, tmp_path: Path) -> None:
-    """Its file is older than what its replica has: going on from there would leave the two apart."""
+    """The primary's file is older than the replica's data, so a partial resync would leave them inconsistent."""
     primary = start("hashslot", tmp_path, *SAVING)
     with start(kind, tmp_path, *SAVING) as replica:
         try:
@@ -109,7 +112,7 @@ def test_a_primary_that_comes_back_with_old_data_serves_no_partial_resync(kind: 
 
 @pytest.mark.parametrize(("kind", "back"), [("redis", "hashslot"), ("valkey", "hashslot"), ("hashslot", "valkey")])
 def test_a_replicas_file_is_taken_over_by_another_kind_of_server(kind: str, back: str, tmp_path: Path) -> None:
-    """The data and the place in the history: the other server goes on from it by a partial resync."""
+    """The file holds the data and the replication position, from which the other server resumes with a partial resync."""
     with start("valkey" if kind == "valkey" else "redis" if kind == "redis" else "hashslot", tmp_path, *SAVING) as primary:
         replica = start(kind, tmp_path, *SAVING)
         try:
@@ -128,7 +131,7 @@ def test_a_replicas_file_is_taken_over_by_another_kind_of_server(kind: str, back
             replica.stop()
 
 
-def test_loading_is_answered_and_told(tmp_path: Path) -> None:
+def test_loading_state_is_reported_to_clients(tmp_path: Path) -> None:
     with start("hashslot", tmp_path, *SAVING) as server:
         with server.client.pipeline(transaction=False) as pipe:
             for number in range(150_000):
@@ -153,7 +156,7 @@ def test_loading_is_answered_and_told(tmp_path: Path) -> None:
 
 
 def _query_while_loading(port: int, seen: set[bytes]) -> bytes:
-    """Ask from the moment it listens. Returns the INFO it gave while loading."""
+    """Send commands from the moment the server listens on `port`. Return the INFO reply that it gave while loading."""
     for _ in range(100_000):
         try:
             connection = socket.create_connection(("127.0.0.1", port), 10)
@@ -190,7 +193,7 @@ def test_a_damaged_file_stops_the_start_and_is_left_alone(damage: str, tmp_path:
 
 
 def test_a_cluster_keeps_its_data(tmp_path: Path) -> None:
-    """A primary and its replica, both ended in order and started again: data, roles and history are still there."""
+    """A primary and its replica are shut down cleanly and restarted. Data, roles and replication history are preserved."""
     options: tuple[Any, ...] = ("--cluster-enabled", "yes", "--cluster-node-timeout", "5000")
     primary, replica = start("hashslot", tmp_path, *SAVING, *options), start("hashslot", tmp_path, *SAVING, *options)
     try:
@@ -218,7 +221,7 @@ def test_a_cluster_keeps_its_data(tmp_path: Path) -> None:
 
 
 def test_a_primary_that_restarts_empty_waits_for_its_replica_that_has_a_file(tmp_path: Path) -> None:
-    """Both are killed, only the replica has a data file: it takes its primary's place, and the primary its data."""
+    """Both nodes are killed, and only the replica has a data file. It takes over, and the old primary copies its data."""
     options: tuple[Any, ...] = ("--cluster-enabled", "yes", "--cluster-node-timeout", "5000")
     primary, replica = start("hashslot", tmp_path, "--save", "", *options), start("hashslot", tmp_path, *SAVING, *options)
     try:
@@ -236,13 +239,13 @@ def test_a_primary_that_restarts_empty_waits_for_its_replica_that_has_a_file(tmp
         for server in (primary, replica):
             server.kill(signal.SIGKILL)
         primary = restart_server(primary, tmp_path, *options, "--save", "")
-        time.sleep(2.5)  # Longer than Redis's primary waits before it serves, and takes its replicas' data from them.
+        time.sleep(2.5)  # Longer than a Redis primary waits before it serves and overwrites its replicas.
         with pytest.raises(redis.exceptions.ClusterDownError):
             primary.client.set("too", "early")
         replica = restart_server(replica, tmp_path, *options)
         replica.until(lambda: replica.client.role()[0] == b"master", "the primary now")
         replica.until(lambda: b"cluster_state:ok" in replica.client.execute_command("CLUSTER", "INFO"), "serving")
-        assert replica.client.set("counter", 2)  # Its predecessor has given in: a round trip after the election.
+        assert replica.client.set("counter", 2)  # The old primary steps down one round trip after the election.
         primary.until_in_sync()
         primary.until_caught_up(replica)
         assert primary.client.dbsize() == replica.client.dbsize() == 501, primary.log_text()

@@ -1,5 +1,8 @@
-"""MIGRATE and SETSLOT between real processes of all kinds: every type travels, texts are Redis's, a slow target holds nobody
-up, replicas know of slots on the move, and what a failover in the middle leaves is mended by `redis-cli --cluster fix`."""
+"""MIGRATE and SETSLOT between hashslot, Redis and Valkey processes.
+
+Every type can be moved, replies match Redis's, a slow target blocks no other client, and replicas know of open slots.
+After a failover in the middle of a move, `redis-cli --cluster fix` repairs the cluster.
+"""
 
 from __future__ import annotations
 
@@ -27,27 +30,27 @@ PASSWORD = "secret"
 CLUSTERED = ("--cluster-enabled", "yes", "--cluster-node-timeout", "2000", "--repl-diskless-sync-delay", "0")
 
 
-def execute(node: ServerProcess, *words: object) -> Any:
-    """The reply as it comes in RESP2; an error's text."""
+def execute(node: ServerProcess, *args: object) -> Any:
+    """Run a command and return its raw RESP2 reply, or the text of its error."""
     with node.connect(protocol=2) as client:
         client.response_callbacks.clear()
         try:
-            return client.execute_command(*words)
+            return client.execute_command(*args)
         except redis.ResponseError as error:
             return f"{getattr(error, 'status_code', '')}{error}"
 
 
-# One server to another ------------------------------------------------------------------------------------------------
+# Standalone servers ---------------------------------------------------------------------------------------------------
 
 
 @pytest.fixture(scope="module")
 def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, ServerProcess]]:
-    folder = tmp_path_factory.mktemp("lone")
+    directory = tmp_path_factory.mktemp("lone")
     found: dict[str, ServerProcess] = {}
     try:
         for kind in ("hashslot", "redis", "valkey"):
-            found[kind] = start(kind, folder)
-        found["locked"] = start("valkey", folder, password=PASSWORD)
+            found[kind] = start(kind, directory)
+        found["locked"] = start("valkey", directory, password=PASSWORD)
         yield found
     finally:
         for server in found.values():
@@ -66,13 +69,14 @@ READS = {
 
 
 def fill(server: ServerProcess) -> list[bytes]:
+    """Write one key for each entry of `VALUES`, and return the sorted key names."""
     for line in VALUES:
         execute(server, *["x" * 5000 if word == "{long}" else word.strip("'") for word in line.split()])
     return sorted(execute(server, "KEYS", "*"))
 
 
 def content(server: ServerProcess) -> dict[bytes, Any]:
-    """What readers see: type, value, whether it expires."""
+    """Return each key's type and value, and whether it has a TTL."""
     seen = {}
     for key in execute(server, "KEYS", "*"):
         kind = execute(server, "TYPE", key).decode()
@@ -82,9 +86,9 @@ def content(server: ServerProcess) -> dict[bytes, Any]:
     return seen
 
 
-# What valkey 9 writes, Redis 7.0 does not read: nothing can go there from what has been on a valkey.
+# Redis 7.0 cannot read Valkey 9's payloads, so Redis must come before Valkey in the path.
 @pytest.mark.parametrize("way", [["hashslot", "redis", "hashslot", "valkey", "hashslot"]])
-def test_every_type_travels(servers: dict[str, ServerProcess], way: list[str]) -> None:
+def test_every_type_survives_migrate(servers: dict[str, ServerProcess], way: list[str]) -> None:
     for kind in set(way):
         execute(servers[kind], "FLUSHALL")
     keys = fill(servers[way[0]])
@@ -97,8 +101,8 @@ def test_every_type_travels(servers: dict[str, ServerProcess], way: list[str]) -
         assert content(servers[target]) == expected, f"{source} to {target}"
 
 
-def test_replies_as_redis_gives_them(servers: dict[str, ServerProcess]) -> None:
-    """The same requests to redis-server and to ours, with the same two targets."""
+def test_migrate_replies_match_redis(servers: dict[str, ServerProcess]) -> None:
+    """The same requests go to redis-server and to hashslot, with the same two targets."""
     requests = [
         ("there", "MIGRATE 127.0.0.1 PORT there 0 1000"),
         ("copied", "MIGRATE 127.0.0.1 PORT copied 0 1000 COPY"),
@@ -128,14 +132,14 @@ def test_replies_as_redis_gives_them(servers: dict[str, ServerProcess]) -> None:
             for key in keys.split():
                 execute(servers[kind], "SET", key, "value")
             ports = {"PORT": target.port, "LOCKED": servers["locked"].port, "''": ""}
-            words = [ports.get(word, word) for word in line.split()]
-            left = execute(servers[kind], *words), sorted(execute(servers[kind], "KEYS", "*"))
+            args = [ports.get(word, word) for word in line.split()]
+            left = execute(servers[kind], *args), sorted(execute(servers[kind], "KEYS", "*"))
             told[kind].append((line, left))
     for theirs, ours in zip(told["redis"], told["hashslot"], strict=True):
         assert theirs == ours
 
 
-def test_connections_are_kept_for_a_while(servers: dict[str, ServerProcess]) -> None:
+def test_migrate_connections_are_cached(servers: dict[str, ServerProcess]) -> None:
     ours, target = servers["hashslot"], servers["redis"]
     execute(target, "FLUSHALL")
 
@@ -157,8 +161,8 @@ def test_connections_are_kept_for_a_while(servers: dict[str, ServerProcess]) -> 
     assert connections() > before
 
 
-def test_a_silent_target_holds_nobody_up(servers: dict[str, ServerProcess]) -> None:
-    """It takes what it is sent and never answers: others are served, but for who would change the key."""
+def test_silent_target_blocks_only_writers_of_the_migrating_key(servers: dict[str, ServerProcess]) -> None:
+    """The target reads the data and never answers."""
     ours = servers["hashslot"]
     execute(ours, "FLUSHALL")
     execute(ours, "MSET", "travels", "old", "stays", "1")
@@ -191,15 +195,15 @@ def test_a_silent_target_holds_nobody_up(servers: dict[str, ServerProcess]) -> N
 
 
 class ReshardingCluster:
-    """Two shards: `giver` with a replica of ours and one of Valkey's, `taker` with one of ours."""
+    """A cluster in which `giver` has a hashslot and a Valkey replica, and `taker` has a hashslot replica."""
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path) -> None:
+        self.folder = directory
         self.nodes: dict[str, ServerProcess] = {}
         kinds = {"giver": "hashslot", "taker": "hashslot", "third": "hashslot", "heir": "hashslot", "guest": "valkey",
                  "taken": "hashslot"}  # fmt: skip
         try:
-            self.nodes = dict(zip(kinds, start_all(list(kinds.values()), folder, *CLUSTERED), strict=True))
+            self.nodes = dict(zip(kinds, start_all(list(kinds.values()), directory, *CLUSTERED), strict=True))
             self.form_cluster()
         except BaseException:
             self.stop()
@@ -230,7 +234,7 @@ class ReshardingCluster:
         ]
 
     def open_slots(self, name: str) -> list[str]:
-        """What a node says of open slots."""
+        """Return the open-slot entries in the CLUSTER NODES reply of the node `name`."""
         return [word for line in self.view(name) if "myself" in line for word in line.split()[8:] if word[0] == "["]
 
     def is_consistent(self) -> bool:
@@ -258,7 +262,7 @@ def shards(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ReshardingClust
     found.stop()
 
 
-def test_replicas_note_open_slots(shards: ReshardingCluster) -> None:
+def test_replicas_record_open_slots(shards: ReshardingCluster) -> None:
     giver, taker = shards.nodes["giver"], shards.nodes["taker"]
     assert execute(taker, "CLUSTER", "SETSLOT", 7, "IMPORTING", shards.id("giver")) == b"OK"
     assert execute(giver, "CLUSTER", "SETSLOT", 7, "MIGRATING", shards.id("taker")) == b"OK"
@@ -275,30 +279,30 @@ def test_replicas_note_open_slots(shards: ReshardingCluster) -> None:
     until(shards.is_consistent, "agreed")
 
 
-def test_a_replica_that_does_not_answer(shards: ReshardingCluster) -> None:
-    """Nothing is changed then, as in Valkey 8."""
-    heir, taker = shards.nodes["heir"], shards.id("taker")
-    heir.process.send_signal(signal.SIGSTOP)
+def test_setslot_fails_if_a_replica_does_not_acknowledge(shards: ReshardingCluster) -> None:
+    """Nothing changes, as in Valkey 8."""
+    successor, taker = shards.nodes["heir"], shards.id("taker")
+    successor.process.send_signal(signal.SIGSTOP)
     try:
         began_s = time.monotonic()
         refused = execute(shards.nodes["giver"], "CLUSTER", "SETSLOT", 8, "MIGRATING", taker, "TIMEOUT", 300)
         assert "Not enough good replicas to write" in str(refused)
         assert 0.25 < time.monotonic() - began_s < 2 and not shards.open_slots("giver")
     finally:
-        heir.process.send_signal(signal.SIGCONT)
+        successor.process.send_signal(signal.SIGCONT)
     until(lambda: execute(shards.nodes["giver"], "CLUSTER", "SETSLOT", 8, "STABLE") == b"OK", "noted")
     until(lambda: not shards.open_slots("heir"), "closed")
 
 
-def test_readers_of_a_replica_are_asked_on(shards: ReshardingCluster) -> None:
-    giver, taker, heir = (shards.nodes[name] for name in ("giver", "taker", "heir"))
+def test_replica_redirects_readers_of_migrated_keys_with_ask(shards: ReshardingCluster) -> None:
+    giver, taker, successor = (shards.nodes[name] for name in ("giver", "taker", "heir"))
     slot = execute(giver, "CLUSTER", "KEYSLOT", "{b}")
     assert slot < 9000
     execute(giver, "SET", "{b}here", "x")
     execute(taker, "CLUSTER", "SETSLOT", slot, "IMPORTING", shards.id("giver"))
     execute(giver, "CLUSTER", "SETSLOT", slot, "MIGRATING", shards.id("taker"))
-    heir.until_caught_up(giver)
-    with heir.connect(protocol=2, single_connection_client=True) as client:
+    successor.until_caught_up(giver)
+    with successor.connect(protocol=2, single_connection_client=True) as client:
         client.execute_command("READONLY")
         assert client.get("{b}here") == b"x"
         with pytest.raises(redis.exceptions.AskError):
@@ -309,8 +313,10 @@ def test_readers_of_a_replica_are_asked_on(shards: ReshardingCluster) -> None:
 
 
 def test_a_failover_in_the_middle_of_a_move(shards: ReshardingCluster) -> None:
-    """The giver dies when half of the keys have gone: its heir goes on giving, and `fix` finds every key."""
-    giver, taker, heir = (shards.nodes[name] for name in ("giver", "taker", "heir"))
+    """The source dies after half of the keys have moved. Its successor continues as the source, and
+    `fix` finds every key.
+    """
+    giver, taker, successor = (shards.nodes[name] for name in ("giver", "taker", "heir"))
     slot = execute(giver, "CLUSTER", "KEYSLOT", "{b}")
     keys = [f"{{b}}{number}" for number in range(40)]
     for key in keys:
@@ -321,15 +327,15 @@ def test_a_failover_in_the_middle_of_a_move(shards: ReshardingCluster) -> None:
     for name in ("heir", "guest"):
         shards.nodes[name].until_caught_up(giver)
     giver.kill()
-    assert execute(heir, "CLUSTER", "FAILOVER", "TAKEOVER") == b"OK"
+    assert execute(successor, "CLUSTER", "FAILOVER", "TAKEOVER") == b"OK"
     until(lambda: shards.open_slots("heir") == [f"[{slot}->-{shards.id('taker')}]"], "the heir goes on")
     until(lambda: shards.open_slots("taker") == [f"[{slot}-<-{shards.id('heir')}]"], "the taker takes from the heir", 30)
-    # redis-cli mends nothing while a primary is away: the giver comes back, as a replica.
+    # redis-cli repairs nothing while a primary is down, so restart the source, which becomes a replica.
     giver.stop()
     shards.nodes["giver"] = start("hashslot", shards.folder, *CLUSTERED, port=giver.port)
     until(lambda: shards.nodes["giver"].info()["role"] == "slave", "a replica", 30)
     until(lambda: shards.cli("fix") and shards.is_consistent(), "mended", 40)
     assert not any(shards.open_slots(name) for name in ("heir", "taker"))
-    cluster: Any = RedisCluster(host="127.0.0.1", port=heir.port)
+    cluster: Any = RedisCluster(host="127.0.0.1", port=successor.port)
     with cluster:
         assert [cluster.get(key) for key in keys] == [key.encode() for key in keys]

@@ -1,7 +1,7 @@
-"""The walk: six of our nodes under load are replaced by valkey-server, and back, by the commands of docs/outgrowing.md.
+"""Rolling replacement: six hashslot nodes under load are replaced by valkey-server and back, as in docs/outgrowing.md.
 
-Not one acknowledged write may be missing at the end, and redis-py's cluster client may not raise anything: what it is told
-by redirects it deals with itself. Real processes and real time; nothing sleeps for a fixed time.
+No acknowledged write may be lost, and redis-py's cluster client, which follows redirects itself, may raise no error.
+The test uses real processes and never sleeps for a fixed time.
 """
 
 from __future__ import annotations
@@ -36,18 +36,20 @@ pytestmark = pytest.mark.real
 
 PAGE = ROOT / "docs" / "outgrowing.md"
 STEP = 10
-"""Between the first ports of the three generations of nodes, as on the page."""
+"""The distance between the first ports of the three generations of nodes, as in the documentation."""
 
 
 def documented_commands() -> str:
-    """The shell lines of the page."""
+    """Return the shell commands from the documentation page."""
     found = re.search(r"<!-- commands: outgrow -->\n```sh\n(.*?)```", PAGE.read_text(), re.DOTALL)
     assert found is not None, f"{PAGE} has no such commands"
     return found[1]
 
 
 def find_free_port_block() -> int:
-    """A port that ends in 0 with three times six free ports, and their buses, in the decades from there."""
+    """Return a port that ends in 0, such that it and the next two multiples of ten each start six free ports with free
+    bus ports.
+    """
     source = random.SystemRandom()
     while True:
         first = source.randrange(2000, 2266) * 10
@@ -60,16 +62,16 @@ def find_free_port_block() -> int:
         return first
 
 
-# --- load -------------------------------------------------------------------------------------------------------------
+# Load -----------------------------------------------------------------------------------------------------------------
 
 
 def connect_cluster(port: int) -> Any:
-    """A client that begins at this port."""
+    """Return a cluster client that uses `port` as its seed node."""
     return RedisCluster(host="127.0.0.1", port=port, socket_timeout=10)
 
 
 def fill(cluster: Any) -> dict[str, Any]:
-    """Keys of every type that all servers have, in many slots; what has to be read later on."""
+    """Write keys of every type that all servers support, in many slots. Return what must be read back later."""
     for number in range(300):
         cluster.set(f"string:{number}", f"value {number}" * (number % 20), px=10_000_000)
         cluster.rpush(f"list:{number}", *range(number + 1))
@@ -88,7 +90,7 @@ def fill(cluster: Any) -> dict[str, Any]:
 
 
 def content(cluster: Any) -> dict[str, Any]:
-    """What a client can see of those keys."""
+    """Read a sample of the keys written by `fill`, with their expiry times."""
     found: dict[str, Any] = {}
     for number in range(0, 300, 7):
         name = f"string:{number}"
@@ -107,7 +109,9 @@ def content(cluster: Any) -> dict[str, Any]:
 
 
 class BackgroundLoad:
-    """Threads, each with a client of its own: unique values, counters, lists and readers of what has been acknowledged."""
+    """Threads that write unique values, increment counters, append to lists and read acknowledged values, each with its
+    own client.
+    """
 
     def __init__(self, port: int) -> None:
         self.values: dict[str, str] = {}
@@ -162,7 +166,7 @@ class BackgroundLoad:
             thread.join(30)
 
     def assert_all_is_there(self, cluster: Any) -> None:
-        """Every acknowledged write, once."""
+        """Assert that every acknowledged write was applied exactly once."""
         names = list(self.values)
         with cluster.pipeline() as pipe:
             for name in names:
@@ -174,7 +178,7 @@ class BackgroundLoad:
         assert {name: cluster.lrange(name, 0, -1) for name in self.lists} == self.lists
 
 
-# --- the walk ---------------------------------------------------------------------------------------------------------
+# The replacement ------------------------------------------------------------------------------------------------------
 
 
 SCRIPT = """
@@ -186,25 +190,27 @@ with socket.socket(socket.AF_UNIX) as there:
 sys.stdout.write(output)
 sys.exit(status)
 """
-"""`hashslot` as the shell finds it: it has the command run by a process that has the program loaded."""
+"""The `hashslot` executable on the test's PATH. It forwards its arguments to a process that already has
+hashslot imported.
+"""
 
 
 class _CommandHandler(socketserver.StreamRequestHandler):
-    """One call of the script."""
+    """Runs one command forwarded by `SCRIPT`."""
 
     def handle(self) -> None:
-        folder, *words = json.loads(self.rfile.readline())
+        directory, *args = json.loads(self.rfile.readline())
         with tempfile.NamedTemporaryFile() as output:
-            status = fork(words, Path(output.name), Path(folder), COLUMNS="120").wait()
+            status = fork(args, Path(output.name), Path(directory), COLUMNS="120").wait()
             self.wfile.write(json.dumps([status, output.read().decode()]).encode())
 
 
 class ShellSandbox:
-    """A folder with the programs that the page calls, and what they start."""
+    """A directory with the programs that the documented commands call. It also stops the servers that they start."""
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
-        programs = folder / "bin"
+    def __init__(self, directory: Path) -> None:
+        self.folder = directory
+        programs = directory / "bin"
         programs.mkdir()
         (programs / "valkey-server").symlink_to(program("valkey")[0])
         script = programs / "hashslot"
@@ -215,7 +221,7 @@ class ShellSandbox:
         self._environment = {**os.environ, "PATH": f"{programs}:{os.environ['PATH']}", "COLUMNS": "120"}
 
     def run(self, text: str) -> str:
-        """What the shell lines print; AssertionError when one of them fails."""
+        """Run the shell commands in `text` and return their output. Fails if any of them fails."""
         shell = shutil.which("bash")
         assert shell is not None
         done = subprocess.run([shell, "-ec", text], cwd=self.folder, env=self._environment, stdout=subprocess.PIPE,
@@ -228,7 +234,7 @@ class ShellSandbox:
                          for path in sorted(self.folder.glob("*/log")))  # fmt: skip
 
     def end(self) -> None:
-        """The servers went into the background: they are those that run in a folder of ours."""
+        """Stop the servers. They run in the background, and are identified by their working directory."""
         self._commands.shutdown()
         self._commands.server_close()
         for process in psutil.process_iter():
@@ -248,7 +254,7 @@ def machine(tmp_path: Path) -> Iterator[ShellSandbox]:
 
 
 def server_names(port: int) -> list[str]:
-    """What the members that clients are told of call themselves."""
+    """Return the server name of every node that a cluster client discovers from `port`."""
     with connect_cluster(port) as cluster:
         infos = cluster.info("server", target_nodes=RedisCluster.ALL_NODES)
         return [info.get("server_name", "redis") for info in infos.values()]

@@ -1,6 +1,9 @@
-"""Values and commands that a real server does not know: as our replica it stays up, loses nothing and says in its log why it
-gets nothing; as the target of a move it refuses, and the key stays. In process: `tests/replication/test_foreign.py`,
-`tests/commands/test_migrate.py`."""
+"""Values and commands that a Redis or Valkey server does not support.
+
+As a replica of hashslot, such a server stays up, loses nothing and logs why it cannot sync. As a MIGRATE target it
+refuses the key, which stays on the source. The in-process counterparts are `tests/replication/test_compatibility.py` and
+`tests/commands/test_migrate.py`.
+"""
 
 from __future__ import annotations
 
@@ -18,37 +21,38 @@ pytestmark = pytest.mark.real
 
 PROPAGATED_AS_EFFECTS = {"delex", "xackdel", "xdelex", "hsetex", "hgetex", "hgetdel", "delifeq", "msetex"}
 PROPAGATED_AS_EFFECTS |= {"increx", "xnack", "trimslots"}
-"""Newer commands that no replica is sent: it is told what they did."""
+"""Newer commands that are never propagated themselves. Replicas receive their effects."""
 
 
 @pytest.fixture(scope="module")
 def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, ServerProcess]]:
-    folder, options = tmp_path_factory.mktemp("foreign"), ("--repl-diskless-sync-delay", "0")
+    directory, options = tmp_path_factory.mktemp("foreign"), ("--repl-diskless-sync-delay", "0")
     with ExitStack() as stack:
-        yield {kind: stack.enter_context(start(kind, folder, *options)) for kind in ("hashslot", "valkey", "redis")}
+        yield {kind: stack.enter_context(start(kind, directory, *options)) for kind in ("hashslot", "valkey", "redis")}
 
 
 def command_names(server: ServerProcess, *, writing: bool = False) -> set[str]:
+    """Return the names of the commands that `server` supports, or only of its write commands."""
     with server.connect(protocol=2) as client:
         client.response_callbacks.clear()
         return {one[0].decode() for one in client.execute_command("COMMAND") if b"write" in one[2] or not writing}
 
 
-def test_what_each_kind_knows_is_what_we_believe(servers: dict[str, ServerProcess]) -> None:
+def test_command_support_table_matches_the_real_servers(servers: dict[str, ServerProcess]) -> None:
     ours = command_names(servers["hashslot"], writing=True)
     for kind, known in (("valkey", FeatureLevel.NEWER_COMMANDS), ("redis", FeatureLevel.BASIC)):
-        # What streams remember of producers is told to all: who does not know it leaves that out.
+        # Stream producer state is sent to all replicas. Those that do not support it ignore it.
         found = {name: required_level([name.encode()]) for name in ours}
-        told = {
+        propagated = {
             name for name, need in found.items() if need <= known and need is not FeatureLevel.PRODUCERS
         } - PROPAGATED_AS_EFFECTS
-        assert told <= command_names(servers[kind]), kind
+        assert propagated <= command_names(servers[kind]), kind
         assert {name for name in ours if required_level([name.encode()]) is FeatureLevel.MODULES}.isdisjoint(
             command_names(servers[kind])
         )
 
 
-def test_replicas_get_nothing_that_they_would_lose(servers: dict[str, ServerProcess]) -> None:
+def test_replicas_are_not_sent_data_that_they_would_lose(servers: dict[str, ServerProcess]) -> None:
     ours, valkey, old = (servers[kind] for kind in ("hashslot", "valkey", "redis"))
     ours.client.json().set("doc", "$", {"a": [1]})
     ours.client.set("plain", "x")
@@ -80,7 +84,7 @@ def test_replicas_get_nothing_that_they_would_lose(servers: dict[str, ServerProc
 
 
 def write_newer_data(ours: ServerProcess) -> None:
-    """Newer commands, in transactions too, and values as they come from elsewhere."""
+    """Write with newer commands, also inside transactions, and restore values serialized by other servers."""
     client = ours.client
     with client.pipeline(transaction=True) as unit:
         unit.set("unit", 1)
@@ -122,7 +126,7 @@ def content(server: ServerProcess, *, deadlines: bool) -> dict[bytes, Any]:
 
 
 @pytest.mark.parametrize("kind", ["valkey", "redis"])
-def test_what_migrate_can_not_take_there_stays(servers: dict[str, ServerProcess], kind: str) -> None:
+def test_migrate_keeps_a_key_that_the_target_cannot_store(servers: dict[str, ServerProcess], kind: str) -> None:
     ours, target = servers["hashslot"], servers[kind]
     ours.client.flushall()
     target.client.flushall()

@@ -1,11 +1,13 @@
-"""Measures the time from kill -9 of a primary to a writable successor, on six processes. Not a test.
+"""Measure the time from `kill -9` of a primary until its successor accepts writes. This is a benchmark, not a test.
 
     python -m tests.interop.time_to_failover [ROUNDS] [KIND] [CANDIDATE]
 
-Three primaries with a replica each, node timeout 2 s, 100 writes a batch without a pause to each primary; each round kills
-the owner of the first slots, waits for the other node of its shard to take a write, starts the dead one again and waits
-until it replicates. KIND is hashslot, redis or valkey. CANDIDATE: the first shard's replica is of this kind, and gives
-its place back after each round, so that it is always the one to be elected, by voters of KIND.
+The cluster has three primaries with one replica each and a node timeout of 2 s. Every primary continuously receives
+batches of 100 writes. Each round kills the first shard's primary, waits until its replica accepts a write, restarts the
+killed node and waits until it has synced.
+
+KIND is hashslot, redis or valkey. If CANDIDATE is given, the first shard's replica is of that kind and fails back after
+each round, so that it is always the node being elected, by voters of KIND.
 """
 
 from __future__ import annotations
@@ -25,7 +27,7 @@ from tests.interop.shards import ProcessCluster, key_in_shard
 
 
 def write_continuously(cluster: ProcessCluster, over: threading.Event, shard: int) -> None:
-    """A writer of one shard, which goes to whichever of its nodes takes writes."""
+    """Write to whichever node of `shard` accepts writes, until `over` is set."""
     at = shard
     batch = [key_in_shard(shard, number) for number in range(1000, 1100)]
     while not over.is_set():
@@ -43,11 +45,11 @@ def write_continuously(cluster: ProcessCluster, over: threading.Event, shard: in
 
 
 def measure_rounds(count: int, kind: str, candidate: str) -> list[float]:
-    """Seconds of each round."""
+    """Run `count` rounds and return the failover time of each in seconds."""
     results = []
-    with tempfile.TemporaryDirectory(prefix="hashslot-failover-") as folder:
+    with tempfile.TemporaryDirectory(prefix="hashslot-failover-") as directory:
         replicas = [(candidate, 0), (kind, 1), (kind, 2)]
-        with ProcessCluster(Path(folder), primaries=[kind] * 3, replicas=replicas) as cluster:
+        with ProcessCluster(Path(directory), primaries=[kind] * 3, replicas=replicas) as cluster:
             primary, replica = 0, 3
             over = threading.Event()
             writers = [threading.Thread(target=write_continuously, args=(cluster, over, shard)) for shard in range(3)]

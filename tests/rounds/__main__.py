@@ -1,8 +1,8 @@
-"""Faults on real processes, each on a host of its own, with every acknowledged write checked afterwards.
+"""Inject faults into real processes, each in its own network namespace, and then check every acknowledged write.
 
 python -m tests.rounds                          20 rounds of each fault, about 20 minutes
 python -m tests.rounds --fault stop --rounds 3  kill, flood, stutter, restart, stop, isolate, halve, delay, move
-python -m tests.rounds --fault isolate --kind hashslot --kind valkey    the same on other nodes, to compare
+python -m tests.rounds --fault isolate --kind hashslot --kind valkey    compare with other servers
 python -m tests.rounds --fault flood --busy 3 --rounds 40    while three other processes keep the machine busy
 """
 
@@ -26,13 +26,13 @@ ROUNDS = {**FAULTS, "move": kill_side}
 
 
 def run_rounds(fault: str, rounds: int, timeout_ms: int, kind: str) -> list[RoundOutcome]:
-    """So many rounds on one cluster."""
+    """Run `rounds` rounds of `fault` on one cluster of servers of `kind`, and return their outcomes."""
     outcomes = []
     with contextlib.ExitStack() as stack:
-        folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="hashslot-rounds-"))
+        directory = stack.enter_context(tempfile.TemporaryDirectory(prefix="hashslot-rounds-"))
         hosts = stack.enter_context(NamespaceHosts(NODES + 1))
         stack.enter_context(hosts.entered(CLIENT))
-        with NamespaceCluster(hosts, Path(folder), timeout_ms, kind) as nodes:
+        with NamespaceCluster(hosts, Path(directory), timeout_ms, kind) as nodes:
             for number in range(rounds):
                 try:
                     outcome = ROUNDS[fault](nodes, number)
@@ -74,6 +74,7 @@ def main() -> None:
 
 
 def _format_summary(outcomes: list[RoundOutcome]) -> str:
+    """Return a one-line summary of `outcomes`."""
     gaps = [outcome.unavailable_s for outcome in outcomes]
     lost = [outcome.lost for outcome in outcomes]
     wrote = max(outcome.written_s for outcome in outcomes)

@@ -1,4 +1,4 @@
-"""One round each: something happens to a primary under load, the cluster gets over it, every acknowledgement is checked."""
+"""One round per fault: disrupt a primary under load, let the cluster recover, and check every acknowledged write."""
 
 from __future__ import annotations
 
@@ -16,26 +16,29 @@ from tests.rounds.writer import CheckedWriter, PipelinedWriter
 
 WARM_S = 0.7
 QUEUED = 5000
-"""Writes that lie unread at a stopped primary when it goes on."""
+"""The number of writes queued at a suspended primary when it resumes."""
 DELAY_MS = 300
 RUNNING_S, STOPPED_S = 0.4, 1.7
 
 
 @dataclass
 class RoundOutcome:
-    """What a round came to. unavailable_s: the longest time in which the shard took no write. lost: acknowledged writes
-    that are gone; written_s: how long after the fault began the cut-off side acknowledged the last one."""
+    """The result of one round."""
 
     acknowledged: int
     unknown: int
+    """Writes whose outcome the client never learned."""
     lost: int
+    """Acknowledged writes that are missing afterward."""
     unavailable_s: float
+    """The longest period in which the shard accepted no write."""
     written_s: float = 0.0
+    """How long after the fault began the partitioned side acknowledged its last write."""
     note: str = ""
 
 
 def _start_writers(nodes: NamespaceCluster, number: int, pipelined: int | None = None) -> list[CheckedWriter]:
-    """One for each shard, on the users' side. pipelined: a shard whose writer does not wait for each answer."""
+    """Start one writer per shard on the client host. The writer for the shard `pipelined` pipelines its writes."""
     writers = []
     for shard in range(PRIMARIES):
         kind = PipelinedWriter if shard == pipelined else CheckedWriter
@@ -47,7 +50,7 @@ def _start_writers(nodes: NamespaceCluster, number: int, pipelined: int | None =
 
 
 def _collect_outcome(nodes: NamespaceCluster, writers: list[CheckedWriter], hit: int) -> RoundOutcome:
-    """Let all writers end and check what they were told. hit: the shard to which it happened, by its number."""
+    """Stop the `writers` and verify their acknowledged writes. `hit` is the index of the disrupted shard."""
     for writer in writers:
         writer.finish()
     nodes.until_healthy()
@@ -67,11 +70,12 @@ def _collect_outcome(nodes: NamespaceCluster, writers: list[CheckedWriter], hit:
 
 
 def _shard_partner(node: int) -> int:
+    """Return the other node in the shard of `node`."""
     return (node + PRIMARIES) % NODES
 
 
 def _wait_for_failover(nodes: NamespaceCluster, node: int) -> None:
-    """The other node of the shard has the slots."""
+    """Wait until the other node in the shard of `node` is the primary."""
 
     def is_primary() -> bool:
         with nodes.client(_shard_partner(node)) as client:
@@ -81,7 +85,7 @@ def _wait_for_failover(nodes: NamespaceCluster, node: int) -> None:
 
 
 def kill(nodes: NamespaceCluster, number: int) -> RoundOutcome:
-    """kill -9 of a primary; it comes back empty once it was replaced."""
+    """Kill a primary with SIGKILL, and restart it empty after it has been replaced."""
     shard = number % PRIMARIES
     node = nodes.primary_of(shard)
     writers = _start_writers(nodes, number)
@@ -93,7 +97,7 @@ def kill(nodes: NamespaceCluster, number: int) -> RoundOutcome:
 
 
 def flood(nodes: NamespaceCluster, number: int) -> RoundOutcome:
-    """kill -9 of a primary while a client has hundreds of writes on their way to it at a time."""
+    """Kill a primary with SIGKILL while a client has hundreds of writes in flight to it."""
     shard = number % PRIMARIES
     node = nodes.primary_of(shard)
     writers = _start_writers(nodes, number, pipelined=shard)
@@ -106,7 +110,7 @@ def flood(nodes: NamespaceCluster, number: int) -> RoundOutcome:
 
 
 def stutter(nodes: NamespaceCluster, number: int) -> RoundOutcome:
-    """kill -9 of a primary while the others, who have to agree on its successor, run only now and then."""
+    """Kill a primary with SIGKILL while the other voters are repeatedly suspended."""
     shard = number % PRIMARIES
     node = nodes.primary_of(shard)
     voters = [nodes.primary_of(other) for other in range(PRIMARIES) if other != shard]
@@ -136,7 +140,7 @@ def stutter(nodes: NamespaceCluster, number: int) -> RoundOutcome:
 
 
 def restart(nodes: NamespaceCluster, number: int) -> RoundOutcome:
-    """kill -9 of a primary, which comes back empty at once, before anybody has noticed."""
+    """Kill a primary with SIGKILL, and restart it empty before any node notices."""
     shard = number % PRIMARIES
     node = nodes.primary_of(shard)
     writers = _start_writers(nodes, number)
@@ -148,7 +152,7 @@ def restart(nodes: NamespaceCluster, number: int) -> RoundOutcome:
 
 
 def stop(nodes: NamespaceCluster, number: int) -> RoundOutcome:
-    """SIGSTOP of a primary until it was replaced, with writes queued at it, then SIGCONT."""
+    """Suspend a primary with SIGSTOP until it has been replaced, queue writes at it, and resume it."""
     shard = number % PRIMARIES
     node = nodes.primary_of(shard)
     writers = _start_writers(nodes, number)
@@ -180,8 +184,7 @@ def stop(nodes: NamespaceCluster, number: int) -> RoundOutcome:
 
 
 def _partition_primary(nodes: NamespaceCluster, number: int, companions: Sequence[int] = ()) -> RoundOutcome:
-    """A primary is cut off together with companions, while a client on the last one's host (its own if it is alone) writes
-    to it."""
+    """Partition a primary and its `companions` from the rest, while a client on their side keeps writing to it."""
     shard = number % PRIMARIES
     node = nodes.primary_of(shard)
     side = [node, *companions]
@@ -202,17 +205,17 @@ def _partition_primary(nodes: NamespaceCluster, number: int, companions: Sequenc
 
 
 def isolate(nodes: NamespaceCluster, number: int) -> RoundOutcome:
-    """A primary is cut off from everybody but clients on its own host, who go on writing to it."""
+    """Partition a primary from everything but the clients on its own host, which keep writing to it."""
     return _partition_primary(nodes, number)
 
 
 def halve(nodes: NamespaceCluster, number: int) -> RoundOutcome:
-    """A primary and another's replica are cut off together: a minority, with clients on its side."""
+    """Partition a primary and another shard's replica from the majority, with clients on their side."""
     return _partition_primary(nodes, number, [_shard_partner(nodes.primary_of((number + 1) % PRIMARIES))])
 
 
 def delay(nodes: NamespaceCluster, number: int) -> RoundOutcome:
-    """Everything that a primary sends comes late for a while: nobody may be replaced for that."""
+    """Delay everything that a primary sends for a while. This must not cause a failover."""
     shard = number % PRIMARIES
     node = nodes.primary_of(shard)
     writers = _start_writers(nodes, number)

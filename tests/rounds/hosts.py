@@ -1,10 +1,11 @@
-"""Hosts of one machine: a network namespace each, joined by a switch that can be taken apart. Needs root and iproute2.
+"""Simulated hosts: one network namespace each, joined by a switch that can be partitioned. Requires root and iproute2.
 
-with Hosts(7) as hosts:
-    hosts.popen(0, ["program"])         # runs on host 0, whose address is hosts.ip(0)
-    with hosts.entered(6): ...          # sockets that this thread makes here are host 6's
-    hosts.split([0])                    # host 0 reaches nobody any more, but for who is split off with it
-    hosts.join()
+Example:
+    with NamespaceHosts(7) as hosts:
+        hosts.popen(0, ["program"])         # runs on host 0, whose address is hosts.ip(0)
+        with hosts.entered(6): ...          # sockets that this thread creates here belong to host 6
+        hosts.partition([0])                # host 0 reaches only hosts that are partitioned with it
+        hosts.heal()
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 
 def missing_requirement() -> str:
-    """What is missing for namespaces on this machine; "" when nothing is."""
+    """Return why network namespaces cannot be used on this machine, or "" if they can."""
     if shutil.which("ip") is None:
         return "iproute2 is missing: apt-get install iproute2"
     if os.geteuid() != 0:
@@ -33,20 +34,24 @@ def missing_requirement() -> str:
     return ""
 
 
-def _ip(*words: str) -> None:
-    done = subprocess.run(["ip", *words], capture_output=True, text=True, check=False)
+def _ip(*args: str) -> None:
+    """Run the `ip` command with `args`.
+
+    Raises: OSError if it fails.
+    """
+    done = subprocess.run(["ip", *args], capture_output=True, text=True, check=False)
     if done.returncode:
-        raise OSError(f"ip {' '.join(words)}: {done.stderr.strip()}")
+        raise OSError(f"ip {' '.join(args)}: {done.stderr.strip()}")
 
 
 def _enter(fd: int) -> None:
-    """Move the calling thread, and it alone, to the namespace behind a file descriptor."""
+    """Move only the calling thread to the network namespace that `fd` refers to."""
     if _libc.setns(fd, _CLONE_NEWNET):
         raise OSError(ctypes.get_errno(), "setns")
 
 
 class NamespaceHosts(ClosedOnExit):
-    """count: how many. Their addresses are 10.77.0.1 and so on, in namespaces that nobody else uses."""
+    """`count` hosts in private network namespaces, with the addresses 10.77.0.1, 10.77.0.2 and so on."""
 
     def __init__(self, count: int) -> None:
         self.count = count
@@ -55,11 +60,11 @@ class NamespaceHosts(ClosedOnExit):
         self._namespaces: list[str] = []
 
     def name(self, host: int) -> str:
-        """The host's namespace."""
+        """Return the name of the namespace of `host`."""
         return f"{self._prefix}-{host}"
 
     def ip(self, host: int) -> str:
-        """The host's address."""
+        """Return the IP address of `host`."""
         return f"10.77.0.{host + 1}"
 
     def __enter__(self) -> Self:
@@ -86,19 +91,19 @@ class NamespaceHosts(ClosedOnExit):
         _ip("-n", namespace, "link", "set", "lo", "up")
 
     def close(self) -> None:
-        """Remove them."""
+        """Delete all namespaces."""
         for namespace in self._namespaces:
             with contextlib.suppress(OSError):
                 _ip("netns", "del", namespace)
 
     def popen(self, host: int, command: Sequence[str], output: IO[bytes], cwd: str) -> subprocess.Popen[bytes]:
-        """A program on a host. Its pid is the program's own: signals reach it."""
-        words = ["ip", "netns", "exec", self.name(host), *command]
-        return subprocess.Popen(words, stdout=output, stderr=subprocess.STDOUT, cwd=cwd)
+        """Start `command` on `host`. The returned process is the program itself, so signals reach it."""
+        args = ["ip", "netns", "exec", self.name(host), *command]
+        return subprocess.Popen(args, stdout=output, stderr=subprocess.STDOUT, cwd=cwd)
 
     @contextlib.contextmanager
     def entered(self, host: int) -> Iterator[None]:
-        """Let the calling thread be on a host: what it connects goes from there. Threads that it starts are there too."""
+        """Run the calling thread on `host` inside the `with` block. Its new sockets and threads belong to that host."""
         back = os.open("/proc/thread-self/ns/net", os.O_RDONLY)
         there = os.open(f"/run/netns/{self.name(host)}", os.O_RDONLY)
         try:
@@ -112,17 +117,17 @@ class NamespaceHosts(ClosedOnExit):
     # Faults -------------------------------------------------------------------------------------------------------
 
     def partition(self, hosts: Iterable[int]) -> None:
-        """Put these hosts on a switch of their own. Connections to the others stay open and carry nothing."""
+        """Move `hosts` to a separate switch. Their connections to other hosts stay open but carry no packets."""
         for host in hosts:
             _ip("-n", self._switch, "link", "set", f"port{host}", "master", _APART)
 
     def heal(self) -> None:
-        """Put all hosts on one switch again."""
+        """Reconnect all hosts to one switch."""
         for host in range(self.count):
             _ip("-n", self._switch, "link", "set", f"port{host}", "master", _TOGETHER)
 
     def add_delay(self, host: int, *, delay_ms: int) -> str:
-        """Let everything that a host sends come late. Returns how: netem, or a narrow line where the kernel has none."""
+        """Delay all packets that `host` sends. Return the method used: netem, or a rate limit if the kernel lacks netem."""
         where = ["-n", self.name(host), "qdisc", "replace", "dev", "eth0", "root"]
         if self._tc(*where, "netem", "delay", f"{delay_ms}ms", f"{delay_ms // 4}ms"):
             return "netem"
@@ -131,9 +136,10 @@ class NamespaceHosts(ClosedOnExit):
         return "tbf"
 
     def remove_delay(self, host: int) -> None:
-        """Undo `slow`."""
+        """Undo `add_delay`."""
         self._tc("-n", self.name(host), "qdisc", "del", "dev", "eth0", "root")
 
     @staticmethod
-    def _tc(*words: str) -> bool:
-        return subprocess.run(["tc", *words], capture_output=True, check=False).returncode == 0
+    def _tc(*args: str) -> bool:
+        """Run the `tc` command with `args`, and return whether it succeeded."""
+        return subprocess.run(["tc", *args], capture_output=True, check=False).returncode == 0

@@ -1,7 +1,7 @@
-"""The round in which slots are being handed over, as a whole and under load, when one of the two sides is killed.
+"""The round that kills the source or the target of an atomic slot migration under load.
 
-Round after round another side dies in another phase. The phases follow each other within milliseconds, so the moment is hit
-by watching what the source says, and a random delay behind it; the note tells what was seen last.
+Successive rounds kill each side in each phase. The phases are milliseconds apart, so the round polls the source's job
+state and then adds a random delay. The outcome's note gives the last state seen.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from tests.rounds.nodes import CLIENT, PRIMARIES, NamespaceCluster, tag_of
 from tests.rounds.writer import CheckedWriter
 
 PHASES = ("snapshotting", "replicating", "failover-paused", "failover-granted", "success")
-"""What the source calls them. The last: the target has claimed the slots, and has perhaps not let writes in."""
+"""The source's job states. In the last, the target has claimed the slots but may not accept writes yet."""
 _ORDER = (
     "connecting",
     "sending-establish-command",
@@ -34,13 +34,16 @@ _ORDER = (
     "success",
 )
 FILLED = 15_000
-"""Keys that are there already, so that there is a snapshot to be sent."""
+"""The number of keys written beforehand, so that there is a snapshot to send."""
 DELAY_MAX_S = 0.004
 _ENDED = (b"success", b"failed", b"cancelled")
 
 
 def kill_side(nodes: NamespaceCluster, number: int, *, phase: str = "", side: str = "") -> RoundOutcome:
-    """A primary that gives slots away, or the one that gets them, is killed in one of the phases; it comes back empty."""
+    """Kill the source or the target (`side`) of a migration in `phase`, and restart it empty.
+
+    The defaults vary with `number`.
+    """
     phase = phase or PHASES[number // 2 % len(PHASES)]
     side = side or ("source", "target")[number % 2]
     shard, other = number % PRIMARIES, (number + 1) % PRIMARIES
@@ -70,16 +73,16 @@ def _fill(nodes: NamespaceCluster, source: int, tag: bytes) -> None:
 
 @contextmanager
 def _writing(nodes: NamespaceCluster, number: int, shard: int, other: int) -> Iterator[list[CheckedWriter]]:
-    """A writer for each shard, that for the one whose slots move first; it goes wherever they may be."""
-    places = [(shard, other), *((one, one) for one in range(PRIMARIES) if one != shard)]
+    """Run one writer per shard. The first writes to the migrating slot, on whichever shard has it."""
+    shard_pairs = [(shard, other), *((index, index) for index in range(PRIMARIES) if index != shard)]
     writers = [
         CheckedWriter(
             nodes,
             CLIENT,
-            sorted({node for place in both for node in (place, place + PRIMARIES)}),
+            sorted({node for shard_index in both for node in (shard_index, shard_index + PRIMARIES)}),
             b"{%b}:%d:moving" % (tag_of(both[0]), number),
         )
-        for both in places
+        for both in shard_pairs
     ]
     for writer in writers:
         writer.start()
@@ -92,19 +95,21 @@ def _writing(nodes: NamespaceCluster, number: int, shard: int, other: int) -> It
 
 
 def _start_migration(nodes: NamespaceCluster, source: int, target: int, slot: int) -> None:
+    """Start migrating `slot` from node `source` to node `target`."""
     with nodes.client(target) as there, nodes.client(source) as here:
         node_id = there.execute_command("CLUSTER", "MYID").decode()
         here.execute_command("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", node_id)
 
 
 def _job_states(client: Any) -> list[bytes]:
+    """Return the states of the node's migration jobs."""
     jobs = client.execute_command("CLUSTER", "GETSLOTMIGRATIONS")
-    told = [job if isinstance(job, dict) else dict(zip(job[::2], job[1::2], strict=True)) for job in jobs]
-    return [job[b"state"] for job in told]
+    parsed = [job if isinstance(job, dict) else dict(zip(job[::2], job[1::2], strict=True)) for job in jobs]
+    return [job[b"state"] for job in parsed]
 
 
 def _wait_for_phase(nodes: NamespaceCluster, source: int, phase: str) -> str:
-    """Until the source has come so far, or the job has ended. Returns what it said then."""
+    """Poll until the job on `source` has reached `phase` or ended, and return its state."""
     with nodes.client(source, 5) as client:
         while True:
             state = _job_states(client)[0].decode()
@@ -113,13 +118,13 @@ def _wait_for_phase(nodes: NamespaceCluster, source: int, phase: str) -> str:
 
 
 def _is_replaced(nodes: NamespaceCluster, shard: int, victim: int) -> bool:
-    heir = (victim + PRIMARIES) % (2 * PRIMARIES)
-    with nodes.client(heir) as client:
+    successor = (victim + PRIMARIES) % (2 * PRIMARIES)
+    with nodes.client(successor) as client:
         return bool(client.info("replication")["role"] == "master")
 
 
 def _owner_by_node(nodes: NamespaceCluster, shard: int, other: int, slot: int) -> dict[int, str]:
-    """Who owns a slot in the eyes of each of the two shards' nodes; "" for those who know of no owner, or several."""
+    """Return the owner of `slot` according to each node of the two shards. "" means no owner or several."""
     owners = {}
     for node in (shard, other, shard + PRIMARIES, other + PRIMARIES):
         with nodes.client(node) as client:
@@ -130,7 +135,7 @@ def _owner_by_node(nodes: NamespaceCluster, shard: int, other: int, slot: int) -
 
 
 def _agreed_owner(nodes: NamespaceCluster, shard: int, other: int, slot: int) -> int | None:
-    """The one node that all say owns the slot, when nobody's job goes on any longer."""
+    """Return the owner of `slot` if all nodes agree and no job is still running, and otherwise None."""
     for node in (shard, other, shard + PRIMARIES, other + PRIMARIES):
         with nodes.client(node) as client:
             if any(state not in (*_ENDED, b"occurring-on-primary") for state in _job_states(client)):
@@ -148,7 +153,7 @@ def _agreed_owner(nodes: NamespaceCluster, shard: int, other: int, slot: int) ->
 def _verify_and_restore(
     nodes: NamespaceCluster, writers: list[CheckedWriter], shard: int, other: int, note: str
 ) -> RoundOutcome:
-    """Every acknowledged write is at the one owner, and nowhere else; then the slot goes back to its shard."""
+    """Check that every acknowledged write is on the slot's owner and nowhere else, then move the slot back to its shard."""
     slot, tag = key_slot(tag_of(shard)), tag_of(shard)
     nodes.until_healthy()
     found: list[int] = []

@@ -1,4 +1,4 @@
-"""Six nodes, each on a host of its own: three primaries, a replica each, laid out before they start."""
+"""A preconfigured cluster of three primaries and three replicas, each on its own simulated host."""
 
 from __future__ import annotations
 
@@ -25,27 +25,27 @@ PORT, BUS_PORT = 7000, 17000
 PRIMARIES = 3
 NODES = 2 * PRIMARIES
 CLIENT = NODES
-"""The host of those who use the cluster."""
+"""The host on which clients run."""
 
 
 def tag_of(shard: int) -> bytes:
-    """A hash tag whose slot lies in that third of all slots."""
+    """Return a hash tag whose slot belongs to `shard`."""
     return next(tag for tag in (b"%d" % number for number in range(1000)) if key_slot(tag) * PRIMARIES // 16384 == shard)
 
 
 class NamespaceCluster(ClosedOnExit):
-    """shard n: the nodes n and n + 3. timeout_ms: cluster-node-timeout. kind: of server, "hashslot" or a real one."""
+    """Six servers of `kind` with node timeout `timeout_ms`. Shard n consists of nodes n and n + 3."""
 
-    def __init__(self, hosts: NamespaceHosts, folder: Path, timeout_ms: int, kind: str = "hashslot") -> None:
+    def __init__(self, hosts: NamespaceHosts, directory: Path, timeout_ms: int, kind: str = "hashslot") -> None:
         self._program = program(kind)
         self.hosts = hosts
         self.timeout_ms = timeout_ms
-        self._folder = folder
+        self._folder = directory
         self._processes: list[subprocess.Popen[bytes] | None] = [None] * NODES
         self._logs: list[IO[bytes] | None] = [None] * NODES
         layout = plan_topology([Address(hosts.ip(node), PORT, BUS_PORT) for node in range(NODES)], 1, random.SystemRandom())
         for node, planned in enumerate(layout):
-            own = folder / str(node)
+            own = directory / str(node)
             own.mkdir()
             (own / "nodes.conf").write_bytes(format_nodes_conf(build_saved_state(layout, planned.id)))
             self.start(node)
@@ -56,7 +56,7 @@ class NamespaceCluster(ClosedOnExit):
             raise AssertionError(f"{error}\n{self.log_tails()}") from None
 
     def start(self, node: int) -> None:
-        """Start a node in its folder: it keeps nodes.conf, and no data."""
+        """Start `node` in its directory, which keeps nodes.conf but no data."""
         own = self._folder / str(node)
         log = self._logs[node] = (own / "log").open("ab")
         options = {
@@ -67,7 +67,7 @@ class NamespaceCluster(ClosedOnExit):
         self._processes[node] = self.hosts.popen(node, [*self._program, *words], log, str(ROOT))
 
     def signal(self, node: int, number: int) -> None:
-        """Send a node a signal; one that was killed is waited for."""
+        """Send the signal `number` to `node`. After SIGKILL, wait for the process to exit."""
         process = self._processes[node]
         assert process is not None
         process.send_signal(number)
@@ -75,14 +75,14 @@ class NamespaceCluster(ClosedOnExit):
             process.wait(20)
 
     def client(self, node: int, timeout_s: float = 1.0) -> Any:
-        """A client of one node, which tries once. The calling thread must be on a host that reaches it."""
+        """Return a client for `node` that does not retry. The calling thread must be on a host that can reach it."""
         once = Retry(NoBackoff(), 0)
         return redis.Redis(self.hosts.ip(node), PORT, socket_timeout=timeout_s, socket_connect_timeout=timeout_s, retry=once)
 
-    # How it goes --------------------------------------------------------------------------------------------------
+    # Cluster state ----------------------------------------------------------------------------------------------------
 
     def primary_of(self, shard: int) -> int:
-        """Which of the shard's two nodes has its slots now."""
+        """Return the node that is currently the primary of `shard`."""
         for node in (shard, shard + PRIMARIES):
             with self.client(node) as client:
                 if client.info("replication")["role"] == "master":
@@ -90,7 +90,7 @@ class NamespaceCluster(ClosedOnExit):
         raise AssertionError(f"shard {shard} has no primary\n{self.log_tails()}")
 
     def until_healthy(self, timeout_s: float = 40.0) -> None:
-        """All say ok, all replicas follow, nobody is failed."""
+        """Wait until all nodes report ok, all replication links are up, and no node is flagged as failed."""
         for node in range(NODES):
             until(lambda node=node: self._is_healthy(node), f"node {node} well", timeout_s)
 
@@ -105,12 +105,12 @@ class NamespaceCluster(ClosedOnExit):
             return True
 
     def log_tails(self) -> str:
-        """The ends of all logs."""
+        """Return the last lines of every node's log."""
         texts = [(self._folder / str(node) / "log").read_text(errors="replace") for node in range(NODES)]
         return "\n".join(f"--- node {node}\n" + "\n".join(text.splitlines()[-15:]) for node, text in enumerate(texts))
 
     def close(self) -> None:
-        """End all nodes."""
+        """Kill all nodes."""
         for process in self._processes:
             if process is not None:
                 process.kill()

@@ -1,4 +1,6 @@
-"""One round of the faults that tell most, on six hosts of this machine. `python -m tests.rounds` runs many of all."""
+"""One round of each of the most important faults, in network namespaces. `python -m tests.rounds` runs
+many rounds of all.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +20,7 @@ pytestmark = pytest.mark.real
 
 TIMEOUT_MS = 1000
 SLOW_CLIENT_S = 1.0
-"""How late a client on a busy machine may take note of an acknowledgement. What the node does is measured in simulation."""
+"""How late a client on a busy machine may record an acknowledgement. The node's own timing is measured in simulation."""
 
 
 @pytest.fixture(scope="module")
@@ -34,12 +36,12 @@ def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NamespaceCluster
         yield stack.enter_context(NamespaceCluster(hosts, folder, TIMEOUT_MS))
 
 
-def test_a_killed_primary_takes_no_acknowledged_write_with_it(nodes: NamespaceCluster) -> None:
+def test_killed_primary_loses_no_acknowledged_write(nodes: NamespaceCluster) -> None:
     outcome = kill(nodes, 0)
     assert outcome.acknowledged > 100 and outcome.lost == 0, f"{outcome}\n{nodes.log_tails()}"
 
 
-def test_a_stopped_primary_asks_before_it_answers_what_was_queued(nodes: NamespaceCluster) -> None:
+def test_suspended_primary_loses_no_acknowledged_write_when_it_resumes(nodes: NamespaceCluster) -> None:
     outcome = stop(nodes, 1)
     assert outcome.acknowledged > 100 and outcome.lost == 0, f"{outcome}\n{nodes.log_tails()}"
 
@@ -52,6 +54,6 @@ def test_an_isolated_primary_stops_within_the_node_timeout(nodes: NamespaceClust
 
 
 @pytest.mark.parametrize("side", ["source", "target"])
-def test_who_dies_with_the_permission_to_hand_slots_over_loses_nothing(nodes: NamespaceCluster, side: str) -> None:
+def test_killing_either_side_after_the_migration_grant_loses_no_write(nodes: NamespaceCluster, side: str) -> None:
     outcome = kill_side(nodes, 3, phase="failover-granted", side=side)
     assert outcome.acknowledged > 100 and outcome.lost == 0, f"{outcome}\n{nodes.log_tails()}"

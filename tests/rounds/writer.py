@@ -1,4 +1,4 @@
-"""A client that writes without a pause, remembers each acknowledgement, and checks every one of them afterwards."""
+"""Clients that write continuously, record every acknowledgement, and verify all of them afterward."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from tests.rounds.nodes import PORT, NamespaceCluster
 
 _CHECK_BATCH = 5000
 PIPELINE_DEPTH = 500
-"""So many writes a client has on their way at a time."""
+"""The number of writes that a pipelined client keeps in flight."""
 
 
 class CheckedWriter(threading.Thread):
-    """Writes keys of one shard, each once, from a host, to whichever of some nodes takes them.
+    """A thread on `host` that writes unique keys starting with `prefix` to whichever of the `targets` accepts them.
 
-    prefix: begins each key. acknowledged: when each key's OK came (monotonic s). unknown: how many writes got neither OK
-    nor an error that says that nothing was done.
+    `acknowledged` maps each key to the monotonic time of its OK. `unknown` counts the writes that got neither an OK nor
+    an error that rules out execution.
     """
 
     def __init__(self, nodes: NamespaceCluster, host: int, targets: Sequence[int], prefix: bytes) -> None:
@@ -48,7 +48,7 @@ class CheckedWriter(threading.Thread):
                             if client.set(key, number):
                                 self.acknowledged[key] = time.monotonic()
                     except redis.ResponseError:
-                        pass  # MOVED, CLUSTERDOWN and the like: nothing was done. The next node may take it.
+                        pass  # After MOVED, CLUSTERDOWN and similar errors, nothing was written. Try the next node.
                     except (redis.ConnectionError, redis.TimeoutError):
                         self.unknown += 1
                 turn += 1
@@ -56,7 +56,7 @@ class CheckedWriter(threading.Thread):
 
     @property
     def count(self) -> int:
-        """How many writes were acknowledged."""
+        """The number of acknowledged writes."""
         return len(self.acknowledged)
 
     def finish(self) -> None:
@@ -65,16 +65,16 @@ class CheckedWriter(threading.Thread):
         self.join(20)
 
     def longest_gap_s(self) -> float:
-        """The longest time without an acknowledgement."""
+        """Return the longest interval between two acknowledgements, in seconds."""
         times = sorted(self.acknowledged.values())
         return max((after - before for before, after in pairwise(times)), default=0.0)
 
     def last_after(self, moment: float) -> float:
-        """How long after a moment the last acknowledgement came, s; 0 when none came after it."""
+        """Return how many seconds after `moment` the last acknowledgement came, or 0 if none came after it."""
         return max(0.0, max(self.acknowledged.values(), default=0.0) - moment)
 
     def find_lost_keys(self, node: int) -> list[bytes]:
-        """The acknowledged keys that the node, by now the owner of their slots, does not have."""
+        """Return the acknowledged keys that are missing on `node`, the current owner of their slots."""
         keys = list(self.acknowledged)
         lost = []
         with self._nodes.client(node, timeout_s=20) as client:
@@ -85,9 +85,9 @@ class CheckedWriter(threading.Thread):
 
 
 class PipelinedWriter(CheckedWriter):
-    """Counts keys up, one a connection, with `DEEP` requests on their way at a time. Each answer acknowledges one of them.
+    """A writer that increments one key per connection, with `PIPELINE_DEPTH` requests in flight.
 
-    counts: how far each key had come by what was answered.
+    `counts` maps each key to its highest acknowledged value.
     """
 
     def __init__(self, nodes: NamespaceCluster, host: int, targets: Sequence[int], prefix: bytes) -> None:
@@ -109,7 +109,7 @@ class PipelinedWriter(CheckedWriter):
                 self._stopping.wait(0.01)
 
     def _write(self, connection: socket.socket, key: bytes) -> None:
-        """Until this node does not take writes any longer."""
+        """Increment `key` over `connection` until the node stops accepting writes."""
         requests = resp.encode_request([b"INCR", key]) * PIPELINE_DEPTH
         answers, wanted = b"", 0
         while not self._stopping.is_set():
@@ -132,7 +132,8 @@ class PipelinedWriter(CheckedWriter):
                     self.acknowledged[b"%b:%d" % (key, self.counts[key])] = time.monotonic()
 
     def find_lost_keys(self, node: int) -> list[bytes]:
+        """Return each key once for every acknowledged increment that is missing on `node`."""
         keys = list(self.counts)
         with self._nodes.client(node, timeout_s=20) as client:
-            kept = client.mget(keys) if keys else []
-        return [key for key, value in zip(keys, kept, strict=True) for _ in range(int(value or 0), self.counts[key])]
+            values = client.mget(keys) if keys else []
+        return [key for key, value in zip(keys, values, strict=True) for _ in range(int(value or 0), self.counts[key])]
