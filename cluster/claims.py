@@ -39,9 +39,8 @@ def on_verified_ping(core: ClusterCore, sender: Member, header: BusHeader) -> No
         if sender.is_primary and epochs.is_plausible(core, header.config_epoch):
             previous_claim = 0 if sender.verified_header is None else int.from_bytes(sender.verified_header.slots, "little")
             if core.slotmap.recent_imports and sender is core.myself.primary:
-                core.slotmap.forget_imports(
-                    previous_claim & ~claimed
-                )  # Our primary has given these imported slots away again.
+                # Our primary has given these imported slots away again.
+                core.slotmap.forget_imports(previous_claim & ~claimed)
             apply_claim(core, sender, header.config_epoch, claimed, claimed & ~previous_claim)
         _send_updates(core, sender, header.config_epoch, claimed, sender.link)
     if sender.is_primary and core.myself.is_primary and header.config_epoch == core.myself.config_epoch:
@@ -189,9 +188,7 @@ def _defend_imported_slots(core: ClusterCore, claimant: Member, epoch: int, defe
     """
     if core.myself.is_primary and epoch > core.myself.config_epoch and core.can_bump_epoch:
         slot = bits_to_slots(defended)[0]
-        epochs.bump_config_epoch(
-            core, f"{claimant.display_name} still claims slot {slot}, which has come here, in epoch {epoch}"
-        )
+        epochs.bump_config_epoch(core, f"{claimant.display_name} still claims imported slot {slot} in epoch {epoch}")
         core.gossip.broadcast_pong(core.gossip.ticked_ms)
 
 
@@ -230,7 +227,7 @@ def expire_recent_imports(core: ClusterCore, now_ms: int) -> None:
             if myself.is_primary and source_epoch >= myself.config_epoch:
                 slot = bits_to_slots(released)[0]
                 epochs.bump_config_epoch(
-                    core, f"slot {slot} has come from {source.display_name}, which gave it in epoch {source_epoch}"
+                    core, f"slot {slot} was imported from {source.display_name}, which released it in epoch {source_epoch}"
                 )
                 core.gossip.broadcast_pong(now_ms)
         elif recent.released and not recent.released & claimed and known_ms - recent.released_ms > timeout_ms:
@@ -275,7 +272,8 @@ def _drop_imports_unclaimed_by_primary(core: ClusterCore, primary: Member) -> No
         ):
             core.outbox.log(
                 Level.NOTICE,
-                f"{primary.display_name} does not claim slot {bits_to_slots(unclaimed)[0]}, which this replica had noted",
+                f"Primary {primary.display_name} does not claim slot {bits_to_slots(unclaimed)[0]}; "
+                "discarding this replica's record of its import",
             )
             slotmap.forget_imports(unclaimed)
             core.outbox.mark_changed(update_state=False, durable=False)
@@ -319,7 +317,10 @@ def _slots_won_by(core: ClusterCore, claimant: Member, epoch: int, contested: in
             if owner is core.myself:
                 held &= ~(slotmap.migrating_to(claimant.id) | slotmap.granted_to(claimant.id))
             if held & won:
-                description = f"claim of {claimant.display_name}, which owns no slots, to slots of {owner.display_name} in epoch {epoch}"
+                description = (
+                    f"claim by {claimant.display_name}, which owns no slots, "
+                    f"to slots of {owner.display_name} in epoch {epoch}"
+                )
                 verification.log_rejection(core.gossip, description, claimant.link, core.gossip.ticked_ms)
                 won &= ~held
     return won

@@ -34,7 +34,7 @@ def update_epoch_and_offset(core: ClusterCore, sender: Member, header: BusHeader
     """Record the current epoch and the replication offset from the header of a verified message."""
     highest = max(header.current_epoch, header.config_epoch)
     if not is_plausible(core, highest):
-        description = f"epoch {highest} of {sender.display_name}, at {core.current_epoch} here"
+        description = f"implausible epoch {highest} from {sender.display_name} (current epoch {core.current_epoch})"
         verification.log_rejection(core.gossip, description, sender.link, now_ms)
     if core.current_epoch < header.current_epoch and is_plausible(core, header.current_epoch):
         core.current_epoch = header.current_epoch

@@ -219,7 +219,7 @@ def _begin_revalidation(core: ClusterCore, suspended_ms: int, now_ms: int) -> No
     lease.alleged_owners.clear()
     core.outbox.log(
         Level.WARNING,
-        f"{suspended_ms} ms have passed at once: clients wait until a majority has confirmed this node's slots.",
+        f"This process was suspended for {suspended_ms} ms; holding clients until a majority has confirmed its slots.",
     )
     _start_ping_round(core, now_ms)
 
@@ -237,8 +237,8 @@ def on_alleged_owner(core: ClusterCore, update: Update, now_ms: int) -> None:
 
     Revalidation then waits for that node's own answer.
     """
-    mine = core.slotmap.bits(core.myself.id)
-    if core.lease.revalidating_since_ms and int.from_bytes(update.slots, "little") & mine:
+    own_slots = core.slotmap.bits(core.myself.id)
+    if core.lease.revalidating_since_ms and int.from_bytes(update.slots, "little") & own_slots:
         core.lease.alleged_owners[update.node] = now_ms
 
 
@@ -270,7 +270,9 @@ def after_event(core: ClusterCore, now_ms: int) -> None:
             lease.until_ms = expiry_ms(core)
             return
     if now_ms - lease.revalidating_since_ms > timeout_ms:
-        core.outbox.log(Level.WARNING, "No majority has confirmed this node's slots.")
+        core.outbox.log(
+            Level.WARNING, "No majority confirmed this node's slots within the node timeout; it stops serving them."
+        )
         _end_revalidation(lease)
         lease.until_ms = lease.granted_ms = 0
         core.outbox.needs_state_update = True

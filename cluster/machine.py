@@ -127,8 +127,10 @@ class ClusterMachine(ClusterCore):
             # Give the slots back. No client has written to them here, the data may have died with the process, and the
             # source may still have it.
             self.slotmap.accepted_grants[grant.job] = grant
-            giver = self.members.get(grant.peer)
-            self.assign_slots(grant.bits & self.slotmap.bits(own.id), None if giver is None else self.shard_primary(giver))
+            grantor = self.members.get(grant.peer)
+            self.assign_slots(
+                grant.bits & self.slotmap.bits(own.id), None if grantor is None else self.shard_primary(grantor)
+            )
         for primary, vote in saved.votes.items():
             if primary in self.members:
                 voting.restore_vote(self, self.members[primary], vote, now_ms)

@@ -71,7 +71,9 @@ def on_mfstart(core: ClusterCore, replica: Member, now_ms: int) -> None:
     if replica.primary is not core.myself or core.myself.is_replica:
         return
     if core.slotmap.grants:  # A successor would not know of the grants, and would claim slots that another node is taking.
-        core.outbox.log(Level.WARNING, f"Manual failover to {replica.display_name} refused: slots are being handed over.")
+        core.outbox.log(
+            Level.WARNING, f"Manual failover to {replica.display_name} refused: a slot migration is being finalized."
+        )
         return
     core.end_manual_failover()
     timeout_ms = core.settings.manual_failover_timeout_ms

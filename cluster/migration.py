@@ -70,7 +70,7 @@ RECLAIM_WAIT_MS = 10_000
 """How long a restarted target waits for the source to override its claim. A Valkey source never does."""
 
 BEING_REPLACED_ERROR = "This node is being replaced by one of its replicas"
-CANNOT_CLAIM_ERROR = "Another node may be taking this one's place, or its slots: try again"
+CANNOT_CLAIM_ERROR = "A failover or slot handover may be in progress on this node: try again"
 _PAUSED_STAGES = frozenset((Stage.FAILOVER_PAUSED, Stage.FAILOVER_GRANTED))
 
 
@@ -367,7 +367,7 @@ class ImportJob(MigrationJob):
             self._effects += [JobAction.RESERVE_EPOCH, JobAction.POLL, JobAction.SYNC_REPLICAS]
         elif message is SyncSlotsMessage.FAILOVER_GRANTED and stage is Stage.FAILOVER_REQUESTED:
             if now_ms - self._requested_ms > TAKEOVER_WINDOW_MS:
-                self.abort(Stage.FAILED, "The permission to take over came too late", now_ms)
+                self.abort(Stage.FAILED, "The source's permission to take over arrived too late", now_ms)
                 return
             if not self._can_bump_epoch:
                 self.abort(Stage.FAILED, CANNOT_CLAIM_ERROR, now_ms)
@@ -393,7 +393,7 @@ class ImportJob(MigrationJob):
             if not status.polled:
                 return  # TAKE_SLOTS has not been applied yet.
             if not status.owned_by_myself:  # There is nothing to clean up: a node that loses slots deletes their keys.
-                self._finish_and_resume(Stage.FAILED, "The slots were taken back", now_ms)
+                self._finish_and_resume(Stage.FAILED, "The source reclaimed the slots", now_ms)
             else:
                 self._claim_known |= status.majority_answered
                 self._source_released |= status.peer_failed
@@ -403,7 +403,7 @@ class ImportJob(MigrationJob):
                 self._on_promoted(status, now_ms)
             elif self._demoted and status.owner == self.source:
                 # This is the answer when the source queries.
-                self._finish(Stage.FAILED, "This node is a primary no more", now_ms)
+                self._finish(Stage.FAILED, "This node is no longer a primary", now_ms)
         elif not status.is_primary:
             self._restarted = False
             self.tracking = self._demoted = True
@@ -438,7 +438,7 @@ class ImportJob(MigrationJob):
                 return
         self._restarted = False
         if status.owner is not None:
-            self.abort(Stage.FAILED, "This node ended before the source had noticed that it took over", now_ms)
+            self.abort(Stage.FAILED, "This node restarted before the source had noticed its takeover", now_ms)
             return
         self._enter_stage(Stage.FAILOVER_GRANTED, now_ms)
         self._source_released = True
@@ -470,11 +470,11 @@ class ImportJob(MigrationJob):
     def _tick(self, now_ms: int) -> None:
         """Enforce timeouts and send keepalives. After the takeover, poll until a majority knows of the claim."""
         if self.stage is Stage.FAILOVER_REQUESTED and now_ms - self._requested_ms > TAKEOVER_WINDOW_MS:
-            self.abort(Stage.FAILED, "The source did not give its permission in time", now_ms)
+            self.abort(Stage.FAILED, "The source did not grant the takeover in time", now_ms)
         elif (
             self.stage is Stage.WAITING_FOR_PAUSED and self._paused_ms and now_ms - self._paused_ms > 2 * TAKEOVER_WINDOW_MS
         ):
-            self.abort(Stage.FAILED, "No majority of the cluster has answered in time", now_ms)
+            self.abort(Stage.FAILED, "No majority of the primaries answered in time", now_ms)
         elif self.stage is Stage.FAILOVER_GRANTED:
             if not self._claim_known and now_ms - self._polled_ms >= QUERY_INTERVAL_MS:
                 self._polled_ms = now_ms

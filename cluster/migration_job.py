@@ -38,6 +38,7 @@ class MigrationJob:
         self.stage = stage
         self.message = ""
         self.created_ms = self.updated_ms = self.acked_ms = now_ms
+        """`updated_ms` is when the stage last changed, and `acked_ms` when the peer last sent anything."""
         self.paused_ms = 0
         """On the source: when the pause began or, once the job has ended, how long it lasted. 0 if writes were not
         paused."""

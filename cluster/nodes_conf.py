@@ -218,7 +218,7 @@ def _iter_lines(data: bytes) -> Iterator[tuple[int, str]]:
     for number, raw in enumerate(lines, 1):
         line = raw.removesuffix(b"\r")
         if any(byte < 0x20 or byte > 0x7E for byte in line):
-            raise NodesConfError(number, "has bytes that are not printable ASCII")
+            raise NodesConfError(number, "contains bytes that are not printable ASCII")
         text = line.decode("ascii").strip()
         if text:
             yield number, text
@@ -244,15 +244,15 @@ def _parse_vars(parsed: _ParsedNodesConf, fields: list[str]) -> None:
     for text in values[_TAKEN].split(";") if _TAKEN in values else ():
         source, _, ranges = text.partition(":")
         slots = ranges_to_bitmap(map(_parse_range, ranges.split(",")))
-        parsed.taken[NodeId(_parse_id(source, "who has given slots"))] = slots
+        parsed.taken[NodeId(_parse_id(source, "the source of imported slots"))] = slots
     if _UNCLAIMED in values:
         parsed.unclaimed = ranges_to_bitmap(map(_parse_range, values[_UNCLAIMED].split(",")))
     for text in values[_VOTES].split(";") if _VOTES in values else ():
         parts = text.split(":")
         if len(parts) != 3:
             raise _LineError(f"a vote is not primary:replica:epoch: {text!r}")
-        candidate = _parse_id(parts[1], "who has got a vote")
-        primary = _parse_id(parts[0], "the primary that a vote is about")
+        candidate = _parse_id(parts[1], "the candidate of a vote")
+        primary = _parse_id(parts[0], "the primary of a vote")
         parsed.votes[primary] = SavedVote(candidate, _parse_number(parts[2], "the epoch of a vote", _EPOCH_MAX))
 
 
@@ -262,9 +262,7 @@ def _parse_grant(text: str) -> SlotGrant:
     if len(parts) != 3:
         raise _LineError(f"granted slots are not job:node:ranges: {text!r}")
     job = _parse_id(parts[0], "the job of granted slots")
-    return SlotGrant(
-        job, _parse_id(parts[1], "the other side of granted slots"), tuple(map(_parse_range, parts[2].split(",")))
-    )
+    return SlotGrant(job, _parse_id(parts[1], "the peer of granted slots"), tuple(map(_parse_range, parts[2].split(","))))
 
 
 def _parse_range(text: str) -> SlotRange:
@@ -281,11 +279,11 @@ def _parse_range(text: str) -> SlotRange:
 def _parse_node(parsed: _ParsedNodesConf, line: int, fields: list[str]) -> None:
     """Parse the `fields` of the node on line number `line`, and add the node to `parsed`."""
     if len(fields) < _MIN_FIELDS:
-        raise _LineError(f"a node has at least {_MIN_FIELDS} fields, here are {len(fields)}")
+        raise _LineError(f"a node needs at least {_MIN_FIELDS} fields, found {len(fields)}")
     name, address_text, flag_text, primary_text, ping, pong, epoch, link = fields[:_MIN_FIELDS]
     node = _parse_id(name, "the node's id")
     if node in parsed.nodes:
-        raise _LineError(f"node {node} stands on line {parsed.lines[node]} already")
+        raise _LineError(f"node {node} is already listed on line {parsed.lines[node]}")
     flags = _parse_flags(flag_text)
     if flags & NodeFlag.HANDSHAKE:
         return  # Its ID is temporary. Servers do not write such lines.
@@ -372,10 +370,10 @@ def _parse_address_field(text: str) -> tuple[Address, str | None, dict[str, str]
         if not equals or not name:
             raise _LineError(f"auxiliary field {part!r} is not name=value")
         if name in aux:
-            raise _LineError(f"auxiliary field {name} stands twice")
+            raise _LineError(f"auxiliary field {name} appears twice")
         aux[name] = value
     if not is_human_nodename(aux.get("nodename", "")):
-        raise _LineError(f"{aux['nodename']!r} is not a node's name")
+        raise _LineError(f"{aux['nodename']!r} is not a valid node name")
     # The writer's `tls-cluster` setting decides which name is used. Either way, it is the secondary port.
     secondary = _parse_number(aux.get("tls-port", aux.get("tcp-port", "0")), "the secondary port", 65535)
     return Address(ip, port, bus_port, secondary), hostname or None, aux
@@ -385,7 +383,7 @@ def _parse_client_ip(aux: Mapping[str, str], name: str, version: int) -> str | N
     """Return the auxiliary field `name`, checked to be an address of IP `version`, or None if it is absent."""
     ip = aux.get(name)
     if ip and not is_ip_of_version(ip, version):
-        raise _LineError(f"{name} is no IPv{version} address: {ip!r}")
+        raise _LineError(f"{name} is not an IPv{version} address: {ip!r}")
     return ip or None
 
 
@@ -400,7 +398,7 @@ def _parse_slots(parsed: _ParsedNodesConf, node: NodeId, flags: NodeFlag, fields
             continue
         start, end = _parse_range(text)
         if flags & NodeFlag.REPLICA:
-            raise _LineError(f"a replica owns no slots, here {text}")
+            raise _LineError(f"a replica cannot own slots, found {text}")
         range_bits = ranges_to_bits([(start, end)])
         if duplicates := [
             (bits_to_slots(bits & range_bits)[0], owner) for owner, bits in parsed.owned.items() if bits & range_bits
@@ -416,9 +414,9 @@ def _parse_open_slot(parsed: _ParsedNodesConf, flags: NodeFlag, text: str) -> No
     """Parse `[slot->-node]` (migrating) or `[slot-<-node]` (importing) into `parsed`."""
     match = _OPEN_SLOT.fullmatch(text)
     if not match or int(match[1]) >= SLOT_COUNT:
-        raise _LineError(f"{text!r} is no migrating or importing slot")
+        raise _LineError(f"{text!r} is not a migrating or importing slot")
     if not flags & NodeFlag.MYSELF:
-        raise _LineError(f"only the node itself knows of open slots, here {text}")
+        raise _LineError(f"only the myself line can list open slots, found {text}")
     slot = int(match[1])
     if slot in parsed.migrating or slot in parsed.importing:
         raise _LineError(f"slot {slot} is open twice")
@@ -432,12 +430,12 @@ def _check_references(parsed: _ParsedNodesConf) -> None:
     """
     for node in parsed.nodes.values():
         if node.primary is not None and node.primary not in parsed.nodes:
-            raise NodesConfError(parsed.lines[node.id], f"primary {node.primary} is no node of this file")
+            raise NodesConfError(parsed.lines[node.id], f"primary {node.primary} is not listed in this file")
     assert parsed.myself is not None
     for open_slots in (parsed.migrating, parsed.importing):
         for slot, node_id in open_slots.items():
             if node_id not in parsed.nodes:
-                reason = f"slot {slot} is open to {node_id}, which is no node of this file"
+                reason = f"slot {slot} is open to {node_id}, which is not listed in this file"
                 raise NodesConfError(parsed.lines[parsed.myself], reason)
             if node_id == parsed.myself:
                 raise NodesConfError(parsed.lines[parsed.myself], f"slot {slot} is open to the node itself")

@@ -216,7 +216,7 @@ class ClusterOperations:
             replaced = completes_import and lease.may_have_been_replaced(core, core.gossip.ticked_ms)
             if (replaced or not core.can_bump_epoch) and not from_primary:
                 raise ClusterError(
-                    "ERR Another node may be taking this one's place, or its slots: try again when CLUSTER NODES tells"
+                    "ERR A failover or slot handover may be in progress on this node: check CLUSTER NODES and try again"
                 )
             if owner is shard_primary and member is not shard_primary and has_keys_in_slot and core.myself is shard_primary:
                 raise ClusterError(

@@ -103,7 +103,7 @@ def should_wait_for_replica(core: ClusterCore, now_ms: int) -> bool:
         recovery.waiting_since_ms = now_ms
     waited_ms = now_ms - recovery.waiting_since_ms
     if waited_ms > max_wait_ms(core.settings.node_timeout_ms):
-        core.outbox.log(Level.WARNING, "No replica with more data has taken over: going on with less")
+        core.outbox.log(Level.WARNING, "No replica with more data took over in time; serving this node's older data")
         _stop_waiting(core, now_ms)
         return False
     core.gossip.muted = waited_ms > MUTE_AFTER_MS and not recovery.successor_seen
@@ -206,8 +206,8 @@ def _request_failover(core: ClusterCore, primary: Member, now_ms: int) -> None:
     recovery.failover_requested_ms = now_ms
     core.outbox.log(
         Level.WARNING,
-        f"Primary {primary.display_name} came back with less data than this replica has (offset {core.offset}): asking for "
-        "its place",
+        f"Primary {primary.display_name} restarted with less data than this replica (replica offset {core.offset}); "
+        "requesting a failover",
     )
 
 
@@ -222,7 +222,7 @@ def tick(core: ClusterCore, now_ms: int) -> None:
 
 def _abandon_failover(core: ClusterCore) -> None:
     """Stop trying to replace the restarted primary, and accept its smaller dataset."""
-    core.outbox.log(Level.WARNING, "This replica could not take over: following its primary, which has less data")
+    core.outbox.log(Level.WARNING, "Failover abandoned; this replica will sync from its primary, which has less data")
     core.recovery.finished = True
     core.recovery.failover_requested_ms = core.recovery.primary_behind_since_ms = None
 
@@ -248,8 +248,8 @@ def _has_stepped_down(core: ClusterCore, former: Member) -> bool:
     """Return whether the `former` primary has become a replica or stopped claiming this node's slots."""
     if former.is_replica:
         return True
-    mine = core.slotmap.bits(core.myself.id)
-    return former.verified_header is not None and not int.from_bytes(former.verified_header.slots, "little") & mine
+    own_slots = core.slotmap.bits(core.myself.id)
+    return former.verified_header is not None and not int.from_bytes(former.verified_header.slots, "little") & own_slots
 
 
 def on_stream_started(core: ClusterCore) -> None:

@@ -182,7 +182,7 @@ def slots_to_bitmap(slots: Iterable[int]) -> bytes:
     bitmap = bytearray(SLOT_BITMAP_BYTES)
     for slot in slots:
         if slot < 0:
-            raise IndexError(f"{slot} is no slot")
+            raise IndexError(f"{slot} is not a slot")
         bitmap[slot >> 3] |= 1 << (slot & 7)
     return bytes(bitmap)
 
@@ -195,6 +195,6 @@ def ranges_to_bitmap(ranges: Iterable[SlotRange]) -> bytes:
     bits = 0
     for start, end in ranges:
         if not 0 <= start <= end < SLOT_COUNT:
-            raise IndexError(f"{start}-{end} is no range of slots")
+            raise IndexError(f"{start}-{end} is not a range of slots")
         bits |= ((1 << (end - start + 1)) - 1) << start
     return bits.to_bytes(SLOT_BITMAP_BYTES, "little")

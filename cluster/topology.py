@@ -40,7 +40,7 @@ def plan_topology(addresses: Sequence[Address], replicas: int, random: RandomSou
     Raises: TopologyError if `replicas` is negative or there are too few addresses.
     """
     if replicas < 0:
-        raise TopologyError("the number of replicas can not be negative")
+        raise TopologyError("the number of replicas cannot be negative")
     primaries = len(addresses) // (replicas + 1)
     if not primaries:
         raise TopologyError(

@@ -40,7 +40,7 @@ def claim_unowned_slots(core: ClusterCore, now_ms: int) -> None:
     due = [slot for slot, since_ms in core.unowned_since_ms.items() if _has_waited_long_enough(core, slot, since_ms, now_ms)]
     if due and core.can_bump_epoch and not lease.may_have_been_replaced(core, now_ms):
         core.assign_slots(slots_to_bits(due), core.myself)
-        epochs.bump_config_epoch(core, f"slot {due[0]} was on the move, and nobody has it")
+        epochs.bump_config_epoch(core, f"slot {due[0]} was left without an owner by an interrupted migration")
         core.gossip.broadcast_pong(now_ms)
 
 

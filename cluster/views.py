@@ -323,7 +323,7 @@ def format_info_reply(cluster: ClusterView, counters: BusCounters) -> bytes:
         assigned[node.id] for node in cluster.nodes if node.flags & NodeFlag.PFAIL and not node.flags & NodeFlag.FAIL
     )
     total = sum(assigned.values())
-    mine = [node.config_epoch for node in cluster.nodes if node.flags & NodeFlag.MYSELF]
+    own_epochs = [node.config_epoch for node in cluster.nodes if node.flags & NodeFlag.MYSELF]
     lines = [
         f"cluster_state:{'ok' if cluster.cluster_ok else 'fail'}",
         f"cluster_slots_assigned:{total}",
@@ -333,7 +333,7 @@ def format_info_reply(cluster: ClusterView, counters: BusCounters) -> bytes:
         f"cluster_known_nodes:{len(cluster.nodes)}",
         f"cluster_size:{sum(1 for slots in assigned.values() if slots)}",
         f"cluster_current_epoch:{cluster.current_epoch}",
-        f"cluster_my_epoch:{mine[0] if mine else 0}",
+        f"cluster_my_epoch:{own_epochs[0] if own_epochs else 0}",
         *_format_message_counters("sent", counters.sent),
         *_format_message_counters("received", counters.received),
         *_format_byte_counters(counters),

@@ -183,9 +183,8 @@ def _unblock_lease(core: ClusterCore, primary: Member, now_ms: int) -> None:
     link = primary.inbound_link
     if link is not None and link.pongs_owed:
         if primary.verified_header is not None:
-            claims.correct_unverified_claim(
-                core, primary, primary.verified_header, link
-            )  # As always, UPDATEs must precede the PONGs.
+            # As always, UPDATEs must precede the PONGs.
+            claims.correct_unverified_claim(core, primary, primary.verified_header, link)
         verification.send_owed_pongs(core.gossip, link, now_ms)
     core.outbox.mark_changed(durable=False)
 
@@ -228,14 +227,14 @@ def _denial_reason(core: ClusterCore, candidate: Member, header: BusHeader, now_
     if primary is None:
         return "I don't know its master"
     if header.primary != primary.id:
-        return "it asks for the place of another master than the one that it is known to follow"
+        return "its request names a different master than the one it is known to replicate"
     if primary is not core.myself and lease.may_have_been_replaced(core, now_ms):
-        return "another node may have taken this one's place"
+        return "this node may have been replaced by a failover"
     if not primary.is_failed and not forced and not (primary is core.myself and core.recovery.waiting_since_ms is not None):
         return "its master is up"
     since_pong_ms = now_ms - primary.last_pong_sent_ms
     if not forced and since_pong_ms <= core.settings.node_timeout_ms:
-        return f"its master has had this node's answer {since_pong_ms} milliseconds ago"
+        return f"its master may hold a lease (this node answered it {since_pong_ms} milliseconds ago)"
     last = core.votes.get(primary.id)
     if last is not None and last.candidate != candidate.id:
         left_ms = last.granted_ms + VOTE_TIMEOUTS * core.settings.node_timeout_ms - now_ms

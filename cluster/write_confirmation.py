@@ -198,7 +198,9 @@ def _ping_voters_if_late(core: ClusterCore, now_ms: int) -> None:
             confirmation.voters_pinged_ms, confirmation.voters_pinged_offset = now_ms, core.stream_end
     if age_ms >= 2 * window_ms(core) and core.ok and not confirmation.stalled:
         confirmation.stalled = True
-        core.outbox.log(Level.WARNING, f"No word from replicas nor a majority for {age_ms} ms: replies to writes wait.")
+        core.outbox.log(
+            Level.WARNING, f"Writes unconfirmed by replicas or a majority for {age_ms} ms; withholding write replies."
+        )
 
 
 def on_replica_ack(core: ClusterCore, ip: str, port: int, offset: int, now_ms: int) -> None:
@@ -263,5 +265,5 @@ def _mark_confirmed(core: ClusterCore, until_ms: int, now_ms: int, *, newer_writ
         return
     if confirmation.stalled:
         confirmation.stalled = False
-        core.outbox.log(Level.NOTICE, f"Writes are covered again after {now_ms - confirmation.unconfirmed_since_ms} ms.")
+        core.outbox.log(Level.NOTICE, f"Writes are confirmed again after {now_ms - confirmation.unconfirmed_since_ms} ms.")
     confirmation.unconfirmed_since_ms = until_ms if newer_writes else None

@@ -317,7 +317,7 @@ def _encode_non_ping(message: Message) -> bytes:
     if isinstance(message, ModuleMessage):
         body = _MODULE.pack(message.module_id, len(message.payload), message.kind) + message.payload
         return _encode_with_header(message.header, MessageType.MODULE, body)
-    raise CodecError(f"{type(message).__name__} is no bus message")
+    raise CodecError(f"{type(message).__name__} is not a bus message")
 
 
 def _encode_light(message: LightPublish) -> bytes:

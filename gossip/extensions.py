@@ -63,12 +63,12 @@ def _decode_uncached(frame: bytes, count: int) -> Extensions:
     unknown: list[tuple[int, bytes]] = []
     for _ in range(count):
         if offset + _EXTENSION.size > len(frame):
-            raise CodecError("an extension begins behind the end of the message")
+            raise CodecError("an extension begins after the end of the message")
         length, kind = _EXTENSION.unpack_from(frame, offset)
         if length < _EXTENSION.size or length % 8:
             raise CodecError(f"extension length {length} is not a multiple of 8")
         if offset + length > len(frame):
-            raise CodecError(f"extension of {length} bytes reaches behind the end of the message")
+            raise CodecError(f"extension of {length} bytes extends past the end of the message")
         data = frame[offset + _EXTENSION.size : offset + length]
         offset += length
         if kind == ExtensionType.HOSTNAME:
@@ -107,7 +107,7 @@ def _decode_name(data: bytes, is_valid: Callable[[str], bool]) -> str | None:
         raise CodecError("a name extension is not terminated")
     name = raw.decode("latin-1")
     if not is_valid(name):
-        raise CodecError("a name extension has characters that no name may have")
+        raise CodecError("a name extension contains invalid characters")
     return name or None
 
 
@@ -175,7 +175,7 @@ def _encode_client_ip(kind: ExtensionType, ip: str, version: int) -> bytes:
     Raises: CodecError if it is not an address of IP `version`.
     """
     if not is_ip_of_version(ip, version):
-        raise CodecError(f"{ip!r} is no IPv{version} address")
+        raise CodecError(f"{ip!r} is not an IPv{version} address")
     return _encode_extension(kind, ip.encode("ascii") + b"\0")
 
 

@@ -58,7 +58,7 @@ def decode_ip(raw: bytes) -> str:
         raise CodecError("an address is not terminated")
     ip = text.decode("latin-1")
     if not _IP.fullmatch(ip):
-        raise CodecError("an address has characters that no address has")
+        raise CodecError("an address contains invalid characters")
     return ip
 
 
@@ -107,4 +107,4 @@ def is_human_nodename(text: str) -> bool:
 def expect_length(frame: bytes, expected: int) -> None:
     """Raise CodecError unless `frame` has exactly `expected` bytes."""
     if len(frame) != expected:
-        raise CodecError(f"{len(frame)} bytes where type and counts ask for {expected}")
+        raise CodecError(f"{len(frame)} bytes where type and counts require {expected}")

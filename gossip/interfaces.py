@@ -1,4 +1,4 @@
-"""What the gossip layer needs from the cluster layer. Gossip carries slot claims but does not interpret them."""
+"""The interface that the gossip layer needs from the cluster layer. Gossip does not interpret slot claims."""
 
 from __future__ import annotations
 

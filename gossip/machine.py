@@ -379,7 +379,8 @@ class Gossip:
         if member is None or member.flags & HANDSHAKE or header.sender == member.id:
             return True
         self.outbox.log(
-            Level.NOTICE, f"Message of node {header.sender} over the link of node {member.display_name}: link closed"
+            Level.NOTICE,
+            f"Message from node {header.sender} arrived on the link of node {member.display_name}; closing the link",
         )
         if not link.is_inbound and isinstance(message, Ping):
             # Another node has this address. Gossip may supply the member's new one.
@@ -443,20 +444,24 @@ class Gossip:
         containers get new addresses. A non-member, or a member that connects from an unexpected address, is believed
         only while this node has no address or a loopback one.
         """
-        mine = self.myself.address
+        own_address = self.myself.address
         if not self.learns_own_ip or not link.is_inbound or not link.local_ip:
             return
-        if mine.ip and not mine.ip.startswith("127.") and (sender is None or link.remote_ip != sender.address.ip):
+        if (
+            own_address.ip
+            and not own_address.ip.startswith("127.")
+            and (sender is None or link.remote_ip != sender.address.ip)
+        ):
             return
         remembered, self.own_ip_is_restored = self.own_ip_is_restored, False
-        if kind is MessageType.MEET or not mine.ip or remembered:
+        if kind is MessageType.MEET or not own_address.ip or remembered:
             self._set_own_ip(link.local_ip)
 
     def _set_own_ip(self, ip: str) -> None:
         """Set this node's IP address to `ip`, and request a save if it has changed."""
-        mine = self.myself.address
-        if ip != mine.ip:
-            self.myself.address = Address(ip, mine.port, mine.bus_port, mine.secondary_port)
+        own_address = self.myself.address
+        if ip != own_address.ip:
+            self.myself.address = Address(ip, own_address.port, own_address.bus_port, own_address.secondary_port)
             self.outbox.log(Level.NOTICE, f"IP address for this node updated to {ip}")
             self.outbox.mark_changed(update_state=False)
 
@@ -467,9 +472,8 @@ class Gossip:
             self._set_own_ip(link.local_ip)
         if not self.had_contact:
             self.had_contact = True
-            self.outbox.mark_changed(
-                update_state=False
-            )  # After a restart, this tells the node that it has a cluster to rejoin.
+            # After a restart, this tells the node that it has a cluster to rejoin.
+            self.outbox.mark_changed(update_state=False)
         member.pong_received_ms = now_ms
         member.ping_sent_ms = 0
         member.has_answered = True

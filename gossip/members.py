@@ -72,7 +72,7 @@ class BusLink(Struct, eq=False):
     without it is overtaken by a later message on another link, Valkey permanently mistakes a new replica for a primary."""
 
     def __repr__(self) -> str:
-        return f"Link({self.id}, inbound={self.is_inbound}, member={self.member})"
+        return f"BusLink({self.id}, inbound={self.is_inbound}, member={self.member})"
 
 
 class Member(Struct, eq=False):
@@ -146,14 +146,17 @@ class Member(Struct, eq=False):
 
     @property
     def is_primary(self) -> bool:
+        """Whether the member has the PRIMARY flag. It may own no slots."""
         return bool(self.flags & PRIMARY)
 
     @property
     def is_replica(self) -> bool:
+        """Whether the member has the REPLICA flag. Its `primary` may still be unknown."""
         return bool(self.flags & REPLICA)
 
     @property
     def in_handshake(self) -> bool:
+        """Whether the member has not answered yet, so that its `id` is a temporary one."""
         return bool(self.flags & HANDSHAKE)
 
     @property

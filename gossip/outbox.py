@@ -42,7 +42,7 @@ def message_type(message: Message) -> MessageType:
 
 
 class Outbox(Generic[ExtraEffectT]):
-    """The effects of the current step, and the bus counters. `ExtraEffectT` is the type of the cluster layer's own effects."""
+    """The effects of the current step, and the bus counters. `ExtraEffectT` covers the cluster layer's own effects."""
 
     def __init__(self) -> None:
         self.effects: list[GossipEffect | ExtraEffectT] = []

@@ -98,9 +98,9 @@ def log_rejection(gossip: Gossip, description: str, link: BusLink | None, now_ms
         log.unlogged += 1
         return
     source = f" (from {link.remote_ip})" if link is not None and link.remote_ip else ""
-    suffix = f"; {log.unlogged} more refusals were not logged" if log.unlogged else ""
+    suffix = f"; {log.unlogged} more rejections were not logged" if log.unlogged else ""
     log.logged_ms, log.unlogged = now_ms, 0
-    gossip.outbox.log(Level.WARNING, f"Cluster bus: not believed: {description}{source}{suffix}")
+    gossip.outbox.log(Level.WARNING, f"Cluster bus: rejected {description}{source}{suffix}")
 
 
 def silence_ms(member: Member, now_ms: int, forever_ms: int) -> int:
@@ -177,14 +177,14 @@ def _resolve_unverified_messages(gossip: Gossip, member: Member, header: BusHead
     for message, link, since_ms in held:
         assert isinstance(message, FailoverAuthRequest | FailoverAuthAck)
         epoch = message.header.current_epoch
-        description = f"{type(message).__name__} for epoch {epoch} in the name of {member.display_name}"
+        description = f"{type(message).__name__} for epoch {epoch} claiming to be from {member.display_name}"
         if header.current_epoch < epoch:
             if now_ms - since_ms > gossip.timeout_ms:
-                log_rejection(gossip, f"{description}, which is at {header.current_epoch}", link, now_ms)
+                log_rejection(gossip, f"{description}, whose current epoch is {header.current_epoch}", link, now_ms)
             else:
                 still_held.append((message, link, since_ms))
         elif isinstance(message, FailoverAuthRequest) and now_ms - member.epoch_changed_ms > gossip.timeout_ms:
-            log_rejection(gossip, f"{description}, which asks for none", link, now_ms)
+            log_rejection(gossip, f"{description}, which is not holding an election", link, now_ms)
         else:
             verified = replace(header, current_epoch=epoch, message_flags=message.header.message_flags)
             gossip.cluster.on_message(member, replace(message, header=verified), link, now_ms)
@@ -200,7 +200,7 @@ def on_unverified_message(gossip: Gossip, link: BusLink, sender: Member | None, 
         return
     assert not isinstance(message, LightPublish)
     if sender is None:
-        log_rejection(gossip, f"{type(message).__name__} of unknown node {message.header.sender}", link, now_ms)
+        log_rejection(gossip, f"{type(message).__name__} from unknown node {message.header.sender}", link, now_ms)
     elif isinstance(message, Fail):
         on_fail_message(gossip, link, sender, message, now_ms)
     elif isinstance(message, Update):
@@ -213,7 +213,7 @@ def on_unverified_message(gossip: Gossip, link: BusLink, sender: Member | None, 
         if link.member is sender:
             gossip.cluster.on_message(sender, message, link, now_ms)
         else:
-            description = f"{type(message).__name__} over a second link in the name of {sender.display_name}"
+            description = f"{type(message).__name__} on a second link claiming to be from {sender.display_name}"
             log_rejection(gossip, description, link, now_ms)
 
 
@@ -320,7 +320,7 @@ def tick(gossip: Gossip, now_ms: int) -> None:
             elif now_ms - since_ms <= timeout_ms:
                 continue
         elif member is not None and not member.is_failed:
-            log_rejection(gossip, f"FAIL about {member.display_name}, which answers", link, now_ms)
+            log_rejection(gossip, f"FAIL about {member.display_name}, which still answers", link, now_ms)
         del gossip.pending_fails[node]
     for node in list(gossip.address_claims):
         _advance_address_claim(gossip, gossip.members.get(node), gossip.address_claims[node], now_ms)
@@ -386,7 +386,10 @@ def _advance_address_claim(gossip: Gossip, member: Member | None, claim: Address
         member.rejected_address = claim.address
         address_text = f"{claim.address.ip}:{claim.address.port}"
         log_rejection(
-            gossip, f"{address_text} as address of {member.display_name}, which answers at {member.address.ip}", None, now_ms
+            gossip,
+            f"{address_text} as the address of {member.display_name}, which still answers at {member.address.ip}",
+            None,
+            now_ms,
         )
         _drop_address_claim(gossip, member)
     elif now_ms - claim.since_ms > handshake.handshake_timeout_ms(gossip.timeout_ms):

@@ -35,7 +35,7 @@ class Problem(Struct, frozen=True):
     """A stable identifier for programs."""
     text: str
     advice: str = ""
-    """What to do about it. "" if it only needs time."""
+    """The recommended action. Empty if the problem only needs time."""
     severity: Severity = Severity.ERROR
     slots: tuple[SlotRange, ...] = ()
     nodes: tuple[NodeId, ...] = ()
@@ -101,14 +101,14 @@ def _check_unreachable_nodes(observed: ObservedCluster) -> Iterator[Problem]:
             owned = len(observed.slots.get(member.id, ()))
             has_live_replica = any(replica.is_reachable for replica in observed.replicas_of(member.id))
             if not observed.is_reported_down(member.id):
-                advice = "the other nodes do not miss it: has it just died, or can it only not be asked from here?"
+                advice = "no other node reports it as failing: it has just died, or is unreachable only from here"
             elif not owned:
-                advice = "start it again, or if it is gone for good: `forget`"
+                advice = "restart it, or run `forget` if it is gone for good"
             elif has_live_replica:
-                advice = f"it owns {owned:,} slots: a replica should take over, else CLUSTER FAILOVER TAKEOVER there"
+                advice = f"it owns {owned:,} slots; if no replica takes over, run CLUSTER FAILOVER TAKEOVER on one"
             else:
                 advice = (
-                    f"it owns {owned:,} slots and has no replica that answers: start it again, or give its keys up with "
+                    f"it owns {owned:,} slots and has no reachable replica: restart it, or abandon its keys with "
                     "`fix --fix-with-unreachable-primaries`"
                 )
             yield Problem("unreachable", f"{member.name} {member.id[:8]}: {member.error}", advice, nodes=(member.id,))
@@ -120,8 +120,8 @@ def _check_failure_flags(observed: ObservedCluster) -> Iterator[Problem]:
         flags = observed.reported_flags(member.id) & {"fail", "fail?"}
         if flags and member.is_reachable:
             state = "failed" if "fail" in flags else "possibly failed"
-            text = f"{member.name} answers clients, but other nodes hold it for {state}"
-            advice = f"is its bus port {member.entry.bus_port} reachable for the other nodes?"
+            text = f"{member.name} answers clients, but other nodes flag it as {state}"
+            advice = f"check that the other nodes can reach its bus port {member.entry.bus_port}"
             yield Problem("failed", text, advice, nodes=(member.id,))
 
 
@@ -134,7 +134,7 @@ def _check_mutual_membership(observed: ObservedCluster) -> Iterator[Problem]:
         if missing:
             names = ", ".join(other.name for other in missing)
             nodes = (member.id, *(other.id for other in missing))
-            yield Problem("strangers", f"{member.name} does not know {names}", "`fix` makes them meet", nodes=nodes)
+            yield Problem("strangers", f"{member.name} does not know {names}", "run `fix` to introduce them", nodes=nodes)
 
 
 def _check_cluster_state(observed: ObservedCluster) -> Iterator[Problem]:
@@ -145,7 +145,7 @@ def _check_cluster_state(observed: ObservedCluster) -> Iterator[Problem]:
         yield Problem(
             "down",
             f"cluster_state:fail at {names}",
-            "clients get CLUSTERDOWN there until what is wrong is put right",
+            "these nodes reply with CLUSTERDOWN until the cause is fixed",
             nodes=tuple(member.id for member in down),
         )
 
@@ -162,14 +162,14 @@ def _check_epochs(observed: ObservedCluster) -> Iterator[Problem]:
             yield Problem(
                 "epochs",
                 f"{names} have the same config epoch {epoch}",
-                "they settle it as soon as they exchange pings",
+                "they resolve this as soon as they exchange pings",
                 Severity.WARNING,
                 nodes=tuple(member.id for member in members),
             )
     epochs = {member.current_epoch for member in observed.reachable_nodes}
     if len(epochs) > 1:
         text = f"the nodes' current epochs differ: {', '.join(map(str, sorted(epochs)))}"
-        yield Problem("epochs", text, "a node that stays behind is cut off from the others' bus", Severity.WARNING)
+        yield Problem("epochs", text, "if this persists, check the bus connections of the node that lags", Severity.WARNING)
 
 
 def _check_replicas(observed: ObservedCluster) -> Iterator[Problem]:
@@ -180,22 +180,30 @@ def _check_replicas(observed: ObservedCluster) -> Iterator[Problem]:
     for member in observed.members.values():
         if member.is_primary:
             if followed and member.entry.slots and member.id not in followed and member.is_reachable:
-                text, advice = f"{member.name} has no replica, other primaries have", "`add-node --replica-of`"
+                text, advice = (
+                    f"{member.name} has no replica, but other primaries do",
+                    "add one with `add-node --replica-of`",
+                )
                 yield Problem("no-replica", text, advice, Severity.WARNING, nodes=(member.id,))
             continue
         primary = observed.members.get(member.entry.primary) if member.entry.primary else None
         if primary is None:
             text = f"{member.name} is a replica of {observed.display_name(member.entry.primary)}"
-            yield Problem("orphan", text, "CLUSTER REPLICATE another primary there, or `del-node`", nodes=(member.id,))
+            yield Problem(
+                "orphan",
+                text,
+                "run CLUSTER REPLICATE on it with another primary, or remove it with `del-node`",
+                nodes=(member.id,),
+            )
         elif not primary.is_primary:
-            text = f"{member.name} follows {primary.name}, which is a replica itself"
+            text = f"{member.name} replicates {primary.name}, which is itself a replica"
             yield Problem("chained", text, "", Severity.WARNING, nodes=(member.id,))
         elif member.link_status == "syncing":
-            text = f"{member.name} is still loading what {primary.name} has"
+            text = f"{member.name} is still syncing with {primary.name}"
             yield Problem("link", text, "", Severity.WARNING, nodes=(member.id,))
         elif member.link_status == "down":
             text = f"{member.name} has no link to its primary {primary.name}"
-            advice = "its log says why; often masterauth, or an address that it can not reach"
+            advice = "see its log; common causes are a wrong masterauth or an unreachable address"
             yield Problem("link", text, advice, nodes=(member.id,))
 
 
@@ -210,9 +218,12 @@ def find_uncovered_slots(observed: ObservedCluster) -> list[int]:
 def _check_slot_coverage(observed: ObservedCluster) -> Iterator[Problem]:
     """Yield one problem that lists the slots without an owner, if there are any."""
     if slots := find_uncovered_slots(observed):
-        text = f"nobody owns {format_slots(slots)}"
+        text = f"no node owns {format_slots(slots)}"
         yield Problem(
-            "uncovered", text, "`fix` gives them to those that hold their keys", slots=tuple(slots_to_ranges(slots))
+            "uncovered",
+            text,
+            "run `fix` to assign them to the nodes that hold their keys",
+            slots=tuple(slots_to_ranges(slots)),
         )
 
 
@@ -231,8 +242,8 @@ def _check_conflicting_claims(observed: ObservedCluster) -> Iterator[Problem]:
     """Yield a problem for each group of primaries that claim the same slots."""
     for nodes, slots in find_conflicting_claims(observed).items():
         names = " and ".join(observed.display_name(node) for node in nodes)
-        text = f"{names} both hold {format_slots(slots)} for their own"
-        advice = "wait a few seconds for the greater config epoch to win; if it stays, `fix`"
+        text = f"{names} both claim {format_slots(slots)}"
+        advice = "wait a few seconds for the higher config epoch to win; if this persists, run `fix`"
         yield Problem("two-owners", text, advice, slots=tuple(slots_to_ranges(slots)), nodes=nodes)
 
 
@@ -257,9 +268,12 @@ def find_owner_disagreements(observed: ObservedCluster) -> dict[tuple[NodeId, No
 def _check_owner_agreement(observed: ObservedCluster) -> Iterator[Problem]:
     """Yield a problem for each node and wrong slot owner that it reports."""
     for (node, reported, owner), slots in find_owner_disagreements(observed).items():
-        belief = f"{observed.display_name(reported)} owns" if reported else "nobody owns"
-        text = f"{observed.display_name(node)} thinks that {belief} {format_slots(slots)}, which {observed.display_name(owner)} has"
-        advice = "gossip settles this within seconds when the bus works; if it stays, `fix`"
+        belief = f"{observed.display_name(reported)} owns" if reported else "no node owns"
+        text = (
+            f"{observed.display_name(node)} reports that {belief} {format_slots(slots)}, "
+            f"but the owner is {observed.display_name(owner)}"
+        )
+        advice = "gossip normally resolves this within seconds; if it persists, run `fix`"
         yield Problem("disagreement", text, advice, slots=tuple(slots_to_ranges(slots)), nodes=(node, owner))
 
 
@@ -275,7 +289,7 @@ def _check_open_slots(observed: ObservedCluster) -> Iterator[Problem]:
                 by_peer[peer].append(slot)
             for peer, slots in by_peer.items():
                 text = f"{member.name} has {format_slots(slots)} open, {direction} {observed.display_name(peer)}"
-                advice = "is somebody resharding right now? If not, `fix` completes or undoes it"
+                advice = "unless a reshard is running, run `fix` to complete or roll back the migration"
                 yield Problem("open", text, advice, slots=tuple(slots_to_ranges(slots)), nodes=(member.id, peer))
 
 
@@ -285,6 +299,6 @@ def _check_stray_keys(observed: ObservedCluster, keys: KeyCounts) -> Iterator[Pr
         slots = [slot for slot in counts if observed.owners[slot] not in (node, None)]
         if slots:
             count = sum(counts[slot] for slot in slots)
-            text = f"{observed.display_name(node)} holds {count:,} keys of {format_slots(slots)}, which others own"
-            advice = "`fix --search-multiple-owners` moves them to the owner"
+            text = f"{observed.display_name(node)} holds {count:,} keys of {format_slots(slots)}, owned by other nodes"
+            advice = "run `fix --search-multiple-owners` to move them to their owner"
             yield Problem("stray-keys", text, advice, slots=tuple(slots_to_ranges(slots)), nodes=(node,))

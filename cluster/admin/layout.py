@@ -36,17 +36,17 @@ def plan_layout(nodes: Sequence[HostPort], replicas: int, *, allow_few: bool = F
     Raises: TopologyError if there are too few nodes, a node is listed twice, or `replicas` is negative.
     """
     if replicas < 0:
-        raise TopologyError("the number of replicas can not be negative")
+        raise TopologyError("the number of replicas cannot be negative")
     duplicates = [str(node) for node, count in Counter(nodes).items() if count > 1]
     if duplicates:
-        raise TopologyError(f"{duplicates[0]} is named twice")
+        raise TopologyError(f"{duplicates[0]} is listed twice")
     primaries = len(nodes) // (replicas + 1)
     minimum = 1 if allow_few else MIN_PRIMARIES_FOR_FAILOVER
     if primaries < minimum:
-        why = "" if allow_few else ", of which no majority is left to elect a successor when one dies"
-        hint = "" if allow_few else ", or --allow-few if that will do"
+        reason = "" if allow_few else ", too few to elect a replica when one dies"
+        hint = "" if allow_few else ", or pass --allow-few"
         raise TopologyError(
-            f"{len(nodes)} nodes with {replicas} replicas each make {primaries} primaries{why}: "
+            f"{len(nodes)} nodes with {replicas} replicas each make {primaries} primaries{reason}: "
             f"give at least {minimum * (replicas + 1)} nodes{hint}"
         )
     groups = _group_into_shards(nodes, primaries)
@@ -82,7 +82,7 @@ def _choose_primaries(groups: list[list[HostPort]]) -> list[HostPort]:
     for max_per_host in range(1, len(groups) + 1):
         if chosen := _match_primaries_to_hosts(groups, max_per_host):
             return chosen
-    raise AssertionError("one host may always have all primaries")
+    raise AssertionError("a matching always exists when one host may have all primaries")
 
 
 def _match_primaries_to_hosts(groups: list[list[HostPort]], max_per_host: int) -> list[HostPort] | None:

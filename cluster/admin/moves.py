@@ -46,7 +46,7 @@ def apportion_slots(total: int, weights: Mapping[NodeId, float], current: Mappin
     exact_weights = {node: Fraction(weight) for node, weight in weights.items()}
     sum_of_weights = sum(exact_weights.values())
     if any(weight < 0 for weight in exact_weights.values()) or not sum_of_weights:
-        raise MoveError("weights are 0 or more, and at least one node needs a weight above 0")
+        raise MoveError("weights cannot be negative, and at least one node needs a weight above 0")
     exact = {node: total * weight / sum_of_weights for node, weight in exact_weights.items()}
     counts = {node: int(share) for node, share in exact.items()}
     fractional = [node for node in exact if exact[node] != counts[node]]
@@ -75,9 +75,9 @@ def _distribute_surplus(surplus: Mapping[NodeId, list[int]], wanted: Mapping[Nod
         for _, target in targets:
             count = min(remaining[target], len(slots))
             if count:
-                given, slots = slots[:count], slots[count:]
+                moving, slots = slots[:count], slots[count:]
                 remaining[target] -= count
-                moves.append(Move(source, target, tuple(given)))
+                moves.append(Move(source, target, tuple(moving)))
     return moves
 
 
@@ -88,7 +88,7 @@ def plan_moves_to_counts(slots: SlotsByNode, counts: Mapping[NodeId, int]) -> li
     """
     total = sum(len(slots[node]) for node in counts)
     if sum(counts.values()) != total:
-        raise MoveError(f"{total} slots can not become {sum(counts.values())}")
+        raise MoveError(f"the nodes own {total} slots, but the requested counts add up to {sum(counts.values())}")
     surplus = {node: _pick_slots_to_move(slots[node], max(0, len(slots[node]) - count)) for node, count in counts.items()}
     wanted = {node: max(0, count - len(slots[node])) for node, count in counts.items()}
     return _distribute_surplus(surplus, wanted)
@@ -109,7 +109,7 @@ def plan_rebalance(
     participants = {node for node in slots if slots[node] or use_empty or node in weights}
     effective_weights = {node: weights.get(node, 1.0) for node in slots if node in participants}
     if not effective_weights:
-        raise MoveError("no primary owns a slot: `fix` assigns slots that nobody owns")
+        raise MoveError("no primary owns a slot: run `fix` to assign unowned slots")
     current = {node: len(slots[node]) for node in effective_weights}
     counts = apportion_slots(sum(current.values()), effective_weights, current)
     if not any(_exceeds_threshold(current[node], counts[node], threshold) for node in effective_weights):
@@ -132,14 +132,14 @@ def plan_reshard(slots: SlotsByNode, sources: Sequence[NodeId], target: NodeId, 
     Raises: MoveError if the sources have fewer slots, or include the target.
     """
     if target in sources:
-        raise MoveError("a node can not be both source and target: leave it out of --from")
+        raise MoveError("a node cannot be both source and target: remove it from --from")
     source_sizes = {node: len(slots[node]) for node in dict.fromkeys(sources) if slots[node]}
     total = sum(source_sizes.values())
     if count < 1 or count > total:
         raise MoveError(
-            f"these nodes have {total} slots: give a number of slots from 1 to {total}"
+            f"the source nodes own {total} slots: --slots must be between 1 and {total}"
             if total
-            else "these nodes have no slots that could move"
+            else "the source nodes own no slots"
         )
     # Pass no current counts: they would favour the largest nodes, which should give the most here.
     parts = apportion_slots(count, {node: float(number) for node, number in source_sizes.items()}, {})
@@ -154,12 +154,12 @@ def plan_reshard_of_slots(slots: SlotsByNode, wanted: Iterable[int], target: Nod
     remaining = set(wanted)
     moves = []
     for node, owned in slots.items():
-        given = tuple(slot for slot in owned if slot in remaining)
-        remaining.difference_update(given)
-        if given and node != target:
-            moves.append(Move(node, target, given))
+        moving = tuple(slot for slot in owned if slot in remaining)
+        remaining.difference_update(moving)
+        if moving and node != target:
+            moves.append(Move(node, target, moving))
     if remaining:
-        raise MoveError(f"nobody owns slot {min(remaining)}: `fix` assigns slots that nobody owns")
+        raise MoveError(f"no node owns slot {min(remaining)}: run `fix` to assign unowned slots")
     return moves
 
 
@@ -172,7 +172,7 @@ def plan_evacuation(slots: SlotsByNode, leaving: NodeId) -> list[Move]:
     """
     others = [node for node in slots if node != leaving and slots[node]] or [node for node in slots if node != leaving]
     if not others:
-        raise MoveError("there is no other primary that could take its slots: add one first (`add-node`)")
+        raise MoveError("there is no other primary to take its slots: add one first with `add-node`")
     counts = level_slot_counts({node: len(slots[node]) for node in others}, len(slots[leaving]))
     wanted = {node: counts[node] - len(slots[node]) for node in others}
     return _distribute_surplus({leaving: list(slots[leaving])}, wanted)

@@ -84,7 +84,7 @@ def parse_nodes_reply(text: str) -> NodesReply:
         if not fields:
             continue
         if len(fields) < _MIN_FIELDS or not is_id(fields[0]):
-            raise NodesReplyError(f"{line[:80]!r} is no line of CLUSTER NODES")
+            raise NodesReplyError(f"{line[:80]!r} is not a valid CLUSTER NODES line")
         entry = _parse_node_entry(fields)
         nodes[entry.id] = entry
         if "myself" in entry.flags:
@@ -93,7 +93,7 @@ def parse_nodes_reply(text: str) -> NodesReply:
                 if match := _OPEN_SLOT.fullmatch(token):
                     open_slots[match[2]][int(match[1])] = NodeId(match[3])
     if myself is None:
-        raise NodesReplyError("CLUSTER NODES names no node as myself")
+        raise NodesReplyError("the CLUSTER NODES reply has no node flagged myself")
     return NodesReply(myself, nodes, migrating=open_slots[">"], importing=open_slots["<"])
 
 
@@ -110,7 +110,7 @@ def _parse_node_entry(fields: list[str]) -> NodeEntry:
         ranges = [_parse_range(token) for token in fields[_MIN_FIELDS:] if not token.startswith("[")]
         bus_port, epoch = int(bus) if bus else port + BUS_PORT_OFFSET, int(fields[6])
     except ValueError:
-        raise NodesReplyError(f"{' '.join(fields)[:80]!r} is no line of CLUSTER NODES") from None
+        raise NodesReplyError(f"{' '.join(fields)[:80]!r} is not a valid CLUSTER NODES line") from None
     return NodeEntry(
         id=NodeId(fields[0]),
         host=host,
@@ -198,9 +198,9 @@ class ObservedCluster(Struct, frozen=True, dict=True):
     def display_name(self, node: NodeId | None) -> str:
         """Return the name to use for `node` in messages, even if it is None or unknown."""
         if node is None:
-            return "nobody"
+            return "no node"
         member = self.members.get(node)
-        return member.name if member else f"{node[:8]} (in nobody's list)"
+        return member.name if member else f"{node[:8]} (unknown node)"
 
     @cached_property
     def reachable_nodes(self) -> list[ObservedNode]:
@@ -294,9 +294,9 @@ class ObservedCluster(Struct, frozen=True, dict=True):
             return found[0]
         if found:
             raise NodeLookupError(
-                f"{name!r} fits several nodes: {_format_node_list(found)}; give more of the id, or HOST:PORT"
+                f"{name!r} matches several nodes: {_format_node_list(found)}; use a longer ID prefix or HOST:PORT"
             )
-        raise NodeLookupError(f"no node is called {name!r}; there are: {_format_node_list(members)}")
+        raise NodeLookupError(f"no node matches {name!r}; the nodes are: {_format_node_list(members)}")
 
 
 def _format_node_list(members: Iterable[ObservedNode]) -> str:

@@ -189,8 +189,8 @@ class _RepairPlanner:
         target = self._views[owner].migrating.get(slot)
         if target in self._views and self._views[target].importing.get(slot) == owner:
             if self._keys.get(target, {}).get(slot):
-                return target, "half moved", False
-            return owner, "nothing moved yet", False
+                return target, "partly migrated", False
+            return owner, "no keys migrated", False
         contested = len(claims) > 1
         return owner, "several owners" if contested else "", contested
 
@@ -199,13 +199,13 @@ class _RepairPlanner:
         load = dict(self._slot_counts)
         for owner, slots in self._unplaced.items():
             counts = level_slot_counts(load, len(slots))
-            given = 0
+            start = 0
             for node, count in counts.items():
                 extra = count - load[node]
                 if extra:
                     reason = _ownerless_reason(owner)
-                    self._groups[SlotRepair((), node, (), owner, (), True, reason, True)] += slots[given : given + extra]
-                    given += extra
+                    self._groups[SlotRepair((), node, (), owner, (), True, reason, True)] += slots[start : start + extra]
+                    start += extra
             load = counts
         found = [replace(repair, slots=tuple(sorted(slots))) for repair, slots in self._groups.items()]
         # MIGRATE fails while the cluster is down. So assign ownerless slots first, and do repairs that move no keys
@@ -221,17 +221,17 @@ class _RepairPlanner:
         stands for no owner.
         """
         if node is None:
-            return f"{format_slots(slots)}: there is no primary that could take them"
-        prefix = f"{format_slots(slots)} of {self._observed.display_name(node)} are left alone"
+            return f"{format_slots(slots)}: no reachable primary can take them"
+        prefix = f"Skipping {format_slots(slots)} of {self._observed.display_name(node)}"
         if not self._observed.is_reported_down(node):
             error = self._observed.members[node].error
-            return f"{prefix}: it can not be asked from here ({error}), but the other nodes do not miss it (yet)"
+            return f"{prefix}: it is unreachable from here ({error}), but no other node reports it as failing yet"
         return (
-            f"{prefix}: it does not answer. Start it or wait for a failover; if it is gone for good, "
-            "--fix-with-unreachable-primaries gives its slots to others, without its keys"
+            f"{prefix}: it does not answer. Restart it or wait for a failover; if it is gone for good, "
+            "--fix-with-unreachable-primaries reassigns its slots and abandons its keys"
         )
 
 
 def _ownerless_reason(owner: NodeId | None) -> str:
     """Return the reason to display for reassigning a slot whose `owner` is None or unreachable."""
-    return "nobody owns it" if owner is None else "owner lost"
+    return "no owner" if owner is None else "owner unreachable"

@@ -81,7 +81,9 @@ def set_node_timeout(seed: HostPort, options: ConnectOptions, milliseconds: int)
                 display.print_line(f"{member.name}: {next(format_reply_lines(set_reply))}")
             else:
                 note = (
-                    " (not in a file: it has none, so a restart forgets it)" if isinstance(rewrite_reply, AdminError) else ""
+                    " (not saved to a configuration file, so a restart resets it)"
+                    if isinstance(rewrite_reply, AdminError)
+                    else ""
                 )
                 display.print_line(f"{member.name}: {milliseconds} ms{note}")
     return all_ok

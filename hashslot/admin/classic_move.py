@@ -107,8 +107,8 @@ class ClassicMove:
         still_open = self._close_untouched_slots(open_slots)
         if not still_open:
             raise AdminError(f"{reason}. No slot is left open") from None
-        next_step = f"`hashslot cluster fix {self.cluster.seed}` completes it"
-        raise AdminError(f"{reason}. Left open, at most: {format_slots(still_open)}; {next_step}") from None
+        next_step = f"run `hashslot cluster fix {self.cluster.seed}` to complete the move"
+        raise AdminError(f"{reason}. Possibly left open: {format_slots(still_open)}; {next_step}") from None
 
     def _close_untouched_slots(self, slots: Sequence[int]) -> list[int]:
         """Clear the migration state of those `slots` that have no keys on the target yet.

@@ -48,14 +48,17 @@ def cluster() -> None:
 # Inspecting -----------------------------------------------------------------------------------------------------------
 
 _SEARCH_OWNERS_OPTION = click.option(
-    "--search-multiple-owners", "strays", is_flag=True, help="Look in all slots for keys that lie outside their owner."
+    "--search-multiple-owners",
+    "strays",
+    is_flag=True,
+    help="Search all slots for keys stored on a node that is not their owner.",
 )
 
 
 @admin_command(cluster, "info")
-@click.option("--json", "as_json", is_flag=True, help="For programs.")
+@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 @OPTIONAL_CLUSTER_ARGUMENT
-def info(access: ConnectOptions, entry: HostPort, as_json: bool) -> None:
+def info(connect_options: ConnectOptions, entry: HostPort, as_json: bool) -> None:
     """List the nodes with their roles, slots and keys.
 
     \b
@@ -65,7 +68,7 @@ def info(access: ConnectOptions, entry: HostPort, as_json: bool) -> None:
     from hashslot.admin import display
     from hashslot.admin.remote_cluster import RemoteCluster
 
-    with RemoteCluster(entry, access) as remote:
+    with RemoteCluster(entry, connect_options) as remote:
         if as_json:
             display.print_json(display.cluster_to_json(remote.observed))
             return
@@ -75,10 +78,16 @@ def info(access: ConnectOptions, entry: HostPort, as_json: bool) -> None:
 
 @admin_command(cluster, "check")
 @_SEARCH_OWNERS_OPTION
-@click.option("--wait", type=click.FloatRange(0), default=0.0, metavar="SECONDS", help="Let nodes agree for so long first.")
-@click.option("--json", "as_json", is_flag=True, help="For programs.")
+@click.option(
+    "--wait",
+    type=click.FloatRange(0),
+    default=0.0,
+    metavar="SECONDS",
+    help="Wait up to this long for the nodes to agree first.",
+)
+@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 @OPTIONAL_CLUSTER_ARGUMENT
-def check(access: ConnectOptions, entry: HostPort, strays: bool, wait: float, as_json: bool) -> None:
+def check(connect_options: ConnectOptions, entry: HostPort, strays: bool, wait: float, as_json: bool) -> None:
     """Check the cluster for problems.
 
     Queries every node and reports slots without exactly one owner, disagreements about owners, slots left open by
@@ -94,7 +103,7 @@ def check(access: ConnectOptions, entry: HostPort, strays: bool, wait: float, as
     from hashslot.cluster.admin.checks import find_problems, has_errors
     from hashslot.gossip.messages import SLOT_COUNT
 
-    with RemoteCluster(entry, access) as remote:
+    with RemoteCluster(entry, connect_options) as remote:
         remote.let_gossip_settle(wait)
         problems = find_problems(remote.observed, remote.count_keys(range(SLOT_COUNT)) if strays else None)
         if as_json:
@@ -121,55 +130,63 @@ _MOVE_OPTIONS = combine_options(
         type=click.Choice(("auto", "atomic", "classic")),
         default="auto",
         show_default=True,
-        help="atomic: the nodes move slots as a whole (CLUSTER MIGRATESLOTS). classic: SETSLOT and MIGRATE, key by key.",
+        help="atomic: CLUSTER MIGRATESLOTS. classic: SETSLOT and MIGRATE, key by key. auto: atomic where supported.",
     ),
-    click.option("--pipeline", type=click.IntRange(1), default=100, show_default=True, help="Keys in a MIGRATE (classic)."),
+    click.option(
+        "--pipeline", type=click.IntRange(1), default=100, show_default=True, help="Keys per MIGRATE command (classic only)."
+    ),
     click.option(
         "--migrate-timeout",
         type=click.FloatRange(0.1),
         default=60.0,
         show_default=True,
-        help="Seconds for the target to take a MIGRATE (classic).",
+        help="Timeout of each MIGRATE, in seconds (classic only).",
     ),
-    click.option("--replace", is_flag=True, help="Overwrite keys that the target has already (classic)."),
+    click.option("--replace", is_flag=True, help="Overwrite keys that already exist on the target (classic only)."),
 )
 
 
-def _plan_and_move(access: ConnectOptions, entry: HostPort, plan: Any, *, yes: bool, dry_run: bool, **how: Any) -> None:
+def _plan_and_move(
+    connect_options: ConnectOptions, entry: HostPort, plan: Any, *, yes: bool, dry_run: bool, **more_options: Any
+) -> None:
     """Check that the cluster is healthy, compute moves by calling `plan` with the observed cluster, and run them if
     confirmed.
 
-    `move_args` holds the values of `_MOVE_OPTIONS`.
+    `more_options` holds the values of `_MOVE_OPTIONS`.
     """
     from hashslot.admin import display, resharding
     from hashslot.admin.remote_cluster import RemoteCluster
 
-    move_options = resharding.build_move_options(how["method"], how["pipeline"], how["migrate_timeout"], how["replace"])
-    with RemoteCluster(entry, access) as remote:
+    move_options = resharding.build_move_options(
+        more_options["method"], more_options["pipeline"], more_options["migrate_timeout"], more_options["replace"]
+    )
+    with RemoteCluster(entry, connect_options) as remote:
         resharding.require_healthy(remote)
         moves = plan(remote.observed)
         if not moves:
-            display.print_line("Nothing has to move.")
+            display.print_line("No slots need to move.")
         elif resharding.confirm_and_move(remote, moves, move_options, yes=yes, dry_run=dry_run):
             display.print_line("Done: all nodes agree.")
 
 
 @admin_command(cluster, "reshard")
-@click.option("--from", "sources", multiple=True, metavar="NODE", help="Takes slots from it; repeatable. [default: all]")
-@click.option("--to", "target", required=True, metavar="NODE", help="Gives them to it.")
-@click.option("--slots", type=click.IntRange(1), help="How many, in proportion to what the sources have.")
-@click.option("--ranges", metavar="0-99,200", help="Exactly these instead.")
+@click.option("--from", "sources", multiple=True, metavar="NODE", help="Source primary; repeatable. [default: all others]")
+@click.option("--to", "target", required=True, metavar="NODE", help="Target primary.")
+@click.option(
+    "--slots", type=click.IntRange(1), help="Number of slots to move, taken from the sources in proportion to their size."
+)
+@click.option("--ranges", metavar="0-99,200", help="Move exactly these slots, instead of using --slots.")
 @PLAN_OPTIONS
 @_MOVE_OPTIONS
 @CLUSTER_ARGUMENT
 def reshard(
-    access: ConnectOptions,
+    connect_options: ConnectOptions,
     entry: HostPort,
     sources: tuple[str, ...],
     target: str,
     slots: int | None,
     ranges: str | None,
-    **how: Any,
+    **more_options: Any,
 ) -> None:
     """Move slots from other primaries to one primary.
 
@@ -183,7 +200,7 @@ def reshard(
     from hashslot.cluster.admin.observed import ObservedCluster
 
     if (slots is None) == (ranges is None) or (ranges is not None and sources):
-        raise click.UsageError("give --slots (with --from or without), or --ranges")
+        raise click.UsageError("give either --slots (optionally with --from) or --ranges")
     exact_slots = parse_slot_list(ranges) if ranges is not None else []
 
     def plan(observed: ObservedCluster) -> list[moves.Move]:
@@ -197,24 +214,41 @@ def reshard(
         ]
         return moves.plan_reshard(observed.slots, source_ids, target_id, slots)
 
-    _plan_and_move(access, entry, plan, **how)
+    _plan_and_move(connect_options, entry, plan, **more_options)
 
 
 @admin_command(cluster, "rebalance")
 @click.option(
-    "--weight", "weights", multiple=True, metavar="NODE=W", help="Its part in proportion, else 1; 0 empties it. Repeatable."
+    "--weight",
+    "weights",
+    multiple=True,
+    metavar="NODE=W",
+    help="Relative weight of a node (default 1); 0 empties it. Repeatable.",
 )
 @click.option(
-    "--threshold", type=click.FloatRange(0), default=2.0, show_default=True, help="Percent off that are left alone."
+    "--threshold",
+    type=click.FloatRange(0),
+    default=2.0,
+    show_default=True,
+    help="Do nothing if every node is within this percentage of its share.",
 )
 @click.option(
-    "--use-empty-primaries", "--use-empty-masters", "use_empty", is_flag=True, help="Primaries without slots get some too."
+    "--use-empty-primaries",
+    "--use-empty-masters",
+    "use_empty",
+    is_flag=True,
+    help="Also give slots to primaries that have none.",
 )
 @PLAN_OPTIONS
 @_MOVE_OPTIONS
 @CLUSTER_ARGUMENT
 def rebalance(
-    access: ConnectOptions, entry: HostPort, weights: tuple[str, ...], threshold: float, use_empty: bool, **how: Any
+    connect_options: ConnectOptions,
+    entry: HostPort,
+    weights: tuple[str, ...],
+    threshold: float,
+    use_empty: bool,
+    **more_options: Any,
 ) -> None:
     """Spread slots over the primaries, evenly or by weight.
 
@@ -236,7 +270,7 @@ def rebalance(
         by_id = {find_primary(observed, name).id: weight for name, weight in named_weights}
         return moves.plan_rebalance(observed.slots, by_id, threshold=threshold, use_empty=use_empty)
 
-    _plan_and_move(access, entry, plan, **how)
+    _plan_and_move(connect_options, entry, plan, **more_options)
 
 
 # Repairing ------------------------------------------------------------------------------------------------------------
@@ -249,22 +283,26 @@ def rebalance(
     "--fix-with-unreachable-masters",
     "unreachable",
     is_flag=True,
-    help="Give slots of primaries that do not answer to others. What keys they have is lost!",
+    help="Reassign the slots of unreachable primaries. Their keys are lost!",
 )
 @click.option(
     "--on-conflict",
     type=click.Choice(_CONFLICT_CHOICES),
     default="stop",
     show_default=True,
-    help="Which of two different values of a stray key stays: the stray's (source), its owner's (target).",
+    help="If a stray key differs from the owner's copy: stop, keep the stray (source) or keep the owner's (target).",
 )
-@click.option("--pipeline", type=click.IntRange(1), default=100, show_default=True, help="Keys in a MIGRATE.")
+@click.option("--pipeline", type=click.IntRange(1), default=100, show_default=True, help="Keys per MIGRATE command.")
 @click.option(
-    "--migrate-timeout", type=click.FloatRange(0.1), default=60.0, show_default=True, help="Seconds for a MIGRATE."
+    "--migrate-timeout",
+    type=click.FloatRange(0.1),
+    default=60.0,
+    show_default=True,
+    help="Timeout of each MIGRATE, in seconds.",
 )
 @PLAN_OPTIONS
 @CLUSTER_ARGUMENT
-def fix(access: ConnectOptions, entry: HostPort, yes: bool, dry_run: bool, **how: Any) -> None:
+def fix(connect_options: ConnectOptions, entry: HostPort, yes: bool, dry_run: bool, **more_options: Any) -> None:
     """Repair the slot problems that `check` reports.
 
     Assigns unowned slots to the nodes that hold their keys, completes interrupted migrations, moves stray keys to their
@@ -277,19 +315,19 @@ def fix(access: ConnectOptions, entry: HostPort, yes: bool, dry_run: bool, **how
     """
     from hashslot.admin.fix import fix_cluster
 
-    fix_cluster(entry, access, yes=yes, dry_run=dry_run, **how)
+    fix_cluster(entry, connect_options, yes=yes, dry_run=dry_run, **more_options)
 
 
 # Membership -----------------------------------------------------------------------------------------------------------
 
 
 @admin_command(cluster, "create")
-@click.option("--replicas", type=click.IntRange(0), default=0, show_default=True, help="Replicas of each primary.")
-@click.option("--allow-few", is_flag=True, help="Less than three primaries will do: nobody can be elected then.")
+@click.option("--replicas", type=click.IntRange(0), default=0, show_default=True, help="Number of replicas per primary.")
+@click.option("--allow-few", is_flag=True, help="Allow fewer than three primaries, which rules out automatic failover.")
 @PLAN_OPTIONS
 @click.argument("nodes", nargs=-1, required=True, metavar="HOST:PORT...", callback=parse_host_argument)
 def create(
-    access: ConnectOptions, nodes: tuple[HostPort, ...], replicas: int, allow_few: bool, yes: bool, dry_run: bool
+    connect_options: ConnectOptions, nodes: tuple[HostPort, ...], replicas: int, allow_few: bool, yes: bool, dry_run: bool
 ) -> None:
     """Create a cluster from running, empty nodes.
 
@@ -303,10 +341,10 @@ def create(
     from hashslot.admin import display
     from hashslot.admin.create import ClusterCreator
 
-    creator = ClusterCreator(nodes, replicas, access, allow_few=allow_few)
+    creator = ClusterCreator(nodes, replicas, connect_options, allow_few=allow_few)
     try:
         display.print_layout(creator.shards)
-        if confirm_plan(yes, dry_run, f"Make a cluster of these {len(nodes)} nodes?"):
+        if confirm_plan(yes, dry_run, f"Create a cluster of these {len(nodes)} nodes?"):
             observed = creator.run()
             display.print_nodes(observed)
             display.print_line(display.format_summary(observed))
@@ -315,13 +353,19 @@ def create(
 
 
 @admin_command(cluster, "add-node")
-@click.option("--replica-of", metavar="NODE", help="Make it a replica of this primary.")
-@click.option("--replica", is_flag=True, help="Make it a replica of the primary that has the fewest.")
+@click.option("--replica-of", metavar="NODE", help="Add it as a replica of this primary.")
+@click.option("--replica", is_flag=True, help="Add it as a replica of the primary with the fewest replicas.")
 @PLAN_OPTIONS
 @click.argument("new", metavar="HOST:PORT", callback=parse_host_argument)
 @CLUSTER_ARGUMENT
 def add_node(
-    access: ConnectOptions, new: HostPort, entry: HostPort, replica_of: str | None, replica: bool, yes: bool, dry_run: bool
+    connect_options: ConnectOptions,
+    new: HostPort,
+    entry: HostPort,
+    replica_of: str | None,
+    replica: bool,
+    yes: bool,
+    dry_run: bool,
 ) -> None:
     """Add an empty node as a primary or a replica.
 
@@ -332,8 +376,8 @@ def add_node(
     from hashslot.admin.membership_commands import run_add_node
 
     if replica and replica_of:
-        raise click.UsageError("--replica chooses the primary, --replica-of names it: give one of them")
-    run_add_node(new, entry, access, replica_of=replica_of, replica=replica, yes=yes, dry_run=dry_run)
+        raise click.UsageError("--replica and --replica-of cannot be used together")
+    run_add_node(new, entry, connect_options, replica_of=replica_of, replica=replica, yes=yes, dry_run=dry_run)
 
 
 @admin_command(cluster, "del-node")
@@ -342,7 +386,7 @@ def add_node(
 @_MOVE_OPTIONS
 @CLUSTER_ARGUMENT
 @click.argument("node")
-def del_node(access: ConnectOptions, entry: HostPort, node: str, evacuate: bool, **how: Any) -> None:
+def del_node(connect_options: ConnectOptions, entry: HostPort, node: str, evacuate: bool, **more_options: Any) -> None:
     """Remove a node from the cluster and reset it.
 
     Its replicas are moved to other primaries.
@@ -352,14 +396,14 @@ def del_node(access: ConnectOptions, entry: HostPort, node: str, evacuate: bool,
     """
     from hashslot.admin.membership_commands import run_del_node
 
-    run_del_node(entry, access, node, evacuate=evacuate, **how)
+    run_del_node(entry, connect_options, node, evacuate=evacuate, **more_options)
 
 
 @admin_command(cluster, "forget")
 @PLAN_OPTIONS
 @CLUSTER_ARGUMENT
 @click.argument("node")
-def forget(access: ConnectOptions, entry: HostPort, node: str, yes: bool, dry_run: bool) -> None:
+def forget(connect_options: ConnectOptions, entry: HostPort, node: str, yes: bool, dry_run: bool) -> None:
     """Make all nodes forget a node that is gone for good.
 
     \b
@@ -367,14 +411,14 @@ def forget(access: ConnectOptions, entry: HostPort, node: str, yes: bool, dry_ru
     """
     from hashslot.admin.membership_commands import run_forget
 
-    run_forget(entry, access, node, yes=yes, dry_run=dry_run)
+    run_forget(entry, connect_options, node, yes=yes, dry_run=dry_run)
 
 
 @admin_command(cluster, "failover")
 @PLAN_OPTIONS
 @CLUSTER_ARGUMENT
 @click.argument("node")
-def failover(access: ConnectOptions, entry: HostPort, node: str, yes: bool, dry_run: bool) -> None:
+def failover(connect_options: ConnectOptions, entry: HostPort, node: str, yes: bool, dry_run: bool) -> None:
     """Promote a replica without losing writes.
 
     Its primary becomes its replica. Writes are paused briefly, and none is refused.
@@ -384,17 +428,17 @@ def failover(access: ConnectOptions, entry: HostPort, node: str, yes: bool, dry_
     """
     from hashslot.admin.failover import run_failover
 
-    run_failover(entry, access, node, yes=yes, dry_run=dry_run)
+    run_failover(entry, connect_options, node, yes=yes, dry_run=dry_run)
 
 
 # Commands for all nodes -----------------------------------------------------------------------------------------------
 
 
 @admin_command(cluster, "call", context_settings={"ignore_unknown_options": True, "allow_interspersed_args": False})
-@click.option("--only", type=click.Choice(("primaries", "replicas")), help="Not on the others.")
+@click.option("--only", type=click.Choice(("primaries", "replicas")), help="Run the command only on nodes with this role.")
 @CLUSTER_ARGUMENT
 @click.argument("words", nargs=-1, required=True, type=click.UNPROCESSED, metavar="COMMAND [ARGUMENT]...")
-def call(access: ConnectOptions, entry: HostPort, only: str | None, words: tuple[str, ...]) -> None:
+def call(connect_options: ConnectOptions, entry: HostPort, only: str | None, words: tuple[str, ...]) -> None:
     """Run a command on all nodes.
 
     Put options before CLUSTER. Exits with status 1 if a node returns an error or does not answer.
@@ -406,15 +450,15 @@ def call(access: ConnectOptions, entry: HostPort, only: str | None, words: tuple
     from hashslot.admin.call import call_all_nodes
 
     if words[0].startswith("-") or (len(words) > 2 and words[-2] == "--only" and words[-1] in ("primaries", "replicas")):
-        raise click.UsageError("options of `call` go before CLUSTER: what follows it is the command")
-    if not call_all_nodes(entry, access, words, only):
+        raise click.UsageError("options of `call` go before CLUSTER; everything after it is the command")
+    if not call_all_nodes(entry, connect_options, words, only):
         sys.exit(1)
 
 
 @admin_command(cluster, "set-timeout")
 @CLUSTER_ARGUMENT
 @click.argument("milliseconds", type=click.IntRange(100))
-def set_timeout(access: ConnectOptions, entry: HostPort, milliseconds: int) -> None:
+def set_timeout(connect_options: ConnectOptions, entry: HostPort, milliseconds: int) -> None:
     """Set cluster-node-timeout on all nodes.
 
     Also saves it in the configuration file of each node that has one.
@@ -424,5 +468,5 @@ def set_timeout(access: ConnectOptions, entry: HostPort, milliseconds: int) -> N
     """
     from hashslot.admin.call import set_node_timeout
 
-    if not set_node_timeout(entry, access, milliseconds):
+    if not set_node_timeout(entry, connect_options, milliseconds):
         sys.exit(1)

@@ -26,11 +26,11 @@ _HOST_AND_PORT = re.compile(r"(?:\[(?P<bracketed>[^\]]+)\]|(?P<name>[^\[\]]*?)):
 CommandArg = str | bytes | int
 
 _TLS_HINTS = {
-    "WRONG_VERSION_NUMBER": "this port does not talk it: leave out --tls, or name another port",
-    "CERTIFICATE_REQUIRED": "it wants a certificate: --cert and --key",
-    "is not valid for": "its certificate names other hosts: use one of those, or --insecure",
-    "has expired": "its certificate has expired: it needs a new one (--insecure takes it even so)",
-    "CERTIFICATE_VERIFY_FAILED": "nobody here knows who signed its certificate: name that with --cacert (or --insecure)",
+    "WRONG_VERSION_NUMBER": "this port does not use TLS: omit --tls, or use another port",
+    "CERTIFICATE_REQUIRED": "the node requires a client certificate: pass --cert and --key",
+    "is not valid for": "its certificate is for other host names: use one of those, or --insecure",
+    "has expired": "its certificate has expired: renew it, or pass --insecure",
+    "CERTIFICATE_VERIFY_FAILED": "its certificate is signed by an unknown authority: pass --cacert (or --insecure)",
 }
 """Substring of an OpenSSL error -> advice. The first match is used."""
 
@@ -83,7 +83,7 @@ def parse_host_port(text: str) -> HostPort:
         raise ValueError(f"{text!r} is not HOST:PORT")
     port = int(match["port"])
     if not 0 < port < 65_536:
-        raise ValueError(f"{port} is no port")
+        raise ValueError(f"{port} is not a valid port")
     return HostPort(match["bracketed"] or match["name"] or "127.0.0.1", port)
 
 
@@ -104,9 +104,9 @@ class AdminConnection:
     one after a failure.
     """
 
-    def __init__(self, host: HostPort, access: ConnectOptions) -> None:
+    def __init__(self, host: HostPort, connect_options: ConnectOptions) -> None:
         self.host = host
-        self._access = access
+        self._connect_options = connect_options
         self._connection: Any = None
 
     def execute(self, *args: CommandArg) -> Any:
@@ -117,7 +117,7 @@ class AdminConnection:
 
         Raises: ErrorReply if the node returns an error, or NodeUnreachable if it does not answer.
         """
-        deadline = time.monotonic() + self._access.timeout_s
+        deadline = time.monotonic() + self._connect_options.timeout_s
         while isinstance(reply := self.execute_many([args])[0], ErrorReply):
             if not reply.text.startswith("LOADING") or time.monotonic() > deadline:
                 raise reply
@@ -178,19 +178,19 @@ class AdminConnection:
             from redis.connection import Connection, SSLConnection
             from redis.retry import Retry
 
-            access = self._access
+            connect_options = self._connect_options
             options: dict[str, Any] = {
                 "host": self.host.name,
                 "port": self.host.port,
                 "protocol": 2,
                 "retry": Retry(NoBackoff(), 0),
-                "socket_timeout": access.timeout_s,
-                "socket_connect_timeout": access.timeout_s,
-                "username": access.user or None,
-                "password": access.password or None,
+                "socket_timeout": connect_options.timeout_s,
+                "socket_connect_timeout": connect_options.timeout_s,
+                "username": connect_options.user or None,
+                "password": connect_options.password or None,
             }
-            kind = Connection if access.tls is None else SSLConnection
-            self._connection = kind(**options, **(access.tls or {}))
+            kind = Connection if connect_options.tls is None else SSLConnection
+            self._connection = kind(**options, **(connect_options.tls or {}))
             self._connection.connect()
         return self._connection
 
@@ -200,14 +200,14 @@ class AdminConnection:
 
         text = str(error)
         if isinstance(error, redis.TimeoutError | TimeoutError):
-            hint = "" if self._access.tls is None else ": does this port talk TLS?"
-            return f"no answer within {self._access.timeout_s:g} s{hint}"
+            hint = "" if self._connect_options.tls is None else ": does this port use TLS?"
+            return f"no answer within {self._connect_options.timeout_s:g} s{hint}"
         if "refused" in text:
-            return "connection refused: does a node run there?"
+            return "connection refused: is a node running there?"
         if "certificate" in text.lower() or "SSL" in text:
             return next((f"TLS: {hint}" for part, hint in _TLS_HINTS.items() if part in text), f"TLS: {text}")
-        if self._access.tls is None and ("closed by server" in text or "reset by peer" in text):
-            return "the connection was closed: does this port want --tls?"
+        if self._connect_options.tls is None and ("closed by server" in text or "reset by peer" in text):
+            return "the connection was closed: does this port require --tls?"
         if isinstance(error, redis.ResponseError):
             return text
         return text.rstrip(".") or type(error).__name__
@@ -220,7 +220,7 @@ class AdminConnection:
         try:
             addresses = socket.getaddrinfo(self.host.name, self.host.port, type=socket.SOCK_STREAM)
         except OSError as error:
-            raise NodeUnreachable(self.host, f"its address is not known: {error.strerror or error}") from None
+            raise NodeUnreachable(self.host, f"its host name cannot be resolved: {error.strerror or error}") from None
         # Prefer IPv4, which nodes bind by default.
         addresses.sort(key=lambda info: info[0] != socket.AF_INET)
         return str(addresses[0][4][0])
@@ -235,10 +235,10 @@ class AdminConnection:
 def _explain_auth_error(text: str) -> str:
     """Return an explanation of the authentication error `text`, with advice on how to pass the password."""
     if "without any password" in text:
-        return "it has no password set, but one was given (-a, HASHSLOT_AUTH or REDISCLI_AUTH): leave it out"
+        return "it has no password set, but one was given (-a, HASHSLOT_AUTH or REDISCLI_AUTH): omit it"
     if "required" in text.lower() or "NOAUTH" in text:
-        return f"it wants a password: {AUTH_HINT}"
-    return f"it does not take this password: {AUTH_HINT}"
+        return f"it requires a password: {AUTH_HINT}"
+    return f"it rejected the password: {AUTH_HINT}"
 
 
 def _restore_error_code(error: Exception) -> str:

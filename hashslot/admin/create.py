@@ -23,14 +23,16 @@ class ClusterCreator:
     Raises: AdminError if there are too few nodes, or one is unreachable or already in use.
     """
 
-    def __init__(self, nodes: Sequence[HostPort], replicas: int, access: ConnectOptions, *, allow_few: bool = False) -> None:
+    def __init__(
+        self, nodes: Sequence[HostPort], replicas: int, connect_options: ConnectOptions, *, allow_few: bool = False
+    ) -> None:
         try:
             self.shards: list[PlannedShard] = plan_layout(nodes, replicas, allow_few=allow_few)
         except TopologyError as error:
             raise AdminError(str(error)) from None
         self._nodes = list(nodes)
-        self._connections = {node: AdminConnection(node, access) for node in nodes}
-        self._access = access
+        self._connections = {node: AdminConnection(node, connect_options) for node in nodes}
+        self._connect_options = connect_options
         self._members = self._query_nodes()
         self._check_nodes_are_unused()
 
@@ -67,21 +69,23 @@ class ClusterCreator:
         ids = {member.id: node for node, member in self._members.items()}
         if len(ids) < len(self._members):
             duplicate = next(node for node, member in self._members.items() if ids[member.id] != node)
-            raise AdminError(f"{duplicate} and {ids[self._members[duplicate].id]} are the same node: name each once")
+            raise AdminError(f"{duplicate} and {ids[self._members[duplicate].id]} are the same node: list each node once")
         planned = {shard.primary: set(expand_ranges([shard.slots])) for shard in self.shards}
         for node, member in self._members.items():
             assert member.view is not None
             others = [entry for entry in member.view.nodes.values() if entry.is_member and entry.id not in ids]
             if others:
                 raise AdminError(
-                    f"{node} is a member of a cluster already (it knows {others[0].host}:{others[0].port}): "
-                    "`del-node` it there, or choose another"
+                    f"{node} already belongs to a cluster (it knows {others[0].host}:{others[0].port}): "
+                    "remove it with `del-node`, or choose another node"
                 )
             owned = set(expand_ranges(member.entry.slots)) if member.is_primary else set()
             if owned - planned.get(node, set()):
-                raise AdminError(f"{node} owns other slots than this plan gives it: CLUSTER RESET it if it is free")
+                raise AdminError(f"{node} owns slots outside this plan: run CLUSTER RESET on it if it is unused")
             if member.keys and not owned and member.is_primary:
-                raise AdminError(f"{node} holds {member.keys:,} keys: FLUSHALL it if they are of no use, or choose another")
+                raise AdminError(
+                    f"{node} holds {member.keys:,} keys: run FLUSHALL on it if they are not needed, or choose another node"
+                )
 
     def run(self) -> ObservedCluster:
         """Create the cluster, wait until it is usable, and return its observed state.
@@ -97,7 +101,7 @@ class ClusterCreator:
             entry = self._members[node].entry
             bus = () if entry.bus_port == entry.port + 10000 else (entry.bus_port,)
             self._connections[first].execute("CLUSTER", "MEET", self._connections[node].resolve_ip(), node.port, *bus)
-        with RemoteCluster(first, self._access) as cluster:
+        with RemoteCluster(first, self._connect_options) as cluster:
             count = len(self._nodes)
             cluster.wait_until(
                 lambda observed: (
@@ -107,17 +111,17 @@ class ClusterCreator:
                         for member in observed.reachable_nodes
                     )
                 ),
-                "known to each other (are their bus ports, normally port + 10000, reachable for each other?)",
+                "the nodes to meet (can they reach each other's bus ports, normally port + 10000?)",
             )
             for shard in self.shards:
                 self._assign_slots(shard)
-            cluster.wait_until_agreed("agreed on the slots")
+            cluster.wait_until_agreed("the nodes to agree on the slots")
             for shard in self.shards:
                 for replica in shard.replicas:
                     self._make_replica(replica, self._members[shard.primary].id)
             cluster.wait_until(
                 lambda observed: all_nodes_agree(observed) and self._are_replicas_ready(observed),
-                "in sync with their primaries",
+                "the replicas to sync",
             )
             return cluster.observed
 
@@ -134,7 +138,7 @@ class ClusterCreator:
             try:
                 self._connections[replica].execute("CLUSTER", "REPLICATE", primary)
             except ErrorReply as error:
-                raise AdminError(f"{error}; run `create` again with the same nodes to go on") from None
+                raise AdminError(f"{error}; run `create` again with the same nodes to resume") from None
 
     def _are_replicas_ready(self, observed: ObservedCluster) -> bool:
         """Return whether all planned replicas have their replication link up and are known as replicas by every node."""

@@ -184,7 +184,7 @@ def print_layout(shards: Sequence[PlannedShard]) -> None:
 
 def print_moves(observed: ObservedCluster, moves: Sequence[Move], protocols: Sequence[str], keys: KeyCounts) -> None:
     """Print a table of `moves`, each with its number of keys and its entry in `protocols`."""
-    table = _make_table("from", "to", "slots", "which", "keys", "how", right=("slots", "keys"))
+    table = _make_table("from", "to", "slots", "ranges", "keys", "method", right=("slots", "keys"))
     for move, protocol in zip(moves, protocols, strict=True):
         count = sum(keys.get(move.source, {}).get(slot, 0) for slot in move.slots)
         _add_row(
@@ -217,7 +217,7 @@ def print_repairs(observed: ObservedCluster, plan: RepairPlan) -> None:
     for meeting in plan.meetings:
         print_line(f"{observed.display_name(meeting.initiator)} meets {observed.display_name(meeting.target)}.")
     if plan.slots:
-        table = _make_table("what", "why", "owned by", "then by", "keys come from")
+        table = _make_table("slots", "problem", "owner", "new owner", "keys from")
         for repair in plan.slots:
             _add_row(
                 table,

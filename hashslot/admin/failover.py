@@ -17,21 +17,22 @@ _ATTEMPT_S = 7.0
 _ATTEMPTS = 3
 
 
-def run_failover(seed: HostPort, access: ConnectOptions, node: str, *, yes: bool, dry_run: bool) -> None:
+def run_failover(seed: HostPort, connect_options: ConnectOptions, node: str, *, yes: bool, dry_run: bool) -> None:
     """Run `failover`: promote the replica `node` and wait until its shard replicates it. Does nothing if it is a primary.
 
     Raises: AdminError if the replica is not in sync or is not elected.
     """
-    with RemoteCluster(seed, access) as cluster:
+    with RemoteCluster(seed, connect_options) as cluster:
         resharding.require_healthy(cluster)
         member = cluster.observed.find_node(node)
         if member.is_primary:
-            display.print_line(f"{member.name} is a primary already.")
+            display.print_line(f"{member.name} is already a primary.")
             return
         old_primary = _require_synced_primary(cluster.observed, member)
         siblings = {replica.id for replica in cluster.observed.replicas_of(old_primary.id)} - {member.id}
         display.print_line(
-            f"{member.name} takes the place of {old_primary.name}: {format_slots(cluster.observed.slots.get(old_primary.id, []))}."
+            f"{member.name} replaces {old_primary.name} as the primary of "
+            f"{format_slots(cluster.observed.slots.get(old_primary.id, []))}."
         )
         if not confirm_plan(yes, dry_run):
             return
@@ -40,10 +41,11 @@ def run_failover(seed: HostPort, access: ConnectOptions, node: str, *, yes: bool
             if _wait_for_promotion(cluster, member.id):
                 break
         else:
-            raise AdminError(f"{member.name} asked {_ATTEMPTS} times and was not elected: its log says why")
+            raise AdminError(f"{member.name} was not elected after {_ATTEMPTS} attempts: see its log")
         others = {old_primary.id, *siblings}
         cluster.wait_until(
-            lambda observed: _is_failover_complete(observed, member.id, others), f"that all others follow {member.name}"
+            lambda observed: _is_failover_complete(observed, member.id, others),
+            f"the rest of the shard to replicate {member.name}",
         )
         display.print_line(f"Done: {member.name} is the primary, and {old_primary.name} its replica.")
 
@@ -57,10 +59,10 @@ def _require_synced_primary(observed: ObservedCluster, replica: ObservedNode) ->
     if not replica.is_reachable:
         raise AdminError(f"{replica.name} does not answer ({replica.error})")
     if primary is None or not primary.is_reachable:
-        raise AdminError(f"the primary of {replica.name} does not answer: an election is up to the nodes themselves")
+        raise AdminError(f"the primary of {replica.name} does not answer: wait for the automatic failover")
     if replica.link_status != "up":
         raise AdminError(
-            f"{replica.name} is not in sync with {primary.name} ({replica.link_status or 'unknown'}): wait for it"
+            f"{replica.name} is not in sync with {primary.name} ({replica.link_status or 'unknown'}): wait until it is"
         )
     return primary
 

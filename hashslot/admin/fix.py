@@ -21,7 +21,7 @@ _SETTLE_S = 15.0
 
 def fix_cluster(
     seed: HostPort,
-    access: ConnectOptions,
+    connect_options: ConnectOptions,
     *,
     yes: bool,
     dry_run: bool,
@@ -39,7 +39,7 @@ def fix_cluster(
     Raises: AdminError if errors remain afterward.
     """
     migrate_options = MigrateOptions(pipeline, migrate_timeout, OnConflict(on_conflict))
-    with RemoteCluster(seed, access) as cluster:
+    with RemoteCluster(seed, connect_options) as cluster:
         cluster.let_gossip_settle()  # Problems that gossip is about to resolve need no repair.
         plan = _build_plan(cluster, strays, unreachable)
         for line in plan.skipped:
@@ -48,7 +48,7 @@ def fix_cluster(
             _report_empty_plan(cluster, plan)
             return
         display.print_repairs(cluster.observed, plan)
-        if not confirm_plan(yes, dry_run, "Repair this?"):
+        if not confirm_plan(yes, dry_run, "Apply these repairs?"):
             return
         if plan.meetings:
             introduce_nodes(cluster, plan.meetings)
@@ -62,7 +62,7 @@ def fix_cluster(
         problems = find_problems(cluster.observed, cluster.count_keys(range(SLOT_COUNT)) if strays else None)
         if has_errors(problems):
             display.print_problems(problems)
-            raise AdminError("done what could be done; the problems above remain")
+            raise AdminError("the repairs are done, but the problems above remain")
         display.print_line(
             "Repaired: every slot has one owner, and all nodes agree."
             if _all_slots_covered(cluster.observed)
@@ -97,7 +97,5 @@ def _report_empty_plan(cluster: RemoteCluster, plan: RepairPlan) -> None:
 
 def _raise_unfixable(plan: RepairPlan) -> NoReturn:
     """Raise the AdminError which says that the remaining problems were skipped or cannot be repaired."""
-    message = (
-        "what is wrong is left alone, see above" if plan.skipped else "what is wrong is nothing that `fix` can put right"
-    )
+    message = "some slots were skipped; see above" if plan.skipped else "`fix` cannot repair the problems above"
     raise AdminError(message)

@@ -54,7 +54,7 @@ class KeyMover:
         """Return this mover's own connection to `node`, whose timeout is long enough for a MIGRATE."""
         connection = self._connections.get(node)
         if connection is None:
-            options = self._cluster.access
+            options = self._cluster.connect_options
             extended = replace(options, timeout_s=self._options.timeout_s + options.timeout_s)
             connection = self._connections[node] = AdminConnection(self._cluster.observed.members[node].host, extended)
         return connection
@@ -85,7 +85,7 @@ class KeyMover:
             idle_rounds = 0 if moved else idle_rounds + 1
             if idle_rounds > _MAX_IDLE_ROUNDS:
                 name = self._cluster.observed.display_name(source)
-                raise AdminError(f"{name} names keys of {format_slots(remaining)} and yet has none of them to migrate")
+                raise AdminError(f"{name} lists keys in {format_slots(remaining)}, but MIGRATE finds none of them")
             if idle_rounds:
                 time.sleep(_IDLE_PAUSE_S)  # Expired keys are still listed until the server deletes them.
 
@@ -101,14 +101,18 @@ class KeyMover:
     def _build_migrate_command(self, target: NodeId, keys: Sequence[bytes]) -> list[CommandArg]:
         """Return the MIGRATE command that moves `keys` to `target`, with REPLACE and credentials as configured."""
         member = self._cluster.observed.members[target]
-        access = self._cluster.access
+        connect_options = self._cluster.connect_options
         timeout_ms = int(self._options.timeout_s * 1000)
         # Use the address at which the other nodes reach the target, which may differ from ours.
         command: list[CommandArg] = ["MIGRATE", member.entry.host or member.host.name, member.entry.port, "", 0, timeout_ms]
         if self._options.on_conflict is OnConflict.SOURCE:
             command.append("REPLACE")
-        if access.password:
-            command += ["AUTH2", access.user, access.password] if access.user else ["AUTH", access.password]
+        if connect_options.password:
+            command += (
+                ["AUTH2", connect_options.user, connect_options.password]
+                if connect_options.user
+                else ["AUTH", connect_options.password]
+            )
         return [*command, "KEYS", *keys]
 
     # MIGRATE errors ---------------------------------------------------------------------------------------------------
@@ -155,17 +159,17 @@ class KeyMover:
     def _explain_migrate_error(self, source: NodeId, target: NodeId, text: str) -> str:
         """Return a message that explains the MIGRATE error `text` and suggests a remedy."""
         name = self._cluster.observed.display_name
-        prefix = f"{name(source)} can not hand keys to {name(target)}"
+        prefix = f"{name(source)} cannot migrate keys to {name(target)}"
         if "DUMP payload" in text or "Bad data format" in text:
             server = self._cluster.observed.members[target].server
-            return f"{prefix}: {server} does not read what the source writes; move slots to servers as new as the source"
+            return f"{prefix}: {server} cannot read the source's DUMP format; use a target at least as new as the source"
         if "NOAUTH" in text or "WRONGPASS" in text:
-            return f"{prefix}: the target wants another password than the one given here"
+            return f"{prefix}: the target rejects the given password"
         if "CLUSTERDOWN" in text:
-            return f"{prefix} while the cluster is down: slots without a living owner come first"
+            return f"{prefix} while the cluster is down: first repair the slots that have no live owner"
         if "IOERR" in text:
             host = self._cluster.observed.members[target].entry.host
             return f"{prefix}: {text} (the source must reach {host}; --migrate-timeout may help)"
         if "unknown command" in text.lower():
-            return f"{prefix}: it has no MIGRATE; use --method atomic"
+            return f"{prefix}: it does not support MIGRATE; use --method atomic"
         return f"{prefix}: {text}"

@@ -21,20 +21,23 @@ def require_empty_node(cluster: RemoteCluster, node: HostPort) -> ObservedNode:
     try:
         member = query_node(cluster.connection_to_address(node))
     except NodeUnreachable as error:
-        start = f"hashslot node --port {node.port} --cluster-enabled yes --dir FOLDER"
+        start = f"hashslot node --port {node.port} --cluster-enabled yes --dir DIRECTORY"
         raise AdminError(f"{error}. To start an empty node there: {start}") from None
     assert member.view is not None
     if member.id in cluster.observed.members:
-        raise AdminError(f"{node} is a member of this cluster already ({member.id[:8]})")
+        raise AdminError(f"{node} already belongs to this cluster ({member.id[:8]})")
     others = [entry for entry in member.view.nodes.values() if entry.id != member.id and entry.is_member]
     if others:
         raise AdminError(
-            f"{node} is a member of another cluster (it knows {others[0].host}:{others[0].port}): `del-node` it there first"
+            f"{node} belongs to another cluster (it knows {others[0].host}:{others[0].port}): "
+            "remove it with `del-node` first"
         )
     if member.entry.slots:
-        raise AdminError(f"{node} owns {format_owned_slots(member)} on its own: CLUSTER RESET it if it is free")
+        raise AdminError(f"{node} already owns {format_owned_slots(member)}: run CLUSTER RESET on it if it is unused")
     if member.keys:
-        raise AdminError(f"{node} holds {member.keys:,} keys: FLUSHALL it if they are of no use, or choose another node")
+        raise AdminError(
+            f"{node} holds {member.keys:,} keys: run FLUSHALL on it if they are not needed, or choose another node"
+        )
     return member
 
 
@@ -50,7 +53,7 @@ def choose_primary_for_replica(observed: ObservedCluster, exclude: NodeId | None
     """
     candidates = [other for other in observed.primaries if other.is_reachable and other.entry.slots and other.id != exclude]
     if not candidates:
-        raise AdminError("no primary that answers owns slots: there is nobody to be a replica of")
+        raise AdminError("no reachable primary owns slots, so there is none to replicate")
     return min(candidates, key=lambda other: (len(observed.replicas_of(other.id)), other.host.name, other.host.port))
 
 
@@ -78,7 +81,7 @@ def add_member(cluster: RemoteCluster, member: ObservedNode, primary: ObservedNo
     entry = existing.entry
     bus = () if entry.bus_port == entry.port + 10000 else (entry.bus_port,)
     connection.execute("CLUSTER", "MEET", entry.host or cluster.connection_to(existing.id).resolve_ip(), entry.port, *bus)
-    cluster.wait_until(lambda observed: _is_known_to_all(observed, member.id), f"aware of {member.host}")
+    cluster.wait_until(lambda observed: _is_known_to_all(observed, member.id), f"all nodes to know {member.host}")
     if primary is not None:
         make_replica(cluster, member.id, primary)
 
@@ -92,7 +95,7 @@ def make_replica(cluster: RemoteCluster, node: NodeId, primary: ObservedNode) ->
     name = cluster.observed.display_name(node)
     cluster.wait_until(
         lambda observed: observed.members[node].link_status == "up" and observed.members[node].entry.primary == primary.id,
-        f"that {name} is in sync with {primary.name}",
+        f"{name} to sync with {primary.name}",
     )
 
 
@@ -120,7 +123,7 @@ def _copy_functions(cluster: RemoteCluster, member: ObservedNode) -> None:
     except ErrorReply as error:
         if "nknown" in error.text or "already exists" in error.text:
             return  # The server has no functions, or an interrupted earlier run copied them.
-        raise AdminError(f"functions can not be copied to {member.host}: {error.text}") from None
+        raise AdminError(f"cannot copy functions to {member.host}: {error.text}") from None
 
 
 def check_removable(cluster: RemoteCluster, member: ObservedNode, *, evacuate: bool) -> None:
@@ -131,12 +134,12 @@ def check_removable(cluster: RemoteCluster, member: ObservedNode, *, evacuate: b
     """
     observed = cluster.observed
     if not member.is_reachable:
-        raise AdminError(f"{member.name} does not answer ({member.error}): `forget` makes the others forget it")
+        raise AdminError(f"{member.name} does not answer ({member.error}): use `forget` to remove a dead node")
     if len(observed.reachable_nodes) == 1:
-        raise AdminError(f"{member.name} is the only node that answers: there is no cluster to take it out of")
+        raise AdminError(f"{member.name} is the only reachable node, so there is no cluster to remove it from")
     owned = len(observed.slots.get(member.id, ())) if member.is_primary else 0
     if owned and not evacuate:
-        raise AdminError(f"{member.name} owns {owned:,} slots: --evacuate moves them to the other primaries first")
+        raise AdminError(f"{member.name} owns {owned:,} slots: pass --evacuate to move them to the other primaries first")
 
 
 def remove_member(cluster: RemoteCluster, member: ObservedNode) -> list[str]:
@@ -149,16 +152,16 @@ def remove_member(cluster: RemoteCluster, member: ObservedNode) -> list[str]:
     lines = []
     if keys := _count_leftover_keys(cluster, member):
         raise AdminError(
-            f"{member.name} holds {keys:,} keys of slots that others own: `fix --search-multiple-owners` brings them home"
+            f"{member.name} holds {keys:,} keys of other nodes' slots: run `fix --search-multiple-owners` to move them"
         )
     for replica in cluster.observed.replicas_of(member.id):
         if replica.is_reachable:
             primary = choose_replacement_primary(cluster.observed, member)
             make_replica(cluster, replica.id, primary)
-            lines.append(f"{replica.name} follows {primary.name} now.")
+            lines.append(f"{replica.name} now replicates {primary.name}.")
     forget_everywhere(cluster, member.id)
     cluster.execute(member.id, "CLUSTER", "RESET", "HARD")
-    lines.append(f"{member.name} is out and reset: it knows nobody, under a new id.")
+    lines.append(f"{member.name} was removed and reset: it has a new ID and knows no other node.")
     return lines
 
 
@@ -176,7 +179,7 @@ def _count_leftover_keys(cluster: RemoteCluster, member: ObservedNode) -> int:
 
     if key_count(cluster.refresh()):
         with suppress(AdminError):
-            cluster.wait_until(lambda observed: not key_count(observed), f"{member.name} is empty", EMPTY_TIMEOUT_S)
+            cluster.wait_until(lambda observed: not key_count(observed), f"{member.name} to be empty", EMPTY_TIMEOUT_S)
     return key_count(cluster.observed)
 
 
@@ -187,18 +190,16 @@ def check_forgettable(cluster: RemoteCluster, member: ObservedNode) -> None:
     """
     observed = cluster.observed
     if member.is_reachable:
-        raise AdminError(f"{member.name} answers: `del-node` takes it out in order; forgotten it would come back by itself")
+        raise AdminError(f"{member.name} is still running and would rejoin: remove it with `del-node` instead")
     owned = observed.slots.get(member.id, [])
     if owned:
         raise AdminError(
-            f"{member.name} still owns {format_slots(owned)}: wait until a replica has taken over, or give them up with "
+            f"{member.name} still owns {format_slots(owned)}: wait until a replica has taken over, or reassign them with "
             "`fix --fix-with-unreachable-primaries`"
         )
     replica_names = [other.name for other in observed.replicas_of(member.id) if other.is_reachable]
     if replica_names:
-        raise AdminError(
-            f"{', '.join(replica_names)} still follows it: wait for a failover, or make it follow another primary"
-        )
+        raise AdminError(f"{', '.join(replica_names)} still replicates it: wait for a failover, or assign another primary")
 
 
 def forget_everywhere(cluster: RemoteCluster, node: NodeId) -> None:
@@ -212,7 +213,7 @@ def forget_everywhere(cluster: RemoteCluster, node: NodeId) -> None:
     replies = cluster.execute_on_each(others, [("CLUSTER", "FORGET", node)])
     failed = [reply for (reply,) in replies.values() if isinstance(reply, AdminError) and not _is_unknown_node_error(reply)]
     if failed:
-        raise AdminError(f"{failed[0]}; the others have forgotten it, but only for a minute: try again")
+        raise AdminError(f"{failed[0]}; the other nodes have forgotten it, but only for a minute: run the command again")
 
 
 def _is_unknown_node_error(error: AdminError) -> bool:

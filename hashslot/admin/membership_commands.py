@@ -8,14 +8,14 @@ from hashslot.admin import display, membership, resharding
 from hashslot.admin.connection import ConnectOptions
 from hashslot.admin.options import confirm_plan
 from hashslot.admin.remote_cluster import RemoteCluster
-from hashslot.cluster.admin.moves import plan_evacuation as evacuation
+from hashslot.cluster.admin.moves import plan_evacuation
 from hashslot.cluster.admin.observed import HostPort
 
 
 def run_add_node(
     new: HostPort,
     seed: HostPort,
-    access: ConnectOptions,
+    connect_options: ConnectOptions,
     *,
     replica_of: str | None,
     replica: bool,
@@ -26,7 +26,7 @@ def run_add_node(
 
     Raises: AdminError if the node is in use or the cluster is not healthy.
     """
-    with RemoteCluster(seed, access) as cluster:
+    with RemoteCluster(seed, connect_options) as cluster:
         resharding.require_healthy(cluster)
         primary = None
         if replica_of:
@@ -45,7 +45,7 @@ def run_add_node(
 
 
 def run_del_node(
-    seed: HostPort, access: ConnectOptions, node: str, *, evacuate: bool, yes: bool, dry_run: bool, **move_args: Any
+    seed: HostPort, connect_options: ConnectOptions, node: str, *, evacuate: bool, yes: bool, dry_run: bool, **move_args: Any
 ) -> None:
     """Run `del-node`: remove `node` from the cluster and reset it, after moving its slots away if `evacuate` is true.
 
@@ -53,7 +53,7 @@ def run_del_node(
 
     Raises: AdminError if the node owns slots and `evacuate` is false, or if moving them fails.
     """
-    with RemoteCluster(seed, access) as cluster:
+    with RemoteCluster(seed, connect_options) as cluster:
         member = cluster.observed.find_node(node)
         membership.check_removable(cluster, member, evacuate=evacuate)
         owned = member.is_primary and cluster.observed.slots.get(member.id)
@@ -62,11 +62,11 @@ def run_del_node(
         for replica in cluster.observed.replicas_of(member.id):
             primary = membership.choose_replacement_primary(cluster.observed, member)
             display.print_line(
-                f"{replica.name}, its replica, follows {primary.name} then, unless that has more replicas by then."
+                f"Its replica {replica.name} moves to {primary.name}, or to the primary with the fewest replicas by then."
             )
         display.print_line(f"{member.name} {member.id[:8]} leaves the cluster and is reset.")
         if owned:
-            moves = evacuation(cluster.observed.slots, member.id)
+            moves = plan_evacuation(cluster.observed.slots, member.id)
             if not resharding.confirm_and_move(
                 cluster,
                 moves,
@@ -85,18 +85,16 @@ def run_del_node(
             display.print_line(line)
 
 
-def run_forget(seed: HostPort, access: ConnectOptions, node: str, *, yes: bool, dry_run: bool) -> None:
+def run_forget(seed: HostPort, connect_options: ConnectOptions, node: str, *, yes: bool, dry_run: bool) -> None:
     """Run `forget`: make all reachable nodes forget the dead node `node`.
 
     Raises: AdminError if it still answers, owns slots or has replicas.
     """
-    with RemoteCluster(seed, access) as cluster:
+    with RemoteCluster(seed, connect_options) as cluster:
         member = cluster.observed.find_node(node)
         membership.check_forgettable(cluster, member)
         others = len(cluster.observed.reachable_nodes)
         display.print_line(f"{member.name} {member.id[:8]} ({member.error}) is forgotten by {others} nodes.")
         if confirm_plan(yes, dry_run):
             membership.forget_everywhere(cluster, member.id)
-            display.print_line(
-                "Done. It stays out as long as it does not come back within a minute, or for good once reset."
-            )
+            display.print_line("Done. Reset the node before you start it again, so that it does not try to rejoin.")

@@ -46,15 +46,21 @@ OPTIONAL_CLUSTER_ARGUMENT = click.argument(
 
 _CONNECTION_OPTIONS = [
     click.option("-a", "--password", envvar=AUTH_VARIABLES, help="Password  [env: HASHSLOT_AUTH, REDISCLI_AUTH]"),
-    click.option("--user", default="", help="User of that password; without it the default user."),
-    click.option("--askpass", is_flag=True, help="Ask for the password."),
-    click.option("--tls", is_flag=True, help="Talk TLS to the nodes."),
-    click.option("--cacert", type=click.Path(exists=True), help="Certificates of the authorities to trust."),
-    click.option("--cacertdir", type=click.Path(exists=True), help="Directory of such certificates."),
-    click.option("--cert", type=click.Path(exists=True), help="Own certificate."),
-    click.option("--key", type=click.Path(exists=True), help="Key of the own certificate."),
-    click.option("--insecure", is_flag=True, help="Take any certificate for valid."),
-    click.option("--timeout", type=click.FloatRange(0.1), default=10.0, show_default=True, help="Seconds for an answer."),
+    click.option("--user", default="", help="ACL user name. [default: the default user]"),
+    click.option("--askpass", is_flag=True, help="Prompt for the password."),
+    click.option("--tls", is_flag=True, help="Connect with TLS."),
+    click.option("--cacert", type=click.Path(exists=True), help="File with the trusted CA certificates."),
+    click.option("--cacertdir", type=click.Path(exists=True), help="Directory with the trusted CA certificates."),
+    click.option("--cert", type=click.Path(exists=True), help="Client certificate."),
+    click.option("--key", type=click.Path(exists=True), help="Private key of the client certificate."),
+    click.option("--insecure", is_flag=True, help="Do not verify server certificates."),
+    click.option(
+        "--timeout",
+        type=click.FloatRange(0.1),
+        default=10.0,
+        show_default=True,
+        help="Connection and reply timeout, in seconds.",
+    ),
 ]
 
 
@@ -69,9 +75,9 @@ def admin_command(group: click.Group, name: str, **click_settings: Any) -> Calla
         """Register `function` as the subcommand."""
 
         @functools.wraps(function)
-        def run(access: ConnectOptions, **params: Any) -> None:
+        def run(connect_options: ConnectOptions, **params: Any) -> None:
             """Call the command, and turn its errors into an exit status."""
-            _run_reporting_errors(name, lambda: function(access, **params))
+            _run_reporting_errors(name, lambda: function(connect_options, **params))
 
         return group.command(name, **click_settings)(with_connection_options(run))
 
@@ -86,8 +92,8 @@ def with_connection_options(function: Callable[..., None]) -> Callable[..., None
     @functools.wraps(function)
     def run(**params: Any) -> None:
         """Call the command with the connection options combined into one argument."""
-        access = _pop_connection_options(params)
-        function(access, **params)
+        connect_options = _pop_connection_options(params)
+        function(connect_options, **params)
 
     # List these after the command's own options in its help. click lists options in reverse order of declaration.
     own_options = getattr(function, "__click_params__", [])
@@ -130,7 +136,7 @@ def _pop_connection_options(params: dict[str, Any]) -> ConnectOptions:
         keyword: value for name, keyword in _TLS_OPTION_NAMES.items() if (value := params.pop(name))
     }
     if (tls_options or insecure) and not tls:
-        raise click.UsageError("--cacert, --cacertdir, --cert, --key and --insecure go with --tls")
+        raise click.UsageError("--cacert, --cacertdir, --cert, --key and --insecure require --tls")
     if insecure:
         tls_options |= {"ssl_cert_reqs": "none", "ssl_check_hostname": False}
     password, askpass = params.pop("password"), params.pop("askpass")
@@ -158,7 +164,9 @@ def _run_reporting_errors(name: str, run: Callable[[], None]) -> None:
     except Interrupted as error:
         exit_with_error(name, str(error), INTERRUPTED_STATUS)
     except KeyboardInterrupt:
-        exit_with_error(name, "interrupted; run it again to go on, or `fix` to put right what was left", INTERRUPTED_STATUS)
+        exit_with_error(
+            name, "interrupted; run the command again to resume, or `fix` to repair unfinished steps", INTERRUPTED_STATUS
+        )
 
 
 def exit_with_error(name: str, text: str, status: int) -> None:
@@ -180,12 +188,12 @@ def combine_options(*options: Callable[[CommandT], CommandT]) -> Callable[[Comma
 
 
 PLAN_OPTIONS = combine_options(
-    click.option("--yes", "-y", is_flag=True, help="Go on without asking."),
-    click.option("--dry-run", "-n", is_flag=True, help="Only show what would be done."),
+    click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation."),
+    click.option("--dry-run", "-n", is_flag=True, help="Print the plan without changing anything."),
 )
 
 
-def confirm_plan(yes: bool, dry_run: bool, question: str = "Go on?") -> bool:
+def confirm_plan(yes: bool, dry_run: bool, question: str = "Continue?") -> bool:
     """Return whether to execute the plan that was just printed: False for `dry_run`, True for `yes`, and otherwise ask.
 
     Exits with status 1 if the user declines.
@@ -201,6 +209,6 @@ def confirm_plan(yes: bool, dry_run: bool, question: str = "Go on?") -> bool:
         click.echo()
         confirmed = False
     if not confirmed:
-        click.echo("Nothing was changed. (--yes goes on without asking.)", err=True)
+        click.echo("Nothing was changed. (Pass --yes to skip the confirmation.)", err=True)
         sys.exit(1)
     return True

@@ -28,7 +28,7 @@ from hashslot.gossip.ids import NodeId
 SETTLE_TIMEOUT_S = 30.0
 _POLL_S = 0.1
 _MAX_THREADS = 16
-_CLUSTER_DISABLED = "it runs without cluster-enabled, so it can not be a cluster's node"
+_CLUSTER_DISABLED = "it is not in cluster mode: start it with cluster-enabled yes"
 
 
 def reply_to_text(reply: Any) -> str:
@@ -102,9 +102,9 @@ class RemoteCluster:
     Raises: AdminError if the seed node does not answer.
     """
 
-    def __init__(self, seed: HostPort, access: ConnectOptions) -> None:
+    def __init__(self, seed: HostPort, connect_options: ConnectOptions) -> None:
         self.seed = seed
-        self.access = access
+        self.connect_options = connect_options
         self._connections: dict[HostPort, AdminConnection] = {}
         self._supported: dict[tuple[NodeId, str], bool] = {}
         self.observed = ObservedCluster({})
@@ -154,20 +154,20 @@ class RemoteCluster:
         """Query the node that `entry` describes. If that fails or another node answers, return it as unreachable."""
         host = HostPort(entry.host or entry.hostname, entry.port)
         if "noaddr" in entry.flags or not host.name or not host.port:
-            return ObservedNode(entry, host, error="nobody knows its address")
+            return ObservedNode(entry, host, error="its address is unknown")
         try:
             member = query_node(self.connection_to_address(host))
         except NodeUnreachable as error:
             return ObservedNode(entry, host, error=error.reason)
         if member.id != entry.id:
-            return ObservedNode(entry, host, error=f"another node answers there ({member.id[:8]})")
+            return ObservedNode(entry, host, error=f"a different node answers at its address ({member.id[:8]})")
         return replace(member, entry=member.entry if member.entry.host else replace(member.entry, host=entry.host))
 
     def connection_to_address(self, host: HostPort) -> AdminConnection:
         """Return the cached connection to `host`, creating it if necessary."""
         connection = self._connections.get(host)
         if connection is None:
-            connection = self._connections[host] = AdminConnection(host, self.access)
+            connection = self._connections[host] = AdminConnection(host, self.connect_options)
         return connection
 
     def connection_to(self, node: NodeId) -> AdminConnection:
@@ -237,10 +237,12 @@ class RemoteCluster:
         deadline = time.monotonic() + timeout_s
         while not condition(self.refresh()):
             if time.monotonic() > deadline:
-                raise AdminError(f"after {timeout_s:g} s still not {description}: see `hashslot cluster check {self.seed}`")
+                raise AdminError(
+                    f"timed out after {timeout_s:g} s waiting for {description}: see `hashslot cluster check {self.seed}`"
+                )
             time.sleep(_POLL_S)
 
-    def wait_until_agreed(self, description: str = "agreed by all nodes who owns which slot") -> None:
+    def wait_until_agreed(self, description: str = "all nodes to agree on the slot owners") -> None:
         """Wait until `all_nodes_agree` is true of the cluster.
 
         Raises: AdminError that mentions `description` on timeout.

@@ -41,7 +41,7 @@ def introduce_nodes(cluster: RemoteCluster, meetings: Sequence[PlannedMeet]) -> 
             (view := views.get(meeting.initiator)) is not None and meeting.target in view.nodes for meeting in meetings
         )
 
-    cluster.wait_until(all_met, "known to each other, after CLUSTER MEET")
+    cluster.wait_until(all_met, "the nodes to know each other after CLUSTER MEET")
 
 
 def send_meet(cluster: RemoteCluster, initiator: NodeId, target: NodeId) -> None:
@@ -106,13 +106,13 @@ class Repairer:
         """
         for start in range(0, len(repair.slots), size):
             if self._interrupt.stop_requested:
-                raise Interrupted("stopped between two steps; run `fix` again to go on")
+                raise Interrupted("stopped between two steps; run `fix` again to resume")
             batch = repair.slots[start : start + size]
             try:
                 step(repair, batch)
             except (AdminError, KeyboardInterrupt) as error:
                 reason = "interrupted" if isinstance(error, KeyboardInterrupt) else str(error)
-                remaining = f"Not done yet: {format_slots(batch)} and what came after; run `fix` again"
+                remaining = f"Not repaired yet: {format_slots(batch)} and the later steps; run `fix` again"
                 raise AdminError(f"{reason}. {remaining}") from None
 
     def _assign_with_addslots(self, repair: SlotRepair, slots: Sequence[int]) -> None:

@@ -34,8 +34,8 @@ def require_healthy(cluster: RemoteCluster) -> None:
     problems = find_blocking_problems(cluster.observed)
     if problems:
         more = f" (and {len(problems) - 1} more)" if len(problems) > 1 else ""
-        next_step = f"`hashslot cluster check {cluster.seed}` says what to do, `fix` does what can be done"
-        raise AdminError(f"the cluster is not sound: {problems[0].text}{more}. {next_step}")
+        next_step = f"Run `hashslot cluster check {cluster.seed}` for details, or `fix` to repair it"
+        raise AdminError(f"the cluster is not healthy: {problems[0].text}{more}. {next_step}")
 
 
 def find_primary(observed: ObservedCluster, name: str) -> ObservedNode:
@@ -82,7 +82,7 @@ def parse_slot_list(text: str) -> list[int]:
         try:
             start, end = parse_slot(first.encode()), parse_slot((last or first).encode())
         except SlotError:
-            raise MoveError(f"{part!r} is no slot or range of slots between 0 and {SLOT_COUNT - 1}") from None
+            raise MoveError(f"{part!r} is not a slot or a range of slots between 0 and {SLOT_COUNT - 1}") from None
         slots += range(start, end + 1)
     return slots
 
@@ -100,6 +100,6 @@ def parse_weights(texts: Sequence[str]) -> list[tuple[str, float]]:
         except ValueError:
             weight = math.nan
         if not name or not math.isfinite(weight) or weight < 0:
-            raise MoveError(f"--weight {text}: give NODE=W with W a number that is 0 or more")
+            raise MoveError(f"--weight {text}: expected NODE=W, where W is a number of at least 0")
         weights.append((name, weight))
     return weights

@@ -69,7 +69,7 @@ def choose_protocol(cluster: RemoteCluster, move: Move, method: str) -> str:
     if method == "atomic":
         source, target = (cluster.observed.members[node] for node in (move.source, move.target))
         raise AdminError(
-            f"{source.name} ({source.server}) and {target.name} ({target.server}) have no atomic way in common: "
+            f"{source.name} ({source.server}) and {target.name} ({target.server}) share no atomic migration protocol: "
             "use --method classic"
         )
     return CLASSIC
@@ -102,15 +102,17 @@ class SlotMover:
                 (self._move_with_migrateslots if protocol == BY_SOURCE else self._move_with_migration_import)(move)
             except _AtomicMoveFailed as error:
                 if self._options.method == "atomic":
-                    raise AdminError(f"{error}; nothing has changed by that. `--method classic` moves key by key") from None
-                self._progress.print_line(f"{error}; going on the classic way")
+                    raise AdminError(
+                        f"{error}; no slots were moved by it. Use `--method classic` to move key by key"
+                    ) from None
+                self._progress.print_line(f"{error}; continuing with the classic method")
                 self._atomic_failed_pairs.add((move.source, move.target))
                 self._move_key_by_key(move)
 
     def _stop_if_requested(self) -> None:
         """Raise Interrupted if the user has pressed Ctrl-C."""
         if self._interrupt.stop_requested:
-            raise Interrupted("stopped between two steps: no slot is open; run the same command again to go on")
+            raise Interrupted("stopped between two steps with no slot open; run the same command again to resume")
 
     def _move_key_by_key(self, move: Move) -> None:
         """Execute `move` with SETSLOT and MIGRATE."""
@@ -146,7 +148,7 @@ class SlotMover:
             if stall_detector.is_stalled(new_jobs):
                 self._cluster.execute(move.source, "CLUSTER", "CANCELSLOTMIGRATIONS")
                 raise _AtomicMoveFailed(
-                    self._describe_failure(move, f"stood still for {_STALL_S:g} s in state {state or 'unknown'!r}", "")
+                    self._describe_failure(move, f"stalled for {_STALL_S:g} s in state {state or 'unknown'!r}", "")
                 )
         self._wait_for_new_owner(move)
 
@@ -181,7 +183,7 @@ class SlotMover:
             if stall_detector.is_stalled(status):
                 self._cluster.execute(move.target, "CLUSTER", "MIGRATION", "CANCEL", "ID", task)
                 raise _AtomicMoveFailed(
-                    self._describe_failure(move, f"stood still for {_STALL_S:g} s in state {state or 'unknown'!r}", "")
+                    self._describe_failure(move, f"stalled for {_STALL_S:g} s in state {state or 'unknown'!r}", "")
                 )
         self._wait_for_new_owner(move)
 
@@ -207,7 +209,9 @@ class SlotMover:
                     self._cluster.execute(node, "CLUSTER", *cancel)
                 except AdminError as error:
                     raise AdminError(f"interrupted, and the move could not be cancelled: {error}") from None
-                raise Interrupted("cancelled: the slots of this step stay where they were; run it again to go on") from None
+                raise Interrupted(
+                    "cancelled: the slots of this step were not moved; run the command again to resume"
+                ) from None
 
     def _wait_for_new_owner(self, move: Move) -> None:
         """Wait until both the source and the target of `move` report the target as the owner of its slots.
@@ -224,7 +228,7 @@ class SlotMover:
                 if time.monotonic() > deadline:
                     name = self._cluster.observed.display_name
                     raise AdminError(
-                        f"{name(node)} still does not say that {name(move.target)} has {format_slots(wanted)}: "
+                        f"{name(node)} still does not report {name(move.target)} as the owner of {format_slots(wanted)}: "
                         f"see `hashslot cluster check {self._cluster.seed}`"
                     )
                 time.sleep(_POLL_S)

@@ -136,11 +136,11 @@ def test_reshard_takes_from_each_in_proportion(slots: dict[NodeId, list[int]], c
 def test_reshard_moves_exact_slots_and_rejects_invalid_requests() -> None:
     slots = {A: [0, 1, 2], B: [5]}
     assert moves.plan_reshard_of_slots(slots, [1, 2, 5], B) == [moves.Move(A, B, (1, 2))]
-    with pytest.raises(moves.MoveError, match="nobody owns slot 9"):
+    with pytest.raises(moves.MoveError, match="no node owns slot 9"):
         moves.plan_reshard_of_slots(slots, [9], B)
     with pytest.raises(moves.MoveError, match="both source and target"):
         moves.plan_reshard(slots, [A], A, 1)
-    with pytest.raises(moves.MoveError, match="from 1 to 3"):
+    with pytest.raises(moves.MoveError, match="between 1 and 3"):
         moves.plan_reshard(slots, [A], B, 4)
     with pytest.raises(moves.MoveError, match="no slots"):
         moves.plan_reshard({A: [], B: [1]}, [A], B, 1)
@@ -196,7 +196,7 @@ def test_layout_on_one_host_takes_the_first_ones_as_primaries() -> None:
 
 def test_layout_rejects_duplicate_or_too_few_nodes() -> None:
     item = HostPort("h", 1)
-    with pytest.raises(TopologyError, match="named twice"):
+    with pytest.raises(TopologyError, match="listed twice"):
         plan_layout([item, item, item], 0)
     with pytest.raises(TopologyError, match="at least 6 nodes"):
         plan_layout([HostPort("h", port) for port in range(5)], 1)
@@ -244,14 +244,14 @@ class FakeObservedCluster:
 
     def observe(self) -> ObservedCluster:
         """Return the cluster as the admin tool would observe it."""
-        everybody = [*self.slots, *self.replicas]
+        all_nodes = [*self.slots, *self.replicas]
         members = {}
-        for node in everybody:
+        for node in all_nodes:
             seen = self._node_entry(node, self.views.get(node, self.slots).get(node, []))
             migrating, importing = self.opened.get(node, ({}, {}))
             known = {
                 other: self._node_entry(other, self.views.get(node, self.slots).get(other, []))
-                for other in everybody
+                for other in all_nodes
                 if (node, other) not in self.blind
             }
             host = HostPort("127.0.0.1", seen.port)
@@ -288,13 +288,13 @@ def test_node_is_found_by_id_prefix_address_or_name() -> None:
     for name in (A, "aaaa", "127.0.0.1:7000", "localhost:7000", "na"):
         assert observed.find_node(name).id == A
     for name in ("", "aaa", "zzzz", "127.0.0.1:7009"):
-        with pytest.raises(NodeLookupError, match="there are"):
+        with pytest.raises(NodeLookupError, match="the nodes are"):
             observed.find_node(name)
     doubles = [
         ObservedNode(NodeEntry(NodeId("abcd" + end * 36), "h", 1, 2, frozenset({"master"})), HostPort("h", 1))
         for end in "01"
     ]
-    with pytest.raises(NodeLookupError, match="fits several"):
+    with pytest.raises(NodeLookupError, match="matches several"):
         ObservedCluster({item.id: item for item in doubles}).find_node("abcd")
 
 
@@ -370,7 +370,7 @@ def test_unowned_slots_go_to_key_holders_and_empty_ones_are_spread() -> None:
     lost = fake.slots[A][-300:]
     fake.slots[A] = fake.slots[A][:-300]
     plan = repairs_by_slot(fake, {B: {lost[0]: 2, lost[1]: 1}, C: {lost[0]: 1}})
-    assert plan[lost[0]] == (B, (C,), "nobody owns it") and plan[lost[1]] == (B, (), "nobody owns it")
+    assert plan[lost[0]] == (B, (C,), "no owner") and plan[lost[1]] == (B, (), "no owner")
     assert len(plan) == 300
     assert Counter(home for home, _, _ in plan.values())[A] >= 298, "the emptiest takes what has no keys"
 
@@ -379,7 +379,7 @@ def test_interrupted_migration_is_completed_only_if_keys_have_arrived() -> None:
     fake = healthy_cluster()
     fake.opened = {A: ({1: B, 2: B, 3: B}, {}), B: ({}, {1: A, 2: A})}
     plan = repairs_by_slot(fake, {A: {1: 4, 2: 4, 3: 4}, B: {1: 1}})
-    assert plan == {1: (B, (A,), "half moved"), 2: (A, (), "nothing moved yet"), 3: (A, (), "open")}
+    assert plan == {1: (B, (A,), "partly migrated"), 2: (A, (), "no keys migrated"), 3: (A, (), "open")}
 
 
 def test_a_target_that_has_taken_over_already_keeps_the_slot() -> None:
@@ -420,9 +420,9 @@ def test_node_unreachable_only_for_the_tool_keeps_its_slots() -> None:
     fake.mute.add(B)
     observed = fake.observe()
     plan = plan_repairs(observed, {}, find_broken_slots(observed), reassign_unreachable=True)
-    assert not plan and len(plan.skipped) == 1 and "(gone), but the other nodes do not miss it" in plan.skipped[0]
+    assert not plan and len(plan.skipped) == 1 and "(gone), but no other node reports it as failing" in plan.skipped[0]
     (found,) = find_problems(observed)
-    assert found.kind == "unreachable" and "do not miss it" in found.advice
+    assert found.kind == "unreachable" and "no other node reports it as failing" in found.advice
 
 
 @settings(max_examples=60, deadline=None)

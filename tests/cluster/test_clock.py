@@ -53,7 +53,7 @@ def test_wall_clock_change_does_not_affect_the_lease(ahead_ms: int) -> None:
     for _ in range(30):
         world.tick(100)
         assert world.cluster.ok and world.now_ms < world.until_ms() <= world.now_ms + T
-    assert not any("have passed at once" in text for text in world.logs)
+    assert not any("was suspended for" in text for text in world.logs)
 
 
 @pytest.mark.parametrize("ahead_ms", [T, HOUR_MS])

@@ -138,7 +138,7 @@ def request_vote(
     ]
     lines = [effect.text for effect in effects if isinstance(effect, Log)]
     if granted:
-        assert isinstance(effects[0], Persist), "a vote is on disk before it is told"
+        assert isinstance(effects[0], Persist), "a vote is on disk before it is sent"
         assert cluster.saved_state().last_vote_epoch == cluster.current_epoch
     else:
         assert not any(isinstance(effect, Persist) for effect in effects)
@@ -152,7 +152,7 @@ def test_vote_is_saved_before_it_is_sent() -> None:
 
 def test_vote_is_denied_if_the_request_names_a_different_primary() -> None:
     granted, line = request_vote(make_voter(), D, primary=C)
-    assert not granted and "the place of another master" in line
+    assert not granted and "names a different master" in line
 
 
 def test_vote_is_denied_while_the_primary_may_hold_a_lease_from_this_voter() -> None:
@@ -161,7 +161,7 @@ def test_vote_is_denied_while_the_primary_may_hold_a_lease_from_this_voter() -> 
     failed = cluster.members[B]
     failed.last_pong_sent_ms = NOW - T + 10
     granted, line = request_vote(cluster, D)
-    assert not granted and line.endswith(f"its master has had this node's answer {T - 10} milliseconds ago")
+    assert not granted and line.endswith(f"its master may hold a lease (this node answered it {T - 10} milliseconds ago)")
     assert request_vote(cluster, D, NOW + 20)[0]
 
 
@@ -369,7 +369,7 @@ def test_replica_loaded_from_file_requests_failover_only_while_its_primary_waits
     peer = OutboundPeer(cluster, B)
     waiting = header(B, 2, offset=10, cluster_ok=False, message_flags=MessageFlag.RECOVERING)
     peer.send(ping(replace(waiting, message_flags=MessageFlag.NONE), kind=MessageType.PONG))
-    assert cluster.recovery.failover_requested_ms is None, "a primary that does not say so may have newer data, counted anew"
+    assert cluster.recovery.failover_requested_ms is None, "without the flag, its data may be a newer history"
     peer.send(ping(replace(waiting, offset=100), kind=MessageType.PONG))
     assert cluster.recovery.failover_requested_ms is None, "as much"
     peer.send(ping(waiting, kind=MessageType.PONG))
@@ -393,7 +393,7 @@ def test_only_replicas_of_failed_primaries_get_votes_unless_forced() -> None:
 
 
 def test_possibly_replaced_primary_does_not_vote_in_other_shards() -> None:
-    why = f"Failover auth denied to {D} (): another node may have taken this one's place"
+    why = f"Failover auth denied to {D} (): this node may have been replaced by a failover"
     assert request_vote(make_voter(), D, NOW + 2 * T, alone=True)[0], "it may just be busy"
     assert request_vote(make_voter(), D, NOW + 2 * T + 1, alone=True) == (False, why)
     assert request_vote(make_voter(), D, NOW + 2 * T + 1)[0]

@@ -102,9 +102,9 @@ class MachineFuzzer:
         kind = random.randrange(14)
         if kind < 6:
             forgotten = ((self._node(), random.randrange(60)),) if random.random() < 0.05 else ()
-            told = Extensions("h.example", None, ShardId(self._node()), forgotten) if random.random() < 0.3 else None
+            extensions = Extensions("h.example", None, ShardId(self._node()), forgotten) if random.random() < 0.3 else None
             gossip = tuple(self._entry() for _ in range(random.randrange(4)))
-            return Ping(random.choice(list(MessageType)[:3]), header, gossip, told or Extensions())
+            return Ping(random.choice(list(MessageType)[:3]), header, gossip, extensions or Extensions())
         return (
             Fail(header, self._node()),
             Publish(header, b"c", b"m", random.random() < 0.5),

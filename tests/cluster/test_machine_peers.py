@@ -223,8 +223,12 @@ def test_extensions_are_sent_only_to_peers_that_support_them() -> None:
         return sent.message.extensions
 
     assert answer(header(B, 2)) == Extensions()
-    told = answer(header(B, 2, message_flags=MessageFlag.EXTENSIONS))
-    assert (told.hostname, told.shard_id, told.client_address) == ("me.example", ShardId(ME), NO_CLIENT_ADDRESS)
+    extensions = answer(header(B, 2, message_flags=MessageFlag.EXTENSIONS))
+    assert (extensions.hostname, extensions.shard_id, extensions.client_address) == (
+        "me.example",
+        ShardId(ME),
+        NO_CLIENT_ADDRESS,
+    )
     peer.send(ping(header(B, 2, flags=NodeFlag.PRIMARY | NodeFlag.LIGHT_HEADER)))
     for_clients = answer(header(B, 2)).client_address
     assert for_clients == ClientAddress("192.0.2.5", port=7777), "Redis 8 has another extension of that number"

@@ -167,7 +167,7 @@ def test_target_without_a_majority_does_not_request_the_grant() -> None:
     step(job, migration.ReplicasSynced())
     assert step(job, JobTick(), START + 2 * TAKEOVER_WINDOW_MS) == [SendToPeer(SyncSlotsMessage.ACK)]
     assert step(job, JobTick(), START + 2 * TAKEOVER_WINDOW_MS + 1) == [JobAction.DISCONNECT, JobAction.REMOVE_KEYS]
-    assert job.message == "No majority of the cluster has answered in time"
+    assert job.message == "No majority of the primaries answered in time"
 
 
 def test_source_in_a_manual_failover_grants_nothing() -> None:
@@ -354,15 +354,15 @@ def test_source_reclaims_slots_from_a_failed_target_with_a_new_epoch() -> None:
     job = export_at(Stage.FAILOVER_GRANTED)
     early = START + 2 * TAKEOVER_WINDOW_MS - 1
     assert step(job, OwnershipStatus(SOURCE, owned_by_myself=True, peer_failed=True), early) == []
-    dead, heard_of = (
+    dead, polled = (
         OwnershipStatus(SOURCE, owned_by_myself=True, peer_failed=True),
         OwnershipStatus(SOURCE, True, True, True, majority_answered=True),
     )
     assert step(job, dead, early + 1) == [JobAction.POLL], "a majority may know that it has taken over"
-    assert step(job, heard_of, early + QUERY_INTERVAL_MS) == step(job, dead, early + 1 + QUERY_INTERVAL_MS) == []
-    assert step(job, heard_of, early + 1 + QUERY_INTERVAL_MS) == [JobAction.RECLAIM, JobAction.POLL]
+    assert step(job, polled, early + QUERY_INTERVAL_MS) == step(job, dead, early + 1 + QUERY_INTERVAL_MS) == []
+    assert step(job, polled, early + 1 + QUERY_INTERVAL_MS) == [JobAction.RECLAIM, JobAction.POLL]
     assert step(job, dead, early + 2 + QUERY_INTERVAL_MS) == []
-    assert step(job, heard_of, early + 3 + QUERY_INTERVAL_MS) == [JobAction.DISCONNECT, JobAction.END, JobAction.RESUME], (
+    assert step(job, polled, early + 3 + QUERY_INTERVAL_MS) == [JobAction.DISCONNECT, JobAction.END, JobAction.RESUME], (
         "the epoch is known before the writes"
     )
 

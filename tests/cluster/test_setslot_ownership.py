@@ -108,7 +108,7 @@ def test_importing_slot_that_no_node_claims_is_taken() -> None:
     assert cluster.myself.config_epoch > 3
 
 
-@pytest.mark.parametrize("case", ["nobody has it", "a primary is silent", "another has it", "the target is not replaced"])
+@pytest.mark.parametrize("case", ["unclaimed", "a primary is silent", "another has it", "the target is not replaced"])
 def test_source_reclaims_a_slot_whose_target_was_replaced(case: str) -> None:
     cluster = cluster_of_four()
     cluster.operations.set_slot_node(MINE, B, False, NOW)
@@ -123,7 +123,7 @@ def test_source_reclaims_a_slot_whose_target_was_replaced(case: str) -> None:
         for node in (B, D) if case == "a primary is silent" else (B, C, D):
             cluster.members[node].acked_ping_ms = NOW + wait_ms
         unowned_slots.claim_unowned_slots(cluster, NOW + wait_ms)
-    assert (cluster.slotmap.owner_of(MINE) == ME) == (case == "nobody has it")
+    assert (cluster.slotmap.owner_of(MINE) == ME) == (case == "unclaimed")
 
 
 def test_update_is_applied_even_if_the_owners_epoch_was_seen_in_another_message() -> None:
@@ -156,8 +156,8 @@ def test_a_source_with_a_greater_epoch_does_not_get_the_slot_back(by_update: boo
     else:
         effects = send_claim(OutboundPeer(cluster, B), B, 50)
     assert cluster.slotmap.owner_of(THEIRS) == ME and not [item for item in effects if isinstance(item, SlotsLost)]
-    assert cluster.myself.config_epoch > 50, "it outbids the source, which gives in"
-    assert any(isinstance(item, Log) and "still claims slot" in item.text for item in effects)
+    assert cluster.myself.config_epoch > 50, "its new epoch overrides the source"
+    assert any(isinstance(item, Log) and "still claims imported slot" in item.text for item in effects)
 
 
 def test_successor_of_the_source_does_not_get_the_slot_back() -> None:
@@ -243,8 +243,8 @@ def test_replica_drops_an_import_that_its_primary_does_not_claim(claimed: bool, 
         cluster = ClusterMachine.from_saved(parse_nodes_conf(text), SETTINGS, Random(1), now_ms=NOW)
     head, source = OutboundPeer(cluster, B), OutboundPeer(cluster, C)
     link = cluster.gossip.links[head.link]
-    patience_ms = claims.SETSLOT_REPLICATION_TIMEOUT_MS + T
-    for age_ms in (patience_ms, patience_ms + 1):
+    timeout_ms = claims.SETSLOT_REPLICATION_TIMEOUT_MS + T
+    for age_ms in (timeout_ms, timeout_ms + 1):
         head.now_ms = source.now_ms = NOW + age_ms
         cluster.gossip.send_ping(link, MessageType.PING, head.now_ms)
         assert cluster.slotmap.recent_import_bits() == 1 << slot, "it may be about to"
@@ -342,8 +342,8 @@ def test_update_omits_slots_that_the_owner_has_stopped_claiming() -> None:
     send_claim(OutboundPeer(cluster, B), B, 9, slots=slots_to_bitmap([given]))
     assert cluster.slotmap.owner_of(THEIRS) == B, "there is nobody else yet"
     effects = send_claim(OutboundPeer(cluster, C), C, 3)
-    told = [item.message for item in effects if isinstance(item, SendMessage) and isinstance(item.message, Update)]
-    assert [(item.node, item.config_epoch, list(bitmap_to_slots(item.slots))) for item in told] == [(B, 9, [given])]
+    updates = [item.message for item in effects if isinstance(item, SendMessage) and isinstance(item.message, Update)]
+    assert [(item.node, item.config_epoch, list(bitmap_to_slots(item.slots))) for item in updates] == [(B, 9, [given])]
     again = ClusterMachine.from_saved(
         parse_nodes_conf(format_nodes_conf(cluster.saved_state())), SETTINGS, Random(1), now_ms=NOW
     )

@@ -190,7 +190,7 @@ def test_rejections_are_logged_at_most_once_per_second(message: Message) -> None
     lines: list[str] = []
 
     def run(effects: list[Effect]) -> None:
-        lines.extend(item.text for item in effects if isinstance(item, Log) and "not believed" in item.text)
+        lines.extend(item.text for item in effects if isinstance(item, Log) and "Cluster bus: rejected" in item.text)
 
     for at_ms in (3000, 3001, 3002, 4500):
         forger.now_ms = NOW + at_ms
@@ -350,7 +350,7 @@ def test_newcomer_cannot_take_slots_from_a_healthy_owner() -> None:
     claim = ping(header(STRANGER, 50, current_epoch=50, slots=ALL), kind=PONG)
     effects = cluster.step(MessageReceived(link, claim), NOW)
     assert {node: cluster.slotmap.count(node) for node in (ME, B, C)} == {node: len(own) for node, own in SLOTS.items()}
-    assert any(isinstance(item, Log) and "not believed" in item.text for item in effects)
+    assert any(isinstance(item, Log) and "Cluster bus: rejected" in item.text for item in effects)
     slot = SLOTS[ME][0]
     cluster.operations.set_slot_migrating(slot, STRANGER, NOW)
     cluster.step(MessageReceived(link, claim), NOW)

@@ -224,8 +224,11 @@ def test_encoded_lengths_match_the_format(message: Message, length: int) -> None
         (Ping(MessageType.PING, header(), (), Extensions(hostname="a_b")), "as a name"),
         (Ping(MessageType.PING, header(), (), Extensions(human_nodename="a b")), "as a name"),
         (Ping(MessageType.PING, header(), (), Extensions(forgotten=((OTHER, 1),) * 4097)), "4097 extensions"),
-        (Ping(MessageType.PING, header(), (), Extensions(client_address=ClientAddress("::1"))), "no IPv4 address"),
-        (Ping(MessageType.PING, header(), (), Extensions(client_address=ClientAddress(None, "fe80::1%eth0"))), "no IPv6"),
+        (Ping(MessageType.PING, header(), (), Extensions(client_address=ClientAddress("::1"))), "not an IPv4 address"),
+        (
+            Ping(MessageType.PING, header(), (), Extensions(client_address=ClientAddress(None, "fe80::1%eth0"))),
+            "not an IPv6",
+        ),
     ],
 )
 def test_unencodable_message_raises_codec_error(message: Message, reason: str) -> None:

@@ -108,8 +108,8 @@ def test_random_bodies_are_decoded_or_refused(body: bytes, kind: int, count: int
         (patched(PING, 9, b"\2"), "version 2"),
         (patched(PING, 12, b"\0\x0b"), "type 11"),
         (patched(PING, 14, b"\xff\xff"), "65535 gossip entries"),
-        (patched(PING, 14, b"\0\0"), "ask for 2256"),
-        (patched(PING, 12, b"\0\5"), "ask for 2256"),
+        (patched(PING, 14, b"\0\0"), "require 2256"),
+        (patched(PING, 12, b"\0\5"), "require 2256"),
         (patched(PING, 40, b"Z"), "node id"),
         (patched(PING, 40, bytes(40)), "node id"),
         (patched(PING, 2128, b"Z"), "node id"),
@@ -117,10 +117,10 @@ def test_random_bodies_are_decoded_or_refused(body: bytes, kind: int, count: int
         (patched(PING, 2168, b"1\n2"), "characters"),
         (patched(PING, 2256, b"Z"), "node id"),
         (patched(NAMED, 2214, b"\xff\xff"), "65535 extensions"),
-        (patched(NAMED, 2214, b"\0\x05"), "behind the end"),
+        (patched(NAMED, 2214, b"\0\x05"), "begins after the end"),
         (patched(NAMED, 2256, b"\0\0\0\x09"), "multiple of 8"),
         (patched(NAMED, 2256, b"\0\0\0\0"), "multiple of 8"),
-        (patched(NAMED, 2256, b"\xff\xff\xff\xf8"), "reaches behind"),
+        (patched(NAMED, 2256, b"\xff\xff\xff\xf8"), "extends past"),
         (patched(NAMED, 2264, b"a\n"), "characters"),
         (patched(NAMED, 2264, b"aaaaaaaa"), "not terminated"),
         (patched(NAMED, 2261, b"\3"), "shard id takes"),
@@ -135,7 +135,7 @@ def test_refusals_say_which_rule_was_broken(frame: bytes, reason: str) -> None:
 def test_publish_lengths_that_overflow_are_refused() -> None:
     for sample, at in ((encode(Publish(HEADER, b"c", b"m")), 2256), (encode(LightPublish(b"c", b"m")), 16)):
         for channel, message in ((0xFFFFFFFF, 3), (0xFFFFFFFF, 0xFFFFFFFF), (2, 1), (0, 1), (3, 0)):
-            with pytest.raises(CodecError, match="ask for"):
+            with pytest.raises(CodecError, match="counts require"):
                 decode(patched(sample, at, struct.pack(">II", channel, message)))
 
 

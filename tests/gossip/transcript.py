@@ -110,6 +110,6 @@ class Transcript:
         if isinstance(message, Ping):
             slots = ",".join(format_range(one) for one in bitmap_to_ranges(header.slots))
             text += f", slots {slots}" if slots else ""
-            told = " ".join(sorted(self._format_member(entry.node, entry.flags) for entry in message.gossip))
-            text += f", gossip: {told}" if told else ""
+            names = " ".join(sorted(self._format_member(entry.node, entry.flags) for entry in message.gossip))
+            text += f", gossip: {names}" if names else ""
         return text

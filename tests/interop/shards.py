@@ -46,20 +46,20 @@ class ProcessCluster:
 
     def __init__(
         self,
-        folder: Path,
+        directory: Path,
         *,
         primaries: Sequence[str] = ("hashslot",) * 3,
         replicas: Sequence[tuple[str, int]] = (("hashslot", 0), ("hashslot", 1), ("hashslot", 2)),
         timeout_ms: int = 2000,
         options: Sequence[str] = (),
     ) -> None:
-        self.folder = folder
+        self.directory = directory
         self.options = ["--cluster-enabled", "yes", "--cluster-node-timeout", str(timeout_ms), *options]
         self.options += ["--repl-diskless-sync-delay", "0"]
         self.shard_of = [*range(len(primaries)), *(shard for _, shard in replicas)]
         self.nodes: list[ServerProcess] = []
         try:
-            self.nodes = start_all([*primaries, *(kind for kind, _ in replicas)], folder, *self.options)
+            self.nodes = start_all([*primaries, *(kind for kind, _ in replicas)], directory, *self.options)
             self._form_cluster(len(primaries))
         except BaseException:
             self.close()
@@ -138,7 +138,7 @@ class ProcessCluster:
         """Restart the node at `index` with the same directory and port."""
         old = self.nodes[index]
         old.stop()
-        self.nodes[index] = start(old.kind, self.folder, *self.options, port=old.port)
+        self.nodes[index] = start(old.kind, self.directory, *self.options, port=old.port)
         return self.nodes[index]
 
     def log_tails(self) -> str:

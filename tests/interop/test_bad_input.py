@@ -131,7 +131,7 @@ def send_until_closed(sock: socket.socket, data: bytes, limit: int) -> int:
             sent += len(data)
     except (ConnectionResetError, BrokenPipeError):
         return sent
-    raise AssertionError(f"nobody stopped {sent} bytes")
+    raise AssertionError(f"still connected after {sent} bytes")
 
 
 # Before authentication ------------------------------------------------------------------------------------------------
@@ -193,7 +193,7 @@ def test_unauthenticated_floods(target: NodeUnderTest) -> None:
             assert target.client.ping()
             slowest = max(slowest, time.monotonic() - began)
         assert sent > MIB
-        assert slowest < 3, f"somebody who may had to wait {slowest:.1f} s"
+        assert slowest < 3, f"an authenticated client had to wait {slowest:.1f} s"
         assert target.memory() < 400 * MIB
     assert target.client.exists("stolen") == 0
 

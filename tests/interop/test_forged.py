@@ -113,9 +113,9 @@ def test_forged_messages_change_nothing(six: UpProcess) -> None:
     members = {"primary": NodeId(primary), "victim": NodeId(mine)}
     members["replica"] = NodeId(next(node for node, fields in nodes.items() if fields[3] == primary))
     with six.connect() as subscriber:
-        heard = subscriber.pubsub(ignore_subscribe_messages=True)
-        heard.subscribe("channel")
-        heard.get_message(timeout=5)
+        pubsub_client = subscriber.pubsub(ignore_subscribe_messages=True)
+        pubsub_client.subscribe("channel")
+        pubsub_client.get_message(timeout=5)
         for name, message in forgeries(members, 6).items():
             for port in six.ports:
                 with socket.create_connection(("127.0.0.1", port + 10000), timeout=5) as link:
@@ -126,7 +126,7 @@ def test_forged_messages_change_nothing(six: UpProcess) -> None:
                             pass
             for port in six.ports:
                 assert view(six, port) == before[port], name
-        assert heard.get_message(timeout=0.05) is None
+        assert pubsub_client.get_message(timeout=0.05) is None
     time.sleep(0.5)  # Allow five ticks and many pings for any effect of the forgeries to show.
     for port in six.ports:
         assert view(six, port) == before[port]
@@ -164,7 +164,7 @@ def test_writes_queued_at_a_suspended_primary_are_not_acknowledged_and_then_lost
             for index, sock in enumerate(clients):
                 sock.sendall(encode_sets(keys[index * 1000 : (index + 1) * 1000]))
             until(lambda: role(six, successor_port) == "master", "taken over", 40)
-            until(lambda: serves(six, successor_port, keys[0]), "the heir serves", 20)
+            until(lambda: serves(six, successor_port, keys[0]), "the successor serves", 20)
         finally:
             os.kill(pid, signal.SIGCONT)
         acknowledged = 0
@@ -175,7 +175,7 @@ def test_writes_queued_at_a_suspended_primary_are_not_acknowledged_and_then_lost
         kept = sum(client.exists(key) for key in keys)
     print(f"acknowledged {acknowledged}, kept {kept}")
     assert acknowledged <= kept, f"{acknowledged - kept} acknowledged writes are lost"
-    assert acknowledged == 0, "the heir had taken over long before"
+    assert acknowledged == 0, "the successor had taken over long before"
 
 
 def read_replies(sock: socket.socket, count: int) -> bytes:

@@ -52,14 +52,14 @@ def test_functions_are_saved_in_rdb_files(writer: str, reader: str, tmp_path: Pa
         first.client.set("k", 4)
         first.client.save()
         data = (first.directory / "dump.rdb").read_bytes()
-    folder = tmp_path / "second"
-    folder.mkdir()
-    (folder / "dump.rdb").write_bytes(data)
-    with start(reader, folder, in_place=True) as second:
+    directory = tmp_path / "second"
+    directory.mkdir()
+    (directory / "dump.rdb").write_bytes(data)
+    with start(reader, directory, in_place=True) as second:
         assert second.client.execute_command("FCALL", "one", 1, "k") == 5
         assert second.client.execute_command("FCALL", "two", 0) == 2
         second.client.save()
-        assert b"name=second" in (folder / "dump.rdb").read_bytes()
+        assert b"name=second" in (directory / "dump.rdb").read_bytes()
 
 
 def test_library_that_cannot_be_loaded_stops_startup(tmp_path: Path) -> None:

@@ -135,9 +135,9 @@ def test_delayed_ping_does_not_make_valkey_see_a_new_replica_as_primary(late: Me
                 peer.step(Tick())
             peer.send_all()
             valkey.until(lambda: role_of_ours(valkey) == ["slave", THEIRS], "told the new role")
-            heard = count_pings_received(valkey)
+            received_before = count_pings_received(valkey)
             peer.send(overtaken)
-            valkey.until(lambda: count_pings_received(valkey) >= heard + len(overtaken), "told the old role")
+            valkey.until(lambda: count_pings_received(valkey) >= received_before + len(overtaken), "told the old role")
             peer.later_ms += peer.machine.settings.node_timeout_ms // 2
             peer.step(Tick())
             peer.send_all()

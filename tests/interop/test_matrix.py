@@ -190,8 +190,8 @@ def test_migrate_preserves_field_expiry_times(tmp_path: Path) -> None:
 def test_failover_command_works_between_valkey_and_hashslot(shards: ProcessCluster) -> None:
     """The command prints its plan, executes it, and does nothing for a node that is already a primary."""
     valkey, ours = (f"127.0.0.1:{shards.nodes[at].port}" for at in (VALKEY_2, OURS_OF_2))
-    assert f"{ours} takes the place of {valkey}" in run("failover", valkey, ours, "--dry-run").output
+    assert f"{ours} replaces {valkey}" in run("failover", valkey, ours, "--dry-run").output
     assert shards.nodes[OURS_OF_2].info()["role"] == "slave"
     for taker in (ours, valkey):
         assert f"Done: {taker} is the primary" in run("failover", valkey, taker, "--yes").output
-        assert "is a primary already" in run("failover", ours, taker, "--yes").output
+        assert "is already a primary" in run("failover", ours, taker, "--yes").output

@@ -33,7 +33,7 @@ class ThreePrimaries:
     """A cluster of three primaries of the given server `kinds`, to which tests can add replicas."""
 
     def __init__(self, directory: Path, kinds: list[str]) -> None:
-        self._folder = directory
+        self._directory = directory
         # Disable replica migration and the delay before a full sync.
         self._options = (
             *("--cluster-enabled", "yes", "--cluster-node-timeout", "3000"),
@@ -56,7 +56,7 @@ class ThreePrimaries:
         return all(b"cluster_state:ok" in info and known in info for info in infos)
 
     def add_nodes(self, *kinds: str) -> list[ServerProcess]:
-        newcomers = start_all(kinds, self._folder, *self._options)
+        newcomers = start_all(kinds, self._directory, *self._options)
         self.nodes += newcomers
         self._meet(newcomers)
         return newcomers
@@ -340,8 +340,13 @@ def test_cluster_migration_import_works_as_in_redis(ours: ThreePrimaries) -> Non
         return found if isinstance(found, dict) else dict(zip(found[::2], found[1::2], strict=True))
 
     until(lambda: status()[b"state"] == b"completed", "completed")
-    told = status()
-    assert (told[b"id"], told[b"slots"], told[b"operation"], told[b"last_error"]) == (task, b"0-2730", b"import", b"")
+    reported = status()
+    assert (reported[b"id"], reported[b"slots"], reported[b"operation"], reported[b"last_error"]) == (
+        task,
+        b"0-2730",
+        b"import",
+        b"",
+    )
     assert count_wrong_keys(second.client, slots) == 0
     assert second.client.execute_command("CLUSTER", "MIGRATION", "CANCEL", "ALL") == 0
 

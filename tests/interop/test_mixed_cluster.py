@@ -42,12 +42,12 @@ class MixedCluster:
     """The cluster. A primary is named after its server kind, and a replica is named like "hashslot-of-valkey"."""
 
     def __init__(self, directory: Path) -> None:
-        self._folder = directory
+        self._directory = directory
         self.nodes: dict[str, ServerProcess] = {}
 
     def start(self, name: str, port: int = 0) -> ServerProcess:
         """Start the node `name`. Pass its previous `port` to restart it with the same directory."""
-        node = start(name.partition("-")[0], self._folder, *OPTIONS, port=port)
+        node = start(name.partition("-")[0], self._directory, *OPTIONS, port=port)
         node.client = resp2_client(node)
         self.nodes[name] = node
         return node
@@ -55,7 +55,7 @@ class MixedCluster:
     def start_all(self) -> None:
         """Start the seven initial nodes."""
         names = [*KINDS, *FOLLOWS]
-        started = start_all([name.partition("-")[0] for name in names], self._folder, *OPTIONS)
+        started = start_all([name.partition("-")[0] for name in names], self._directory, *OPTIONS)
         self.nodes = dict(zip(names, started, strict=True))
         for node in self.nodes.values():
             node.client = resp2_client(node)
@@ -222,8 +222,8 @@ def test_every_node_redirects_to_the_owner(mixed: MixedCluster) -> None:
                 continue
             with pytest.raises(redis.exceptions.MovedError) as moved:
                 client.execute_command("GET", key)
-            told = moved.value
-            assert (told.slot_id, told.host, told.port) == (key_slot(key), "127.0.0.1", owners[kind])
+            reported = moved.value
+            assert (reported.slot_id, reported.host, reported.port) == (key_slot(key), "127.0.0.1", owners[kind])
 
 
 @pytest.mark.parametrize("start_at", [*KINDS, "redis-of-hashslot"])

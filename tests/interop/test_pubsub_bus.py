@@ -77,7 +77,7 @@ def test_plain_messages_reach_all_nodes_once(cluster: MixedCluster, word: str, p
         publisher = text.split()[1].decode()
         assert cluster.nodes[publisher].client.publish("news", text) == 1  # Subscribers on other nodes are not counted.
     for node, listener in listeners.items():
-        until(lambda one=listener: len(one.messages()) >= len(texts), f"heard by {node}")
+        until(lambda one=listener: len(one.messages()) >= len(texts), f"received by {node}")
         assert sorted(listener.messages()) == sorted(texts), node
         for publisher in cluster.nodes:
             own = [text for text in texts if text.split()[1].decode() == publisher]
@@ -95,7 +95,7 @@ def test_sharded_messages_stay_in_the_shard(cluster: MixedCluster, shard: str) -
         publisher = text.split()[1].decode()
         assert cluster.nodes[publisher].client.execute_command("SPUBLISH", channel, text) == 1
     for node, listener in listeners.items():
-        until(lambda one=listener: len(one.messages()) >= len(texts), f"heard by {node}")
+        until(lambda one=listener: len(one.messages()) >= len(texts), f"received by {node}")
         assert sorted(listener.messages()) == sorted(texts), node
         listener.close()
     assert plain_listener.messages() == []
@@ -124,7 +124,7 @@ def test_publish_uses_light_headers_with_valkey(cluster: MixedCluster, sender: s
     before = int(cluster_info(valkey)[field])
     for number in range(count):
         cluster.nodes[sender].client.publish("light", str(number))
-    until(lambda: len(listener.messages()) == count, "heard")
+    until(lambda: len(listener.messages()) == count, "received")
     spent = int(cluster_info(valkey)[field]) - before
     listener.close()
     # Valkey sends each message to six nodes, and the two redis-server nodes accept only full headers.
@@ -143,7 +143,7 @@ def test_shard_subscribers_are_notified_when_the_slot_moves(cluster: MixedCluste
             cluster.nodes[node].client.execute_command("CLUSTER", "SETSLOT", slot, "NODE", cluster.id_of(there))
         until(lambda: owner_everywhere(cluster, slot, cluster.nodes[there].port), "owned by the other in all views")  # noqa: B023
     for node, listener in listeners.items():
-        until(lambda one=listener: one.subscribe() and one.heard, f"told by {node}")
+        until(lambda one=listener: one.poll() and one.received, f"notified by {node}")
         assert listener.received[0][0] == "sunsubscribe", node
         assert cluster.nodes[node].client.execute_command("PUBSUB", "SHARDNUMSUB", channel) == [channel, 0]
         listener.close()

@@ -146,9 +146,9 @@ def test_loading_state_is_reported_to_clients(tmp_path: Path) -> None:
             patch.setattr(ServerProcess, "until", lambda *args: None)
             again_here = start("hashslot", tmp_path, *SAVING, port=port)
         with again_here as server:
-            told = _query_while_loading(port, seen)
+            reported = _query_while_loading(port, seen)
             assert b"-LOADING Redis is loading the dataset in memory" in seen, seen
-            assert b"loading:1" in told and b"loading_total_bytes:" in told and b"loading_loaded_perc:" in told
+            assert b"loading:1" in reported and b"loading_total_bytes:" in reported and b"loading_loaded_perc:" in reported
             server.until(lambda: server.client.info("persistence")["loading"] == 0, "loaded")
             assert server.client.dbsize() == 150_000
             facts = server.info("persistence")
@@ -166,8 +166,8 @@ def _query_while_loading(port: int, seen: set[bytes]) -> bytes:
             connection.sendall(b"GET key:1\r\n")
             seen.add(connection.recv(1000).strip())
             connection.sendall(b"INFO persistence\r\n")
-            told = connection.recv(1 << 16)
-            return told
+            reported = connection.recv(1 << 16)
+            return reported
     raise AssertionError("it does not listen")
 
 

@@ -121,12 +121,12 @@ def test_migrate_replies_match_redis(servers: dict[str, ServerProcess]) -> None:
         ("x", "MIGRATE 127.0.0.1 PORT x 0 1000 nonsense"), ("x", "MIGRATE 127.0.0.1 PORT x y 1000"),
         ("x", "MIGRATE 127.0.0.1 PORT x 0 z"), ("x", "MIGRATE 127.0.0.1 PORT x 0 1000 AUTH"), ("x", "MIGRATE a b c"),
     ]  # fmt: skip
-    told: dict[str, list[Any]] = {}
+    outcomes: dict[str, list[Any]] = {}
     for kind in ("redis", "hashslot"):
         target = servers["valkey"]
         execute(target, "FLUSHALL")
         execute(servers["locked"], "FLUSHALL")
-        told[kind] = []
+        outcomes[kind] = []
         for keys, line in requests:
             execute(servers[kind], "FLUSHALL")
             for key in keys.split():
@@ -134,8 +134,8 @@ def test_migrate_replies_match_redis(servers: dict[str, ServerProcess]) -> None:
             ports = {"PORT": target.port, "LOCKED": servers["locked"].port, "''": ""}
             args = [ports.get(word, word) for word in line.split()]
             left = execute(servers[kind], *args), sorted(execute(servers[kind], "KEYS", "*"))
-            told[kind].append((line, left))
-    for theirs, ours in zip(told["redis"], told["hashslot"], strict=True):
+            outcomes[kind].append((line, left))
+    for theirs, ours in zip(outcomes["redis"], outcomes["hashslot"], strict=True):
         assert theirs == ours
 
 
@@ -198,9 +198,9 @@ class ReshardingCluster:
     """A cluster in which `giver` has a hashslot and a Valkey replica, and `taker` has a hashslot replica."""
 
     def __init__(self, directory: Path) -> None:
-        self.folder = directory
+        self.directory = directory
         self.nodes: dict[str, ServerProcess] = {}
-        kinds = {"giver": "hashslot", "taker": "hashslot", "third": "hashslot", "heir": "hashslot", "guest": "valkey",
+        kinds = {"giver": "hashslot", "taker": "hashslot", "third": "hashslot", "successor": "hashslot", "guest": "valkey",
                  "taken": "hashslot"}  # fmt: skip
         try:
             self.nodes = dict(zip(kinds, start_all(list(kinds.values()), directory, *CLUSTERED), strict=True))
@@ -217,11 +217,11 @@ class ReshardingCluster:
             execute(self.nodes[name], "CLUSTER", "ADDSLOTSRANGE", begin, end)
         count = len(self.nodes)
         until(lambda: all(len(self.view(name)) == count for name in self.nodes), "all know all", 30)
-        for replica, primary in (("heir", "giver"), ("guest", "giver"), ("taken", "taker")):
+        for replica, primary in (("successor", "giver"), ("guest", "giver"), ("taken", "taker")):
             until(
                 lambda r=replica, p=primary: execute(self.nodes[r], "CLUSTER", "REPLICATE", self.id(p)) == b"OK", "replica"
             )
-        for replica in ("heir", "guest", "taken"):
+        for replica in ("successor", "guest", "taken"):
             self.nodes[replica].until_in_sync()
         until(self.is_consistent, "agreed", 30)
 
@@ -267,7 +267,7 @@ def test_replicas_record_open_slots(shards: ReshardingCluster) -> None:
     assert execute(taker, "CLUSTER", "SETSLOT", 7, "IMPORTING", shards.id("giver")) == b"OK"
     assert execute(giver, "CLUSTER", "SETSLOT", 7, "MIGRATING", shards.id("taker")) == b"OK"
     leaves, comes = [f"[7->-{shards.id('taker')}]"], [f"[7-<-{shards.id('giver')}]"]
-    assert [shards.open_slots(name) for name in ("giver", "heir", "guest")] == [leaves] * 3
+    assert [shards.open_slots(name) for name in ("giver", "successor", "guest")] == [leaves] * 3
     assert [shards.open_slots(name) for name in ("taker", "taken")] == [comes] * 2
     for node in (taker, giver):
         assert execute(node, "CLUSTER", "SETSLOT", 7, "NODE", shards.id("taker"), "TIMEOUT", 3000) == b"OK"
@@ -281,7 +281,7 @@ def test_replicas_record_open_slots(shards: ReshardingCluster) -> None:
 
 def test_setslot_fails_if_a_replica_does_not_acknowledge(shards: ReshardingCluster) -> None:
     """Nothing changes, as in Valkey 8."""
-    successor, taker = shards.nodes["heir"], shards.id("taker")
+    successor, taker = shards.nodes["successor"], shards.id("taker")
     successor.process.send_signal(signal.SIGSTOP)
     try:
         began_s = time.monotonic()
@@ -291,11 +291,11 @@ def test_setslot_fails_if_a_replica_does_not_acknowledge(shards: ReshardingClust
     finally:
         successor.process.send_signal(signal.SIGCONT)
     until(lambda: execute(shards.nodes["giver"], "CLUSTER", "SETSLOT", 8, "STABLE") == b"OK", "noted")
-    until(lambda: not shards.open_slots("heir"), "closed")
+    until(lambda: not shards.open_slots("successor"), "closed")
 
 
 def test_replica_redirects_readers_of_migrated_keys_with_ask(shards: ReshardingCluster) -> None:
-    giver, taker, successor = (shards.nodes[name] for name in ("giver", "taker", "heir"))
+    giver, taker, successor = (shards.nodes[name] for name in ("giver", "taker", "successor"))
     slot = execute(giver, "CLUSTER", "KEYSLOT", "{b}")
     assert slot < 9000
     execute(giver, "SET", "{b}here", "x")
@@ -316,7 +316,7 @@ def test_a_failover_in_the_middle_of_a_move(shards: ReshardingCluster) -> None:
     """The source dies after half of the keys have moved. Its successor continues as the source, and
     `fix` finds every key.
     """
-    giver, taker, successor = (shards.nodes[name] for name in ("giver", "taker", "heir"))
+    giver, taker, successor = (shards.nodes[name] for name in ("giver", "taker", "successor"))
     slot = execute(giver, "CLUSTER", "KEYSLOT", "{b}")
     keys = [f"{{b}}{number}" for number in range(40)]
     for key in keys:
@@ -324,18 +324,18 @@ def test_a_failover_in_the_middle_of_a_move(shards: ReshardingCluster) -> None:
     execute(taker, "CLUSTER", "SETSLOT", slot, "IMPORTING", shards.id("giver"))
     execute(giver, "CLUSTER", "SETSLOT", slot, "MIGRATING", shards.id("taker"))
     assert execute(giver, "MIGRATE", "127.0.0.1", taker.port, "", 0, 2000, "KEYS", *keys[:20]) == b"OK"
-    for name in ("heir", "guest"):
+    for name in ("successor", "guest"):
         shards.nodes[name].until_caught_up(giver)
     giver.kill()
     assert execute(successor, "CLUSTER", "FAILOVER", "TAKEOVER") == b"OK"
-    until(lambda: shards.open_slots("heir") == [f"[{slot}->-{shards.id('taker')}]"], "the heir goes on")
-    until(lambda: shards.open_slots("taker") == [f"[{slot}-<-{shards.id('heir')}]"], "the taker takes from the heir", 30)
+    until(lambda: shards.open_slots("successor") == [f"[{slot}->-{shards.id('taker')}]"], "the successor continues")
+    until(lambda: shards.open_slots("taker") == [f"[{slot}-<-{shards.id('successor')}]"], "importing from the successor", 30)
     # redis-cli repairs nothing while a primary is down, so restart the source, which becomes a replica.
     giver.stop()
-    shards.nodes["giver"] = start("hashslot", shards.folder, *CLUSTERED, port=giver.port)
+    shards.nodes["giver"] = start("hashslot", shards.directory, *CLUSTERED, port=giver.port)
     until(lambda: shards.nodes["giver"].info()["role"] == "slave", "a replica", 30)
-    until(lambda: shards.cli("fix") and shards.is_consistent(), "mended", 40)
-    assert not any(shards.open_slots(name) for name in ("heir", "taker"))
+    until(lambda: shards.cli("fix") and shards.is_consistent(), "repaired", 40)
+    assert not any(shards.open_slots(name) for name in ("successor", "taker"))
     cluster: Any = RedisCluster(host="127.0.0.1", port=successor.port)
     with cluster:
         assert [cluster.get(key) for key in keys] == [key.encode() for key in keys]

@@ -209,7 +209,7 @@ class ShellSandbox:
     """A directory with the programs that the documented commands call. It also stops the servers that they start."""
 
     def __init__(self, directory: Path) -> None:
-        self.folder = directory
+        self.directory = directory
         programs = directory / "bin"
         programs.mkdir()
         (programs / "valkey-server").symlink_to(program("valkey")[0])
@@ -224,14 +224,14 @@ class ShellSandbox:
         """Run the shell commands in `text` and return their output. Fails if any of them fails."""
         shell = shutil.which("bash")
         assert shell is not None
-        done = subprocess.run([shell, "-ec", text], cwd=self.folder, env=self._environment, stdout=subprocess.PIPE,
+        done = subprocess.run([shell, "-ec", text], cwd=self.directory, env=self._environment, stdout=subprocess.PIPE,
                               stderr=subprocess.STDOUT, text=True, timeout=400)  # fmt: skip
         assert done.returncode == 0, f"status {done.returncode}\n{done.stdout}\n{self.logs()}"
         return done.stdout
 
     def logs(self) -> str:
         return "\n".join(f"--- {path}\n" + "\n".join(path.read_text(errors="replace").splitlines()[-8:])
-                         for path in sorted(self.folder.glob("*/log")))  # fmt: skip
+                         for path in sorted(self.directory.glob("*/log")))  # fmt: skip
 
     def end(self) -> None:
         """Stop the servers. They run in the background, and are identified by their working directory."""
@@ -239,7 +239,7 @@ class ShellSandbox:
         self._commands.server_close()
         for process in psutil.process_iter():
             with contextlib.suppress(psutil.Error):
-                if Path(process.cwd()).is_relative_to(self.folder):
+                if Path(process.cwd()).is_relative_to(self.directory):
                     process.kill()
                     until(lambda pid=process.pid: not is_alive(pid), "ended")
 

@@ -52,11 +52,11 @@ def run_rounds(fault: str, rounds: int, timeout_ms: int, kind: str) -> list[Roun
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--fault", choices=sorted(ROUNDS), action="append", help="which; all of them by default")
-    parser.add_argument("--kind", choices=KINDS, action="append", help="which servers; ours by default")
+    parser.add_argument("--fault", choices=sorted(ROUNDS), action="append", help="the fault to inject; all by default")
+    parser.add_argument("--kind", choices=KINDS, action="append", help="the server to test; hashslot by default")
     parser.add_argument("--rounds", type=int, default=20)
     parser.add_argument("--node-timeout", type=int, default=2000, help="cluster-node-timeout in ms")
-    parser.add_argument("--busy", type=int, default=0, help="so many processes compute all the time beside the nodes")
+    parser.add_argument("--busy", type=int, default=0, help="number of CPU-bound processes to run beside the nodes")
     asked = parser.parse_args()
     if why := missing_requirement():
         sys.exit(why)

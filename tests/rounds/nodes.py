@@ -40,7 +40,7 @@ class NamespaceCluster(ClosedOnExit):
         self._program = program(kind)
         self.hosts = hosts
         self.timeout_ms = timeout_ms
-        self._folder = directory
+        self._directory = directory
         self._processes: list[subprocess.Popen[bytes] | None] = [None] * NODES
         self._logs: list[IO[bytes] | None] = [None] * NODES
         layout = plan_topology([Address(hosts.ip(node), PORT, BUS_PORT) for node in range(NODES)], 1, random.SystemRandom())
@@ -57,7 +57,7 @@ class NamespaceCluster(ClosedOnExit):
 
     def start(self, node: int) -> None:
         """Start `node` in its directory, which keeps nodes.conf but no data."""
-        own = self._folder / str(node)
+        own = self._directory / str(node)
         log = self._logs[node] = (own / "log").open("ab")
         options = {
             "port": PORT, "bind": self.hosts.ip(node), "dir": own, "cluster-enabled": "yes", "save": "''",
@@ -106,7 +106,7 @@ class NamespaceCluster(ClosedOnExit):
 
     def log_tails(self) -> str:
         """Return the last lines of every node's log."""
-        texts = [(self._folder / str(node) / "log").read_text(errors="replace") for node in range(NODES)]
+        texts = [(self._directory / str(node) / "log").read_text(errors="replace") for node in range(NODES)]
         return "\n".join(f"--- node {node}\n" + "\n".join(text.splitlines()[-15:]) for node, text in enumerate(texts))
 
     def close(self) -> None:

@@ -29,11 +29,11 @@ def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NamespaceCluster
         if os.environ.get("CI"):
             pytest.fail(why)
         pytest.skip(why)
-    folder: Path = tmp_path_factory.mktemp("rounds")
+    directory: Path = tmp_path_factory.mktemp("rounds")
     with contextlib.ExitStack() as stack:
         hosts = stack.enter_context(NamespaceHosts(NODES + 1))
         stack.enter_context(hosts.entered(CLIENT))
-        yield stack.enter_context(NamespaceCluster(hosts, folder, TIMEOUT_MS))
+        yield stack.enter_context(NamespaceCluster(hosts, directory, TIMEOUT_MS))
 
 
 def test_killed_primary_loses_no_acknowledged_write(nodes: NamespaceCluster) -> None:
