@@ -35,9 +35,9 @@ class AclLogEntry(Struct):
 
     def is_duplicate_of(self, other: AclLogEntry) -> bool:
         """Return whether `other` records the same denial within the grouping window."""
-        mine = (self.reason, self.context, self.object_name, self.user)
-        theirs = (other.reason, other.context, other.object_name, other.user)
-        return mine == theirs and abs(self.updated_ms - other.updated_ms) <= _GROUPING_WINDOW_MS
+        own_key = (self.reason, self.context, self.object_name, self.user)
+        other_key = (other.reason, other.context, other.object_name, other.user)
+        return own_key == other_key and abs(self.updated_ms - other.updated_ms) <= _GROUPING_WINDOW_MS
 
     def to_reply(self, now_ms: int) -> Reply:
         """Return the entry as the map that ACL LOG replies with."""

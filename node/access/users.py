@@ -45,7 +45,7 @@ def parse_user_directive(name: str, rules: Sequence[str], config: Config, catalo
     Raises: AclRuleError if the name or a rule is invalid.
     """
     if has_spaces(to_bytes(name)):
-        raise AclRuleError("its name has a space")
+        raise AclRuleError("the name contains a space")
     all_channels = config.acl_pubsub_default == "allchannels"
     user = User(name, all_channels=all_channels)
     for rule in merge_selector_args([to_bytes(rule) for rule in rules]):
@@ -56,7 +56,7 @@ def parse_user_directive(name: str, rules: Sequence[str], config: Config, catalo
 def validate_user_directive(commands: CommandTable, config: Config, name: str, rules: Sequence[str]) -> str | None:
     """Return why the node cannot start with this `user` directive, or None if it is valid."""
     if config.aclfile:
-        return f"Users are defined here and in an aclfile ({config.aclfile}): define all of them in one place"
+        return f"Users are defined both here and in an aclfile ({config.aclfile}): use only one of the two"
     try:
         parse_user_directive(name, rules, config, CommandCatalog(commands))
     except AclRuleError as error:

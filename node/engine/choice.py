@@ -35,8 +35,8 @@ def find_fallback_reason(environ: Mapping[str, str], directory: Path = _NATIVE_D
         reason = _explain_import_failure(directory, error)
     if requested == "1":
         raise ImportError(
-            f"HASHSLOT_NATIVE=1 is set, but there is no native engine: {reason}. Install again with HASHSLOT_NATIVE=1, "
-            "which tells what fails, or unset it to run in plain Python",
+            f"HASHSLOT_NATIVE=1 is set, but the native engine is unavailable: {reason}. Install again with HASHSLOT_NATIVE=1 "
+            "to see the build error, or unset it to use the Python engine",
             name=module,
         )
     return reason
@@ -45,12 +45,12 @@ def find_fallback_reason(environ: Mapping[str, str], directory: Path = _NATIVE_D
 def _explain_import_failure(directory: Path, error: ImportError) -> str:
     """Return a message that says why the native extension in `directory` failed to import."""
     if not isinstance(error, ModuleNotFoundError):
-        return f"it can not be loaded: {error}"
+        return f"it cannot be loaded: {error}"
     if (reason_file := directory / NOT_BUILT).exists():
         return reason_file.read_text(encoding="utf-8").strip()
     if others := sorted(path.name for path in directory.glob("core.*") if path.suffix in (".so", ".pyd")):
         return f"it was built for another Python than {sys.implementation.cache_tag}: {', '.join(others)}"
-    return "it has not been built: CONTRIBUTING.md has the command"
+    return "it has not been built (see CONTRIBUTING.md for the build command)"
 
 
 FALLBACK_REASON = find_fallback_reason(os.environ)

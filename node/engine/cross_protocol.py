@@ -28,8 +28,8 @@ class CrossProtocolGuard:
         if now_ms >= self._next_warning_ms:
             self._next_warning_ms = now_ms + _WARNING_INTERVAL_MS
             log.warning(
-                "Possible SECURITY ATTACK detected: %s sends POST or Host:, as a browser does for a web page that wants "
-                "to reach this node. The connection is closed.",
+                "Possible SECURITY ATTACK detected: %s sent POST or Host:, which suggests that a web page is trying "
+                "to reach this node through a browser. Closing the connection.",
                 client.address,
             )
         client.closing = True

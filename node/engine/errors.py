@@ -65,7 +65,7 @@ class UnexpectedTlsError(ProtocolError):
     """The client started a TLS handshake on a plain-text port."""
 
     def __init__(self) -> None:
-        super().__init__("it talks TLS to a port that does not: tls-port does, if it is set")
+        super().__init__("TLS handshake on a plain-text port; connect to tls-port instead")
 
 
 def arity_error(name: str) -> CommandError:

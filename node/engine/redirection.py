@@ -21,14 +21,14 @@ _parse_networks_cached = lru_cache(maxsize=8)(parse_networks)
 
 
 def get_viewer(node: Node, client: Client) -> ClientProfile:
-    """Return the `Viewer` that determines which node addresses and ports `client` is given."""
+    """Return the `ClientProfile` that determines which node addresses and ports `client` is given."""
     config = node.config
     return _build_viewer(config.cluster_preferred_endpoint_type, config.cluster_internal_networks, client.tls, client.ip)
 
 
 @lru_cache(maxsize=256)
 def _build_viewer(endpoint: str, internal_networks: str, tls: bool, ip: str) -> ClientProfile:
-    """Build a `Viewer` for a client at `ip`. Cached, because every request for a migrating slot needs one."""
+    """Build a `ClientProfile` for a client at `ip`. Cached, because every request for a migrating slot needs one."""
     return ClientProfile(
         endpoint=EndpointType(endpoint),
         tls=tls,

@@ -74,4 +74,4 @@ def evict_clients(node: Node) -> None:
         client.close()
         if total < limit:
             return
-    log.warning("Clients take more than maxmemory-clients, and those that are left are not to be closed")
+    log.warning("Client memory exceeds maxmemory-clients, but none of the remaining clients can be evicted")

@@ -241,8 +241,8 @@ class MemoryLimiter:
         self._sync_native_limit()
         if self._compute_excess() > 0:
             log.warning(
-                "maxmemory is %d bytes, and %d are in use already, %d of them by the program itself. Keys will be evicted, "
-                "or writes refused, as maxmemory-policy says.",
+                "maxmemory is %d bytes, but %d bytes are already in use, %d of them by the program itself. Keys will be evicted "
+                "or writes refused, according to maxmemory-policy.",
                 limit, self.used, min(self.used, self._python_bytes),
             )  # fmt: skip
             self.on_limit_exceeded()
@@ -260,9 +260,9 @@ class MemoryLimiter:
         """
         node = self._node
         began_ns = node.io.ticks_ns()
-        has_room = self._evict(compute_eviction_budget_ns(node.config.maxmemory_eviction_tenacity), self._tolerated_excess)
+        succeeded = self._evict(compute_eviction_budget_ns(node.config.maxmemory_eviction_tenacity), self._tolerated_excess)
         node.latency.record("eviction-cycle", (node.io.ticks_ns() - began_ns) // 1_000_000)
-        return has_room
+        return succeeded
 
     def _evict(self, ns_max: int, allowed_excess: int) -> bool:
         """Evict keys for at most `ns_max`, until at most `allowed_excess` bytes are over the limit.

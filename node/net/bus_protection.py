@@ -16,7 +16,7 @@ def validate_bus_protection(config: Config) -> str:
         return ""
     return (
         "cluster-bus-port-protected-mode is enabled but tls-cluster is disabled: set tls-cluster yes, or "
-        "'cluster-bus-port-protected-mode no' if nobody but the cluster's nodes can reach the bus port"
+        "'cluster-bus-port-protected-mode no' if only the cluster's nodes can reach the bus port"
     )
 
 
@@ -28,7 +28,7 @@ def enforce_bus_protection(config: Config, bus_port: int) -> None:
     def tls_changed(on: bool) -> str | None:
         """Reject disabling `tls-cluster` in protected mode; otherwise warn if that exposes the bus."""
         if validate_bus_protection(config):
-            return "can't disable tls-cluster while cluster-bus-port-protected-mode is enabled: set both at once"
+            return "can't disable tls-cluster while cluster-bus-port-protected-mode is enabled: change both in one CONFIG SET"
         if not on:
             _warn_if_exposed(config, bus_port)
         return None
@@ -36,7 +36,7 @@ def enforce_bus_protection(config: Config, bus_port: int) -> None:
     def protection_changed(_on: bool) -> str | None:
         """Reject enabling protected mode while `tls-cluster` is off."""
         if validate_bus_protection(config):
-            return "can't enable cluster-bus-port-protected-mode while tls-cluster is disabled: set both at once"
+            return "can't enable cluster-bus-port-protected-mode while tls-cluster is disabled: change both in one CONFIG SET"
         return None
 
     if not config.tls_cluster:
@@ -49,6 +49,6 @@ def _warn_if_exposed(config: Config, bus_port: int) -> None:
     """Log a warning that the bus is unauthenticated, if it listens on a non-loopback address."""
     if exposed := [host for host in config.bind if not is_loopback(host.removeprefix("-"))]:
         log.warning(
-            "The cluster bus port is not authenticated: whoever reaches port %d on %s can join the cluster, and take "
-            "it over. Let only the cluster's nodes reach it, or set tls-cluster yes.", bus_port, ", ".join(exposed),
+            "The cluster bus port is not authenticated: any host that reaches port %d on %s can join the cluster and take "
+            "it over. Restrict the port to the cluster's nodes, or set tls-cluster yes.", bus_port, ", ".join(exposed),
         )  # fmt: skip

@@ -321,7 +321,7 @@ class Connection(asyncio.Protocol):
         was_withholding, self._replies_withheld = self._replies_withheld, False
         self.client.send = self._send
         if was_withholding and not kept:
-            log.warning("Closing client %s: what it wrote may be lost", self.client.address)
+            log.warning("Closing client %s without replying: its writes may have been lost in a failover", self.client.address)
             self.abort()
             return
         if was_withholding:

@@ -130,13 +130,13 @@ class DebugSessions:
         if forked:
             self._fork_session(connection, session, tls, reply)
             return
-        log.warning("Client %s debugs a script: everybody else waits until it ends.", client.address)
+        log.warning("Client %s is debugging a script synchronously. All other clients are blocked until it ends.", client.address)
         client_socket = BlockingClientSocket(client.fd, tls)
         try:
             result = session(client_socket)
         finally:
             client_socket.close()
-        log.warning("The script that was debugged has ended.")
+        log.warning("The synchronous debugging session has ended.")
         client.closing = True
         reply.resolve(result)
 
@@ -154,12 +154,12 @@ class DebugSessions:
                 client_socket = BlockingClientSocket(client.fd, tls, parent_pid)
                 client_socket.send(client.encode(session(client_socket)))
             except Exception:
-                log.exception("Internal error while a script was debugged")
+                log.exception("Internal error in a script debugging session")
             finally:
                 os._exit(0)
         stats.total_forks += 1
         stats.latest_fork_usec = (ticks_ns() - began_ns) // 1000
-        log.warning("Client %s debugs a script in process %d.", client.address, pid)
+        log.warning("Client %s is debugging a script in process %d.", client.address, pid)
         if not self._child_pids:
             self._node.io.call_later(_POLL_INTERVAL_MS, self._reap_children)
         self._child_pids.add(pid)
@@ -203,7 +203,7 @@ def _isolate_child(client_fd: int) -> None:
     preserved |= {handler.stream.fileno() for handler in log.handlers if isinstance(handler, logging.StreamHandler)}
     null_fd, opened = os.open(os.devnull, os.O_RDWR), set(map(int, os.listdir("/dev/fd")))
     if client_fd not in opened:
-        raise OSError("/dev/fd does not tell what is open")
+        raise OSError("/dev/fd does not list the open file descriptors")
     for descriptor in opened:
         if descriptor not in preserved:
             os.dup2(null_fd, descriptor)

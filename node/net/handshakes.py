@@ -40,7 +40,7 @@ class HandshakeTracker:
     def add(self, link: _PendingHandshake) -> None:
         """Register a new handshake and start its timeout, aborting the oldest ones if necessary."""
         self.abort_excess()
-        reason = f"the TLS handshake was not over after {HANDSHAKE_TIMEOUT_S:.0f} s"
+        reason = f"the TLS handshake timed out after {HANDSHAKE_TIMEOUT_S:.0f} s"
         self._timers[link] = asyncio.get_running_loop().call_later(HANDSHAKE_TIMEOUT_S, link.abort_handshake, reason)
 
     def remove(self, link: _PendingHandshake) -> None:
@@ -52,7 +52,7 @@ class HandshakeTracker:
         """Abort the oldest pending handshakes until another connection fits."""
         while len(self._timers) >= max(self._count_free_connections(), _MIN_HANDSHAKES):
             next(iter(self._timers)).abort_handshake(
-                "its TLS handshake was not over when all places were taken (maxclients)"
+                "the TLS handshake was aborted because maxclients was reached"
             )
 
     def log_failure(self, description: str, host: str, reason: str) -> None:
@@ -71,7 +71,7 @@ def explain_tls_error(error: BaseException | None) -> str:
     closed the connection.
     """
     if error is None:
-        return "the other side has closed the connection during the TLS handshake"
+        return "the peer closed the connection during the TLS handshake"
     reason = getattr(error, "reason", None) or ""
     verdict = getattr(error, "verify_message", "")
     text = verdict or reason.replace("_", " ").lower() or str(error)
@@ -82,23 +82,23 @@ def explain_tls_error(error: BaseException | None) -> str:
 
 
 _HINTS = {
-    "HTTP_REQUEST": "the other side does not talk TLS here",
-    "WRONG_VERSION_NUMBER": "the other side does not talk TLS here",
-    "PACKET_LENGTH_TOO_LONG": "the other side does not talk TLS here",
-    "UNSUPPORTED_PROTOCOL": "the other side has no version of TLS that tls-protocols allows",
-    "NO_PROTOCOLS": "the other side has no version of TLS that tls-protocols allows",
-    "ALERT_PROTOCOL_VERSION": "the other side takes no version of TLS that tls-protocols allows",
-    "NO_SHARED_CIPHER": "the other side has none of the ciphers that tls-ciphers allows",
-    "DID_NOT_RETURN_A_CERTIFICATE": "the other side needs a certificate (clients do not with `tls-auth-clients no`)",
-    "certificate has expired": "the other side needs a new certificate",
-    "certificate is not yet valid": "compare the clocks of both machines",
-    "certificate purpose": "the other side's certificate is not made for this (extendedKeyUsage)",
-    "CERTIFICATE_VERIFY_FAILED": "the other side's certificate has to be signed by whom tls-ca-cert-file has",
-    "ALERT_UNKNOWN_CA": "the other side has to be told who signed this node's certificate (its CA)",
-    "ALERT_CERTIFICATE_EXPIRED": "this node needs a new certificate",
-    "ALERT_BAD_CERTIFICATE": "the other side does not take this node's certificate",
-    "ALERT_CERTIFICATE_UNKNOWN": "the other side does not take this node's certificate",
-    "CERTIFICATE_REQUIRED": "this node has to show a certificate there",
-    "ALERT_HANDSHAKE_FAILURE": "both sides have no cipher in common, or the other one misses a certificate",
+    "HTTP_REQUEST": "the peer is not using TLS on this port",
+    "WRONG_VERSION_NUMBER": "the peer is not using TLS on this port",
+    "PACKET_LENGTH_TOO_LONG": "the peer is not using TLS on this port",
+    "UNSUPPORTED_PROTOCOL": "the peer supports none of the versions in tls-protocols",
+    "NO_PROTOCOLS": "the peer supports none of the versions in tls-protocols",
+    "ALERT_PROTOCOL_VERSION": "the peer accepts none of the versions in tls-protocols",
+    "NO_SHARED_CIPHER": "the peer supports none of the ciphers in tls-ciphers",
+    "DID_NOT_RETURN_A_CERTIFICATE": "the peer must present a certificate (`tls-auth-clients no` exempts clients)",
+    "certificate has expired": "renew the peer's certificate",
+    "certificate is not yet valid": "check the clocks of both machines",
+    "certificate purpose": "the peer's certificate does not allow this use (check its extendedKeyUsage)",
+    "CERTIFICATE_VERIFY_FAILED": "the peer's certificate must be signed by a CA in tls-ca-cert-file",
+    "ALERT_UNKNOWN_CA": "the peer must trust the CA that signed this node's certificate",
+    "ALERT_CERTIFICATE_EXPIRED": "renew this node's certificate",
+    "ALERT_BAD_CERTIFICATE": "the peer rejected this node's certificate",
+    "ALERT_CERTIFICATE_UNKNOWN": "the peer rejected this node's certificate",
+    "CERTIFICATE_REQUIRED": "the peer requires a certificate from this node",
+    "ALERT_HANDSHAKE_FAILURE": "there is no cipher in common, or the peer requires a certificate",
 }
 """Advice for operators, keyed by a substring of OpenSSL's error reason or certificate verification message."""

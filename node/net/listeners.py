@@ -151,7 +151,7 @@ class ClientListeners:
                 os.chmod(path, config.unixsocketperm)
         except (OSError, LookupError) as error:
             listener.close()
-            raise ListenError(f"Can't set who may use the Unix socket {path}: {error}") from error
+            raise ListenError(f"Cannot set the group or permissions of the Unix socket {path}: {error}") from error
         return listener
 
 
@@ -161,7 +161,7 @@ def _validate_source_address(address: str) -> str | None:
         if address:
             bind_socket(address, 0).close()
     except OSError as error:
-        return f"Can't connect from {address}: {error.strerror}"
+        return f"Cannot use {address} as a source address: {error.strerror}"
     return None
 
 

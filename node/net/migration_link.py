@@ -140,7 +140,7 @@ class MigrationLinks:
             if target_id == job.target.encode():
                 taken = _infer_outcome(job, jobs, nodes)
         except (OSError, TimeoutError, ValueError, hiredis.HiredisError) as error:
-            log.debug("Asking about slot migration %s: %s", job.display_name, error)
+            log.debug("Failed to query the target of slot migration %s: %s", job.display_name, error)
         finally:
             self._jobs_being_queried.discard(job.name)
         self._refresh_time()
@@ -170,7 +170,7 @@ class MigrationLinks:
             (reply,) = await self._send_requests(node_id, [request])
             error = "" if reply == b"OK" else str(reply)
         except (OSError, TimeoutError, UnicodeError, hiredis.HiredisError) as failure:
-            error = f"the {role} can not be reached: {failure or 'timeout'}"
+            error = f"the {role} is unreachable: {failure or 'timeout'}"
         done(error)
 
     async def _send_requests(self, node_id: NodeId, requests: list[list[bytes]]) -> list[Any]:
@@ -334,7 +334,7 @@ class _ExportLink(asyncio.Protocol):
             while not self._closed and (reply := self._parser.gets()) is not False:
                 self._handle_reply(reply)
         except hiredis.ProtocolError as error:
-            self._step(migration.JobFailure(f"The target's answer can not be read: {error}"))
+            self._step(migration.JobFailure(f"Cannot parse the target's reply: {error}"))
 
     def _handle_reply(self, reply: Any) -> None:
         """Translate one reply or SYNCSLOTS message from the target into a job event, or continue the handshake."""
@@ -357,7 +357,7 @@ class _ExportLink(asyncio.Protocol):
             else:
                 self._step(migration.ImportAccepted())
         elif isinstance(reply, Exception):
-            self._step(migration.JobFailure(f"The target answered with an error: -{reply}"))
+            self._step(migration.JobFailure(f"The target replied with an error: -{reply}"))
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Process the target's unread messages, then report the broken connection to the job."""

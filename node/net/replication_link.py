@@ -181,7 +181,7 @@ class _PrimaryConnection(asyncio.Protocol):
         """Apply the data still in the socket, then report the lost connection."""
         if self._ended:
             return
-        self._disconnect_reason = str(exc) if exc else "the primary closed it"
+        self._disconnect_reason = str(exc) if exc else "closed by the primary"
         if rest := self._unread.read():
             self.data_received(rest)
         if not self._applying and not self._ended:

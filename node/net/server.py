@@ -143,7 +143,7 @@ class NodeServer:
             try:
                 self.node.aof.start()
             except OSError as cause:
-                error = LoadError(f"The append-only file can not be written: {cause.filename or ''}: {cause.strerror}")
+                error = LoadError(f"Cannot write the append-only file: {cause.filename or ''}: {cause.strerror}")
         if error is not None:
             log.critical("%s", error)
             self.load_error = str(error)
@@ -174,7 +174,7 @@ class NodeServer:
             if slot_keys and cluster.slot_owner(slot) not in (None, cluster.myself)
         ]
         if foreign:
-            log.warning("Keys of %d slots that other nodes own were found in the RDB file: they are dropped.", len(foreign))
+            log.warning("Deleting loaded keys in %d slots that are owned by other nodes.", len(foreign))
             self.node.drop_slots(foreign)
 
     async def _create_listener(self, sock: socket.socket, encrypted: bool) -> Listener:
@@ -434,7 +434,7 @@ class NodeServer:
             if not self.node.debug.pause_cron:
                 self._run_periodic_tasks()
         except Exception:
-            log.exception("Internal error in the node's timer")
+            log.exception("Internal error in the node's periodic tasks")
         self.loop.call_later(max(0.0, CRON_S - (time.monotonic() - began)), self._on_cron_timer)
 
     def _run_periodic_tasks(self) -> None:

@@ -45,4 +45,4 @@ def _notify_systemd(text: str) -> None:
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:
             sock.sendto(text.encode(), "\0" + path[1:] if path.startswith("@") else path)
     except OSError as error:
-        log.warning("Can't tell systemd: %s", error.strerror)
+        log.warning("Cannot notify systemd: %s", error.strerror)

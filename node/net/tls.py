@@ -62,9 +62,9 @@ def create_tls_contexts(config: Config, *, lenient: bool = False) -> TlsContexts
     """
     if not config.tls_cert_file or not config.tls_key_file:
         missing = "tls-key-file" if config.tls_cert_file else "tls-cert-file"
-        raise TlsError(f"{missing} is not set: TLS needs this node's certificate and its key")
+        raise TlsError(f"{missing} is not set: TLS requires a certificate and its private key")
     if bool(config.tls_client_cert_file) != bool(config.tls_client_key_file):
-        raise TlsError("tls-client-cert-file and tls-client-key-file go together: set both, or none")
+        raise TlsError("tls-client-cert-file and tls-client-key-file must be set together, or not at all")
     server_files = ("tls-cert-file", "tls-key-file", config.tls_key_file_pass)
     client_files = ("tls-client-cert-file", "tls-client-key-file", config.tls_client_key_file_pass)
     tls_contexts = TlsContexts(
@@ -124,10 +124,10 @@ def _set_protocol_versions(context: ssl.SSLContext, text: str) -> None:
     """
     names = text.lower().split() or ["tlsv1.2", "tlsv1.3"]
     if unknown := [name for name in names if name not in _VERSIONS]:
-        raise TlsError(f"tls-protocols: {unknown[0]} is none of TLSv1, TLSv1.1, TLSv1.2 and TLSv1.3, with spaces between")
+        raise TlsError(f"tls-protocols: unknown version {unknown[0]}; use TLSv1, TLSv1.1, TLSv1.2 or TLSv1.3, space-separated")
     indexes = sorted({list(_VERSIONS).index(name) for name in names})
     if indexes[-1] - indexes[0] >= len(indexes):
-        raise TlsError(f"tls-protocols {text}: a client can not leave out a version in between: name that one too")
+        raise TlsError(f"tls-protocols {text}: the versions must be consecutive; add the missing one")
     versions = list(_VERSIONS.values())
     context.minimum_version, context.maximum_version = versions[indexes[0]], versions[indexes[-1]]
 
@@ -141,18 +141,18 @@ def _set_ciphers(context: ssl.SSLContext, config: Config) -> None:
         try:
             context.set_ciphers(config.tls_ciphers)
         except ssl.SSLError:
-            raise TlsError(f"tls-ciphers {config.tls_ciphers}: OpenSSL knows none of them") from None
+            raise TlsError(f"tls-ciphers {config.tls_ciphers}: OpenSSL supports none of these ciphers") from None
     if config.tls_ciphersuites:
         set_ciphersuites = getattr(context, "set_ciphersuites", None)
         if set_ciphersuites is None:
             raise TlsError(
-                "tls-ciphersuites needs Python 3.15. With an older one, write `Ciphersuites = ...` into the file of "
-                "OpenSSL that the variable OPENSSL_CONF names, or use tls-protocols TLSv1.2 and tls-ciphers"
+                "tls-ciphersuites needs Python 3.15. With an older version, set `Ciphersuites = ...` in the OpenSSL "
+                "configuration file named by OPENSSL_CONF, or use tls-protocols TLSv1.2 and tls-ciphers"
             )
         try:
             set_ciphersuites(config.tls_ciphersuites)
         except ssl.SSLError:
-            raise TlsError(f"tls-ciphersuites {config.tls_ciphersuites}: OpenSSL does not know all of them") from None
+            raise TlsError(f"tls-ciphersuites {config.tls_ciphersuites}: OpenSSL does not support all of these suites") from None
 
 
 def _load_pem_file(name: str, path: str, load: Callable[[str], object]) -> None:
@@ -164,7 +164,7 @@ def _load_pem_file(name: str, path: str, load: Callable[[str], object]) -> None:
     try:
         load(path)
     except (ssl.SSLError, OSError):
-        raise TlsError(f"{name} {path} can not be read: it has to be a PEM file of what its name says") from None
+        raise TlsError(f"{name} {path} cannot be read: it is not a valid PEM file for this setting") from None
 
 
 def _read_setting_file(name: str, path: str) -> str:
@@ -175,7 +175,7 @@ def _read_setting_file(name: str, path: str) -> str:
     try:
         return Path(path).read_text(encoding="latin-1")
     except OSError as error:
-        raise TlsError(f"{name} {path} can not be read: {error.strerror}") from None
+        raise TlsError(f"{name} {path} cannot be read: {error.strerror}") from None
 
 
 def _load_certificate_and_key(config: Config, context: ssl.SSLContext, cert_name: str, key_name: str, password: str) -> None:
@@ -185,19 +185,19 @@ def _load_certificate_and_key(config: Config, context: ssl.SSLContext, cert_name
     """
     cert, key = config.get(cert_name), config.get(key_name)
     if not _CERTIFICATE.search(_read_setting_file(cert_name, cert)):
-        raise TlsError(f"{cert_name} {cert} holds no certificate in PEM form (-----BEGIN CERTIFICATE-----)")
+        raise TlsError(f"{cert_name} {cert} contains no PEM certificate (-----BEGIN CERTIFICATE-----)")
     text = _read_setting_file(key_name, key)
     if "PRIVATE KEY-----" not in text:
-        raise TlsError(f"{key_name} {key} holds no private key in PEM form (-----BEGIN PRIVATE KEY-----)")
+        raise TlsError(f"{key_name} {key} contains no PEM private key (-----BEGIN PRIVATE KEY-----)")
     try:
         context.load_cert_chain(cert, key, lambda: password)
     except ssl.SSLError as error:
         if error.reason and "MISMATCH" in error.reason:
-            raise TlsError(f"{key_name} {key} is not the key of {cert_name} {cert}: set both in one CONFIG SET") from None
+            raise TlsError(f"{key_name} {key} does not match {cert_name} {cert}: set both in one CONFIG SET") from None
         if "ENCRYPTED" in text:
-            raise TlsError(f"{key_name} {key} is encrypted, and {key_name}-pass does not open it") from None
+            raise TlsError(f"{key_name} {key} is encrypted, and {key_name}-pass does not decrypt it") from None
         reason = (error.reason or str(error)).replace("_", " ").lower()
-        raise TlsError(f"{cert_name} {cert} and {key_name} {key} can not be used: {reason}") from None
+        raise TlsError(f"{cert_name} {cert} and {key_name} {key} cannot be used: {reason}") from None
 
 
 def _load_trusted_cas(config: Config, ssl_contexts: Sequence[ssl.SSLContext], *, needed: bool, lenient: bool) -> None:
@@ -209,15 +209,15 @@ def _load_trusted_cas(config: Config, ssl_contexts: Sequence[ssl.SSLContext], *,
     if not file and not directory:
         if needed:
             raise TlsError(
-                "tls-ca-cert-file or tls-ca-cert-dir has to say whose certificates are good: tls-cluster, tls-replication "
-                "and tls-auth-clients need it (`tls-auth-clients no` asks clients for none)"
+                "tls-ca-cert-file or tls-ca-cert-dir must be set: tls-cluster, tls-replication and tls-auth-clients "
+                "need a CA to verify peers (`tls-auth-clients no` turns client certificates off)"
             )
         return
     if directory and not (
         Path(directory).is_dir() and any(_HASHED_NAME.fullmatch(item.name) for item in Path(directory).iterdir())
     ):
         raise TlsError(
-            f"tls-ca-cert-dir {directory} has no certificates under their hashes: run `openssl rehash {directory}`"
+            f"tls-ca-cert-dir {directory} has no certificates with hashed names: run `openssl rehash {directory}`"
         )
     for item in ssl_contexts:
         if file:
@@ -226,7 +226,7 @@ def _load_trusted_cas(config: Config, ssl_contexts: Sequence[ssl.SSLContext], *,
             item.load_verify_locations(capath=directory)
     expiry_times = [ssl.cert_time_to_seconds(str(item["notAfter"])) for item in ssl_contexts[0].get_ca_certs()]
     if file and expiry_times and max(expiry_times) < time.time():
-        _report_expired(f"tls-ca-cert-file {file} has expired: get a new one from who signs your certificates", lenient)
+        _report_expired(f"tls-ca-cert-file {file} has expired: get a current one from your certificate authority", lenient)
 
 
 def _report_expired(text: str, lenient: bool) -> None:
@@ -236,7 +236,7 @@ def _report_expired(text: str, lenient: bool) -> None:
     """
     if not lenient:
         raise TlsError(text)
-    log.warning("%s. Until then, whoever looks at it does not connect.", text)
+    log.warning("%s. Until then, connections that verify it will fail.", text)
 
 
 # Self-test ------------------------------------------------------------------------------------------------------------
@@ -268,16 +268,16 @@ def _verify_own_certificate(
         certificate = _handshake_in_memory(verifier, context, verifier_is_server=server is not None)
     except ssl.SSLCertVerificationError as error:
         if error.verify_code == _EXPIRED:
-            _report_expired(f"{name} {path} has expired: get a new one, and set it with its key", lenient)
+            _report_expired(f"{name} {path} has expired: renew it, and set it together with its key", lenient)
             return
-        reason = "is not valid yet: wait for that, or set this machine's clock" if error.verify_code == _NOT_YET else ""
-        raise TlsError(f"{name} {path} {reason or f'is not good for this: {error.verify_message}'}") from None
+        reason = "is not valid yet: wait until it is, or correct this machine's clock" if error.verify_code == _NOT_YET else ""
+        raise TlsError(f"{name} {path} {reason or f'failed verification: {error.verify_message}'}") from None
     except ssl.SSLError as error:
         reason = (error.reason or str(error)).replace("_", " ").lower()
         raise TlsError(f"{name} {path} does not work with tls-protocols and tls-ciphers: {reason}") from None
     if ssl.cert_time_to_seconds(certificate["notAfter"]) - time.time() < _EXPIRY_WARNING_S:
         log.warning(
-            "%s %s expires at %s: get a new one before, and set it with its key", name, path, certificate["notAfter"]
+            "%s %s expires at %s: renew it before then, and set it together with its key", name, path, certificate["notAfter"]
         )
 
 

@@ -55,7 +55,7 @@ class TransportFactory:
         try:
             self._contexts = _create_contexts_if_needed(self._config, lenient=True)
         except ValueError as error:
-            raise ListenError(f"TLS can not be used: {error}") from error
+            raise ListenError(f"Failed to configure TLS: {error}") from error
         self._schedule_file_check(self._stat_files())
 
     def close(self) -> None:
@@ -96,9 +96,9 @@ class TransportFactory:
         current = self._stat_files()
         if current != known:
             if (error := self._validate_settings()) is not None:
-                log.warning("The files of TLS have changed, and those before stay in use. %s", error)
+                log.warning("The TLS files have changed but cannot be loaded; keeping the previous ones. %s", error)
             else:
-                log.log(NOTICE, "The files of TLS have changed, and new connections use them.")
+                log.log(NOTICE, "Reloaded the changed TLS files. New connections will use them.")
         self._schedule_file_check(current)
 
     def _stat_files(self) -> list[tuple[int, ...]]:
@@ -145,7 +145,7 @@ class TransportFactory:
             raise ConnectionError("TLS is not ready yet")
         from hashslot.node.net.encryption import TlsTransport, connect_tls
 
-        context, log_prefix = self._contexts.outbound, f"Connecting by TLS to port {port} of"
+        context, log_prefix = self._contexts.outbound, f"Error connecting with TLS to port {port} of"
         return await connect_tls(
             self.loop,
             lambda ready: TlsTransport(context, create_protocol, self.handshakes, ready, log_prefix),

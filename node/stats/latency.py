@@ -19,17 +19,17 @@ _BELOW = "|"
 
 _ADVICE = {
     "command": (
-        "SLOWLOG GET lists the slow commands. Those that go through a whole key or database (KEYS, SMEMBERS, LRANGE 0 -1) "
-        "can be asked in pieces: SCAN, SSCAN, HSCAN, ZSCAN."
+        "SLOWLOG GET lists the slow commands. Replace commands that read a whole key or database (KEYS, SMEMBERS, "
+        "LRANGE 0 -1) with incremental ones: SCAN, SSCAN, HSCAN, ZSCAN."
     ),
     "fast-command": (
-        "Commands that take no time by themselves were late: the processor was busy elsewhere, or the machine swaps. See "
-        "that no more nodes run than there are processors, and that memory is not full."
+        "Commands that are normally fast were delayed: the CPU was busy with other processes, or the machine is swapping. "
+        "Run no more nodes than there are CPU cores, and check that memory is not full."
     ),
-    "expire-cycle": "Many keys expire at the same moment. Add a few random seconds to their time to live.",
-    "eviction-cycle": "Memory is full, and writes wait until keys are evicted. Raise maxmemory, or let keys expire.",
-    "aof-fsync-always": "With `appendfsync always` each write waits for the disk. With `appendfsync everysec` none does.",
-    "aof-write": "The disk takes long to take the append-only file. See what else writes to it.",
+    "expire-cycle": "Many keys expire at the same time. Add a few seconds of random jitter to their TTLs.",
+    "eviction-cycle": "Memory is full, so writes wait for keys to be evicted. Raise maxmemory, or give keys a TTL.",
+    "aof-fsync-always": "With `appendfsync always`, every write waits for the disk. Consider `appendfsync everysec`.",
+    "aof-write": "Writes to the append-only file are slow. Check what else is using the disk.",
 }
 """The advice that LATENCY DOCTOR gives for each event type that this node can report."""
 
@@ -92,15 +92,15 @@ class LatencyMonitor:
         """Return the LATENCY DOCTOR report: a summary of the recorded events, with advice."""
         if not self._node.config.latency_monitor_threshold:
             return (
-                "Latency is not monitored. CONFIG SET latency-monitor-threshold 100 notes whatever holds this node up for a "
-                "tenth of a second.\n"
+                "Latency monitoring is disabled. CONFIG SET latency-monitor-threshold 100 records events that stall this "
+                "node for 100 ms or more.\n"
             )
         if not self.events:
-            return f"Nothing has held this node up for {self._node.config.latency_monitor_threshold} ms or more.\n"
-        parts = ["These events have held this node up:", ""]
+            return f"No event has stalled this node for {self._node.config.latency_monitor_threshold} ms or more.\n"
+        parts = ["These events have stalled this node:", ""]
         for name, series in sorted(self.events.items(), key=lambda item: -item[1].worst_ms):
             parts.append(f"- {name}: {_format_summary(series)}")
-        parts += ["", "What can be done:", ""]
+        parts += ["", "Advice:", ""]
         parts += [f"- {name}: {_ADVICE[name]}" for name in self.events if name in _ADVICE]
         return "\n".join(parts) + "\n"
 

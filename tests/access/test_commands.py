@@ -68,12 +68,12 @@ def test_users_with_the_same_permissions_share_one_command_set() -> None:
 
 def test_unauthenticated_client_acts_as_the_default_user() -> None:
     redis = create_node("ann on >secret +@all ~*", "default off")
-    nobody = redis.connect()
-    assert execute(redis, nobody, "PING") == "NOAUTH Authentication required."
-    assert str(execute(redis, nobody, "AUTH", "secret")).startswith("ERR AUTH <password> called without any password")
-    assert str(execute(redis, nobody, "AUTH", "ann", "wrong")).startswith("WRONGPASS")
-    assert execute(redis, nobody, "AUTH", "ann", "secret") == "OK"
-    assert execute(redis, nobody, "PING") == "PONG"
+    anonymous = redis.connect()
+    assert execute(redis, anonymous, "PING") == "NOAUTH Authentication required."
+    assert str(execute(redis, anonymous, "AUTH", "secret")).startswith("ERR AUTH <password> called without any password")
+    assert str(execute(redis, anonymous, "AUTH", "ann", "wrong")).startswith("WRONGPASS")
+    assert execute(redis, anonymous, "AUTH", "ann", "secret") == "OK"
+    assert execute(redis, anonymous, "PING") == "PONG"
     assert execute(redis, redis.client, "PING") == "PONG", "who was let in stays"
 
 
@@ -178,8 +178,8 @@ def test_denials_are_logged_and_counted() -> None:
         redis.advance(500)
     log = redis.run("ACL", "LOG")
     assert isinstance(log, list)
-    told = [(one[b"reason"], one[b"object"], one[b"username"], one[b"count"], one[b"age-seconds"]) for one in log]
-    assert told == [
+    entries = [(one[b"reason"], one[b"object"], one[b"username"], one[b"count"], one[b"age-seconds"]) for one in log]
+    assert entries == [
         (b"auth", b"AUTH", b"bob", 1, 0.5),
         (b"channel", b"b", b"ann", 1, 1.5),
         (b"command", b"config|get", b"ann", 1, 2.0),

@@ -21,5 +21,5 @@ def test_documented_example_produces_the_documented_output(tmp_path: Path) -> No
     with start("hashslot", tmp_path) as server:
         for words, expected in shown:
             command = f"redis-cli --no-auth-warning --no-raw -p {server.port} {words}"
-            told = subprocess.run(command, shell=True, capture_output=True, text=True, check=True).stdout.strip()
-            assert told.removeprefix("(error) ") == expected or not expected, words
+            output = subprocess.run(command, shell=True, capture_output=True, text=True, check=True).stdout.strip()
+            assert output.removeprefix("(error) ") == expected or not expected, words

@@ -29,11 +29,11 @@ def ping(host: str) -> bytes:
         return client.makefile("rb").readline()
 
 
-def collect_replies(kind: str, hosts: NamespaceHosts, folder: Path) -> list[bytes]:
+def collect_replies(kind: str, hosts: NamespaceHosts, directory: Path) -> list[bytes]:
     """Start a server of this `kind`, and return its reply to a remote client's PING after each of `SETTINGS`."""
     own, answers = hosts.ip(0), []
-    command = [*program(kind), "--port", str(PORT), "--bind", "127.0.0.1", own, "--save", "", "--dir", str(folder)]
-    with (folder / kind).open("wb") as log:
+    command = [*program(kind), "--port", str(PORT), "--bind", "127.0.0.1", own, "--save", "", "--dir", str(directory)]
+    with (directory / kind).open("wb") as log:
         process = hosts.popen(0, command, log, str(ROOT))
     try:
         with hosts.entered(0):

@@ -62,22 +62,22 @@ class CertificateSet(Struct, frozen=True):
         )
         return certificate
 
-    def create_hashed_ca_directory(self, folder: Path) -> Path:
-        """Create the directory `folder` with the CA certificate under its hashed name, for `tls-ca-cert-dir`."""
-        folder.mkdir()
-        (folder / "ca.pem").write_bytes((self.directory / "ca.crt").read_bytes())
-        _run_openssl("rehash", folder)
-        return folder
+    def create_hashed_ca_directory(self, directory: Path) -> Path:
+        """Create `directory` with the CA certificate under its hashed name, for `tls-ca-cert-dir`."""
+        directory.mkdir()
+        (directory / "ca.pem").write_bytes((self.directory / "ca.crt").read_bytes())
+        _run_openssl("rehash", directory)
+        return directory
 
     def write_encrypted_key(self, path: Path, password: str) -> None:
         """Write the node's key to `path`, encrypted with `password`."""
         _run_openssl("ec", "-in", self.directory / "node.key", "-aes256", "-passout", f"pass:{password}", "-out", path)
 
 
-def create_certificates(folder: Path) -> CertificateSet:
-    """Create a new authority and node certificate in `folder`."""
-    ensure_certificates(folder, HOSTS)
-    return CertificateSet(folder)
+def create_certificates(directory: Path) -> CertificateSet:
+    """Create a new authority and node certificate in `directory`."""
+    ensure_certificates(directory, HOSTS)
+    return CertificateSet(directory)
 
 
 def _run_openssl(*args: str | int | Path) -> None:

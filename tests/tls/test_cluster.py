@@ -25,14 +25,14 @@ from tests.tls.certificates import CertificateSet
 class TlsMember:
     """A cluster member and its TLS port."""
 
-    def __init__(self, kind: str, folder: Path, good: CertificateSet) -> None:
+    def __init__(self, kind: str, directory: Path, good: CertificateSet) -> None:
         self.tls_port = free_port()
         options = [
             *good.build_server_options(self.tls_port, auth_clients="optional", cluster=True),
             "--cluster-enabled",
             "yes",
         ]
-        self.server = start(kind, folder, *options, "--cluster-node-timeout", "3000", "--repl-diskless-sync-delay", "0")
+        self.server = start(kind, directory, *options, "--cluster-node-timeout", "3000", "--repl-diskless-sync-delay", "0")
         self.kind = kind
 
     @property
@@ -53,11 +53,11 @@ def nodes(
 ) -> Iterator[list[TlsMember]]:
     """Three primaries and three replicas."""
     other = request.param
-    folder = tmp_path_factory.mktemp("cluster")
+    directory = tmp_path_factory.mktemp("cluster")
     with ExitStack() as held:
         made = []
         for kind in "hashslot", other, other, other, "hashslot", "hashslot":
-            made.append(TlsMember(kind, folder, good))
+            made.append(TlsMember(kind, directory, good))
             held.callback(made[-1].server.stop)
         run_cluster_tool(good, "create", *(member.name for member in made), "--replicas", "1", "--yes")
         yield made

@@ -86,7 +86,7 @@ def test_certificates_can_be_replaced_without_dropping_clients(tmp_path: Path, g
     ):
         assert old.set("k", 1)
         files = {"tls-cert-file": "node.crt", "tls-key-file": "node.key", "tls-ca-cert-file": "ca.crt"}
-        with pytest.raises(redis.ResponseError, match=f"tls-key-file {good.directory}/node.key is not the key of"):
+        with pytest.raises(redis.ResponseError, match=f"tls-key-file {good.directory}/node.key does not match"):
             node.client.config_set("tls-cert-file", str(renewed.directory / "node.crt"))
         assert node.client.config_get("tls-cert-file") == {"tls-cert-file": str(good.directory / "node.crt")}
         words = [word for name, file in files.items() for word in (name, str(renewed.directory / file))]
@@ -119,7 +119,7 @@ def test_changed_certificate_files_are_reloaded(tmp_path: Path) -> None:
     ("auth_clients", "tries"),
     [
         ("yes", {"node": "", "": "did not return a certificate", "old": "certificate has expired"}),
-        ("optional", {"": "", "old": "certificate has expired", "stranger": "has to be signed by whom"}),
+        ("optional", {"": "", "old": "certificate has expired", "stranger": "must be signed by a CA"}),
         ("no", {"": "", "old": ""}),
     ],
 )
@@ -132,11 +132,11 @@ def test_client_certificates_are_accepted_as_by_redis(
     for kind in ("redis", "hashslot"):
         port = free_port()
         with start(kind, tmp_path, *good.build_server_options(port, auth_clients=auth_clients)) as node:
-            for own, said in tries.items():
+            for own, expected in tries.items():
                 with node.connect(port=port, retry=Retry(NoBackoff(), 0), **good.build_client_options(own)) as client:
-                    assert (try_ping(client) == "") is (said == "")
+                    assert (try_ping(client) == "") is (expected == "")
                 if kind == "hashslot":
-                    node.until(partial(log_contains, node, said), f"saying: {said}")
+                    node.until(partial(log_contains, node, expected), f"logging: {expected}")
 
 
 def log_contains(node: ServerProcess, text: str) -> bool:
@@ -162,8 +162,8 @@ def test_mixing_up_plain_and_tls_ports_is_reported(tmp_path: Path, good: Certifi
             with node.connect(**good.build_client_options(), **once) as encrypted, pytest.raises(redis.ConnectionError):
                 encrypted.ping()
         log = node.log_text()
-        assert log.count("the other side does not talk TLS here") == 1
-        assert log.count("it talks TLS to a port that does not: tls-port does") == 1
+        assert log.count("the peer is not using TLS on this port") == 1
+        assert log.count("TLS handshake on a plain-text port; connect to tls-port") == 1
 
 
 def test_stalled_handshakes_do_not_lock_out_clients(tmp_path: Path, good: CertificateSet) -> None:
@@ -191,7 +191,7 @@ def test_stalled_handshake_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
         return str(await link.given_up)
 
     monkeypatch.setattr(handshakes, "HANDSHAKE_TIMEOUT_S", 0.01)
-    assert "was not over after" in asyncio.run(shake())
+    assert "timed out after" in asyncio.run(shake())
 
 
 @pytest.mark.parametrize("field", ["CN", "URI"])
@@ -199,7 +199,7 @@ def test_client_is_authenticated_by_its_certificate_name(field: str, tmp_path: P
     """Compared with Valkey, which supports both fields."""
     good.sign("alice", "/CN=urn:alice", extensions="subjectAltName = URI:urn:none, URI:urn:off, URI:urn:alice")
     good.sign("off", "/CN=urn:off", extensions="subjectAltName = URI:urn:off, URI:urn:none")
-    told = []
+    results = []
     for kind in ("valkey", "hashslot"):
         port = free_port()
         with start(
@@ -209,10 +209,10 @@ def test_client_is_authenticated_by_its_certificate_name(field: str, tmp_path: P
                 node.client.acl_setuser(name, enabled=enabled, passwords=["+secret"], commands=["+@all"], keys=["*"])
             for own in ("alice", "off", "node"):
                 with node.connect(port=port, **good.build_client_options(own)) as client:
-                    told.append(client.acl_whoami())
-            noted = node.client.acl_log()
-            told.append([[entry[name] for name in ("reason", "context", "object", "username")] for entry in noted])
-    assert told[:4] == told[4:] and told[0] == "urn:alice"
+                    results.append(client.acl_whoami())
+            entries = node.client.acl_log()
+            results.append([[entry[name] for name in ("reason", "context", "object", "username")] for entry in entries])
+    assert results[:4] == results[4:] and results[0] == "urn:alice"
 
 
 def test_node_with_an_untrusted_certificate_cannot_join(tmp_path: Path, good: CertificateSet) -> None:
@@ -224,14 +224,14 @@ def test_node_with_an_untrusted_certificate_cannot_join(tmp_path: Path, good: Ce
         start("hashslot", tmp_path, *other.build_server_options(ports[1], cluster=True), *options) as stranger,
     ):
         stranger.client.execute_command("CLUSTER", "MEET", "127.0.0.1", ports[0])
-        one.until(partial(log_contains, one, "Error accepting cluster node connection from 127.0.0.1"), "told of it")
-        assert "the other side has to be told who signed this node's certificate" in one.log_text()
-        stranger.until(partial(log_contains, stranger, "has to be signed by whom tls-ca-cert-file has"), "told why")
+        one.until(partial(log_contains, one, "Error accepting cluster node connection from 127.0.0.1"), "logging the rejection")
+        assert "the peer must trust the CA that signed this node's certificate" in one.log_text()
+        stranger.until(partial(log_contains, stranger, "must be signed by a CA in tls-ca-cert-file"), "logging the reason")
         assert len(one.client.execute_command("CLUSTER", "NODES").splitlines()) == 1
 
 
 @pytest.mark.parametrize(
-    ("port", "options", "said"),
+    ("port", "options", "expected"),
     [
         ("plain", ["--tls"], "this port does not talk it: leave out --tls"),
         ("tls", [], "does this port want --tls?"),
@@ -241,10 +241,10 @@ def test_node_with_an_untrusted_certificate_cannot_join(tmp_path: Path, good: Ce
     ],
 )
 def test_cluster_tool_explains_tls_failures(
-    port: str, options: list[str], said: str, served: tuple[ServerProcess, int], good: CertificateSet
+    port: str, options: list[str], expected: str, served: tuple[ServerProcess, int], good: CertificateSet
 ) -> None:
     node, tls_port = served
     link = [word.replace("{}", str(good.directory)) for word in options]
     words = ["cluster", "info", f"127.0.0.1:{tls_port if port == 'tls' else node.port}", *link]
     result = CliRunner().invoke(main, words)
-    assert said in result.output and (result.exit_code == 0) is (said == "")
+    assert expected in result.output and (result.exit_code == 0) is (expected == "")

@@ -20,7 +20,7 @@ def create_tls_config(good: CertificateSet, **changes: str) -> Config:
     settings = {
         "tls-port": "7443", "tls-replication": "yes", "tls-cluster": "yes", "tls-cert-file": str(good.directory / "node.crt"),
         "tls-key-file": str(good.directory / "node.key"), "tls-ca-cert-file": good.authority,
-    }  # fmt: skip
+    }
     for name, value in (settings | {name.replace("_", "-"): value for name, value in changes.items()}).items():
         config.load(name, [value.replace("{}", str(good.directory))])
     return config
@@ -38,36 +38,36 @@ def odd(tmp_path_factory: pytest.TempPathFactory) -> CertificateSet:
 
 
 @pytest.mark.parametrize(
-    ("name", "value", "said"),
+    ("name", "value", "expected"),
     [
         ("tls_cert_file", "", "tls-cert-file is not set"),
         ("tls_key_file", "", "tls-key-file is not set"),
-        ("tls_cert_file", "{}/none", "tls-cert-file {}/none can not be read: No such file or directory"),
-        ("tls_cert_file", "{}/folder", "tls-cert-file {}/folder can not be read: Is a directory"),
-        ("tls_cert_file", "{}/empty", "tls-cert-file {}/empty holds no certificate in PEM form"),
-        ("tls_cert_file", "{}/node.key", "tls-cert-file {}/node.key holds no certificate"),
-        ("tls_cert_file", "{}/ca.crt", "tls-key-file {}/node.key is not the key of tls-cert-file {}/ca.crt"),
-        ("tls_cert_file", "{}/old.crt", "tls-cert-file {}/old.crt has expired: get a new one"),
-        ("tls_cert_file", "{}/servers.crt", "tls-cert-file {}/servers.crt is not good for this: un"),
-        ("tls_key_file", "{}/node.crt", "tls-key-file {}/node.crt holds no private key"),
-        ("tls_key_file", "{}/ca.key", "tls-key-file {}/ca.key is not the key of tls-cert-file {}/node.crt"),
-        ("tls_client_cert_file", "{}/node.crt", "tls-client-cert-file and tls-client-key-file go together"),
-        ("tls_ca_cert_file", "", "tls-ca-cert-file or tls-ca-cert-dir has to say whose certificates are good"),
-        ("tls_ca_cert_file", "{}/none", "tls-ca-cert-file {}/none can not be read: No such file"),
-        ("tls_ca_cert_file", "{}/node.key", "tls-ca-cert-file {}/node.key can not be read: it has to be a PEM file"),
-        ("tls_ca_cert_dir", "{}/folder", "tls-ca-cert-dir {}/folder has no certificates under their hashes"),
-        ("tls_dh_params_file", "{}/empty", "tls-dh-params-file {}/empty can not be read"),
-        ("tls_protocols", "TLSv1.2,TLSv1.3", "tls-protocols: tlsv1.2,tlsv1.3 is none of"),
-        ("tls_protocols", "TLSv1.4", "tls-protocols: tlsv1.4 is none of"),
-        ("tls_protocols", "TLSv1.3 TLSv1.1", "tls-protocols TLSv1.3 TLSv1.1: a client can not leave out"),
-        ("tls_ciphers", "nope", "tls-ciphers nope: OpenSSL knows none of them"),
+        ("tls_cert_file", "{}/none", "tls-cert-file {}/none cannot be read: No such file or directory"),
+        ("tls_cert_file", "{}/folder", "tls-cert-file {}/folder cannot be read: Is a directory"),
+        ("tls_cert_file", "{}/empty", "tls-cert-file {}/empty contains no PEM certificate"),
+        ("tls_cert_file", "{}/node.key", "tls-cert-file {}/node.key contains no PEM certificate"),
+        ("tls_cert_file", "{}/ca.crt", "tls-key-file {}/node.key does not match tls-cert-file {}/ca.crt"),
+        ("tls_cert_file", "{}/old.crt", "tls-cert-file {}/old.crt has expired: renew it"),
+        ("tls_cert_file", "{}/servers.crt", "tls-cert-file {}/servers.crt failed verification: un"),
+        ("tls_key_file", "{}/node.crt", "tls-key-file {}/node.crt contains no PEM private key"),
+        ("tls_key_file", "{}/ca.key", "tls-key-file {}/ca.key does not match tls-cert-file {}/node.crt"),
+        ("tls_client_cert_file", "{}/node.crt", "tls-client-cert-file and tls-client-key-file must be set together"),
+        ("tls_ca_cert_file", "", "tls-ca-cert-file or tls-ca-cert-dir must be set"),
+        ("tls_ca_cert_file", "{}/none", "tls-ca-cert-file {}/none cannot be read: No such file"),
+        ("tls_ca_cert_file", "{}/node.key", "tls-ca-cert-file {}/node.key cannot be read: it is not a valid PEM file"),
+        ("tls_ca_cert_dir", "{}/folder", "tls-ca-cert-dir {}/folder has no certificates with hashed names"),
+        ("tls_dh_params_file", "{}/empty", "tls-dh-params-file {}/empty cannot be read"),
+        ("tls_protocols", "TLSv1.2,TLSv1.3", "tls-protocols: unknown version tlsv1.2,tlsv1.3;"),
+        ("tls_protocols", "TLSv1.4", "tls-protocols: unknown version tlsv1.4;"),
+        ("tls_protocols", "TLSv1.3 TLSv1.1", "tls-protocols TLSv1.3 TLSv1.1: the versions must be consecutive"),
+        ("tls_ciphers", "nope", "tls-ciphers nope: OpenSSL supports none of these ciphers"),
         ("tls_ciphersuites", "nope", "tls-ciphersuites "),
     ],
 )
-def test_invalid_setting_is_rejected_with_its_cause(odd: CertificateSet, name: str, value: str, said: str) -> None:
+def test_invalid_setting_is_rejected_with_its_cause(odd: CertificateSet, name: str, value: str, expected: str) -> None:
     with pytest.raises(TlsError) as caught:
         create_tls_contexts(create_tls_config(odd, **{name: value}))
-    assert str(caught.value).startswith(said.replace("{}", str(odd.directory)))
+    assert str(caught.value).startswith(expected.replace("{}", str(odd.directory)))
 
 
 @pytest.mark.parametrize(
@@ -122,13 +122,13 @@ def test_encrypted_key_needs_the_right_password(good: CertificateSet, tmp_path: 
     good.write_encrypted_key(tmp_path / "locked.key", "secret")
     changes = {"tls_key_file": str(tmp_path / "locked.key"), "tls_key_file_pass": "secret"}
     assert isinstance(create_tls_contexts(create_tls_config(good, **changes)), TlsContexts)
-    with pytest.raises(TlsError, match="is encrypted, and tls-key-file-pass does not open it"):
+    with pytest.raises(TlsError, match="is encrypted, and tls-key-file-pass does not decrypt it"):
         create_tls_contexts(create_tls_config(good, **{**changes, "tls_key_file_pass": "wrong"}))
 
 
 def test_expired_certificate_does_not_prevent_startup(odd: CertificateSet, caplog: pytest.LogCaptureFixture) -> None:
     create_tls_contexts(create_tls_config(odd, tls_cert_file="{}/old.crt"), lenient=True)
-    assert "old.crt has expired: get a new one" in caplog.text
+    assert "old.crt has expired: renew it" in caplog.text
 
 
 def test_client_session_cannot_be_resumed_on_the_bus(good: CertificateSet) -> None:

@@ -33,15 +33,15 @@ def test_printed_client_commands_work() -> None:
 
 
 def test_persistent_cluster_stays_encrypted_can_grow_and_can_drop_tls(tmp_path: Path) -> None:
-    folder = str(tmp_path / "kept")
-    with UpProcess("--tls", "--dir", folder, "--requirepass", "secret", "--tls-auth-clients", "yes", nodes=1) as cluster:
+    directory = str(tmp_path / "kept")
+    with UpProcess("--tls", "--dir", directory, "--requirepass", "secret", "--tls-auth-clients", "yes", nodes=1) as cluster:
         port = cluster.port
         with create_printed_client(cluster, password="secret") as client:
             client.set("k", "v")
-    with UpProcess("--dir", folder, port=port, nodes=2) as cluster, redis.RedisCluster(
-        host="127.0.0.1", port=port, password="secret", ssl=True, ssl_ca_certs=f"{folder}/tls/ca.crt",
-        ssl_certfile=f"{folder}/tls/node.crt", ssl_keyfile=f"{folder}/tls/node.key",
+    with UpProcess("--dir", directory, port=port, nodes=2) as cluster, redis.RedisCluster(
+        host="127.0.0.1", port=port, password="secret", ssl=True, ssl_ca_certs=f"{directory}/tls/ca.crt",
+        ssl_certfile=f"{directory}/tls/node.crt", ssl_keyfile=f"{directory}/tls/node.key",
     ) as client:  # fmt: skip
         assert client.get("k") == b"v" and len(client.get_primaries()) == 2
-    with UpProcess("--dir", folder, "--no-tls", port=port, nodes=2):
+    with UpProcess("--dir", directory, "--no-tls", port=port, nodes=2):
         assert redis.RedisCluster(host="127.0.0.1", port=port, password="secret").get("k") == b"v"
