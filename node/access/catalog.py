@@ -59,9 +59,7 @@ class CommandCatalog:
         return by_category
 
     def intern_commands(self, commands: frozenset[Command]) -> frozenset[Command]:
-        """Return an existing set equal to `commands` if there is one, so that users with the same
-        permissions share memory.
-        """
+        """Return an existing set equal to `commands` if there is one, so that similar users share memory."""
         set_hash = hash(commands)
         existing = self._interned_sets.get(set_hash)
         if existing == commands:

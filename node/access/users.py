@@ -305,8 +305,9 @@ class Users:
         )
 
     def recheck_queued(self, client: Client, command: Command, args: Args) -> CommandError | None:
-        """Check a queued request again at EXEC. Return the NOPERM error if the ACL has changed to deny
-        it, otherwise None.
+        """Check a queued request again at EXEC.
+
+        Return the NOPERM error if the ACL has changed to deny it, otherwise None.
         """
         request_denial = self.find_denial(client, command, args)
         if request_denial is None:

@@ -189,9 +189,7 @@ class MaintenanceNotifier:
             self._send([client for _, client in group], [b"SMIGRATED", moves])
 
     def _get_address_view(self, client: Client) -> tuple[ClientProfile, str]:
-        """Return how `client` sees node addresses, and the local IP that it connected to, which stands in for an
-        unknown address.
-        """
+        """Return how `client` sees node addresses, and the local IP it connected to (used for unknown addresses)."""
         return get_viewer(self._node, client), client.local_address.rpartition(":")[0]
 
 

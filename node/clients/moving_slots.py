@@ -79,9 +79,7 @@ class SlotMoveTracker:
         return notifications
 
     def _pop_settled_moves(self, now_ms: int) -> tuple[tuple[NodeId, NodeId, int], ...]:
-        """Remove the moves older than `SETTLE_MS`, and return those whose target still owns the slots,
-        merged by node pair.
-        """
+        """Remove the moves older than `SETTLE_MS`, and return those still in effect, merged by node pair."""
         merged: dict[tuple[NodeId, NodeId], int] = {}
         while self._pending_moves and self._pending_moves[0][0] <= now_ms - SETTLE_MS:
             _, source, target, bits = self._pending_moves.pop(0)

@@ -11,9 +11,7 @@ if TYPE_CHECKING:
 
 
 def update_redirect_flag(node: Node, client: Client) -> None:
-    """Set the client's REDIRECTED flag if it supports redirects and this node is a standalone replica;
-    clear it otherwise.
-    """
+    """Set the client's REDIRECTED flag if it supports redirects and this is a standalone replica, else clear it."""
     client.set_slow_path_flag(
         SlowPathFlags.REDIRECTED,
         client.supports_redirect and not node.clustered and bool(node.slow_path_flags & SlowPathFlags.REPLICA),

@@ -134,9 +134,7 @@ class ClientTracking:
             self._send_invalidation(client, keys)
 
     def _enforce_key_limit(self, keys_max: int) -> None:
-        """Invalidate the oldest tracked keys until at most `keys_max` remain (`tracking-table-max-keys`;
-        0 means no limit).
-        """
+        """Invalidate the oldest tracked keys until at most `keys_max` remain. 0 means no limit."""
         readers = self.keys.readers
         while keys_max and len(readers) > keys_max:
             self._invalidate_key(next(iter(readers)))

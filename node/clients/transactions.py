@@ -108,9 +108,7 @@ class TransactionManager:
                 transaction.touched = True
 
     def on_database_replaced(self, database: Database, by: Database | None) -> None:
-        """Fail the transactions whose watched keys change when `database` is flushed, or replaced with the contents of
-        `by`.
-        """
+        """Fail the transactions whose watched keys change when `database` is flushed or swapped with `by`."""
         for watched, clients in self.observed_keys.items():
             index, key = watched
             if index != database.index:

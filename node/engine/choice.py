@@ -35,8 +35,8 @@ def find_fallback_reason(environ: Mapping[str, str], directory: Path = _NATIVE_D
         reason = _explain_import_failure(directory, error)
     if requested == "1":
         raise ImportError(
-            f"HASHSLOT_NATIVE=1 is set, but the native engine is unavailable: {reason}. Install again with HASHSLOT_NATIVE=1 "
-            "to see the build error, or unset it to use the Python engine",
+            f"HASHSLOT_NATIVE=1 is set, but the native engine is unavailable: {reason}. Install again with "
+            "HASHSLOT_NATIVE=1 to see the build error, or unset it to use the Python engine",
             name=module,
         )
     return reason

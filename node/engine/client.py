@@ -220,17 +220,14 @@ class Client:
     def __init__(self, client_id: int, database: Database, now_ms: int) -> None:
         self.id = client_id
         self.database = database
-        self.created_ms = now_ms
-        self.last_seen_ms = now_ms
-        self.address = ""
-        self.local_address = ""
+        self.created_ms = self.last_seen_ms = now_ms
+        self.address = self.local_address = ""
         self.ip = ""
         """The peer's IP, or "" for a Unix socket. It can determine which node addresses the client is given."""
         self.fd = -1
         self.unix = self.tls = False
         self.name = b""
-        self.lib_name = b""
-        self.lib_version = b""
+        self.lib_name = self.lib_version = b""
         self.user = "default"
         self.authenticated = True
         self.protocol = 2

@@ -45,8 +45,9 @@ class KeyspaceObserver(Protocol):
 
 
 class Context:
-    """The state of the running request. `now_ms` is Unix time, and is the same for all requests of one event-loop
-    iteration.
+    """The state of the running request.
+
+    `now_ms` is Unix time, and is the same for all requests of one event-loop iteration.
     """
 
     __slots__ = (
@@ -278,8 +279,9 @@ class Context:
             self.node.notify_observers(self.database, event, key)
 
     def notify_overwritten(self, key: bytes, before: Value | None, value: Value) -> None:
-        """Publish the "overwritten" event if `value` replaced `before`. For commands that publish it
-        after their own event.
+        """Publish the "overwritten" event if `value` replaced `before`.
+
+        For commands that publish it after their own event.
         """
         if self.notifies_stores and before is not None:
             self.node.notifications.notify_overwrite(self.database, key, before, value)
@@ -290,8 +292,9 @@ class Context:
             self.node.notifications.notify_fields_changed(self.database, event, key, fields)
 
     def propagate(self, *args: bytes) -> None:
-        """Propagate `args` to replicas and the AOF instead of the request as sent. Repeated calls append
-        commands in order.
+        """Propagate `args` to replicas and the AOF instead of the request as sent.
+
+        Repeated calls append commands in order.
         """
         if self.effects is None:
             self.effects = []

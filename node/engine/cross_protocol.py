@@ -1,6 +1,4 @@
-"""Reject HTTP requests, which a malicious web page can make a visitor's browser send to this node (cross-protocol
-scripting).
-"""
+"""Reject HTTP requests, which a web page can make a browser send to this node (cross-protocol scripting)."""
 
 from __future__ import annotations
 

@@ -92,8 +92,9 @@ class DictKeyspace:
     def scan(
         self, cursor: int, count: int, only_slot: int | None = None, hidden: Collection[int] = ()
     ) -> tuple[int, list[bytes]]:
-        """Return the next cursor (0 at the end) and about `count` keys from `cursor` on. `scan.py` describes the
-        guarantees.
+        """Return the next cursor (0 at the end) and about `count` keys from `cursor` on.
+
+        `scan.py` describes the guarantees.
 
         A cursor is `position * 16384 + slot`. Slots are visited in ascending order, and positions within a slot in
         descending order; position 0 starts a slot.

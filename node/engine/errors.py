@@ -1,6 +1,4 @@
-"""Error replies shared by several commands, with Redis's exact texts (the shared objects in `server.c`, the command
-reference).
-"""
+"""Error replies shared by several commands, with Redis's exact texts (see the shared objects in `server.c`)."""
 
 from __future__ import annotations
 
@@ -52,8 +50,9 @@ class CommandError(Exception):
 
 
 class ProtocolError(Exception):
-    """The client sent bytes that are not a valid request. It gets Redis's "Protocol error: ..." reply
-    and is disconnected.
+    """The client sent bytes that are not a valid request.
+
+    It gets Redis's "Protocol error: ..." reply and is disconnected.
     """
 
     def __init__(self, text: str) -> None:

@@ -73,7 +73,10 @@ class Postponed(Exception):
 
 
 class Executor:
-    """Runs requests on a node, one at a time."""
+    """Runs requests on a node, one at a time.
+
+    `run` handles the common case inline: one key, in a slot served here. Everything else goes through `execute`.
+    """
 
     def __init__(self, node: Node) -> None:
         self._node = node
@@ -97,12 +100,7 @@ class Executor:
     def run(self, client: Client, requests: Iterator[Args], out: list[bytes]) -> Deferred | None:
         """Run `requests` in order, and append their encoded replies to `out`.
 
-        Stops early if the client must be closed, or if a request returns a `Deferred`, which is then returned. Anything
-        left in `requests` has not been run.
-
-        The common case, a request with one key in a slot served here, is handled inline. Everything else goes through
-        `execute`.
-
+        Stops early, leaving the rest in `requests`, if the client must be closed or a reply is a `Deferred` (returned).
         Raises: Postponed if a request has to wait. The exception carries that request.
         """
         node, context, lookup = self._node, self._context, self._spellings.get
@@ -431,8 +429,7 @@ class Executor:
     # The slow path ----------------------------------------------------------------------------------------------------
 
     def _admit(self, client: Client, command: Command, args: Args, slow_path_flags: int) -> None:
-        """Run the checks and hooks that the fast path skips: ACL, node state, pauses, migration, MONITOR and access
-        tracking.
+        """Run the checks and hooks that the fast path skips: ACL, node state, pauses, migration, MONITOR and LRU.
 
         Raises: CommandError if the request is rejected, or Postponed if it has to wait.
         """

@@ -103,9 +103,7 @@ class ReplyGate:
         return waiter.deferred
 
     def acknowledge(self, replica: int, offset: int, on_disk: int | None = None) -> None:
-        """Record that a replica has received the stream up to `offset` and fsynced it up to `on_disk`, and release
-        satisfied waits.
-        """
+        """Record that a replica has received `offset` and fsynced `on_disk`, and release satisfied waits."""
         self.acknowledged[replica] = offset
         if on_disk is not None:
             self.on_disk[replica] = on_disk

@@ -68,9 +68,7 @@ class LatencyHistogram:
         return [_get_bucket_max_ns(bisect_left(sums, rank)) for rank in ranks] if sums[-1] else []
 
     def compute_cumulative_counts(self) -> dict[int, int]:
-        """Return how many calls finished within 1, 2, 4 ... microseconds (LATENCY HISTOGRAM), omitting limits that add
-        none.
-        """
+        """Return how many calls finished within 1, 2, 4 ... microseconds, omitting limits that add no calls."""
         sums = list(accumulate(self.counts))
         counts: dict[int, int] = {}
         level, before = _FIRST_LEVEL_NS, 0

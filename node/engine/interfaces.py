@@ -298,7 +298,7 @@ class NodeIO(Protocol):
         """Retry all postponed requests."""
 
     def send_migrate_batch(self, batch: Any) -> None:
-        """Send the keys of one MIGRATE command (a `MigrateBatch`, see `node/migration/key_migration.py`) to the target server."""
+        """Send the keys of one MIGRATE command (a `MigrateBatch`) to the target server."""
 
     def apply_partition(self) -> None:
         """Close or reopen links after the simulated partition has changed (`node/clients/fault_injection.py`)."""

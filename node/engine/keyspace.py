@@ -39,8 +39,9 @@ class Walker(Protocol):
     """An incremental snapshot of a database, which must see every key as it was when the snapshot began."""
 
     def before_change(self, database: Database, slot: int, key: bytes) -> None:
-        """Save `key` now unless the snapshot has already passed it. Called before the key is modified,
-        created or deleted.
+        """Save `key` now unless the snapshot has already passed it.
+
+        Called before the key is modified, created or deleted.
         """
 
     def before_flush(self, database: Database) -> None:

@@ -77,9 +77,7 @@ class LazyFreeQueue:
 
 
 def _pop_elements(value: dict[Any, Any] | list[Any] | deque[Any], pending: list[Any], budget: int) -> int:
-    """Remove up to `budget` elements from a container, append those that are containers to `pending`,
-    and return the count.
-    """
+    """Remove up to `budget` elements from a container, move nested containers to `pending`, and return the count."""
     count = min(len(value), max(budget, 1))
     if isinstance(value, list):
         taken = value[-count:]

@@ -25,16 +25,18 @@ _QUEUED_BYTES = len(b"+QUEUED\r\n")
 
 
 class RequestMetering:
-    """Wraps command calls and reports their cost to the node's meters. `run` calls a command on the
-    already bound context.
+    """Wraps command calls and reports their cost to the node's meters.
+
+    `run` calls a command on the already bound context.
     """
 
     def __init__(self, node: Node, run: Callable[[Command, Args], Reply]) -> None:
         self._node, self._run = node, run
 
     def call(self, client: Client, command: Command, args: Args) -> Reply:
-        """Run a request and return its reply. If it has keys and does not block, report its time and
-        traffic to the meters.
+        """Run a request and return its reply.
+
+        If it has keys and does not block, report its time and traffic to the meters.
         """
         if not command.key_index:
             return self._run(command, args)
@@ -55,8 +57,9 @@ class RequestMetering:
         return reply
 
     def _report_to_meters(self, command: Command, args: Args, slot: int, began_ns: int, sent: int) -> None:
-        """Report a request to all meters. `began_ns` is the command's total time before the call, and `sent` the reply
-        size.
+        """Report a request to all meters.
+
+        `began_ns` is the command's total time before the call, and `sent` the reply size.
         """
         for meter in self._node.meters:
             meter.record_request(command, args, slot, command.nsec - began_ns, sent)

@@ -206,8 +206,9 @@ class RequestParser:
         return requests
 
     def _scan_one(self, scanner: _RequestScanner) -> Args | None:
-        """Return the scanner's next request, or None if it is incomplete or invalid. A protocol error is
-        stored in `error`.
+        """Return the scanner's next request, or None if it is incomplete or invalid.
+
+        A protocol error is stored in `error`.
         """
         if self.error is not None:
             return None

@@ -229,9 +229,7 @@ class Command:
         return [args[index] for index in self.find_key_positions(args)]
 
     def get_categories(self) -> list[str]:
-        """Return the ACL categories as COMMAND INFO prints them, with "@": the declared ones and those implied by the
-        flags.
-        """
+        """Return the declared ACL categories and those implied by the flags, each with "@" as in COMMAND INFO."""
         names = list(self.acl)
         implied = (
             (Flag.WRITE, "write"),
@@ -321,8 +319,9 @@ class CommandGroup:
         return declare
 
     def container(self, name: str, *, since: str, summary: str, acl: tuple[str, ...] | None = None) -> None:
-        """Declare a command that has only subcommands, such as CLIENT or CONFIG. Calling it without one
-        is an arity error.
+        """Declare a command that has only subcommands, such as CLIENT or CONFIG.
+
+        Calling it without one is an arity error.
         """
 
         def unreachable(ctx: object, args: Args) -> Reply:

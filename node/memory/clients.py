@@ -26,9 +26,7 @@ _LIMIT_MIN = 128 * 1024
 
 
 def estimate_client_memory(client: Client) -> int:
-    """Return the bytes used by `client`: input and output buffers, queued requests, and its watched keys, blocked keys
-    and subscriptions.
-    """
+    """Return the bytes used by `client`: buffers, queued requests, watched and blocked keys, and subscriptions."""
     names = client.blocked_key_count
     if client.transaction is not None:
         names += len(client.transaction.watched)

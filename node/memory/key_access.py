@@ -52,14 +52,16 @@ class _DictAccessStore:
         self._by_database: dict[int, dict[bytes, tuple[int, int]]] = {}
 
     def get(self, number: int, data: Any, key: bytes) -> tuple[int, int] | None:
-        """Return the last use and frequency of `key` in database `number`, or None. `data` is used only by the native
-        store.
+        """Return the last use and frequency of `key` in database `number`, or None.
+
+        `data` is used only by the native store.
         """
         return self._by_database.get(number, {}).get(key)
 
     def put(self, database: Database, key: bytes, last_ms: int, frequency: int) -> None:
-        """Record the last use and frequency of `key`, which need not exist yet. Occasionally prunes records of deleted
-        keys.
+        """Record the last use and frequency of `key`, which need not exist yet.
+
+        Occasionally prunes records of deleted keys.
         """
         records = self._by_database.setdefault(database.index, {})
         if len(records) > _PRUNE_THRESHOLD and len(records) > 2 * len(database):

@@ -175,9 +175,7 @@ class MemoryLimiter:
             self._clear_out_of_memory()
 
     def _defragment(self) -> None:
-        """Run one step of native defragmentation and schedule the next if needed, so that sparse memory
-        returns to the OS.
-        """
+        """Run one native defragmentation step and schedule the next if needed, to return memory to the OS."""
         self._is_defragmenting = NATIVE and defrag_step(_DEFRAG_STEP_WORDS)
         if self._is_defragmenting:
             self._node.io.call_later(1, self._defragment)
@@ -241,8 +239,8 @@ class MemoryLimiter:
         self._sync_native_limit()
         if self._compute_excess() > 0:
             log.warning(
-                "maxmemory is %d bytes, but %d bytes are already in use, %d of them by the program itself. Keys will be evicted "
-                "or writes refused, according to maxmemory-policy.",
+                "maxmemory is %d bytes, but %d bytes are already in use, %d of them by the program itself. Keys will "
+                "be evicted or writes refused, according to maxmemory-policy.",
                 limit, self.used, min(self.used, self._python_bytes),
             )  # fmt: skip
             self.on_limit_exceeded()

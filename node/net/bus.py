@@ -258,8 +258,9 @@ class ClusterBus:
         self._run_machine(self._cluster.on_writes)
 
     def _run_machine(self, transition: Callable[[int], Sequence[events.Effect]]) -> None:
-        """Call `transition` with the current time, and apply the effects that it returns. Updates the
-        stream offset first.
+        """Call `transition` with the current time, and apply the effects that it returns.
+
+        Updates the stream offset first.
         """
         self._cluster.stream_end = self._node.replication.offset
         with suppress(OSError):  # `apply_effects` has logged the error and is shutting down.
@@ -305,9 +306,7 @@ class ClusterBus:
         return self._node.config.proto_max_bulk_len * 2 if known else _UNKNOWN_PEER_FRAME_MAX
 
     def on_message(self, link: _BusConnection, message: Message, size: int) -> None:
-        """Pass a decoded message of `size` bytes to the state machine, unless a DEBUG filter or simulated partition
-        drops it.
-        """
+        """Pass a message of `size` bytes to the state machine, unless DEBUG or a simulated partition drops it."""
         self._cluster.outbox.count_bytes(message, size, received=True)
         debug = self._node.debug
         kind = getattr(message, "type", None)

@@ -21,14 +21,14 @@ def validate_bus_protection(config: Config) -> str:
 
 
 def enforce_bus_protection(config: Config, bus_port: int) -> None:
-    """Warn if the bus is exposed without TLS, and make CONFIG SET reject what `validate_bus_protection`
-    rejects at startup.
-    """
+    """Warn if the bus is exposed without TLS, and make CONFIG SET reject settings that violate protected mode."""
 
     def tls_changed(on: bool) -> str | None:
         """Reject disabling `tls-cluster` in protected mode; otherwise warn if that exposes the bus."""
         if validate_bus_protection(config):
-            return "can't disable tls-cluster while cluster-bus-port-protected-mode is enabled: change both in one CONFIG SET"
+            return (
+                "can't disable tls-cluster while cluster-bus-port-protected-mode is enabled: change both in one CONFIG SET"
+            )
         if not on:
             _warn_if_exposed(config, bus_port)
         return None
@@ -36,7 +36,9 @@ def enforce_bus_protection(config: Config, bus_port: int) -> None:
     def protection_changed(_on: bool) -> str | None:
         """Reject enabling protected mode while `tls-cluster` is off."""
         if validate_bus_protection(config):
-            return "can't enable cluster-bus-port-protected-mode while tls-cluster is disabled: change both in one CONFIG SET"
+            return (
+                "can't enable cluster-bus-port-protected-mode while tls-cluster is disabled: change both in one CONFIG SET"
+            )
         return None
 
     if not config.tls_cluster:

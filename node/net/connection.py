@@ -14,21 +14,21 @@ from functools import partial
 from itertools import islice
 from operator import length_hint
 from time import time_ns
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING, Any, cast
 
-from hashslot.node.engine.client import SlowPathFlags
+from hashslot.node.engine.client import Client, SlowPathFlags
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.executor import Postponed
 from hashslot.node.engine.gate import Deferred, GuardVerdict
 from hashslot.node.engine.protocol import RequestParser
 from hashslot.node.engine.registry import Args
-from hashslot.node.net.certificate_login import authenticate_tls_client
 from hashslot.node.net.clock import ticks_ns
 from hashslot.node.net.sockets import get_native_input_bytes, init_client_socket, set_nagle, shut_down_socket
 
 if TYPE_CHECKING:
     from hashslot.node.aof.writer import AofWriter
     from hashslot.node.net.server import NodeServer
+    from hashslot.node.runtime.node import Node
 
 log = logging.getLogger("hashslot")
 
@@ -116,7 +116,7 @@ class Connection(asyncio.Protocol):
             transport.close()
             return
         self._server.connections[self.client.id] = self
-        self._parser.limited = not authenticate_tls_client(self._node, self.client, transport)
+        self._parser.limited = not _authenticate_tls_client(self._node, self.client, transport)
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Remove the client from the node, and drop its queued requests and replies."""
@@ -321,7 +321,9 @@ class Connection(asyncio.Protocol):
         was_withholding, self._replies_withheld = self._replies_withheld, False
         self.client.send = self._send
         if was_withholding and not kept:
-            log.warning("Closing client %s without replying: its writes may have been lost in a failover", self.client.address)
+            log.warning(
+                "Closing client %s without replying: its writes may have been lost in a failover", self.client.address
+            )
             self.abort()
             return
         if was_withholding:
@@ -468,9 +470,7 @@ class Connection(asyncio.Protocol):
             self._server.loop.call_soon(self.resume)
 
     def enforce_output_limit(self) -> None:
-        """Close the connection if its unsent output exceeds the hard `client-output-buffer-limit`, or the soft limit
-        for too long.
-        """
+        """Close the connection if its unsent output exceeds the hard limit, or the soft limit for too long."""
         client = self.client
         size = self.transport.get_write_buffer_size()
         client.output_bytes = size
@@ -487,8 +487,9 @@ class Connection(asyncio.Protocol):
             self.abort()
 
     def tick(self, now_ms: int) -> None:
-        """Update buffer sizes for CLIENT LIST, and enforce the output limit and idle timeout. Called ten
-        times per second.
+        """Update buffer sizes for CLIENT LIST, and enforce the output limit and idle timeout.
+
+        Called ten times per second.
         """
         client = self.client
         client.query_bytes = self._parser.pending_bytes + self._pending_bytes + get_native_input_bytes(self.transport)
@@ -543,6 +544,18 @@ def flush_delayed_replies(connections: list[Connection], aof_writer: AofWriter) 
             aof_writer.call_when_safe(partial(connection.on_released, True))
         else:
             connection.flush_delayed_output()
+
+
+def _authenticate_tls_client(node: Node, client: Client, transport: Any) -> bool:
+    """Authenticate a TLS client as the first enabled user named in its certificate, if `tls-auth-clients-user` is set.
+
+    Returns whether the client is authenticated, by this or any other means.
+    """
+    if client.tls and (field := node.config.tls_auth_clients_user) != "off":
+        names = transport.get_extra_info("encryption").get_peer_names(field)
+        if names and not any(node.users.authenticate_by_certificate(client, name) for name in names):
+            node.users.log_certificate_failure(client, names[-1])
+    return client.authenticated
 
 
 def _discard_output(data: bytes) -> None:

@@ -98,8 +98,9 @@ class BlockingClientSocket:
 
 
 class DebugSessions:
-    """Starts and supervises debugger sessions. Implements `DebugSessionHost`. `connections` maps client
-    IDs to connections.
+    """Starts and supervises debugger sessions.
+
+    Implements `DebugSessionHost`. `connections` maps client IDs to connections.
     """
 
     def __init__(self, node: Node, connections: dict[int, Connection]) -> None:
@@ -117,9 +118,7 @@ class DebugSessions:
         self._node.io.call_later(1, partial(self._run_session, client, session, reply, forked))
 
     def _run_session(self, client: Client, session: DebugSession, reply: Deferred, forked: bool) -> None:
-        """Run a session once the client's output is flushed: in a child process if `forked`, otherwise
-        blocking this node.
-        """
+        """Run a session once the client's output is flushed: in a child if `forked`, else blocking this node."""
         connection = self._connections.get(client.id)
         if connection is None or client.closing:
             return
@@ -130,7 +129,9 @@ class DebugSessions:
         if forked:
             self._fork_session(connection, session, tls, reply)
             return
-        log.warning("Client %s is debugging a script synchronously. All other clients are blocked until it ends.", client.address)
+        log.warning(
+            "Client %s is debugging a script synchronously. All other clients are blocked until it ends.", client.address
+        )
         client_socket = BlockingClientSocket(client.fd, tls)
         try:
             result = session(client_socket)
@@ -192,8 +193,9 @@ def _has_exited(pid: int, options: int) -> bool:
 
 
 def _isolate_child(client_fd: int) -> None:
-    """In a forked session, ignore the node's signals, and redirect all descriptors to /dev/null except stdio, the log
-    and `client_fd`.
+    """Isolate a forked session: ignore signals, and redirect all descriptors to /dev/null.
+
+    Only stdio, the log and the socket `client_fd` stay usable.
     """
     signal.set_wakeup_fd(-1)
     for number in (signal.SIGTERM, signal.SIGINT):

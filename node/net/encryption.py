@@ -85,9 +85,7 @@ class TlsSession:
         return self.take_pending_output()
 
     def get_peer_names(self, field: str) -> list[str]:
-        """Return the names in the peer's certificate: its SAN URIs if `field` is "URI", otherwise its subject's common
-        names.
-        """
+        """Return the SAN URIs of the peer's certificate if `field` is "URI", otherwise its common names."""
         certificate: Any = self.session.getpeercert() or {}
         if field == "URI":
             return [value for name, value in certificate.get("subjectAltName", ()) if name == "URI"]

@@ -51,9 +51,7 @@ class HandshakeTracker:
     def abort_excess(self) -> None:
         """Abort the oldest pending handshakes until another connection fits."""
         while len(self._timers) >= max(self._count_free_connections(), _MIN_HANDSHAKES):
-            next(iter(self._timers)).abort_handshake(
-                "the TLS handshake was aborted because maxclients was reached"
-            )
+            next(iter(self._timers)).abort_handshake("the TLS handshake was aborted because maxclients was reached")
 
     def log_failure(self, description: str, host: str, reason: str) -> None:
         """Log "`description`: `reason`" as a warning, at most once a minute for the same host and reason."""
@@ -67,8 +65,9 @@ class HandshakeTracker:
 
 
 def explain_tls_error(error: BaseException | None) -> str:
-    """Describe a TLS failure, with a hint on how to fix it if one is known. None means that the peer
-    closed the connection.
+    """Describe a TLS failure, with a hint on how to fix it if one is known.
+
+    None means that the peer closed the connection.
     """
     if error is None:
         return "the peer closed the connection during the TLS handshake"

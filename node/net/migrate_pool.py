@@ -224,8 +224,9 @@ class _MigrateConnection(asyncio.Protocol):
     # Timeouts and closing ---------------------------------------------------------------------------------------------
 
     def _check_timeout(self) -> None:
-        """Fail the batch and close the connection if there was no progress within its timeout. Otherwise
-        check again later.
+        """Fail the batch and close the connection if there was no progress within its timeout.
+
+        Otherwise check again later.
         """
         batch = self._batch
         if batch is None:
@@ -246,9 +247,7 @@ class _MigrateConnection(asyncio.Protocol):
         self._retry_or_fail_batch()
 
     def _retry_or_fail_batch(self) -> None:
-        """Handle a lost connection: resend the current batch if it got no replies and has attempts left,
-        otherwise fail it.
-        """
+        """After a lost connection, resend the batch if it got no replies and has attempts left, or else fail it."""
         batch, self._batch = self._batch, None
         if batch is None:
             return

@@ -147,8 +147,9 @@ class MigrationLinks:
         self._migrations.step(job, migration.TakeoverStatus(taken))
 
     def request_export(self, source: NodeId, ranges: Sequence[SlotRange], done: Callable[[str], None]) -> None:
-        """Ask `source` to migrate the slot `ranges` to this node. `done` is called with an error
-        message, or "" on success.
+        """Ask `source` to migrate the slot `ranges` to this node.
+
+        `done` is called with an error message, or "" on success.
         """
         cluster = self._node.cluster
         assert cluster is not None
@@ -270,8 +271,9 @@ class _ImportLink(asyncio.Protocol):
 
 
 class _ExportLink(asyncio.Protocol):
-    """The source's connection to the target. It reads the handshake replies, then the target's CLUSTER
-    SYNCSLOTS messages.
+    """The source's connection to the target.
+
+    It reads the handshake replies, then the target's CLUSTER SYNCSLOTS messages.
     """
 
     def __init__(self, node: Node, links: MigrationLinks, job: ExportJob) -> None:

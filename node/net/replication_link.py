@@ -78,9 +78,7 @@ class ReplicaLink:
             self.on_disconnected()
 
     def apply_partition(self) -> None:
-        """Drop the connection if a simulated partition blocks the primary, or skip the retry delay if there is no
-        connection.
-        """
+        """Drop the connection if a simulated partition blocks the primary. If disconnected, retry at once."""
         if self.transport is not None:
             if self.node.fault_injection.is_partitioned_from(self._host, self._port):
                 self.transport.abort()

@@ -118,9 +118,7 @@ def set_nagle(sock: socket.socket | None, enabled: bool) -> None:
 
 
 def is_output_sent(transport: asyncio.Transport) -> bool:
-    """Return whether all output has left both the transport and the kernel's send queue, so it survives a kill of this
-    process.
-    """
+    """Return whether all output has left the transport and the kernel's send queue, so it survives a kill."""
     if transport.get_write_buffer_size():
         return False
     sock = transport.get_extra_info("socket")

@@ -11,9 +11,7 @@ log = logging.getLogger("hashslot")
 
 
 def detect_supervisor(mode: str) -> str:
-    """Return "systemd" or "upstart" if that manager started this process and the `supervised` value `mode` allows it,
-    else "".
-    """
+    """Return "systemd" or "upstart" if it started this process and `mode` (`supervised`) allows it, else ""."""
     for name, variable in (("upstart", "UPSTART_JOB"), ("systemd", "NOTIFY_SOCKET")):
         if mode in (name, "auto") and os.environ.get(variable):
             return name

@@ -124,7 +124,9 @@ def _set_protocol_versions(context: ssl.SSLContext, text: str) -> None:
     """
     names = text.lower().split() or ["tlsv1.2", "tlsv1.3"]
     if unknown := [name for name in names if name not in _VERSIONS]:
-        raise TlsError(f"tls-protocols: unknown version {unknown[0]}; use TLSv1, TLSv1.1, TLSv1.2 or TLSv1.3, space-separated")
+        raise TlsError(
+            f"tls-protocols: unknown version {unknown[0]}; use TLSv1, TLSv1.1, TLSv1.2 or TLSv1.3, space-separated"
+        )
     indexes = sorted({list(_VERSIONS).index(name) for name in names})
     if indexes[-1] - indexes[0] >= len(indexes):
         raise TlsError(f"tls-protocols {text}: the versions must be consecutive; add the missing one")
@@ -152,7 +154,9 @@ def _set_ciphers(context: ssl.SSLContext, config: Config) -> None:
         try:
             set_ciphersuites(config.tls_ciphersuites)
         except ssl.SSLError:
-            raise TlsError(f"tls-ciphersuites {config.tls_ciphersuites}: OpenSSL does not support all of these suites") from None
+            raise TlsError(
+                f"tls-ciphersuites {config.tls_ciphersuites}: OpenSSL does not support all of these suites"
+            ) from None
 
 
 def _load_pem_file(name: str, path: str, load: Callable[[str], object]) -> None:
@@ -270,14 +274,19 @@ def _verify_own_certificate(
         if error.verify_code == _EXPIRED:
             _report_expired(f"{name} {path} has expired: renew it, and set it together with its key", lenient)
             return
-        reason = "is not valid yet: wait until it is, or correct this machine's clock" if error.verify_code == _NOT_YET else ""
+        reason = (
+            "is not valid yet: wait until it is, or correct this machine's clock" if error.verify_code == _NOT_YET else ""
+        )
         raise TlsError(f"{name} {path} {reason or f'failed verification: {error.verify_message}'}") from None
     except ssl.SSLError as error:
         reason = (error.reason or str(error)).replace("_", " ").lower()
         raise TlsError(f"{name} {path} does not work with tls-protocols and tls-ciphers: {reason}") from None
     if ssl.cert_time_to_seconds(certificate["notAfter"]) - time.time() < _EXPIRY_WARNING_S:
         log.warning(
-            "%s %s expires at %s: renew it before then, and set it together with its key", name, path, certificate["notAfter"]
+            "%s %s expires at %s: renew it before then, and set it together with its key",
+            name,
+            path,
+            certificate["notAfter"],
         )
 
 

@@ -66,8 +66,9 @@ class TransportFactory:
     # Settings ---------------------------------------------------------------------------------------------------------
 
     def _validate_settings(self, _value: object = None) -> str | None:
-        """Validate all TLS settings together, and schedule the switch to them. Return an error message if they are
-        unusable.
+        """Validate all TLS settings together, and schedule the switch to them.
+
+        Return an error message if they are unusable.
         """
         values = {name: self._config.get(name) for name in _TLS_SETTINGS}
         if self._validated is None or self._validated[0] != values:
@@ -167,9 +168,7 @@ def _create_contexts_if_needed(config: Config, *, lenient: bool = False) -> TlsC
 
 
 def get_main_client_port(config: Config) -> int:
-    """Return the client port that the cluster advertises first: the TLS port with `tls-cluster`, otherwise the plain
-    one if set.
-    """
+    """Return the client port that the cluster advertises first: TLS with `tls-cluster`, else plain if it is set."""
     return config.tls_port if config.tls_cluster else config.port or config.tls_port
 
 
@@ -179,7 +178,5 @@ def get_bus_port(config: Config) -> int:
 
 
 def get_replication_port(config: Config, address: Address) -> int:
-    """Return the port of the member at `address` to use for replication and slot migration, according to
-    `tls-replication`.
-    """
+    """Return the member's port for replication and slot migration, plain or TLS according to `tls-replication`."""
     return address.port if config.tls_replication == config.tls_cluster else address.secondary_port

@@ -74,9 +74,7 @@ class LatencyMonitor:
         return sum(self.events.pop(event, None) is not None for event in events or list(self.events))
 
     def format_graph(self, event: str) -> str:
-        """Return an ASCII graph of the event's latest samples (LATENCY GRAPH), with each sample's age written
-        vertically below it.
-        """
+        """Return an ASCII graph of the event's latest samples (LATENCY GRAPH), each labelled with its age."""
         series = self.events[event]
         samples = list(series.samples)[-_COLUMNS:]
         low, high = min(sample.ms for sample in samples), max(sample.ms for sample in samples)

@@ -1,6 +1,4 @@
-"""ACLs on real processes: revoking permissions of connected clients, restarts, and a cluster whose default user is
-disabled.
-"""
+"""ACLs on real processes: revoking permissions, restarts, and a cluster whose default user is disabled."""
 
 from __future__ import annotations
 

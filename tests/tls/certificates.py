@@ -22,8 +22,9 @@ class CertificateSet(Struct, frozen=True):
         return str(self.directory / "ca.crt")
 
     def build_server_options(self, port: int | None = None, *, auth_clients: str = "no", cluster: bool = False) -> list[str]:
-        """Return the TLS command-line options for hashslot or a real server. `cluster` also encrypts
-        traffic between nodes.
+        """Return the TLS command-line options for hashslot or a real server.
+
+        `cluster` also encrypts traffic between nodes.
         """
         files = {"tls-cert-file": "node.crt", "tls-key-file": "node.key", "tls-ca-cert-file": "ca.crt"}
         args = [arg for name, file in files.items() for arg in (f"--{name}", str(self.directory / file))]

@@ -224,7 +224,9 @@ def test_node_with_an_untrusted_certificate_cannot_join(tmp_path: Path, good: Ce
         start("hashslot", tmp_path, *other.build_server_options(ports[1], cluster=True), *options) as stranger,
     ):
         stranger.client.execute_command("CLUSTER", "MEET", "127.0.0.1", ports[0])
-        one.until(partial(log_contains, one, "Error accepting cluster node connection from 127.0.0.1"), "logging the rejection")
+        one.until(
+            partial(log_contains, one, "Error accepting cluster node connection from 127.0.0.1"), "logging the rejection"
+        )
         assert "the peer must trust the CA that signed this node's certificate" in one.log_text()
         stranger.until(partial(log_contains, stranger, "must be signed by a CA in tls-ca-cert-file"), "logging the reason")
         assert len(one.client.execute_command("CLUSTER", "NODES").splitlines()) == 1

@@ -18,8 +18,12 @@ def create_tls_config(good: CertificateSet, **changes: str) -> Config:
     """Return a configuration with TLS enabled everywhere, and `changes` applied."""
     config = Config()
     settings = {
-        "tls-port": "7443", "tls-replication": "yes", "tls-cluster": "yes", "tls-cert-file": str(good.directory / "node.crt"),
-        "tls-key-file": str(good.directory / "node.key"), "tls-ca-cert-file": good.authority,
+        "tls-port": "7443",
+        "tls-replication": "yes",
+        "tls-cluster": "yes",
+        "tls-cert-file": str(good.directory / "node.crt"),
+        "tls-key-file": str(good.directory / "node.key"),
+        "tls-ca-cert-file": good.authority,
     }
     for name, value in (settings | {name.replace("_", "-"): value for name, value in changes.items()}).items():
         config.load(name, [value.replace("{}", str(good.directory))])
