@@ -18,7 +18,7 @@ class AclFileError(Exception):
     """The ACL file cannot be loaded. The message names each invalid line and the reason."""
 
 
-def load_users(path: str, catalogue: CommandCatalog, *, all_channels: bool) -> dict[str, User]:
+def load_users(path: str, catalog: CommandCatalog, *, all_channels: bool) -> dict[str, User]:
     """Return the users defined in the ACL file at `path`, by name.
 
     `all_channels` says whether new users start with access to all channels (`acl-pubsub-default`).
@@ -34,14 +34,14 @@ def load_users(path: str, catalogue: CommandCatalog, *, all_channels: bool) -> d
     for number, line in enumerate(text.split(b"\n"), 1):
         tokens = line.strip(b" \t\r\n").split(b" ")
         if tokens != [b""]:
-            errors += _parse_user_line(tokens, f"{path}:{number}", users, catalogue, all_channels=all_channels)
+            errors += _parse_user_line(tokens, f"{path}:{number}", users, catalog, all_channels=all_channels)
     if errors:
         raise AclFileError("".join(errors))
     return users
 
 
 def _parse_user_line(
-    tokens: list[bytes], location: str, users: dict[str, User], catalogue: CommandCatalog, *, all_channels: bool
+    tokens: list[bytes], location: str, users: dict[str, User], catalog: CommandCatalog, *, all_channels: bool
 ) -> list[str]:
     """Add the user defined by one line of the ACL file to `users`, and return the line's error messages.
 
@@ -62,7 +62,7 @@ def _parse_user_line(
     errors: list[str] = []
     for rule in rules:
         try:
-            user.apply(rule.strip(b"\t\r\n"), catalogue, all_channels=all_channels)
+            user.apply(rule.strip(b"\t\r\n"), catalog, all_channels=all_channels)
         except AclRuleError as error:
             rule_text = rule.decode("utf-8", "surrogateescape")
             # Only unknown commands are quoted, so that a password rule never appears in an error.

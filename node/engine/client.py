@@ -338,9 +338,9 @@ class Client:
         self.set_slow_path_flag(SlowPathFlags.UNAUTHENTICATED | SlowPathFlags.RESTRICTED, False)
         self.set_slow_path_flag(SlowPathFlags.FROM_PRIMARY, True)
 
-    def set_slow_path_flag(self, flag: SlowPathFlags, holds: bool) -> None:
-        """Set the slow-path `flag` if `holds` is true, otherwise clear it."""
-        self.slow_path_flags = self.slow_path_flags | int(flag) if holds else self.slow_path_flags & ~int(flag)
+    def set_slow_path_flag(self, flag: SlowPathFlags, enabled: bool) -> None:
+        """Set the slow-path `flag` if `enabled` is true, otherwise clear it."""
+        self.slow_path_flags = self.slow_path_flags | int(flag) if enabled else self.slow_path_flags & ~int(flag)
 
     def push(self, message: resp.Push) -> None:
         """Send an out-of-band push message in the client's RESP version."""

@@ -140,6 +140,7 @@ class ReplyGate:
         return on_disk and self.count_replicas_at(waiter.offset, on_disk=waiter.on_disk) >= waiter.replicas
 
     def _resolve_satisfied(self) -> None:
+        """Resolve every wait whose offset has been reached."""
         if self._waiting:
             self._resolve([waiter for waiter in self._waiting if self._is_satisfied(waiter)])
 

@@ -47,11 +47,14 @@ class NativeEviction(Protocol):
 
     check_after_bytes: int
 
-    def set_memory_limit(self, heap_max: int, policy: int, samples: int, ns: int, lazily: bool, alone: int) -> None:
-        """Set the heap limit and the eviction settings. `alone` is the database that may be evicted from natively, or -1."""
+    def set_memory_limit(self, heap_max: int, policy: int, samples: int, ns: int, lazily: bool, sole_database: int) -> None:
+        """Set the heap limit and the eviction settings. The engine may evict only from `sole_database` (-1 for none)."""
 
     def evict(self, database: Database, ns: int, all: bool) -> bool:
-        """Evict keys from `database` for at most `ns`. Return False if nothing can be evicted natively."""
+        """Evict keys from `database` for at most `ns`. Return False if Python must evict a key first.
+
+        With `all`, evict down to the limit; otherwise only down to the level that the previous call reached.
+        """
 
 
 def compute_eviction_budget_ns(tenacity: int) -> int:
