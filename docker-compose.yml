@@ -1,13 +1,12 @@
-# Six nodes, three primaries with a replica each, on 127.0.0.1:7000-7005 of this machine:
+# Six nodes (three primaries with one replica each) on 127.0.0.1:7000-7005:
 #
 #     docker compose up --wait            (or docker-compose up, 1.29)
 #
-# RedisCluster(host="127.0.0.1", port=7000) on this machine and RedisCluster(host="node-0", port=7000) in a container
-# on the network of this file both work, without an address to edit: nodes tell clients that come through a published
-# port HASHSLOT_ADDRESS and containers the node's own address (deploy/README.md says how). To serve other machines
-# too, give the address that they know this one by: HASHSLOT_ADDRESS=192.0.2.7 docker compose up, and think of
-# HASHSLOT_PASSWORD.
-# The topology is kept in volumes; `docker compose down -v` forgets it. What else there is: docs/containers.md.
+# RedisCluster(host="127.0.0.1", port=7000) works on the host, and RedisCluster(host="node-0", port=7000) works in a
+# container on this file's network. Nodes announce HASHSLOT_ADDRESS to clients that connect through a published port, and
+# their own address to other containers (see deploy/README.md). To serve other machines too, set this host's external
+# address, and consider setting HASHSLOT_PASSWORD: HASHSLOT_ADDRESS=192.0.2.7 docker compose up
+# The topology is stored in volumes; `docker compose down -v` deletes it. For more options, see docs/containers.md.
 
 x-build: &build
   context: .
@@ -25,7 +24,7 @@ x-node: &node
 services:
   node-0:
     <<: *node
-    build: *build  # Here alone: the others run the same image, and several builds of one name get in each other's way.
+    build: *build  # Only here: all nodes use this image, and concurrent builds of one tag conflict.
     hostname: node-0
     ports: ["${HASHSLOT_ADDRESS:-127.0.0.1}:7000:7000"]
     volumes: ["node-0:/data"]
@@ -60,12 +59,12 @@ services:
     ports: ["${HASHSLOT_ADDRESS:-127.0.0.1}:7005:7005"]
     volumes: ["node-5:/data"]
 
-  # docker compose --profile tls up --wait tls: six more in one container, on 7100-7105, that talk TLS to clients and each
-  # other. `docker compose cp tls:/data/tls/ca.crt .` has what clients need.
+  # docker compose --profile tls up --wait tls: six more nodes in one container, on ports 7100-7105, using TLS for all
+  # connections. `docker compose cp tls:/data/tls/ca.crt .` fetches the CA certificate for clients.
 
   tls:
     build: *build
-    image: hashslot:tls  # A name of its own: it can be started without the others, and with them.
+    image: hashslot:tls  # A separate tag, so that it can be built with or without the other services.
     profiles: [tls]
     hostname: tls
     command: ["--port", "7100", "--dir", "/data"]
@@ -83,7 +82,7 @@ services:
     image: oliver006/redis_exporter:v1.67.0
     profiles: [metrics]
     environment:
-      REDIS_ADDR: ""  # Prometheus says which node it wants to hear of.
+      REDIS_ADDR: ""  # Prometheus names the target node in each scrape.
       REDIS_PASSWORD: ${HASHSLOT_PASSWORD:-}
 
   prometheus:
@@ -95,7 +94,7 @@ services:
     image: grafana/grafana:11.4.0
     profiles: [metrics]
     environment:
-      GF_AUTH_ANONYMOUS_ENABLED: "true"  # Whoever reaches the port may look; it is open on this machine alone.
+      GF_AUTH_ANONYMOUS_ENABLED: "true"  # No login: the port is published only on the loopback interface.
       GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /etc/dashboards/hashslot.json
     ports: ["127.0.0.1:3000:3000"]
     volumes:

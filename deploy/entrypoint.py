@@ -80,7 +80,7 @@ def parse_members(text: str) -> tuple[ContainerMember, ...]:
             raise ContainerConfigError(f"HASHSLOT_MEMBERS: {entry!r} is not host:port, or its port is above 55535")
         members.append(ContainerMember(index, host, int(port)))
     if len({member.host for member in members}) != len(members):
-        raise ContainerConfigError("HASHSLOT_MEMBERS: a host is named twice")
+        raise ContainerConfigError("HASHSLOT_MEMBERS: a host is listed twice")
     return tuple(members)
 
 
@@ -97,7 +97,7 @@ def read_container_config(environ: Mapping[str, str], hostname: str) -> Containe
     matches = [member for member in members if member.host.split(".")[0] == hostname.split(".")[0]]
     if len(matches) != 1:
         raise ContainerConfigError(
-            f"this container's host name {hostname!r} is not one of HASHSLOT_MEMBERS: set `hostname:`"
+            f"this container's host name {hostname!r} is not one of HASHSLOT_MEMBERS. Set `hostname:` to a member's name."
         )
     return ContainerConfig(
         environ.get("HASHSLOT_CLUSTER") or "hashslot", members, replicas, matches[0], read_client_ip(environ)
@@ -116,7 +116,7 @@ def read_client_ip(environ: Mapping[str, str]) -> str:
         except ValueError:
             raise ContainerConfigError(f"HASHSLOT_ADDRESS: {client_ip!r} is not an IPv4 address") from None
         if address.is_unspecified:
-            raise ContainerConfigError("HASHSLOT_ADDRESS: clients cannot connect to 0.0.0.0; give this machine's address")
+            raise ContainerConfigError("HASHSLOT_ADDRESS: clients cannot connect to 0.0.0.0. Use this machine's address.")
     return client_ip
 
 
@@ -236,7 +236,9 @@ def prepare_nodes_conf(config: ContainerConfig, directory: Path) -> str:
     addresses = resolve_hosts(hosts, RESTART_WAIT_S if is_restart else FIRST_START_WAIT_S)
     missing = [host for host in hosts if host not in addresses]
     if config.me.host in missing or (missing and not is_restart):
-        raise ContainerConfigError(f"no address for {' '.join(missing)}: the first start needs all members on one network")
+        raise ContainerConfigError(
+            f"cannot resolve {' '.join(missing)}. On the first start, all members must be running on the same network."
+        )
     if is_restart:
         before = path.read_text(errors="surrogateescape")
         after = update_member_addresses(before, config, addresses)

@@ -110,8 +110,8 @@ class HashslotClusterContainer(ClusterEndpoint, DockerContainer):
             if self._has_image():
                 raise
             raise NotStarted(
-                f"there is no image {self.image!r}, nor can it be pulled: `docker build -t hashslot -f deploy/Dockerfile .` "
-                "makes it in a checkout"
+                f"Image {self.image!r} was not found locally and cannot be pulled. "
+                "Build it in a checkout with `docker build -t hashslot -f deploy/Dockerfile .`"
             ) from error
         self.addresses = [
             (socket.gethostbyname(container.get_container_host_ip()), container.get_exposed_port(port))
@@ -140,7 +140,7 @@ class HashslotClusterContainer(ClusterEndpoint, DockerContainer):
 
     def _get_entry_address(self) -> tuple[str, int]:
         if not self.addresses:
-            raise NotStarted("it does not run: use it in a `with` statement, or call start()")
+            raise NotStarted("The cluster is not running. Use it in a `with` statement, or call start().")
         return self.addresses[0]
 
     def _announce_addresses(self) -> None:
@@ -168,13 +168,13 @@ class HashslotClusterContainer(ClusterEndpoint, DockerContainer):
                 connections.execute([(host, port)], ["CONFIG", "SET", *announced])
             replies = connections.execute(self.addresses, ["CLUSTER", "SLOTS"], ["CLUSTER", "INFO"])
         except OSError as error:
-            return f"a node does not answer yet ({error})"
+            return f"A node is not responding ({error})"
         for slots, state in replies:
             advertised = {(node[0].decode(), node[1]) for _first, _last, *nodes in slots for node in nodes}
             if advertised != set(self.addresses):
-                return f"clients come to {self.addresses}, and a node tells them {sorted(advertised)}"
+                return f"A node announces {sorted(advertised)}, but the published addresses are {self.addresses}"
             if b"cluster_state:ok" not in state:
-                return "a node takes the cluster for down"
+                return "A node reports that the cluster is down"
         return ""
 
     def _read_log_tails(self) -> str:

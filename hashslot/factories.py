@@ -30,44 +30,44 @@ ServersT = TypeVar("ServersT", bound="ManagedServers")
 
 OPTIONS = {
     "redis_cluster": {
-        "nodes": "Nodes of the cluster.  [default: 6]",
-        "replicas": "Replicas of each primary.  [default: 1 from six nodes on, else 0]",
+        "nodes": "Number of cluster nodes.  [default: 6]",
+        "replicas": "Replicas per primary.  [default: 1 with six or more nodes, otherwise 0]",
         "port": "Port of the first node.  [default: free ports]",
-        "load": "Function that puts data in before all tests, by the client that it is given: package.module:name",
-        "settings": "Settings of the nodes, as in redis.conf: maxclients 100",
+        "load": "Function that receives a client and writes the initial data, as package.module:name.",
+        "settings": "A redis.conf setting for all nodes, such as 'maxclients 100'. Repeatable.",
     },
     "redis_cluster_noproc": {
-        "host": "Address of a cluster that runs already.  [default: 127.0.0.1]",
-        "port": "Port of one of its nodes.  [default: 7000]",
-        "password": "Its password.",
-        "load": "Function that puts data in before each test.",
+        "host": "Host of any node of an existing cluster.  [default: 127.0.0.1]",
+        "port": "Port of that node.  [default: 7000]",
+        "password": "Password of the existing cluster.",
+        "load": "Function that receives a client and writes data before each test, as package.module:name.",
     },
     "redis_node": {
         "port": "Port of the standalone server.  [default: a free port]",
-        "load": "Function that puts data in before all tests.",
-        "settings": "Settings of the server.",
+        "load": "Function that receives a client and writes the initial data, as package.module:name.",
+        "settings": "A redis.conf setting for the server, such as 'maxclients 100'. Repeatable.",
     },
 }
 """Help text of each option, by fixture. `nodes` becomes `--redis-cluster-nodes 9` and `redis_cluster_nodes = 9`."""
 
 
-def _resolve_options(config: pytest.Config, fixture: str, **given: Any) -> dict[str, Any]:
+def _resolve_options(config: pytest.Config, fixture: str, **options: Any) -> dict[str, Any]:
     """Return the keyword arguments for a fixture's server, with `settings` merged in and unset options left out.
 
-    Each option in `given` that is None is taken from the command line, then from the ini file.
+    Each option in `options` that is None is taken from the command line, then from the ini file.
 
     Raises: pytest.UsageError if a value is invalid.
     """
-    for name, value in given.items():
+    for name, value in options.items():
         for source in (config.getoption, config.getini):
             if value in (None, []):
                 value = source(f"{fixture}_{name}")
         try:
-            given[name] = _parse_option(name, value)
+            options[name] = _parse_option(name, value)
         except ValueError as error:
             raise pytest.UsageError(f"{fixture}_{name}: {error}") from None
-    settings = given.pop("settings", None) or {}
-    return {name: value for name, value in given.items() if value not in (None, "")} | dict(settings)
+    settings = options.pop("settings", None) or {}
+    return {name: value for name, value in options.items() if value not in (None, "")} | dict(settings)
 
 
 def _parse_option(name: str, value: Any) -> Any:
@@ -99,7 +99,7 @@ def _parse_setting(line: str) -> tuple[str, str]:
     """
     name, *rest = re.split(r"\s*=\s*|\s+", line.strip(), maxsplit=1)
     if not rest:
-        raise ValueError(f"{line!r} has no value: write it as in redis.conf, maxclients 100")
+        raise ValueError(f"{line!r} has no value. Use redis.conf syntax, such as 'maxclients 100'.")
     value = rest[0]
     if len(value) > 1 and value[0] == value[-1] and value[0] in "\"'":
         value = value[1:-1]
@@ -211,7 +211,7 @@ def redis_cluster(process: str = "redis_cluster_proc", **client: Any) -> Any:
     Example:
         shop = factories.redis_cluster("shop_proc", decode_responses=True)
     """
-    return _make_client_fixture(process, client, "A redis-py client of a cluster that is as new.")
+    return _make_client_fixture(process, client, "A redis.RedisCluster for a cluster that is reset before each test.")
 
 
 def redis_cluster_async(process: str = "redis_cluster_proc", **client: Any) -> Any:
@@ -219,7 +219,9 @@ def redis_cluster_async(process: str = "redis_cluster_proc", **client: Any) -> A
 
     The client is closed when the test ends, on the test's own event loop.
     """
-    return _make_async_client_fixture(process, client, "An asyncio client of redis-py for a cluster that is as new.")
+    return _make_async_client_fixture(
+        process, client, "A redis.asyncio.RedisCluster for a cluster that is reset before each test."
+    )
 
 
 def redis_node(process: str = "redis_node_proc", **client: Any) -> Any:
@@ -232,13 +234,13 @@ def redis_node(process: str = "redis_node_proc", **client: Any) -> Any:
     Example:
         cache = factories.redis_node("cache_proc", db=1)
     """
-    return _make_client_fixture(process, client, "A redis-py client of a standalone server that is as new.")
+    return _make_client_fixture(process, client, "A redis.Redis for a standalone server that is reset before each test.")
 
 
 def redis_node_async(process: str = "redis_node_proc", **client: Any) -> Any:
     """Like `redis_node`, but the fixture returns a `redis.asyncio.Redis`, which is closed when the test ends."""
     return _make_async_client_fixture(
-        process, client, "An asyncio client of redis-py for a standalone server that is as new."
+        process, client, "A redis.asyncio.Redis for a standalone server that is reset before each test."
     )
 
 
@@ -318,3 +320,7 @@ def reset_disturbed_servers() -> None:
     for servers in _RUNNING:
         if servers.is_disturbed:
             servers.reset()
+
+
+put_right = reset_disturbed_servers
+"""Compatibility alias."""

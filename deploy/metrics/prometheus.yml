@@ -1,4 +1,4 @@
-# redis_exporter asks each node for its INFO and tells it in Prometheus's words.
+# redis_exporter converts each node's INFO output to Prometheus metrics.
 global:
   scrape_interval: 5s
 

@@ -77,7 +77,8 @@ def _create_ca(directory: Path) -> None:
     _generate_key(directory / "ca.key")
     _run_openssl_checked(
         "req", "-new", "-x509", "-sha256", "-key", str(directory / "ca.key"), "-config", str(config_path),
-        "-extensions", "authority", "-days", str(_CA_VALID_DAYS), "-set_serial", _generate_serial(), "-out", str(directory / CA_FILE),
+        "-extensions", "authority", "-days", str(_CA_VALID_DAYS), "-set_serial", _generate_serial(),
+        "-out", str(directory / CA_FILE),
     )  # fmt: skip
 
 
@@ -90,9 +91,9 @@ def _create_node_certificate(directory: Path, alt_names: str, name: str) -> None
         "req", "-new", "-sha256", "-key", str(directory / KEY_FILE), "-config", str(config_path), "-out", str(request)
     )
     _run_openssl_checked(
-        "x509", "-req", "-sha256", "-in", str(request), "-CA", str(directory / CA_FILE), "-CAkey", str(directory / "ca.key"),
-        "-set_serial", _generate_serial(), "-days", str(_CERT_VALID_DAYS), "-extfile", str(config_path), "-extensions", "node",
-        "-out", str(directory / CERT_FILE),
+        "x509", "-req", "-sha256", "-in", str(request), "-CA", str(directory / CA_FILE),
+        "-CAkey", str(directory / "ca.key"), "-set_serial", _generate_serial(), "-days", str(_CERT_VALID_DAYS),
+        "-extfile", str(config_path), "-extensions", "node", "-out", str(directory / CERT_FILE),
     )  # fmt: skip
     request.unlink()
     config_path.unlink()
@@ -142,8 +143,8 @@ def _run_openssl(*args: str, check: bool = False) -> int:
         result = subprocess.run(["openssl", *args], capture_output=True, text=True, check=False)
     except FileNotFoundError:
         raise CertificateError(
-            "the openssl program, which makes certificates, is not installed: install it (`apt-get install openssl`, "
-            "`brew install openssl`), or give certificates of your own with --tls-cert-file, --tls-key-file and "
+            "Cannot create certificates: openssl is not installed. Install it (`apt-get install openssl`, "
+            "`brew install openssl`), or supply your own certificates with --tls-cert-file, --tls-key-file and "
             "--tls-ca-cert-file"
         ) from None
     if check and result.returncode:

@@ -76,7 +76,7 @@ def _start_cluster(options: LaunchOptions) -> Launcher:
                 raise
         except StartInterrupted:
             launcher.shut_down()
-            raise LaunchError("it was ended while it started") from None
+            raise LaunchError("The cluster was stopped during startup.") from None
     raise AssertionError("unreachable")
 
 
@@ -129,7 +129,7 @@ def _execute_command(launcher: Launcher, do: str, node: int = 0) -> dict[str, An
         command = format_node_command(launcher.build_node_arguments(child))
     elif do in ("stop", "continue"):
         if os.name != "posix":
-            raise LaunchError("this system can not let a process stand still: cut the node off instead")
+            raise LaunchError("This system cannot suspend a process. Partition the node instead (cut_off).")
         launcher.signal_node(child, signal.SIGSTOP if do == "stop" else signal.SIGCONT)
     elif do == "keep":
         for member in launcher.children:
@@ -141,7 +141,7 @@ def _execute_command(launcher: Launcher, do: str, node: int = 0) -> dict[str, An
         launcher.start_from_initial_topology()
         launcher.wait_until_usable(_print_progress)
     else:
-        raise LaunchError(f"there is no order {do!r}")
+        raise LaunchError(f"Unknown control command {do!r}.")
     return {"nodes": _describe_nodes(launcher), "command": command}
 
 

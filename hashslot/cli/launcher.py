@@ -119,7 +119,7 @@ class Launcher(NodeSupervisor):
         """
         requested = self._requested
         if requested.nodes is not None and requested.nodes < 1:
-            raise LaunchError("a cluster has at least one node: --nodes 1")
+            raise LaunchError("A cluster needs at least one node. Use --nodes 1 or more.")
         stored = self._open_directory()
         if stored is None:
             nodes = 6 if requested.nodes is None else requested.nodes
@@ -149,9 +149,10 @@ class Launcher(NodeSupervisor):
         differs = any(new_value is not None and new_value != old_value for new_value, old_value in pairs)
         if differs or (requested.nodes is not None and requested.nodes < stored.nodes):
             stored_flags = f"--nodes {stored.nodes} --replicas {stored.replicas} --port {stored.port} --bind {stored.bind}"
-            shrink_hint = "" if differs else "; `hashslot cluster del-node` takes a node out"
+            shrink_hint = "" if differs else " To remove a node, use `hashslot cluster del-node`."
             raise LaunchError(
-                f"{self.directory} holds another cluster: start it with {stored_flags}, or choose another --dir{shrink_hint}"
+                f"{self.directory} holds a cluster with different options. "
+                f"Start it with {stored_flags}, or choose another --dir.{shrink_hint}"
             )
         overridden = {argument[2:].partition(" ")[0].lower() for argument in requested.options if argument.startswith("--")}
         tls = stored.tls if requested.tls is None else requested.tls
@@ -167,7 +168,10 @@ class Launcher(NodeSupervisor):
         options = self._manifest.options
         names = {argument.removeprefix("--").partition(" ")[0].lower() for argument in options if argument[:2] == "--"}
         if rejected := sorted(names & _PER_NODE_OPTIONS):
-            raise LaunchError(f"--{rejected[0]} can not be the same for all nodes of `hashslot up`: leave it out")
+            reason = (
+                "it runs in the foreground only" if rejected[0] == "daemonize" else "the nodes cannot share this setting"
+            )
+            raise LaunchError(f"--{rejected[0]} is not supported by `hashslot up`: {reason}. Remove the option.")
         try:
             return read_config([*_format_options(self._get_tls_options()), *options])
         except ConfigFileError as error:
@@ -189,7 +193,7 @@ class Launcher(NodeSupervisor):
         except CertificateError as error:
             raise LaunchError(str(error)) from error
         except OSError as error:
-            raise LaunchError(f"TLS: its files can not be used ({error}): name them with their whole path") from error
+            raise LaunchError(f"Cannot load the TLS files ({error}). Check them, and use absolute paths.") from error
 
     def _open_directory(self) -> ClusterManifest | None:
         """Create and lock the cluster directory, and return its manifest, or None if the cluster is new.
@@ -209,15 +213,17 @@ class Launcher(NodeSupervisor):
                 else []
             )
         except LockHeldError:
-            raise LaunchError(f"{self.directory}: another hashslot runs a cluster from this directory") from None
+            raise LaunchError(
+                f"{self.directory} is in use by another hashslot process. Stop it, or choose another --dir."
+            ) from None
         except cluster_dir.CorruptManifestError as error:
             raise LaunchError(
-                f"{self.directory / cluster_dir.MANIFEST_FILE} is damaged ({error}): choose another --dir"
+                f"{self.directory / cluster_dir.MANIFEST_FILE} is corrupt ({error}). Restore it, or choose another --dir."
             ) from error
         except OSError as error:
             raise LaunchError(f"{self.directory}: {error.strerror}") from error
         if unrelated_files:
-            raise LaunchError(f"{self.directory} holds something else ({unrelated_files[0]}): choose an empty directory")
+            raise LaunchError(f"{self.directory} contains other files ({unrelated_files[0]}). Choose an empty directory.")
         return manifest
 
     def _plan_new_cluster(self) -> list[str]:
@@ -263,10 +269,8 @@ class Launcher(NodeSupervisor):
         for member in members.local:
             assert member.directory is not None
             self.children.append(ChildNode(member.address, member.directory, member.id))
-        notices = [
-            f"{node_dir} is of a node that has left the cluster: it is not started" for node_dir in members.departed_dirs
-        ]
-        notices += [f"{node_dir} was gone: its node starts without data" for node_dir in members.recreated_dirs]
+        notices = [f"Skipping {node_dir}: its node has left the cluster." for node_dir in members.departed_dirs]
+        notices += [f"{node_dir} was missing, so its node starts without data." for node_dir in members.recreated_dirs]
         extra_count = max(0, (self._requested.nodes or 0) - max(manifest.nodes, len(self.children)))
         if extra_count:
             taken = {member.address.port for member in (*members.local, *members.external)}
@@ -292,7 +296,7 @@ class Launcher(NodeSupervisor):
         except ValueError as error:
             raise LaunchError(str(error)) from error
         except OSError as error:
-            raise LaunchError(f"no ports can be had on {ip} ({error.strerror}): choose another --bind") from error
+            raise LaunchError(f"Cannot listen on {ip}: {error.strerror}. Choose another --bind.") from error
 
     def _check_ports(self) -> None:
         """Raise LaunchError if a node's client port or bus port cannot be bound."""
@@ -444,7 +448,9 @@ class Launcher(NodeSupervisor):
                 started_at = time.monotonic() - min(waited_s, _REPORT_WAIT_AFTER_S)
             elif waited_s > timeout_s:
                 self._temporary_directory = ""  # Keep the directory, because the logs explain the failure.
-                raise LaunchError(f"not usable after {waited_s:.0f} s: {blocker}. The logs are {self.directory}/*/node.log")
+                raise LaunchError(
+                    f"The cluster is not usable after {waited_s:.0f} s: {blocker}. See {self.directory}/*/node.log"
+                )
             if blocker != last_reported and waited_s >= _REPORT_WAIT_AFTER_S:
                 last_reported = blocker
                 report(f"Waiting: {blocker}.")
@@ -493,7 +499,7 @@ class Launcher(NodeSupervisor):
         command, environment = build_hashslot_command(["cluster", *args, "--yes", *access_args])
         environment["HASHSLOT_AUTH"] = password
         if subprocess.run(command, env=environment, check=False).returncode:
-            raise LaunchError(f"the new nodes could not join: `hashslot cluster {' '.join(args)}` failed")
+            raise LaunchError(f"Cannot add the new nodes: `hashslot cluster {' '.join(args)}` failed.")
 
     # Supervision ------------------------------------------------------------------------------------------------------
 
@@ -505,6 +511,7 @@ class Launcher(NodeSupervisor):
         super().supervise()
 
     def has_live_nodes(self) -> bool:
+        """Return whether any node is running or is about to be restarted."""
         return super().has_live_nodes() or any(child.restart_at for child in self.children)
 
     def poll_nodes(self) -> list[str]:
@@ -525,6 +532,7 @@ class Launcher(NodeSupervisor):
         return messages
 
     def shut_down(self) -> None:
+        """Stop all nodes, delete the temporary directory if there is one, and release the reserved ports."""
         super().shut_down()
         if self._free_ports is not None:
             self._free_ports.close()

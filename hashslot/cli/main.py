@@ -51,7 +51,7 @@ class _LazyGroup(click.Group):
         from hashslot.cli.suggestions import COMMAND_HINTS
 
         if self.get_command(ctx, args[0]) is None and args[0] in COMMAND_HINTS:
-            ctx.fail(f"There is no command {args[0]!r}: {COMMAND_HINTS[args[0]]}.")
+            ctx.fail(f"No such command {args[0]!r}. {COMMAND_HINTS[args[0]]}.")
         return super().resolve_command(ctx, args)
 
 
@@ -76,43 +76,47 @@ def _print_version(ctx: click.Context, _option: click.Parameter, is_set: bool) -
     is_eager=True,
     expose_value=False,
     callback=_print_version,
-    help="Show the version and the engine that runs, and exit.",
+    help="Show the version and the engine in use, and exit.",
 )
 def main() -> None:
     """A Redis-compatible cluster in Python.
 
     \b
-      hashslot up                     six nodes on 127.0.0.1:7000-7005: three primaries, a replica each
+      hashslot up                     six nodes on 127.0.0.1:7000-7005: three primaries with one replica each
       hashslot up --nodes 1           a one-node cluster that serves all slots
-      hashslot node redis.conf        one server, configured as redis-server is
-      hashslot lab                    see a cluster at work in the browser, and disturb it
+      hashslot node redis.conf        one server, configured like redis-server
+      hashslot lab                    watch a cluster in the browser and inject failures
       hashslot cluster --help         create, check, repair, grow and shrink running clusters
-      hashslot aof check PATH         is an append-only file whole?
-      hashslot rdb info dump.rdb      what is in a snapshot, those of Redis and Valkey too
-      hashslot simulate               what becomes of clusters, on a simulated network
+      hashslot aof check PATH         check an append-only file for corruption
+      hashslot rdb info dump.rdb      summarize an RDB file from hashslot, Redis or Valkey
+      hashslot simulate               simulate failures and rebalancing
 
-    Then point any Redis client at it: redis-cli -c -p 7000, or redis-py's RedisCluster(port=7000).
+    Connect with any Redis client: redis-cli -c -p 7000, or redis-py's RedisCluster(port=7000).
     """
 
 
 @main.command(context_settings={**_PASS_THROUGH_OPTIONS, "help_option_names": ["-h", "--help"]})
-@click.option("--nodes", type=int, help="How many nodes, on consecutive ports.  [default: 6]")
-@click.option("--replicas", type=int, help="Replicas of each primary.  [default: 1 from six nodes on, else 0]")
-@click.option("--port", type=int, help="Port of the first node; the bus takes port + 10000. 0: free ports.  [default: 7000]")
-@click.option("--dir", "folder", type=click.Path(path_type=Path), help="Keep the cluster here for the next start.")
+@click.option("--nodes", type=int, help="Number of nodes, on consecutive ports.  [default: 6]")
+@click.option("--replicas", type=int, help="Replicas per primary.  [default: 1 with six or more nodes, otherwise 0]")
+@click.option(
+    "--port",
+    type=int,
+    help="Port of the first node, or 0 for free ports. The cluster bus uses port + 10000.  [default: 7000]",
+)
+@click.option("--dir", "directory", type=click.Path(path_type=Path), help="Persist the cluster in this directory.")
 @click.option("--bind", help="Address to listen on.  [default: 127.0.0.1]")
-@click.option("--tls/--no-tls", default=None, help="Let everybody talk TLS, with certificates that are made on the spot.")
-@click.option("--restart", is_flag=True, help="Start a node again when it dies.")
-@click.option("--with-parent", is_flag=True, help="End when the program that has started this one ends.")
+@click.option("--tls/--no-tls", default=None, help="Use TLS for all connections, with generated certificates.")
+@click.option("--restart", is_flag=True, help="Restart nodes that exit.")
+@click.option("--with-parent", is_flag=True, help="Stop when the parent process exits.")
 @click.argument("options", nargs=-1, type=click.UNPROCESSED, metavar="[--NODE-OPTION VALUE]...")
 @click.pass_context
-def up(ctx: click.Context, /, folder: Path | None, options: tuple[str, ...], **asked: Any) -> None:
-    """Start a cluster on this machine and keep it running until Ctrl-C.
+def up(ctx: click.Context, /, directory: Path | None, options: tuple[str, ...], **launch_options: Any) -> None:
+    """Start a local cluster and run it until Ctrl-C.
 
-    Without --dir everything is gone when it ends. With it, the next start needs --dir alone: the cluster is as it was,
-    whatever became of it. More --nodes than before are added to it, and get their part of the slots.
+    Without --dir, all data is deleted on exit. With --dir, the next start needs only --dir and restores the data, topology
+    and options. Passing a larger --nodes then adds nodes and rebalances the slots.
 
-    Any option of a node may follow, for all of them:
+    Any redis.conf setting can be given as an option, and applies to all nodes:
 
         hashslot up --cluster-node-timeout 2000 --requirepass secret
     """
@@ -128,7 +132,7 @@ def up(ctx: click.Context, /, folder: Path | None, options: tuple[str, ...], **a
     if problem := find_invalid_argument(options, names):
         click.echo(f"hashslot up: {problem}", err=True)
         sys.exit(2)
-    launcher = Launcher(LaunchOptions(**asked, directory=folder and folder.absolute(), options=list(options)))
+    launcher = Launcher(LaunchOptions(**launch_options, directory=directory and directory.absolute(), options=list(options)))
     for name in ("SIGINT", "SIGTERM", "SIGHUP"):
         if hasattr(signal, name):
             signal.signal(getattr(signal, name), launcher.request_stop)
@@ -145,7 +149,7 @@ def up(ctx: click.Context, /, folder: Path | None, options: tuple[str, ...], **a
             statuses = launcher.wait_until_usable(click.echo)
         print_nodes_table(launcher.children, statuses)
         files = get_client_files(launcher.settings)
-        print_connect_hints(launcher.children[0].address, launcher.directory if folder else None, files)
+        print_connect_hints(launcher.children[0].address, launcher.directory if directory else None, files)
     except LaunchError as error:
         click.echo(f"hashslot up: {error}", err=True)
         launcher.shut_down()
@@ -158,16 +162,16 @@ def up(ctx: click.Context, /, folder: Path | None, options: tuple[str, ...], **a
 @main.command(context_settings={**_PASS_THROUGH_OPTIONS, "help_option_names": []}, add_help_option=False)
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED, metavar="[FILE] [--option value]... [-]")
 def node(arguments: tuple[str, ...]) -> None:
-    """Run one server, used as redis-server is.
+    """Run one server, like redis-server.
 
     \b
       hashslot node                                     standalone on 127.0.0.1:6379
-      hashslot node redis.conf --port 7000              a file, and options that win over it
-      hashslot node - < redis.conf                      from standard input
-      hashslot node --port 7000 --cluster-enabled yes   a cluster node that knows nobody yet
+      hashslot node redis.conf --port 7000              a config file, with options that override it
+      hashslot node - < redis.conf                      a config file on standard input
+      hashslot node --port 7000 --cluster-enabled yes   an empty cluster node, ready for CLUSTER MEET
 
-    FILE has redis.conf syntax; every setting of Redis 7.2 and of Valkey 8 and 9 is known.
-    `hashslot node --help-settings` lists them, and says which have no effect here or are refused.
+    FILE uses redis.conf syntax. Every setting of Redis 7.2, Valkey 8 and Valkey 9 is recognized.
+    `hashslot node --help-settings` lists them and marks those that are ignored or rejected.
     """
     from hashslot.node.settings.config_file import ConfigFileError
 

@@ -55,8 +55,8 @@ def print_connect_hints(address: Address, directory: Path | None, tls_files: dic
         python, shell = f", ssl=True{python}", f" --tls{shell}"
     click.echo(f'The cluster is ready. redis-py:  RedisCluster(host="{host}", port={port}{python})')
     click.echo(f"                       shell:     redis-cli -c{shell} -h {host} -p {port}")
-    persistence = f"Its state is kept in {directory}." if directory else "Nothing is kept: give --dir to keep it."
+    persistence = f"Data is persisted in {directory}." if directory else "Data is deleted on exit. Use --dir to keep it."
     click.echo(persistence)
     if FALLBACK_REASON:
-        click.echo(f"Plain Python serves it, slower than the native engine: {FALLBACK_REASON}.")
+        click.echo(f"Using the Python engine, which is slower than the native engine: {FALLBACK_REASON}.")
     click.echo("Ctrl-C ends all nodes.")

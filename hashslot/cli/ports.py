@@ -36,10 +36,10 @@ def find_bind_problem(address: Address) -> str:
         except OSError as error:
             cause = ""
             if sys.platform == "darwin" and port in _AIRPLAY:
-                cause = "; macOS has it for AirPlay, which System Settings > AirDrop & Handoff turns off"
+                cause = " (macOS uses this port for AirPlay, which you can turn off in System Settings > AirDrop & Handoff)"
             return (
-                f"port {port} on {address.ip} can not be had ({error.strerror}{cause}): "
-                "stop what uses it, or choose others with --port (0: any that are free)"
+                f"Cannot listen on {address.ip}:{port}: {error.strerror}{cause}. "
+                "Free the port, or choose another with --port (0 picks free ports)."
             )
     return ""
 
@@ -84,5 +84,7 @@ def make_consecutive_addresses(ip: str, first: int, count: int) -> list[Address]
     """
     if first < 1 or first + count - 1 + BUS_PORT_OFFSET > 65_535:
         last = 65_535 - BUS_PORT_OFFSET
-        raise ValueError(f"--port: nodes need ports from 1 to {last} (the bus takes port + 10000); 0 takes free ones")
+        raise ValueError(
+            f"--port is out of range: node ports must be 1 to {last} (the bus uses port + 10000). 0 picks free ports."
+        )
     return [Address(ip, port, port + BUS_PORT_OFFSET) for port in range(first, first + count)]

@@ -69,7 +69,7 @@ def _open_decompressed(file: io.BufferedReader[_CountingReader]) -> tuple[io.Buf
     for program, magic in (("zstd", b"\x28\xb5\x2f\xfd"), ("lz4", b"\x04\x22\x4d\x18")):
         if head.startswith(magic):
             raise UnreadableRdbFileError(
-                f"it is compressed by {program}: `{program} -dc FILE | hashslot rdb check -` reads it"
+                f"{program} compression is not supported. Use `{program} -dc FILE | hashslot rdb check -`"
             )
     return file, ""
 
@@ -117,10 +117,10 @@ def read_records(path: Path) -> Iterator[RdbRecord]:
     except RdbError as error:
         position = f" at byte {error.offset}" if error.offset is not None else ""
         raise UnreadableRdbFileError(
-            f"{name} is damaged{position}{f' of what {compression} packed' if compression else ''}: {error.reason}"
+            f"{name} is corrupt{position}{f' of the decompressed {compression} data' if compression else ''}: {error.reason}"
         ) from error
     except UnreadableRdbFileError as error:
-        raise UnreadableRdbFileError(f"{name} can not be read: {error}") from error
+        raise UnreadableRdbFileError(f"{name} cannot be read: {error}") from error
     except (OSError, EOFError, ValueError) as error:
         raise _make_read_error(name, compression, reader, error) from error
     except Exception as error:
@@ -131,9 +131,9 @@ def read_records(path: Path) -> Iterator[RdbRecord]:
 
 def _make_read_error(name: str, compression: str, reader: RdbReader, error: Exception) -> UnreadableRdbFileError:
     """Return the error to raise when reading or decompressing the file `name` has failed with `error`."""
-    problem = f"its compression ({compression}) is damaged" if compression else "it can not be read on"
+    problem = f"{compression} decompression failed" if compression else "reading failed"
     reason = getattr(error, "strerror", None) or str(error)
-    return UnreadableRdbFileError(f"{name}: {problem} behind byte {reader.offset} of the RDB: {reason}")
+    return UnreadableRdbFileError(f"{name}: {problem} after byte {reader.offset} of the RDB data: {reason}")
 
 
 # Commands -------------------------------------------------------------------------------------------------------------
@@ -144,10 +144,11 @@ _file_argument = click.argument("file", type=click.Path(exists=True, dir_okay=Fa
 
 @click.group()
 def rdb() -> None:
-    """Look into RDB files, those of Redis and Valkey too.
+    """Check and inspect RDB files.
 
-    FILE may be compressed by gzip, bzip2 or xz; - is standard input. Nothing is changed, and no more is held in memory than
-    the biggest key. The exit status is 1 when a file is damaged, and the message says at which byte.
+    Reads files from hashslot, Redis and Valkey. FILE may be compressed with gzip, bzip2 or xz, and - is standard input. The
+    file is never modified, and only one key is held in memory at a time. If the file is corrupt, the exit status is 1 and
+    the message gives the byte offset.
     """
 
 
@@ -164,7 +165,7 @@ def _summarize_file(file: Path, biggest: int = 0) -> RdbSummary:
         for record in read_records(file):
             summary.add(record)
     except UnreadableRdbFileError as error:
-        click.echo(f"{summary.count:,} keys before that can be read.", err=True)
+        click.echo(f"{summary.count:,} keys were read before the error.", err=True)
         _fail(error)
     return summary
 
@@ -172,19 +173,19 @@ def _summarize_file(file: Path, biggest: int = 0) -> RdbSummary:
 @rdb.command()
 @_file_argument
 def check(file: Path) -> None:
-    """Read a file to its end, every value as a node that loads it."""
+    """Check that a node could load the whole file."""
     summary = _summarize_file(file)
-    checksum = "its checksum is right" if summary.checksum_verified else "it has no checksum"
-    click.echo(f"{_format_path(file)} is whole: {summary.count:,} keys, {checksum}.")
+    checksum = "checksum OK" if summary.checksum_verified else "no checksum"
+    click.echo(f"{_format_path(file)} is valid: {summary.count:,} keys, {checksum}.")
 
 
 @rdb.command()
-@click.option("--biggest", type=click.IntRange(0), default=10, show_default=True, help="How many keys to list.")
+@click.option("--biggest", type=click.IntRange(0), default=10, show_default=True, help="Number of largest keys to list.")
 @_file_argument
 def info(file: Path, biggest: int) -> None:
-    """Tell what is in a file: databases, types, and the biggest keys."""
+    """Show a file's databases, types and biggest keys."""
     summary = _summarize_file(file, biggest)
-    click.echo(f"{_format_path(file)}: {summary.format}, {summary.count:,} keys, {summary.functions} libraries of functions")
+    click.echo(f"{_format_path(file)}: {summary.format}, {summary.count:,} keys, {summary.functions} function libraries")
     for name, value in summary.aux_fields.items():
         if name == "ctime" and value.isdigit():
             value = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(min(int(value), 1 << 36)))
@@ -223,12 +224,12 @@ def _format_key(key: bytes) -> str:
 
 
 @rdb.command("json")
-@click.option("--lines", is_flag=True, help="One object a line and nothing around them (JSON Lines).")
+@click.option("--lines", is_flag=True, help="Write JSON Lines instead of an array.")
 @_file_argument
 def as_json(file: Path, lines: bool) -> None:
-    """Write all keys as one JSON array, an object a line.
+    """Export all keys as a JSON array, one object per line.
 
-    Bytes that are no UTF-8 are {"base64": "..."}. Hashes and sorted sets are lists of pairs.
+    Strings that are not valid UTF-8 become {"base64": "..."}. Hashes and sorted sets are lists of pairs.
     """
     out, separator = sys.stdout.buffer, b"" if lines else b"[\n"
     try:

@@ -52,7 +52,10 @@ class ReadinessCheck:
         for owner in list(self._external_owners):
             if not _is_listening(owner.address) and self._still_owns_slots(owner):
                 self.is_waiting_for_external_node = True
-                return f"{format_address(owner.address)} owns {owner.slot_count:,} slots and is not running: start it, it is not kept here"
+                return (
+                    f"{format_address(owner.address)} owns {owner.slot_count:,} slots and is not running. "
+                    "Start it manually, because its data is not in this directory"
+                )
             self._external_owners.remove(owner)
         self.is_waiting_for_external_node = False
         for name, probe in list(self._waiting.items()):
@@ -85,22 +88,22 @@ def _is_listening(address: Address) -> bool:
 def _explain_not_ready(name: str, status: StatusFields) -> str:
     """Return why the node `name` with the probed `status` is not ready, or "" if it is."""
     if not status:
-        return f"{name} does not answer yet"
+        return f"{name} is not responding yet"
     if "refusal" in status:
-        remedy = "give a masteruser and masterauth that may run CLUSTER and INFO"
-        return f"{name} does not say how it is ({status['refusal']}): {remedy}"
+        remedy = "Set a masteruser and masterauth that may run CLUSTER and INFO"
+        return f"{name} rejected the status query ({status['refusal']}). {remedy}"
     if status.get("loading") == "1":
         return f"{name} is loading its data ({status.get('loading_loaded_perc', '?')} %)"
     if status.get("cluster_state", "ok") != "ok":
         for address, slots in _find_failing_owners(status["nodes"]):
-            explanation = "it takes that back when it has answered for a while"
-            return f"{name} takes {address}, which owns {slots:,} slots, for failed; {explanation}"
+            explanation = "the flag is cleared once that node has been responding for a while"
+            return f"{name} has flagged {address}, which owns {slots:,} slots, as failed; {explanation}"
         missing = SLOT_COUNT - int(status.get("cluster_slots_assigned", SLOT_COUNT))
         if missing:
-            return f"{missing:,} slots have no owner: `hashslot cluster fix {name}` gives them to somebody"
-        return f"{name} has not heard from the other nodes yet"
+            return f"{missing:,} slots have no owner. Assign them with `hashslot cluster fix {name}`"
+        return f"{name} has not reached the other nodes yet"
     if status.get("role") == "slave" and status.get("master_link_status") != "up":
-        return f"{name} gets the data of {status.get('master_host')}:{status.get('master_port')}"
+        return f"{name} is syncing from {status.get('master_host')}:{status.get('master_port')}"
     return ""
 
 

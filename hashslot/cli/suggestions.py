@@ -17,15 +17,15 @@ _OPTION_ALIASES = {
 """Option names that are common in other tools, mapped to their equivalents here."""
 
 COMMAND_HINTS = {
-    "start": "`hashslot up` starts a cluster, `hashslot node` one node",
-    "run": "`hashslot up` starts a cluster, `hashslot node` one node",
-    "server": "`hashslot node` starts one node, `hashslot up` a cluster",
-    "stop": "Ctrl-C ends `hashslot up` and its nodes, `redis-cli -p PORT shutdown` one node",
-    "restart": "end `hashslot up` with Ctrl-C and start it again; with --dir it keeps its data",
-    "status": "`hashslot cluster info 127.0.0.1:7000` shows a running cluster",
-    "info": "`hashslot cluster info 127.0.0.1:7000` shows a running cluster",
-    "create": "`hashslot up` starts a new cluster, `hashslot cluster create` makes one of running nodes",
-    "cli": "`redis-cli -c -p 7000` talks to a cluster",
+    "start": "Use `hashslot up` to start a cluster, or `hashslot node` to start one node",
+    "run": "Use `hashslot up` to start a cluster, or `hashslot node` to start one node",
+    "server": "Use `hashslot node` to start one node, or `hashslot up` to start a cluster",
+    "stop": "Press Ctrl-C to stop `hashslot up` and its nodes, or use `redis-cli -p PORT shutdown` to stop one node",
+    "restart": "Stop `hashslot up` with Ctrl-C and start it again. With --dir it keeps its data",
+    "status": "Use `hashslot cluster info 127.0.0.1:7000` to show a running cluster",
+    "info": "Use `hashslot cluster info 127.0.0.1:7000` to show a running cluster",
+    "create": "Use `hashslot up` to start a new cluster, or `hashslot cluster create` to form one from running nodes",
+    "cli": "Use `redis-cli -c -p 7000` to send commands to a cluster",
 }
 """Subcommands that users often guess, each with a hint about what to use instead."""
 
@@ -43,18 +43,18 @@ def find_invalid_argument(options: Sequence[str], own_names: Iterable[str]) -> s
         if not argument.startswith("-"):
             if any(earlier.startswith("--") for earlier in options[:index]):
                 continue  # An additional value of a multi-value setting.
-            suggestion = f": did you mean --nodes {argument}?" if argument.isdecimal() else ""
-            return f"`hashslot up` takes options only, not {argument}{suggestion}"
+            suggestion = f". Did you mean --nodes {argument}?" if argument.isdecimal() else ""
+            return f"Unexpected argument {argument}: `hashslot up` takes only options{suggestion}"
         name, equals, value = argument.lstrip("-").partition("=")
         name = name.partition(" ")[0].lower()
         if argument.startswith("--") and (name in BY_NAME or name in _DIRECTIVES):
             if equals and " " not in argument:
-                return f"there is no option {argument}: did you mean --{name} {value}?"
+                return f"No such option {argument}. Did you mean --{name} {value}?"
             is_value_next = " " not in argument
             continue
         if argument[1:2].isdigit() and index:
             continue  # A negative number.
         known = {*own_names, *BY_NAME}
         matches = [_OPTION_ALIASES[name]] if name in _OPTION_ALIASES else get_close_matches(name, sorted(known), 1)
-        return f"there is no option {argument.partition('=')[0]}" + (f": did you mean --{matches[0]}?" if matches else "")
+        return f"No such option {argument.partition('=')[0]}" + (f". Did you mean --{matches[0]}?" if matches else "")
     return ""

@@ -65,7 +65,7 @@ class SupervisedProcess:
                 lines = file.read().splitlines()
         except OSError:
             return ""
-        return f"Its log ends: {lines[-1]}" if lines else ""
+        return f"Last log line: {lines[-1]}" if lines else ""
 
 
 class NodeSupervisor:
@@ -107,9 +107,9 @@ class NodeSupervisor:
                 _print_line(line)
             time.sleep(_POLL_INTERVAL_S)
         if not self.stop_requested:
-            _print_line("No node is left.")
+            _print_line("No nodes are running.")
         self.shut_down()
-        _print_line("\nAll nodes have ended.")
+        _print_line("\nAll nodes have stopped.")
 
     def has_live_nodes(self) -> bool:
         """Return whether any node is still running."""
@@ -120,7 +120,10 @@ class NodeSupervisor:
         messages = []
         for node in self.nodes:
             if line := node.check_exited():
-                messages += [line, f"With --restart it would be started again. By hand: {node.command}"]
+                messages += [
+                    line,
+                    f"Use --restart to restart nodes automatically. To start this one manually: {node.command}",
+                ]
         return messages
 
     def shut_down(self) -> None:

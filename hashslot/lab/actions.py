@@ -75,9 +75,9 @@ class LabActions:
         Raises: ActionError if the action is unknown, not allowed, given invalid arguments, or fails.
         """
         if action not in self.available:
-            reason = "the lab was started without --allow-changes" if action in self._actions else "there is no such action"
+            reason = "the lab was started without --allow-changes" if action in self._actions else "unknown action"
             if action in self._owned_only_actions:
-                reason = "only nodes that the lab has started can be killed, paused, cut off or added by it"
+                reason = "nodes can be killed, paused, partitioned or added only in a cluster that the lab started"
             raise ActionError(f"{action}: {reason}")
         # Format first: a removed node has no name afterwards.
         description = " ".join(map(self._format_argument, arguments.values()))
@@ -89,7 +89,7 @@ class LabActions:
             raise ActionError(f"{action} failed: {error}") from None
         if action == "load":
             description = str(self._load_generator.load)
-        self._monitor.add_event("done", f"done by you: {action} {description}".strip())
+        self._monitor.add_event("done", f"user action: {action} {description}".strip())
         return command
 
     def _format_argument(self, value: object) -> str:
@@ -171,7 +171,8 @@ class LabActions:
                 break
             except NoReplyError:
                 await asyncio.sleep(0.05)
-        return f"{start_command} &\n{await self._run_admin_command('add-node', f'{new_node.host}:{new_node.port}', self._find_entry_node())}"
+        add_command = await self._run_admin_command("add-node", f"{new_node.host}:{new_node.port}", self._find_entry_node())
+        return f"{start_command} &\n{add_command}"
 
     # Actions delegated to `hashslot cluster` --------------------------------------------------------------------------
 
@@ -183,7 +184,7 @@ class LabActions:
         for node_id, node_sample in self._monitor.sample.nodes.items():
             if node_sample.is_responding and node_sample.entry.is_primary and node_id != excluded_id:
                 return node_sample.name
-        raise ActionError("no primary answers")
+        raise ActionError("no primary is responding")
 
     async def _remove_node(self, node: str) -> str:
         """Move all slots off the node with ID `node` and remove it. Return the equivalent shell command."""
@@ -245,17 +246,17 @@ async def explain_key(key: str, monitor: ClusterMonitor, connections: LabConnect
     replies = {}
     for node, node_sample in monitor.sample.nodes.items():
         if not node_sample.is_responding:
-            replies[node_sample.name] = "no answer"
+            replies[node_sample.name] = "no reply"
             continue
         try:
             count = await connections.get_connection(monitor.get_address(node)).execute(
                 [("EXISTS", raw)], _REQUEST_TIMEOUT_S
             )
-            replies[node_sample.name] = "serves it: there is such a key" if count else "serves it: there is no such key"
+            replies[node_sample.name] = "serves the slot (key exists)" if count else "serves the slot (no such key)"
         except NodeReplyError as error:
             replies[node_sample.name] = str(error)
         except NoReplyError:
-            replies[node_sample.name] = "no answer"
+            replies[node_sample.name] = "no reply"
     return {
         "key": key, "tag": "" if tag == raw else tag.decode("utf-8", "replace"), "slot": slot,
         "owner": monitor.sample.owners[slot], "told": replies,

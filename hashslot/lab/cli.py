@@ -25,32 +25,49 @@ if TYPE_CHECKING:
 
 
 @click.command("lab", context_settings={"help_option_names": ["-h", "--help"]})
-@click.option("--nodes", type=click.IntRange(1), default=6, show_default=True, help="How many nodes to start.")
-@click.option("--replicas", type=click.IntRange(0), help="Replicas of each primary.  [default: 1 from six nodes on, else 0]")
-@click.option("--port", type=click.IntRange(0), default=0, help="Of the first node.  [default: free ones]")
-@click.option("--load", help="zipf:1.1,keys=10000,rate=500, or none.  [default: that; none for a cluster that ran before]")
-@click.option("--page", default="127.0.0.1:0", metavar="HOST:PORT", help="Where the page is.  [default: a free port]")
+@click.option("--nodes", type=click.IntRange(1), default=6, show_default=True, help="Number of nodes to start.")
+@click.option(
+    "--replicas", type=click.IntRange(0), help="Replicas per primary.  [default: 1 with six or more nodes, otherwise 0]"
+)
+@click.option("--port", type=click.IntRange(0), default=0, help="Port of the first node.  [default: free ports]")
+@click.option(
+    "--load", help="Load to generate, or 'none'.  [default: zipf:1.1,keys=10000,rate=500; no load on an existing cluster]"
+)
+@click.option("--page", default="127.0.0.1:0", metavar="HOST:PORT", help="Address of the web page.  [default: a free port]")
 @click.option("--no-open", is_flag=True, help="Do not open a browser.")
-@click.option("--watch", is_flag=True, help="Show it in this terminal, without a page.")
-@click.option("--json", "as_json", is_flag=True, help="Write what is measured as lines of JSON, without a page.")
-@click.option("--record", type=click.Path(dir_okay=False, path_type=Path), help="Write it to this file too.")
-@click.option("--replay", "recording", type=click.Path(exists=True, dir_okay=False, path_type=Path), help="Show that again.")
-@click.option("--speed", type=click.FloatRange(0.1, 1000), default=1.0, show_default=True, help="Of --replay.")
-@click.option("--allow-changes", is_flag=True, help="Let the page move slots of a cluster that ran before.")
-@click.option("--setting", "settings", multiple=True, metavar="NAME=VALUE", help="Of the nodes to start; repeatable.")
+@click.option("--watch", is_flag=True, help="Display in this terminal instead of a web page.")
+@click.option("--json", "as_json", is_flag=True, help="Print the metrics as JSON Lines instead of serving a page.")
+@click.option("--record", type=click.Path(dir_okay=False, path_type=Path), help="Also record the session to this file.")
+@click.option(
+    "--replay", "recording", type=click.Path(exists=True, dir_okay=False, path_type=Path), help="Replay a recording."
+)
+@click.option(
+    "--speed", type=click.FloatRange(0.1, 1000), default=1.0, show_default=True, help="Playback speed for --replay."
+)
+@click.option(
+    "--allow-changes", is_flag=True, help="Allow moving slots, failovers and removing nodes on an existing cluster."
+)
+@click.option(
+    "--setting",
+    "settings",
+    multiple=True,
+    metavar="NAME=VALUE",
+    help="A redis.conf setting for the nodes that the lab starts. Repeatable.",
+)
 @with_connection_options
 @click.argument("entry", metavar="[CLUSTER]", required=False, callback=parse_host_argument)
-def lab(access: ConnectOptions, entry: HostPort | None, recording: Path | None, **asked: Any) -> None:
-    """See a cluster at work, measure it, and let things happen to it.
+def lab(access: ConnectOptions, entry: HostPort | None, recording: Path | None, **flags: Any) -> None:
+    """Watch a live cluster and inject failures.
 
-    Without CLUSTER, which is HOST:PORT of any node of a running one, one is started that ends with the lab.
+    CLUSTER is the HOST:PORT of any node of an existing cluster. Without it, the lab starts its own cluster and stops it on
+    exit.
 
     \b
-      hashslot lab                                        six nodes and a load, in the browser
-      hashslot lab 127.0.0.1:7000                         a cluster that runs, also of Redis or Valkey: only to look at
+      hashslot lab                                        six nodes under load, in the browser
+      hashslot lab 127.0.0.1:7000                         an existing hashslot, Redis or Valkey cluster
       hashslot lab --watch --load zipf:1.4,rate=2000      in the terminal
-      hashslot lab --json | jq .figures                   for plots
-      hashslot lab --record failover.jsonl                and later: hashslot lab --replay failover.jsonl
+      hashslot lab --json | jq .figures                   metrics for plotting
+      hashslot lab --record failover.jsonl                record, to play back later with --replay
     """
     from hashslot.lab.load import InvalidLoadError, LoadSpec, parse_load
     from hashslot.lab.local_cluster import LabStartError
@@ -58,27 +75,34 @@ def lab(access: ConnectOptions, entry: HostPort | None, recording: Path | None, 
     from hashslot.lab.recording import InvalidRecordingError, read_frames
     from hashslot.lab.session import LabOptions, replay, run_lab
 
-    page = _parse_page_address(asked["page"], asked["watch"] or asked["as_json"])
-    opens = not asked["no_open"] and sys.stdout.isatty() and _has_display()
+    page = _parse_page_address(flags["page"], flags["watch"] or flags["as_json"])
+    open_browser = not flags["no_open"] and sys.stdout.isatty() and _has_display()
 
-    def say(text: str) -> None:
-        click.echo(text, err=asked["as_json"])
+    def echo(text: str) -> None:
+        click.echo(text, err=flags["as_json"])
 
     try:
-        with ExitStack() as closing:
-            told = _make_frame_listener(asked["watch"], asked["as_json"], closing)
+        with ExitStack() as exit_stack:
+            on_frame = _make_frame_listener(flags["watch"], flags["as_json"], exit_stack)
             if recording is not None:
                 signal.signal(signal.SIGTERM, signal.default_int_handler)
-                replay(read_frames(recording), page, opens, say, told, asked["speed"])
+                replay(read_frames(recording), page, open_browser, echo, on_frame, flags["speed"])
                 return
-            usual = LoadSpec() if entry is None else parse_load("none")
-            plan = LabOptions(
-                entry=None if entry is None else (entry.name, entry.port), access=access, may_change=asked["allow_changes"],
-                nodes=asked["nodes"], replicas=asked["replicas"], port=asked["port"], settings=_parse_settings(asked["settings"]),
-                load=usual if asked["load"] is None else parse_load(asked["load"]), page=page, open_browser=opens,
-                record=asked["record"],
-            )  # fmt: skip
-            asyncio.run(_run_until_signal(run_lab(plan, say, told)))
+            default_load = LoadSpec() if entry is None else parse_load("none")
+            options = LabOptions(
+                entry=None if entry is None else (entry.name, entry.port),
+                access=access,
+                may_change=flags["allow_changes"],
+                nodes=flags["nodes"],
+                replicas=flags["replicas"],
+                port=flags["port"],
+                settings=_parse_settings(flags["settings"]),
+                load=default_load if flags["load"] is None else parse_load(flags["load"]),
+                page=page,
+                open_browser=open_browser,
+                record=flags["record"],
+            )
+            asyncio.run(_run_until_signal(run_lab(options, echo, on_frame)))
     except (InvalidLoadError, ClusterNotFoundError, LabStartError, InvalidRecordingError, OSError) as error:
         click.echo(f"hashslot lab: {error}", err=True)
         sys.exit(2)
@@ -92,14 +116,14 @@ def _has_display() -> bool:
     return sys.platform in ("win32", "darwin") or any(map(os.environ.get, variables))
 
 
-def _parse_settings(given: tuple[str, ...]) -> dict[str, str]:
+def _parse_settings(texts: tuple[str, ...]) -> dict[str, str]:
     """Parse the `--setting NAME=VALUE` options into a dict.
 
     Raises: click.UsageError if one has no `=`.
     """
-    pairs = [text.partition("=") for text in given]
+    pairs = [text.partition("=") for text in texts]
     if invalid := next((text for text, separator, _ in pairs if not separator), ""):
-        raise click.UsageError(f"--setting {invalid}: give NAME=VALUE, as cluster-node-timeout=5000")
+        raise click.UsageError(f"Invalid --setting {invalid!r}. Use NAME=VALUE, such as cluster-node-timeout=5000.")
     return {name.strip().lower(): value.strip() for name, _, value in pairs}
 
 
@@ -122,7 +146,7 @@ def _parse_page_address(text: str, is_disabled: bool) -> tuple[str, int] | None:
         return None
     host, separator, port = text.rpartition(":")
     if not separator or not port.isdecimal() or int(port) > 65_535:
-        raise click.UsageError(f"--page {text}: give HOST:PORT, as 127.0.0.1:8080")
+        raise click.UsageError(f"Invalid --page {text!r}. Use HOST:PORT, such as 127.0.0.1:8080.")
     return host.strip("[]") or "127.0.0.1", int(port)
 
 

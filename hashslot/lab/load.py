@@ -93,13 +93,15 @@ def parse_load(text: str) -> LoadSpec:
         try:
             values[name] = float(value)
         except ValueError:
-            raise InvalidLoadError(f"{token!r} is no part of a load: zipf:1.1,keys=10000,rate=500 is one") from None
+            raise InvalidLoadError(f"Invalid --load {token!r}. Example: zipf:1.1,keys=10000,rate=500") from None
         if name not in LoadSpec.__struct_fields__:
-            raise InvalidLoadError(f"a load has no {name!r}: it has {', '.join(LoadSpec.__struct_fields__)}")
+            raise InvalidLoadError(
+                f"Unknown --load parameter {name!r}. Valid parameters: {', '.join(LoadSpec.__struct_fields__)}"
+            )
     for name, limit in {**_LIMITS, "skew": 5, "tags": 1, "reads": 1}.items():
         minimum = 1 if name in ("keys", "split") else 0
         if not minimum <= values.get(name, minimum) <= limit:
-            raise InvalidLoadError(f"{name} of a load is between {minimum} and {limit:,}")
+            raise InvalidLoadError(f"Invalid --load: {name} must be between {minimum} and {limit:,}")
     typed_values = {name: int(value) if name in _LIMITS else value for name, value in values.items()}
     return LoadSpec(**typed_values)  # type: ignore[arg-type]
 
@@ -263,6 +265,7 @@ class LoadGenerator:
         latencies = sorted(latency for interval in self._intervals for latency in interval.latencies)
 
         def quantile(fraction: float) -> float | None:
+            """Return the latency in ms at this quantile, or None if there were no requests."""
             return round(latencies[min(len(latencies) - 1, int(len(latencies) * fraction))], 2) if latencies else None
 
         self._intervals.append(IntervalStats())

@@ -88,12 +88,12 @@ class LabCluster:
         """
         launcher = self._launcher
         if launcher is None or launcher.stdin is None or launcher.stdout is None:
-            raise LabStartError("the nodes do not run")
+            raise LabStartError("the nodes are not running")
         async with self._lock:
             launcher.stdin.write(json.dumps(request).encode() + b"\n")
             line = await launcher.stdout.readline()
         if not line:
-            raise LabStartError(f"the process that runs the nodes has ended (exit status {await launcher.wait()})")
+            raise LabStartError(f"the launcher process has exited (exit status {await launcher.wait()})")
         reply: dict[str, Any] = json.loads(line)
         if "error" in reply:
             raise LabStartError(reply["error"])

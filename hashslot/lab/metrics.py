@@ -155,7 +155,7 @@ class SlotHeatMap:
 
     @property
     def unit(self) -> str:
-        """What the values from `encode` measure. The string is stored in recordings."""
+        """The quantity that the values from `encode` measure. The string is stored in recordings."""
         return "processor time" if self._total_usec else "keys"
 
     def update(self, slot: int, keys: int, usec: int | None) -> None:

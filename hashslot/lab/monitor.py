@@ -131,8 +131,8 @@ class ClusterMonitor:
             self.sample = await self._take_sample(_REQUEST_TIMEOUT_S)
         if not self.sample.nodes:
             host, port = self._entry
-            message = f"{host}:{port} is no node of a cluster, or does not answer ({self._last_error})"
-            raise ClusterNotFoundError(f"{message}: `hashslot lab` alone starts one")
+            message = f"{host}:{port} is not responding or is not a cluster node ({self._last_error})"
+            raise ClusterNotFoundError(f"{message}. Run `hashslot lab` without an address to start a cluster.")
         await self._poll_all_stats()
         self._load_generator.set_members({self.get_address(node) for node in self.sample.nodes})
         self._load_generator.set_slot_owners(

@@ -44,4 +44,6 @@ def read_frames(path: Path) -> Iterator[Frame]:
         else:
             if count:
                 return
-    raise InvalidRecordingError(f"{path}, line {invalid_line or 1}: this is not what `hashslot lab --record` writes")
+    raise InvalidRecordingError(
+        f"{path}, line {invalid_line or 1}: not a valid frame. Create recordings with `hashslot lab --record`."
+    )

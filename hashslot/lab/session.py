@@ -149,7 +149,7 @@ def serve_page(
     url = f"http://{f'[{host}]' if ':' in host else host}:{server.port}/{f'#token={token}' if token else ''}"
     echo(f"Open {url}")
     if host != address[0]:
-        echo(f"From other machines: with this one's name or address in place of {host}.")
+        echo(f"From another machine, replace {host} with this machine's name or address.")
     if open_browser:
         threading.Thread(target=webbrowser.open, args=(url,), daemon=True).start()
     try:
@@ -179,7 +179,7 @@ def replay(
         return latest | {"events": list(past_events), "whole": True, "actions": []}
 
     def reject_post(request: dict[str, Any]) -> dict[str, Any]:
-        return {"error": "this is a replay: nothing can be done to it"}
+        return {"error": "Actions are not available in a replay."}
 
     with ExitStack() as exit_stack:
         if page is not None:
@@ -194,5 +194,5 @@ def replay(
             latest = {**latest, **frame, "replay": True}
             _broadcast(latest, listeners)
         if page is not None:
-            echo("The replay has ended. Ctrl-C ends its page too.")
+            echo("The replay has ended. Press Ctrl-C to stop serving the page.")
             threading.Event().wait()

@@ -84,9 +84,13 @@ class TerminalView:
                 Text(node["state"], "" if node["state"] == "up" else "red"),
                 f"replica of {names.get(node['follows'], '?')}" if is_replica else "primary",
                 f"{node['slots']:,} {node['slots'] / SLOT_COUNT:4.0%}" if node["slots"] else "",
-                f"{node['requests']:,}", f"{node['cpu']:.1f} %", f"{node['keys']:,}", _render_lag(node) if is_replica else "",
-                decimal(node["memory"]), str(node["epoch"]),
-            )  # fmt: skip
+                f"{node['requests']:,}",
+                f"{node['cpu']:.1f} %",
+                f"{node['keys']:,}",
+                _render_lag(node) if is_replica else "",
+                decimal(node["memory"]),
+                str(node["epoch"]),
+            )
             table.add_row(*cells[: len(columns)])
         return table
 
@@ -122,14 +126,14 @@ def _render_metrics(frame: Frame) -> Text:
     summary = f"\nload {frame['load']['text']}"
     if client and client["p50"] is not None:
         summary += (
-            f"   {client['requests']:,} requests/s   median {client['p50']} ms   99 % {client['p99']} ms"
-            f"   99.9 % {client['p999']} ms   errors {client['errors_in_all']:,}   redirects {client['redirects_in_all']:,}"
+            f"   {client['requests']:,} requests/s   p50 {client['p50']} ms   p99 {client['p99']} ms"
+            f"   p99.9 {client['p999']} ms   errors {client['errors_in_all']:,}   redirects {client['redirects_in_all']:,}"
         )
-    summary += f"\nlargest to mean load {metrics['largest_to_mean'] or '-'}   keys moved {metrics['keys_moved']:,}"
-    summary += f"   without an owner {metrics['last_outage_s']} s, at most {metrics['longest_outage_s']} s"
+    summary += f"\nbusiest node / mean {metrics['largest_to_mean'] or '-'}   keys moved {metrics['keys_moved']:,}"
+    summary += f"   last outage {metrics['last_outage_s']} s, longest {metrics['longest_outage_s']} s"
     if metrics["bus_bytes"] is not None:
         summary += f"   bus {decimal(metrics['bus_bytes'])}/s"
     text = Text(summary)
     if metrics["slots_without_owner"]:
-        text.append(f"   {metrics['slots_without_owner']:,} slots without an owner", "red")
+        text.append(f"   {metrics['slots_without_owner']:,} slots unavailable", "red")
     return text.append("\n")

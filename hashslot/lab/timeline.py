@@ -41,7 +41,7 @@ def detect_events(before: ClusterSample, after: ClusterSample) -> list[TimelineE
         TimelineEvent(
             round(after.at_s, 2),
             "moved",
-            f"{_format_slots(slots)} went from {_format_node(after, old)} to {_format_node(after, new)}",
+            f"{_format_slots(slots)} moved from {_format_node(after, old)} to {_format_node(after, new)}",
         )
         for (old, new), slots in find_owner_changes(before, after).items()
     ]
@@ -50,7 +50,7 @@ def detect_events(before: ClusterSample, after: ClusterSample) -> list[TimelineE
         TimelineEvent(
             round(after.at_s, 2),
             "moving",
-            f"{_format_slots(slots)} on the way from {_format_node(after, old)} to {_format_node(after, new)}",
+            f"{_format_slots(slots)} migrating from {_format_node(after, old)} to {_format_node(after, new)}",
         )
         for (old, new), slots in started.items()
     ]
@@ -69,27 +69,30 @@ def _describe_node_changes(
             yield "joined", f"{current.name} has joined the cluster"
         return
     if previous.is_responding and not current.is_responding:
-        yield "silent", f"{current.name} does not answer"
+        yield "silent", f"{current.name} is not responding"
     if current.is_responding and not previous.is_responding:
-        yield "back", f"{current.name} answers again"
+        yield "back", f"{current.name} is responding again"
     if "fail?" in current.flags and not previous.flags & {"fail?", "fail"}:
         yield (
             "suspected",
-            f"{current.name} is suspected by {_format_node(after, current.suspected_by)}, which gets no answer from it",
+            f"{current.name} is suspected (PFAIL) by {_format_node(after, current.suspected_by)}",
         )
     if "fail" in current.flags and "fail" not in previous.flags:
-        yield "failed", f"{current.name} has failed: a majority agrees"
+        yield "failed", f"{current.name} is marked as failed (FAIL) by a majority"
     if previous.flags and not current.flags:
-        yield "back", f"{current.name} is trusted again"
+        yield "back", f"{current.name} is no longer flagged as failing"
     if current.cluster_info.vote_requests > previous.cluster_info.vote_requests:
-        yield "votes", f"{current.name} asks for votes"
+        yield "votes", f"{current.name} requests failover votes"
     if current.cluster_info.votes > previous.cluster_info.votes:
-        yield "votes", f"{current.name} votes"
+        yield "votes", f"{current.name} grants its vote"
     if current.entry.is_primary and not previous.entry.is_primary:
         slots = after.slot_counts.get(current.entry.id, 0)
-        yield "elected", f"{current.name} is a primary now, with {slots:,} slots and epoch {current.entry.config_epoch}"
+        yield (
+            "elected",
+            f"{current.name} is promoted to primary, with {slots:,} slots and epoch {current.entry.config_epoch}",
+        )
     if not current.entry.is_primary and current.entry.primary != previous.entry.primary:
-        yield "follows", f"{current.name} follows {_format_node(after, current.entry.primary or '')} now"
+        yield "follows", f"{current.name} is now a replica of {_format_node(after, current.entry.primary or '')}"
 
 
 def _describe_cluster_state_changes(before: ClusterSample, after: ClusterSample) -> Iterator[tuple[str, str]]:
@@ -105,14 +108,14 @@ def _describe_cluster_state_changes(before: ClusterSample, after: ClusterSample)
     ]
     down = [node_sample.name for _, node_sample in changed if node_sample.cluster_info.state != "ok"]
     if down:
-        yield "silent", f"{_format_subject_and_verb(down, 'takes', 'take')} the cluster for down"
+        yield "silent", f"{_format_subject_and_verb(down, 'reports', 'report')} CLUSTERDOWN"
     recovered = [
         node_sample.name
         for node, node_sample in changed
         if node_sample.cluster_info.state == "ok" and previous_states.get(node)
     ]
     if recovered:
-        yield "back", f"{_format_subject_and_verb(recovered, 'serves', 'serve')} again"
+        yield "back", f"{_format_subject_and_verb(recovered, 'serves', 'serve')} requests again"
 
 
 def _format_subject_and_verb(names: Sequence[str], singular_verb: str, plural_verb: str) -> str:
@@ -123,7 +126,7 @@ def _format_subject_and_verb(names: Sequence[str], singular_verb: str, plural_ve
 def _format_node(sample: ClusterSample, node: str) -> str:
     """Return the `host:port` of the node with ID `node`, or a shortened ID if it is not in `sample`."""
     node_sample = sample.nodes.get(node)
-    return node_sample.name if node_sample is not None else node[:8] or "nobody"
+    return node_sample.name if node_sample is not None else node[:8] or "no owner"
 
 
 def find_owner_changes(before: ClusterSample, after: ClusterSample) -> dict[tuple[str, str], list[int]]:
@@ -181,9 +184,7 @@ class OutageTracker:
             self.last_s = sample.at_s - since_s
             self.longest_s = max(self.longest_s, self.last_s)
             events.append(
-                TimelineEvent(
-                    round(sample.at_s, 2), "outage", f"{_format_slots(slots)} had no owner for {self.last_s:.2f} s"
-                )
+                TimelineEvent(round(sample.at_s, 2), "outage", f"{_format_slots(slots)} unavailable for {self.last_s:.2f} s")
             )
         self._since = {slot: self._since.get(slot, previous_s) for slot in unavailable}
         return events
@@ -209,4 +210,4 @@ class RedirectTracker:
         parts = zip(("MOVED", "ASK"), current, self._reported, strict=True)
         summary = " and ".join(f"{count - reported:,} {name}" for name, count, reported in parts if count > reported)
         self._reported = current
-        return [TimelineEvent(round(at_s, 2), "redirects", f"the load was sent to other nodes: {summary}")]
+        return [TimelineEvent(round(at_s, 2), "redirects", f"the load generator was redirected: {summary}")]

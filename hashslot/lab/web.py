@@ -26,7 +26,7 @@ log = logging.getLogger("hashslot")
 
 PAGE_DIR = Path(__file__).parent / "page"
 _CONTENT_TYPES = {".html": "text/html", ".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml"}
-_FILES = {f"/{one}": one for one in ("lab.css", "lab.js", "map.js", "chart.js", "icon.svg")} | {"/": "index.html"}
+_FILES = {f"/{name}": name for name in ("lab.css", "lab.js", "map.js", "chart.js", "icon.svg")} | {"/": "index.html"}
 _TOKEN_HEADER = "X-Lab-Token"
 _SECURITY_HEADERS = {
     "Content-Security-Policy": "default-src 'self'; frame-ancestors 'none'; base-uri 'none'; form-action 'none'",
@@ -139,6 +139,7 @@ class _LabRequestHandler(BaseHTTPRequestHandler):
         log.debug(format, *args)
 
     def do_GET(self) -> None:
+        """Serve a static file or the frame stream."""
         path = self.path.partition("?")[0]
         if path in _FILES:
             if self._check_host():
@@ -148,24 +149,25 @@ class _LabRequestHandler(BaseHTTPRequestHandler):
             if self._check_host() and self._check_token():
                 self._stream_frames()
         else:
-            self._send_error_text(HTTPStatus.NOT_FOUND, "there is only the page at /")
+            self._send_error_text(HTTPStatus.NOT_FOUND, "Not found. The lab's page is at /")
 
     def do_POST(self) -> None:
+        """Pass the JSON object in the request body to the server's `handle_post`, and reply with the result."""
         if not (self._check_host() and self._check_token()):
             return
         length = self.headers.get("Content-Length", "")
         if not length.isdecimal() or int(length) > _MAX_BODY_BYTES:
             self.close_connection = True
             self._send_error_text(
-                HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"at most {_MAX_BODY_BYTES:,} bytes, and their number"
+                HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"Content-Length is required and must be at most {_MAX_BODY_BYTES:,}."
             )
             return
         try:
             request = json.loads(self.rfile.read(int(length)))
             if not isinstance(request, dict):
-                raise ValueError("no object")
+                raise ValueError("expected a JSON object")
         except ValueError as error:
-            self._send_error_text(HTTPStatus.BAD_REQUEST, f"this is not what the page sends: {error}")
+            self._send_error_text(HTTPStatus.BAD_REQUEST, f"Invalid request body: {error}")
             return
         self._send(HTTPStatus.OK, json.dumps(self.server.handle_post(request)).encode(), "application/json")
 
@@ -174,14 +176,16 @@ class _LabRequestHandler(BaseHTTPRequestHandler):
         host = re.sub(r":\d*$", "", self.headers.get("Host", "").lower())
         if host in self.server.get_allowed_hosts() or self.server.token:
             return True
-        self._send_error_text(HTTPStatus.MISDIRECTED_REQUEST, f"open the lab at http://127.0.0.1:{self.server.port}/")
+        self._send_error_text(
+            HTTPStatus.MISDIRECTED_REQUEST, f"Unknown host name. Open the lab at http://127.0.0.1:{self.server.port}/"
+        )
         return False
 
     def _check_token(self) -> bool:
         """Return whether the request carries the expected token header. If not, send a 403."""
         if self.headers.get(_TOKEN_HEADER) == (self.server.token or "none"):
             return True
-        self._send_error_text(HTTPStatus.FORBIDDEN, "open the address that `hashslot lab` has printed")
+        self._send_error_text(HTTPStatus.FORBIDDEN, "Missing or wrong token. Open the URL that `hashslot lab` printed.")
         return False
 
     def _send_error_text(self, status: HTTPStatus, text: str) -> None:
@@ -201,7 +205,9 @@ class _LabRequestHandler(BaseHTTPRequestHandler):
         frames = self.server.frames
         subscriber = frames.subscribe()
         if subscriber is None:
-            self._send_error_text(HTTPStatus.SERVICE_UNAVAILABLE, "too many pages look at this lab: close some")
+            self._send_error_text(
+                HTTPStatus.SERVICE_UNAVAILABLE, "Too many pages are connected to this lab. Close some of them."
+            )
             return
         self.close_connection = True
         self.send_response(HTTPStatus.OK)

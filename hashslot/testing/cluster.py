@@ -57,6 +57,7 @@ class Cluster(ClusterEndpoint, ManagedServers):
         self._partitioned: set[int] = set()
 
     def renew(self) -> None:
+        """Restart all nodes with the initial topology and the data of the last `load`, undoing all injected failures."""
         super().renew()
         for numbers in (self._killed, self._paused, self._partitioned):
             numbers.clear()
@@ -193,7 +194,7 @@ class Cluster(ClusterEndpoint, ManagedServers):
         self._wait_for_agreement()
         # In a small cluster the remaining primaries were a minority, and would otherwise wait before serving again.
         self._execute(self._reachable_nodes, ["REHEARSE", "AGREED"])
-        self._wait_until(self._is_serving, "a node takes the cluster for down")
+        self._wait_until(self._is_serving, "a node still reports that the cluster is down")
 
     def failover(self, which: NodeHandle | Key) -> None:
         """Promote a replica to primary of its shard.
@@ -211,12 +212,12 @@ class Cluster(ClusterEndpoint, ManagedServers):
         primary = next(member for member in self.nodes if member.id == (view[node.id].primary_id or node.id))
         candidates = self.replicas_of(primary)
         if not candidates:
-            raise ValueError(f"{primary.host}:{primary.port} has no replica that could take its place")
+            raise ValueError(f"{primary.host}:{primary.port} has no replica that is reachable, so it cannot fail over")
         self.is_disturbed = True
         if primary in self._reachable_nodes:
             self._execute(candidates[:1], ["CLUSTER", "FAILOVER"])
             self._wait_until(
-                lambda: bool(self._fetch_view(candidates[0])[candidates[0].id].slots), "the replica has not taken over"
+                lambda: bool(self._fetch_view(candidates[0])[candidates[0].id].slots), "the replica has not been promoted"
             )
             self._wait_for_agreement()
         else:
@@ -262,12 +263,12 @@ class Cluster(ClusterEndpoint, ManagedServers):
         nodes = self._reachable_nodes
         unreachable_ids = [member.id for member in self.nodes if member not in nodes]
         self._wait_until(
-            lambda: bool(self._execute(nodes, ["REHEARSE", "FAILED", *unreachable_ids])), "a node does not answer"
+            lambda: bool(self._execute(nodes, ["REHEARSE", "FAILED", *unreachable_ids])), "a node is not responding"
         )
         self._wait_for_agreement()
         self._execute(nodes, ["REHEARSE", "AGREED"], ["REHEARSE", "CUT", "BUS", *unreachable_ids])
         self._wait_until(self._are_replicas_in_sync, "a replica is not in sync")
-        self._wait_until(self._is_serving, "a node takes the cluster for down")
+        self._wait_until(self._is_serving, "a node still reports that the cluster is down")
 
     def move_slot(self, key: Key, to: NodeHandle | Key) -> None:
         """Migrate the hash slot of `key`, with all its keys, and wait until every node knows the new owner.
@@ -289,7 +290,7 @@ class Cluster(ClusterEndpoint, ManagedServers):
 
     def _wait_for_agreement(self) -> None:
         """Wait until all reachable nodes report the same slot owners and roles."""
-        self._wait_until(self._views_agree, "the nodes do not agree on who owns what")
+        self._wait_until(self._views_agree, "the nodes disagree about slot owners or roles")
 
     def _views_agree(self) -> bool:
         """Return whether all reachable nodes report the same slot owners and roles. If not, make them gossip right away."""

@@ -51,7 +51,7 @@ class LauncherProcess:
             pass  # The launcher has exited. It may have written an error first.
         line = replies.readline()
         if not line:
-            raise NotStarted(f"the process that runs the nodes has ended (exit status {self._process.wait()})")
+            raise NotStarted(f"The launcher process has exited (exit status {self._process.wait()})")
         reply = json.loads(line)
         if "error" in reply:
             raise NotStarted(reply["error"])

@@ -40,7 +40,7 @@ class NodeHandle:
 
     Attributes:
         number: The node's index in `nodes`.
-        id: The cluster node ID, as returned by CLUSTER MYID. Empty or unused for a standalone server.
+        id: The cluster node ID, as returned by CLUSTER MYID. Not meaningful for a standalone server.
         host: The address that clients connect to.
         port: The client port.
         pid: The process ID, or 0 while the node is killed.
@@ -148,7 +148,7 @@ class ManagedServers(ClientEndpoint):
         Raises: NotStarted if the nodes are not running.
         """
         if self._process is None:
-            raise NotStarted("it does not run: use it in a `with` statement, or call start()")
+            raise NotStarted("The cluster or server is not running. Use it in a `with` statement, or call start().")
         return self._process
 
     def _send_launcher_command(self, do: str, node: int = 0) -> None:

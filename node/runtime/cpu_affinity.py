@@ -20,7 +20,7 @@ def parse_cpu_list(text: str) -> set[int]:
     for part in text.split(","):
         match = _CPU_RANGE.fullmatch(part.strip())
         if not match or match[3] == "0":
-            raise ValueError(f"{part!r} is neither a processor nor a range of them")
+            raise ValueError(f"{part!r} is not a CPU number or range")
         first = int(match[1])
         cpus.update(range(first, int(match[2] or first) + 1, int(match[3] or 1)))
     return cpus

@@ -121,9 +121,7 @@ class Node:
         cluster: ClusterMachine | None = None,
         identity: ProcessIdentity | None = None,
     ) -> None:
-        self.config = config
-        self.io = io
-        self.random = random
+        self.config, self.io, self.random = config, io, random
         self.cluster = cluster
         self.clustered = cluster is not None
         self.identity = identity or ProcessIdentity(run_id=random_id(random))
@@ -133,9 +131,8 @@ class Node:
         self.reply_gate = ReplyGate()
         self.pause = PauseState()
         self.debug = DebugSwitches()
-        self.databases = [
-            Database(index, self.clustered, config) for index in range(1 if self.clustered else config.databases)
-        ]
+        database_count = 1 if self.clustered else config.databases
+        self.databases = [Database(index, self.clustered, config) for index in range(database_count)]
         self.clients: dict[int, Client] = {}
         self.monitors: dict[int, Client] = {}
         self.observers: list[KeyspaceObserver] = []

@@ -84,6 +84,7 @@ def run_node(config: Config, arguments: Sequence[str] = (), parent_alive: int | 
     server: NodeServer | None = None
 
     def role() -> str:
+        """Return the role letter for log lines: "S" for a replica, otherwise "M"."""
         return "S" if server and server.node.replication.replica_side else "M"
 
     try:
@@ -172,7 +173,9 @@ def _create_server(config: Config, arguments: Sequence[str]) -> tuple[NodeServer
     log.log(NOTICE, "hashslot version=%s, redis commands=%s, pid=%d", HASHSLOT_VERSION, REDIS_VERSION, os.getpid())
     log.log(NOTICE, "Engine: %s", ENGINE)
     if ineffective := list_ineffective_settings(config):
-        log.log(NOTICE, "Set, but without effect here (hashslot node --help-settings says why): %s", ", ".join(ineffective))
+        log.log(
+            NOTICE, "Settings without effect in hashslot (see hashslot node --help-settings): %s", ", ".join(ineffective)
+        )
     set_cpu_affinity(config.server_cpulist)
     _warn_about_unused_aof(config)
     _lock_aof(config)
@@ -205,7 +208,9 @@ def _warn_about_unused_aof(config: Config) -> None:
     """Log a warning if AOF files exist while `appendonly` is off, because they may hold newer data than the RDB file."""
     for name in () if config.appendonly else (config.appenddirname, config.appendfilename):
         if Path(name).exists():
-            text = "%s is not read, and may have data that %s lacks: start with appendonly yes to have it."
+            text = (
+                "%s is not loaded because appendonly is off, and may hold newer data than %s. Set appendonly yes to load it."
+            )
             log.warning(text, Path(name).absolute(), config.dbfilename)
 
 
@@ -220,14 +225,15 @@ def _lock_aof(config: Config) -> None:
     locks: list[IO[str]] = []
 
     def on_appendonly_change(enabled: bool) -> str | None:
+        """Take the lock if the AOF is being enabled. Return an error message on failure, otherwise None."""
         path = lock_file_path(Path(config.dir).absolute(), config.appendfilename)
         try:
             if enabled and not locks:
                 locks.append(acquire_lock(path))
         except LockHeldError:
-            return f"another server writes the append-only file in {path.parent}: choose another dir for this one"
+            return f"another server is writing the append-only file in {path.parent}; choose another dir for this server"
         except OSError as error:
-            return f"{path} can not be written: {error.strerror}"
+            return f"{path} cannot be written: {error.strerror}"
         return None
 
     config.on_change("appendonly", on_appendonly_change)
@@ -244,14 +250,12 @@ def _fit_maxclients_to_file_limit(config: Config) -> None:
     possible = raise_open_files_limit(wanted)
     if possible < 1:
         raise StartError(
-            f"The limit of open files ('ulimit -n') is {possible + RESERVED_FDS}, and {RESERVED_FDS} are for the node itself: "
-            f"raise it to {wanted + RESERVED_FDS} for the {wanted} clients that maxclients allows"
+            f"The open file limit ('ulimit -n') is {possible + RESERVED_FDS}, and the node itself needs {RESERVED_FDS}. "
+            f"Raise it to {wanted + RESERVED_FDS} to allow maxclients {wanted}."
         )
     if possible < wanted:
-        log.warning(
-            "maxclients asks for %d clients, which takes %d open files ('ulimit -n').", wanted, wanted + RESERVED_FDS
-        )
-        log.warning("maxclients has been reduced to %d: raise the limit of open files for more.", possible)
+        log.warning("maxclients %d requires an open file limit ('ulimit -n') of %d.", wanted, wanted + RESERVED_FDS)
+        log.warning("maxclients has been reduced to %d. Raise the open file limit to allow more clients.", possible)
         config.load("maxclients", [str(possible)])
 
 
@@ -287,8 +291,8 @@ def _load_cluster(config: Config, path: Path, source: random.Random) -> ClusterM
         raise StartError(f"Unrecoverable error: corrupted cluster config file {path.absolute()}: {error}") from error
     if not is_complete(data):
         log.warning(
-            "%s has no end as servers write it (a line with the vars). If it was cut, nodes or slots may be missing: the "
-            "other members tell them. This node votes in no epoch that it knows of.",
+            "%s does not end with a vars line and may be truncated. Missing nodes and slots will be learned from the "
+            "other nodes. This node will not vote in any epoch that it already knows.",
             path.absolute(),
         )
     cluster = ClusterMachine.from_saved(state, settings, source, now_ms=now_ms)
@@ -354,7 +358,7 @@ def _daemonize() -> None:
     Raises: StartError on systems without fork.
     """
     if not hasattr(os, "fork"):
-        raise StartError("daemonize needs a system with fork")
+        raise StartError("daemonize is not supported on systems without fork.")
     sys.stdout.flush()
     if os.fork():
         os._exit(0)

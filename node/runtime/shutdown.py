@@ -58,7 +58,7 @@ class ShutdownController:
         """Shut the node down, first waiting for replicas if necessary.
 
         `flags` may contain "save", "nosave", "now", "force", "safe" and "failover". Returns the reply for the
-        requesting client: `SILENCE` if the node is exiting, or a `Deferred` while it waits.
+        requesting client: `NO_REPLY` if the node is exiting, or a `Deferred` while it waits.
 
         Raises: CommandError if a busy script is running and "nosave" is not set, or if the shutdown fails (see
             `_save_and_exit`).
@@ -80,7 +80,7 @@ class ShutdownController:
             return self._save_and_exit()
         if not self.is_pending:
             lagging = sum(acked_offset < self._offset for acked_offset in node.reply_gate.acknowledged.values())
-            log.warning("%d replicas are behind: waiting for them before shutting down.", lagging)
+            log.warning("Waiting for %d lagging replicas before shutting down.", lagging)
             wait_ms = node.config.shutdown_timeout * 1000
             self._deadline_ms = node.io.monotonic_ms() + wait_ms
             node.pause_clients(node.now_ms + wait_ms, only_writes=True)
@@ -124,10 +124,10 @@ class ShutdownController:
             return
         candidates = [replica for replica in cluster.myself.replicas if not replica.is_failed and replica.link is not None]
         if not candidates:
-            log.warning("No replica can take over before shutting down.")
+            log.warning("No connected replica is available for a failover before shutting down.")
             return
         chosen = max(candidates, key=lambda replica: replica.offset)
-        log.warning("Replica %s is to take over before shutting down.", chosen.display_name)
+        log.warning("Failing over to replica %s before shutting down.", chosen.display_name)
         self._is_failing_over = True
         self._deadline_ms = node.io.monotonic_ms() + node.config.cluster_manual_failover_timeout
         node.migrations.network.request_failover(chosen.id, self._on_failover_reply)
@@ -137,7 +137,7 @@ class ShutdownController:
         failover.
         """
         if error and self._is_failing_over:
-            log.warning("It does not take over: %s", error)
+            log.warning("The replica could not start the failover: %s", error)
             self._is_failing_over = False
 
     @property
@@ -158,7 +158,7 @@ class ShutdownController:
         """
         node, flags = self._node, self._flags
         if "safe" in flags and self._is_voter:
-            log.warning("This node is a primary that owns slots: to shut it down is not safe.")
+            log.warning("Shutting down is not safe: this node is a primary that owns slots.")
             if "force" not in flags:
                 self._cancel()
                 raise CommandError(SHUTDOWN_FAILED)

@@ -77,13 +77,13 @@ def run_app(name: str, url: str, *, clustered: bool = False) -> None:
         # Node.js resolves modules relative to the importing script.
         for script in (HERE / "node").glob("*.mjs"):
             shutil.copy(script, modules / script.name)
-        command, folder = ["node", app.script], modules
+        command, directory = ["node", app.script], modules
     else:
-        command, folder = [str(ensure_python_environment(app.packages)), app.script], HERE / "python"
+        command, directory = [str(ensure_python_environment(app.packages)), app.script], HERE / "python"
     # Keep the test interpreter's settings away from the application's interpreter.
     environment = {key: value for key, value in os.environ.items() if not key.startswith(("PYTHON", "HASHSLOT", "VIRTUAL"))}
     command += [url, *(["cluster"] if clustered else [])]
-    done = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, timeout=RUN_TIMEOUT_S)
+    done = subprocess.run(command, cwd=directory, env=environment, capture_output=True, text=True, timeout=RUN_TIMEOUT_S)
     assert done.returncode == 0, f"{name}\n{done.stdout[-3000:]}\n{done.stderr[-5000:]}"
     assert done.stdout.count("ok ") >= 1, done.stdout
 

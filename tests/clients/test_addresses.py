@@ -39,16 +39,16 @@ class MovableNode:
         self.kind = kind
         self.ip = ip
         self.port = find_free_port_range(1)
-        self.folder = directory / f"{kind}-{self.port}"
-        self.folder.mkdir()
+        self.directory = directory / f"{kind}-{self.port}"
+        self.directory.mkdir()
         self.process: ServerProcess | None = None
 
     def start(self, *options: str) -> None:
         args = [
             "--port", str(self.port), "--bind", self.ip, "--bind-source-addr", self.ip, "--save", "",
-            "--dir", str(self.folder), "--cluster-enabled", "yes", "--cluster-node-timeout", "1000", *options,
+            "--dir", str(self.directory), "--cluster-enabled", "yes", "--cluster-node-timeout", "1000", *options,
         ]  # fmt: skip
-        self.process = ServerProcess(self.kind, args, self.port, self.folder, "")
+        self.process = ServerProcess(self.kind, args, self.port, self.directory, "")
         self.process.client.close()
         self.process.client = redis.Redis(host=self.ip, port=self.port, protocol=2, socket_timeout=20)
         self.process.until(lambda: bool(self.execute("PING")), "ready")
@@ -148,7 +148,7 @@ def local(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MovableCluster]:
 
 
 @pytest.fixture
-def told(local: MovableCluster, request: pytest.FixtureRequest) -> Iterator[MovableCluster]:
+def configured(local: MovableCluster, request: pytest.FixtureRequest) -> Iterator[MovableCluster]:
     """The three local nodes with the parametrized settings applied, and restored afterwards."""
     settings: dict[str, str] = request.param
     before = {name: local.all[0].execute("CONFIG", "GET", name)[1] for name in settings}
@@ -156,12 +156,12 @@ def told(local: MovableCluster, request: pytest.FixtureRequest) -> Iterator[Mova
         execute_on_all(local, "CONFIG", "SET", name, value)
     announced = [value for name, value in settings.items() if "announce" in name]
     if announced:  # The other nodes learn the value through gossip.
-        until(lambda: all(count_in_cluster_slots(node, announced[0]) >= 3 for node in local.all), "told")
+        until(lambda: all(count_in_cluster_slots(node, announced[0]) >= 3 for node in local.all), "announced")
     yield local
     for name, value in before.items():
         execute_on_all(local, "CONFIG", "SET", name, value)
     if announced and announced[0] != "127.0.0.1":
-        until(lambda: not any(count_in_cluster_slots(node, announced[0]) for node in local.all), "told otherwise")
+        until(lambda: not any(count_in_cluster_slots(node, announced[0]) for node in local.all), "no longer announced")
 
 
 def count_in_cluster_slots(node: MovableNode, text: str) -> int:
@@ -169,9 +169,9 @@ def count_in_cluster_slots(node: MovableNode, text: str) -> int:
     return str(node.execute("CLUSTER", "SLOTS")).count(text)
 
 
-def write_with_redis_py(places: MovableCluster) -> list[str]:
+def write_with_redis_py(cluster: MovableCluster) -> list[str]:
     """Write to every node with redis-py, and return the hosts that the client knows."""
-    with RedisCluster(host="127.0.0.1", port=places.all[0].port, decode_responses=True) as cluster:
+    with RedisCluster(host="127.0.0.1", port=cluster.all[0].port, decode_responses=True) as cluster:
         for index in range(3):
             cluster.set(f"{{{find_key_on_node(index)}}}:{RUN}", index)
             assert cluster.get(f"{{{find_key_on_node(index)}}}:{RUN}") == str(index)
@@ -194,63 +194,66 @@ IP, HOSTNAME, UNKNOWN = ({"cluster-preferred-endpoint-type": kind} for kind in (
 REFUSED = ["failed: None of startup nodes is available"]
 
 
-@pytest.mark.parametrize("told", [IP], indirect=True)
-def test_all_clients_work_with_ip_endpoints(told: MovableCluster) -> None:
-    assert write_with_redis_py(told) == write_with_ioredis(told) == ["127.0.0.1"]
-    assert write_with_redis_cli(told) == ["OK"] * 3
+@pytest.mark.parametrize("configured", [IP], indirect=True)
+def test_all_clients_work_with_ip_endpoints(configured: MovableCluster) -> None:
+    assert write_with_redis_py(configured) == write_with_ioredis(configured) == ["127.0.0.1"]
+    assert write_with_redis_cli(configured) == ["OK"] * 3
 
 
-@pytest.mark.parametrize("told", [HOSTNAME | {"cluster-announce-hostname": "localhost"}], indirect=True)
-def test_all_clients_work_with_hostname_endpoints(told: MovableCluster) -> None:
-    entry = told.all[0].execute("CLUSTER", "SLOTS")[1]
+@pytest.mark.parametrize("configured", [HOSTNAME | {"cluster-announce-hostname": "localhost"}], indirect=True)
+def test_all_clients_work_with_hostname_endpoints(configured: MovableCluster) -> None:
+    entry = configured.all[0].execute("CLUSTER", "SLOTS")[1]
     assert entry[2][0] == b"localhost" and entry[2][3] == [b"ip", b"127.0.0.1"]
-    assert write_with_redis_py(told) == ["127.0.0.1"], "redis-py takes localhost for 127.0.0.1"
-    assert write_with_ioredis(told) == ["localhost"]
-    assert write_with_redis_cli(told) == ["OK"] * 3
+    assert write_with_redis_py(configured) == ["127.0.0.1"], "redis-py resolves localhost to 127.0.0.1"
+    assert write_with_ioredis(configured) == ["localhost"]
+    assert write_with_redis_cli(configured) == ["OK"] * 3
 
 
-@pytest.mark.parametrize("told", [HOSTNAME], indirect=True)
-def test_hostname_endpoints_without_an_announced_hostname_are_unusable(told: MovableCluster) -> None:
+@pytest.mark.parametrize("configured", [HOSTNAME], indirect=True)
+def test_hostname_endpoints_without_an_announced_hostname_are_unusable(configured: MovableCluster) -> None:
     """The endpoint is `?`, which is deliberately not a valid host name."""
-    assert told.all[0].execute("CLUSTER", "SLOTS")[1][2][0] == b"?"
+    assert configured.all[0].execute("CLUSTER", "SLOTS")[1][2][0] == b"?"
     with pytest.raises(redis.exceptions.RedisClusterException, match=r"Redis Cluster cannot be connected"):
-        write_with_redis_py(told)
-    assert write_with_ioredis(told) == REFUSED
-    assert write_with_redis_cli(told) == ["OK", "", ""]
+        write_with_redis_py(configured)
+    assert write_with_ioredis(configured) == REFUSED
+    assert write_with_redis_cli(configured) == ["OK", "", ""]
 
 
-@pytest.mark.parametrize("told", [UNKNOWN], indirect=True)
-def test_only_redis_py_supports_unknown_endpoints(told: MovableCluster) -> None:
+@pytest.mark.parametrize("configured", [UNKNOWN], indirect=True)
+def test_only_redis_py_supports_unknown_endpoints(configured: MovableCluster) -> None:
     """A null host means "the host you connected to". ioredis and redis-cli 7.0 do not support it."""
-    assert told.all[0].execute("CLUSTER", "SLOTS")[1][2][0] is None
-    with pytest.raises(redis.ResponseError, match=rf"^{key_slot(find_key_on_node(1).encode())} :{told.all[1].port}$"):
-        told.all[0].execute("SET", find_key_on_node(1), "x")
-    assert write_with_redis_py(told) == ["None"]
-    assert write_with_ioredis(told) == REFUSED
-    assert write_with_redis_cli(told) == ["OK", "", ""]
+    assert configured.all[0].execute("CLUSTER", "SLOTS")[1][2][0] is None
+    with pytest.raises(redis.ResponseError, match=rf"^{key_slot(find_key_on_node(1).encode())} :{configured.all[1].port}$"):
+        configured.all[0].execute("SET", find_key_on_node(1), "x")
+    assert write_with_redis_py(configured) == ["None"]
+    assert write_with_ioredis(configured) == REFUSED
+    assert write_with_redis_cli(configured) == ["OK", "", ""]
 
 
-@pytest.mark.parametrize("told", [{"cluster-announce-client-ipv4": "127.0.0.7"}], indirect=True)
-def test_announced_client_address_is_used_for_clients_but_not_for_the_bus(told: MovableCluster) -> None:
-    assert [entry[2][0] for entry in told.all[0].execute("CLUSTER", "SLOTS")] == [b"127.0.0.7"] * 3
-    with pytest.raises(redis.ResponseError, match=rf" 127\.0\.0\.7:{told.all[1].port}$"):
-        told.all[0].execute("SET", find_key_on_node(1), "x")
-    assert all(args[7] == "connected" for args in told.all[0].nodes().values())
-    assert told.is_usable(), "the bus keeps its own addresses"
+@pytest.mark.parametrize("configured", [{"cluster-announce-client-ipv4": "127.0.0.7"}], indirect=True)
+def test_announced_client_address_is_used_for_clients_but_not_for_the_bus(configured: MovableCluster) -> None:
+    assert [entry[2][0] for entry in configured.all[0].execute("CLUSTER", "SLOTS")] == [b"127.0.0.7"] * 3
+    with pytest.raises(redis.ResponseError, match=rf" 127\.0\.0\.7:{configured.all[1].port}$"):
+        configured.all[0].execute("SET", find_key_on_node(1), "x")
+    assert all(args[7] == "connected" for args in configured.all[0].nodes().values())
+    assert configured.is_usable(), "the bus keeps its own addresses"
 
 
 def test_announced_client_ports_are_exchanged_with_valkey(tmp_path: Path) -> None:
     """Each node reports the ports that its peers announce, and stores them in its nodes.conf."""
     cluster = MovableCluster(tmp_path, ["hashslot", "valkey", "hashslot"], ["127.0.0.1"] * 3)
     try:
-        for index, place in enumerate(cluster.all):
-            place.execute("CONFIG", "SET", "cluster-announce-client-tls-port", 9200 + index)
-            place.execute("CONFIG", "SET", "cluster-announce-client-port", 9100 + index)  # Set last: the test waits for it.
-        for place in cluster.all:
-            until(lambda place=place: [entry[2][1] for entry in place.ask("CLUSTER", "SLOTS")] == [9100, 9101, 9102], "told")
-            assert all(args[7] == "connected" for args in place.nodes().values()), "nodes keep their own ports"
-            place.execute("CLUSTER", "SAVECONFIG")
-            saved = parse_nodes_conf((place.folder / "nodes.conf").read_bytes()).nodes
+        for index, node in enumerate(cluster.all):
+            node.execute("CONFIG", "SET", "cluster-announce-client-tls-port", 9200 + index)
+            node.execute("CONFIG", "SET", "cluster-announce-client-port", 9100 + index)  # Set last: the test waits for it.
+        for node in cluster.all:
+            until(
+                lambda node=node: [entry[2][1] for entry in node.execute("CLUSTER", "SLOTS")] == [9100, 9101, 9102],
+                "announced",
+            )
+            assert all(args[7] == "connected" for args in node.nodes().values()), "nodes keep their own ports"
+            node.execute("CLUSTER", "SAVECONFIG")
+            saved = parse_nodes_conf((node.directory / "nodes.conf").read_bytes()).nodes
             assert {node.client_address for node in saved} == {
                 ClientAddress(port=9100 + index, tls_port=9200 + index) for index in range(3)
             }
@@ -268,13 +271,13 @@ def test_announced_addresses_are_reported_as_by_valkey(tmp_path: Path) -> None:
         "cluster-announce-client-ipv4": "198.51.100.9", "cluster-announce-client-ipv6": "2001:db8::9",
         "cluster-announce-client-port": "8888", "cluster-announce-client-tls-port": "8889",
     }  # fmt: skip
-    told: dict[str, list[Any]] = {}
+    views_by_kind: dict[str, list[Any]] = {}
     for kind in ("hashslot", "valkey"):
         node = MovableNode(tmp_path, kind, "127.0.0.1")
         node.start()
         try:
             node.execute("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
-            views = told[kind] = []
+            views = views_by_kind[kind] = []
             own = node.execute("CLUSTER", "MYID")
             for name, value in settings.items():
                 node.execute("CONFIG", "SET", name, value)
@@ -287,47 +290,47 @@ def test_announced_addresses_are_reported_as_by_valkey(tmp_path: Path) -> None:
                     node.execute("CONFIG", "SET", "cluster-announce-ip", value)
         finally:
             node.stop()
-    for ours, theirs in zip(told["hashslot"], told["valkey"], strict=True):
+    for ours, theirs in zip(views_by_kind["hashslot"], views_by_kind["valkey"], strict=True):
         assert ours == theirs
 
 
-def read_announced_addresses(place: MovableNode, own: bytes) -> list[Any]:
+def read_announced_addresses(node: MovableNode, own: bytes) -> list[Any]:
     """Return the address fields of CLUSTER SLOTS, NODES and SHARDS, with node-specific values masked."""
 
     def cleaned(value: Any) -> Any:
         if isinstance(value, list):
             return [cleaned(item) for item in value]
-        if value == place.port:
+        if value == node.port:
             return "port"
         if isinstance(value, bytes):
-            for part, name in ((own, b"ID"), (b"%d" % (place.port + 10000), b"bus"), (b"%d" % place.port, b"port")):
+            for part, name in ((own, b"ID"), (b"%d" % (node.port + 10000), b"bus"), (b"%d" % node.port, b"port")):
                 value = value.replace(part, name)
         return value
 
-    (line,) = place.nodes().values()
+    (line,) = node.nodes().values()
     where = line[1].split(",")
-    ((_, found),) = [place.execute("CLUSTER", "SHARDS")[0][2:4]]
+    ((_, found),) = [node.execute("CLUSTER", "SHARDS")[0][2:4]]
     node = dict(zip(found[0][::2], found[0][1::2], strict=True))
     fields = {name: node.get(name) for name in (b"port", b"ip", b"endpoint", b"hostname")}
-    slots = place.execute("CLUSTER", "SLOTS")
+    slots = node.execute("CLUSTER", "SLOTS")
     pairs = slots[0][2][3]
     slots[0][2][3] = sorted(zip(pairs[::2], pairs[1::2], strict=True))
     return cleaned([slots, where[0].encode(), where[1:2], [list(pair) for pair in fields.items()]])
 
 
 def test_clients_are_redirected_between_ipv6_only_nodes(tmp_path: Path) -> None:
-    places = MovableCluster(tmp_path, ["hashslot", "valkey", "hashslot"], ["::1"] * 3)
+    cluster = MovableCluster(tmp_path, ["hashslot", "valkey", "hashslot"], ["::1"] * 3)
     try:
-        assert places.all_nodes_know(["::1"] * 3)
-        with pytest.raises(redis.ResponseError, match=rf" ::1:{places.all[1].port}$"):
-            places.all[0].execute("SET", find_key_on_node(1), "x")
-        with RedisCluster(host="::1", port=places.all[0].port) as cluster:
+        assert cluster.all_nodes_know(["::1"] * 3)
+        with pytest.raises(redis.ResponseError, match=rf" ::1:{cluster.all[1].port}$"):
+            cluster.all[0].execute("SET", find_key_on_node(1), "x")
+        with RedisCluster(host="::1", port=cluster.all[0].port) as cluster:
             for index in range(3):
                 assert cluster.set(find_key_on_node(index), "x")
         for index in range(3):
-            assert run_redis_cli("-c", "-h", "::1", "-p", places.all[0].port, "SET", find_key_on_node(index), "x") == "OK"
+            assert run_redis_cli("-c", "-h", "::1", "-p", cluster.all[0].port, "SET", find_key_on_node(index), "x") == "OK"
     finally:
-        places.stop()
+        cluster.stop()
 
 
 # Address changes ------------------------------------------------------------------------------------------------------

@@ -48,13 +48,13 @@ def run(*args: object, status: int = 0, **invoke_options: Any) -> Result:
 class MixedCluster:
     """Four primaries of three kinds, named o (hashslot), r (Redis), and v and w (Valkey)."""
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
         kinds = {"o": "hashslot", "r": "redis", "v": "valkey", "w": "valkey"}
         self.nodes = {name: self.start(kind) for name, kind in kinds.items()}
 
     def start(self, kind: str, *options: str, password: str = "") -> ServerProcess:
-        return start(kind, self.folder, *OPTIONS, *options, password=password)
+        return start(kind, self.directory, *OPTIONS, *options, password=password)
 
     def __getattr__(self, name: str) -> str:
         """Return the address of the node called `name`."""
@@ -419,6 +419,6 @@ def test_starting_a_node_does_not_import_the_admin_tool() -> None:
 
 
 def test_standalone_server_is_rejected_with_a_hint(mixed: MixedCluster) -> None:
-    with start("redis", mixed.folder) as plain:
+    with start("redis", mixed.directory) as plain:
         assert "cluster-enabled" in run("check", address(plain), status=1).stderr
         assert "cluster-enabled" in run("add-node", address(plain), mixed.r, "--yes", status=1).stderr

@@ -34,9 +34,9 @@ def test_script_debugging_session_matches_the_docs(tmp_path: Path) -> None:
             words, cwd=tmp_path, input="".join(typed), capture_output=True, text=True, timeout=60, check=False
         )
         assert server.client.get("stock:tea") == b"5", "it ran in a copy"
-    told = [line for line in _COLOURS.sub("", done.stdout).splitlines() if line]
+    output_lines = [line for line in _COLOURS.sub("", done.stdout).splitlines() if line]
     shown = [line for line in session.splitlines() if line and not line.startswith(("$ ", "lua debugger>"))]
-    assert told[-len(shown) :] == shown
+    assert output_lines[-len(shown) :] == shown
 
 
 def test_documented_cluster_with_the_default_user_disabled_works() -> None:

@@ -19,7 +19,7 @@ from redis.retry import Retry
 
 from tests.clients.conftest import RUN, require_tool
 from tests.clients.test_admin import run
-from tests.clients.test_nodejs import FOLDER
+from tests.clients.test_nodejs import SCRIPTS_DIR
 from tests.clients.up import UpProcess, is_alive, until
 from tests.oracle.replies import RawConnection, ReplyTree
 from tests.servers import start
@@ -75,7 +75,7 @@ class NodeRedisLoad:
     def __init__(self, port: int, kind: str) -> None:
         command = [require_tool("node", "nodejs"), "handoffs.mjs", str(port), RUN, kind]
         self._process = subprocess.Popen(
-            command, cwd=FOLDER, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
+            command, cwd=SCRIPTS_DIR, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
         )
         self.wait_for_progress()
 

@@ -26,7 +26,7 @@ def read_resident_bytes(pid: int) -> int:
     return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * 4096
 
 
-@pytest.mark.skipif(not Path("/proc/self/statm").exists(), reason="this system does not tell it in /proc")
+@pytest.mark.skipif(not Path("/proc/self/statm").exists(), reason="needs /proc")
 def test_used_memory_matches_the_resident_set_size(tmp_path: Path) -> None:
     rng = random.Random(6)
     with start("hashslot", tmp_path) as server:
@@ -59,7 +59,7 @@ def read_status_bytes(process: Path, name: str) -> int:
     return int(line.split()[1]) * 1024
 
 
-@pytest.mark.skipif(not Path("/proc/self/status").exists(), reason="this system does not tell it in /proc")
+@pytest.mark.skipif(not Path("/proc/self/status").exists(), reason="needs /proc")
 def test_clients_sending_large_requests_stay_within_the_memory_limit(tmp_path: Path) -> None:
     """They are disconnected while sending, and their buffers are freed at once."""
 

@@ -259,7 +259,7 @@ def test_unused_aof_causes_a_warning(tmp_path: Path) -> None:
     port = free_port()
     (tmp_path / "appendonlydir").mkdir()
     with ServerRun("hashslot", tmp_path, "--port", str(port)).wait_until_ready() as run:
-        assert f"{tmp_path / 'appendonlydir'} is not read" in run.text()
+        assert f"{tmp_path / 'appendonlydir'} is not loaded" in run.text()
 
 
 def test_port_in_use_stops_startup(kind: str, tmp_path: Path) -> None:

@@ -156,7 +156,7 @@ def test_renamed_commands_work_and_replicate(kind: str, tmp_path: Path) -> None:
             server.until(lambda: server.info().get("master_link_status") == "up", "in sync")
             replica.client.flushall()
             replica.client.append("z", "fghi")
-            server.until(lambda: run("APPEND", "z") == 4, "told of it")
+            server.until(lambda: run("APPEND", "z") == 4, "replicated")
             assert server.client.get("x") is None
 
 
@@ -200,7 +200,7 @@ def test_http_requests_cannot_run_commands(kind: str, tmp_path: Path, head: str)
 def test_server_cpulist_sets_the_cpu_affinity(tmp_path: Path) -> None:
     assert parse_cpu_list("0,2-7:2, 9-10") == {0, 2, 4, 6, 9, 10}
     for wrong in ("", "x", "1-", "1-5:0"):
-        with pytest.raises(ValueError, match="neither a processor"):
+        with pytest.raises(ValueError, match="not a CPU number"):
             parse_cpu_list(wrong)
     allowed = sorted(os.sched_getaffinity(0))
     with start("hashslot", tmp_path, "--server_cpulist", str(allowed[-1])) as server:

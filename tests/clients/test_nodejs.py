@@ -12,7 +12,7 @@ from tests.clients.conftest import RUN, SixNodes, require_tool
 
 pytestmark = pytest.mark.real
 
-FOLDER = Path(__file__).parent / "node"
+SCRIPTS_DIR = Path(__file__).parent / "node"
 
 
 def run_script(script: str, *arguments: str, client_flaw: str = "", tries: int = 1) -> list[str]:
@@ -22,12 +22,12 @@ def run_script(script: str, *arguments: str, client_flaw: str = "", tries: int =
     it is rerun, up to `tries` times in total.
     """
     program = require_tool("node", "nodejs")
-    if not (FOLDER / "node_modules").is_dir():
+    if not (SCRIPTS_DIR / "node_modules").is_dir():
         text = "npm packages are missing: (cd tests/clients/node && npm ci)"
         if os.environ.get("CI"):
             pytest.fail(text)
         pytest.skip(text)
-    done = subprocess.run([program, script, *arguments], cwd=FOLDER, capture_output=True, text=True, timeout=90)
+    done = subprocess.run([program, script, *arguments], cwd=SCRIPTS_DIR, capture_output=True, text=True, timeout=90)
     if done.returncode and tries > 1 and client_flaw and client_flaw in done.stderr:
         *before, run = arguments[:2]
         return run_script(script, *before, f"{run}-{tries}", *arguments[2:], client_flaw=client_flaw, tries=tries - 1)

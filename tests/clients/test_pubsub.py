@@ -185,8 +185,8 @@ def test_classic_and_sharded_pubsub_in_a_cluster(six_nodes: SixNodes, protocol: 
         assert len(_sharded(sharded, "ssubscribe", len(channels))) == len(channels)
         for name in channels:
             assert cluster.spublish(name, f"in {name}") == 1
-        heard = [one["data"] for one in _sharded(sharded, "smessage", len(channels))]
-        assert sorted(heard) == sorted(f"in {name}".encode() for name in channels)
+        received = [one["data"] for one in _sharded(sharded, "smessage", len(channels))]
+        assert sorted(received) == sorted(f"in {name}".encode() for name in channels)
         sharded.close()
 
 

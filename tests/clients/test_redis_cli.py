@@ -130,9 +130,9 @@ def test_rdb_download_can_be_loaded_by_a_real_server(six_nodes: SixNodes, tmp_pa
         cluster.hset("{cli:rdb}:hash", mapping={"a": 1})
         keys = cluster.dbsize(target_nodes=node)
     port = free_port()
-    folder = tmp_path / f"valkey-{port}"
-    folder.mkdir()
-    run("--rdb", str(folder / "dump.rdb"), port=node.port)
+    directory = tmp_path / f"valkey-{port}"
+    directory.mkdir()
+    run("--rdb", str(directory / "dump.rdb"), port=node.port)
     with start("valkey", tmp_path, "--rdb-version-check", "relaxed", port=port) as reader:
         assert reader.client.dbsize() == keys
         assert reader.client.get("cli:rdb") == b"x" and 900 < reader.client.ttl("cli:rdb") <= 1000

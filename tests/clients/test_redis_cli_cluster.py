@@ -27,7 +27,7 @@ pytestmark = pytest.mark.real
 SETTINGS = """
 port {port}
 bind 127.0.0.1
-dir "{folder}"
+dir "{directory}"
 save ""
 cluster-enabled yes
 cluster-node-timeout 5000
@@ -72,15 +72,15 @@ class EvolvingCluster:
     """The cluster that these tests change step by step."""
 
     def __init__(self, directory: Path) -> None:
-        self.folder = directory
+        self.directory = directory
         self.nodes: list[ServerProcess] = []
         self.load: CounterLoad | None = None
 
     def start(self, kind: str) -> ServerProcess:
         port = find_free_port_range(1)
-        own = self.folder / f"{kind}-{port}"
+        own = self.directory / f"{kind}-{port}"
         own.mkdir()
-        (own / "redis.conf").write_text(SETTINGS.format(port=port, folder=own))
+        (own / "redis.conf").write_text(SETTINGS.format(port=port, directory=own))
         node = ServerProcess(kind, [str(own / "redis.conf")], port, own, "")
         self.nodes.append(node)
         return node
@@ -268,7 +268,7 @@ def test_fix_a_slot_that_is_open_on_one_side_only(grown: EvolvingCluster) -> Non
 
 
 def test_import_from_a_standalone_server(grown: EvolvingCluster) -> None:
-    with start("redis", grown.folder) as lone:
+    with start("redis", grown.directory) as lone:
         for number in range(40):
             lone.client.hset(f"imported:{number}", mapping={"number": number})
         output = grown.cli("import", grown.address(0), "--cluster-from", f"127.0.0.1:{lone.port}", "--cluster-replace")
@@ -280,7 +280,7 @@ def test_import_from_a_standalone_server(grown: EvolvingCluster) -> None:
 
 
 def test_backup(grown: EvolvingCluster) -> None:
-    directory = grown.folder / "backup"
+    directory = grown.directory / "backup"
     directory.mkdir()
     assert "[OK] Backup created into" in grown.cli("backup", grown.address(0), directory)
     output = json.loads((directory / "nodes.json").read_text())

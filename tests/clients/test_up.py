@@ -30,7 +30,7 @@ pytestmark = pytest.mark.real
 
 
 @pytest.fixture
-def folder(tmp_path: Path) -> Path:
+def directory(tmp_path: Path) -> Path:
     return tmp_path / "cluster"
 
 
@@ -50,7 +50,7 @@ def in_sync(client: Any) -> bool:
 # Output ---------------------------------------------------------------------------------------------------------------
 
 
-def test_prints_node_table_and_hints_and_stops_on_ctrl_c(folder: Path) -> None:
+def test_prints_node_table_and_hints_and_stops_on_ctrl_c(directory: Path) -> None:
     with UpProcess(interpreter=True) as cluster:
         output = cluster.text()
         rows = re.findall(r"127\.0\.0\.1:(\d+) +\W+ (primary|replica) +\W +([0-9-]*) *\W", output)
@@ -59,7 +59,7 @@ def test_prints_node_table_and_hints_and_stops_on_ctrl_c(folder: Path) -> None:
         assert [slots for _, _, slots in rows] == ["0-5460", "5461-10922", "10923-16383", "", "", ""]
         assert f'RedisCluster(host="127.0.0.1", port={cluster.port})' in output
         assert f"redis-cli -c -h 127.0.0.1 -p {cluster.port}" in output
-        assert "Nothing is kept" in output
+        assert "Data is deleted on exit" in output
         assert len(cluster.node_pids) == 6
         assert all(str(pid) in output for pid in cluster.node_pids)
         for port in cluster.ports:
@@ -75,7 +75,7 @@ def test_prints_node_table_and_hints_and_stops_on_ctrl_c(folder: Path) -> None:
         assert temporary.is_dir()
         assert cluster.finish(signal.SIGINT) == 0
         cluster.assert_nothing_left()
-        assert "All nodes have ended." in cluster.text()
+        assert "All nodes have stopped." in cluster.text()
         assert "Traceback" not in cluster.text()
         assert not temporary.exists(), "a temporary cluster leaves no files"
 
@@ -103,7 +103,7 @@ def test_port_in_use_is_rejected(offset: int) -> None:
         taken.bind(("127.0.0.1", first + offset))
         taken.listen()
         output = assert_refused(port=first)
-        assert f"port {first + offset} on 127.0.0.1" in output and "--port" in output
+        assert f"127.0.0.1:{first + offset}" in output and "--port" in output
 
 
 def test_too_few_nodes_for_the_replicas() -> None:
@@ -119,16 +119,16 @@ def test_ports_out_of_range() -> None:
     ("options", "reason"),
     [
         (("--maxclients", "many"), "argument"),
-        (("--no-such-option", "1"), "there is no option"),
-        (("-n", "4"), "did you mean --nodes?"),
-        (("-p", "16000"), "did you mean --port?"),
-        (("--node", "3"), "did you mean --nodes?"),
-        (("--password", "x"), "did you mean --requirepass?"),
-        (("--maxclients=7",), "did you mean --maxclients 7?"),
-        (("6",), "did you mean --nodes 6?"),
+        (("--no-such-option", "1"), "No such option"),
+        (("-n", "4"), "Did you mean --nodes?"),
+        (("-p", "16000"), "Did you mean --port?"),
+        (("--node", "3"), "Did you mean --nodes?"),
+        (("--password", "x"), "Did you mean --requirepass?"),
+        (("--maxclients=7",), "Did you mean --maxclients 7?"),
+        (("6",), "Did you mean --nodes 6?"),
         (("--appendonly", "perhaps"), "yes"),
-        (("--replicaof", "127.0.0.1 6379"), "leave it out"),
-        (("--cluster-enabled", "no"), "leave it out"),
+        (("--replicaof", "127.0.0.1 6379"), "Remove the option"),
+        (("--cluster-enabled", "no"), "Remove the option"),
     ],
 )
 def test_invalid_node_option_is_rejected(options: tuple[str, ...], reason: str) -> None:
@@ -136,12 +136,12 @@ def test_invalid_node_option_is_rejected(options: tuple[str, ...], reason: str) 
     assert reason in output and options[0] in output
 
 
-def test_directory_with_unrelated_files_is_rejected(folder: Path) -> None:
-    folder.mkdir()
-    (folder / "thesis.txt").write_text("mine")
-    assert "thesis.txt" in assert_refused("--dir", str(folder))
-    assert (folder / "thesis.txt").read_text() == "mine"
-    assert sorted(entry.name for entry in folder.iterdir()) == ["cluster.lock", "thesis.txt"]
+def test_directory_with_unrelated_files_is_rejected(directory: Path) -> None:
+    directory.mkdir()
+    (directory / "thesis.txt").write_text("mine")
+    assert "thesis.txt" in assert_refused("--dir", str(directory))
+    assert (directory / "thesis.txt").read_text() == "mine"
+    assert sorted(entry.name for entry in directory.iterdir()) == ["cluster.lock", "thesis.txt"]
 
 
 def test_directory_that_cannot_be_created_is_rejected(tmp_path: Path) -> None:
@@ -149,10 +149,10 @@ def test_directory_that_cannot_be_created_is_rejected(tmp_path: Path) -> None:
     assert str(tmp_path / "file") in assert_refused("--dir", str(tmp_path / "file" / "below"))
 
 
-def test_corrupt_manifest_is_rejected(folder: Path) -> None:
-    folder.mkdir()
-    (folder / "cluster.json").write_text('{"nodes": 6,')
-    assert "damaged" in assert_refused("--dir", str(folder))
+def test_corrupt_manifest_is_rejected(directory: Path) -> None:
+    directory.mkdir()
+    (directory / "cluster.json").write_text('{"nodes": 6,')
+    assert "corrupt" in assert_refused("--dir", str(directory))
 
 
 # Stopping -------------------------------------------------------------------------------------------------------------
@@ -224,11 +224,11 @@ def test_closed_stdout_does_not_stop_the_cluster() -> None:
 # --dir ----------------------------------------------------------------------------------------------------------------
 
 
-def test_restart_with_dir_keeps_the_topology(folder: Path) -> None:
-    options = ("--dir", str(folder))
+def test_restart_with_dir_keeps_the_topology(directory: Path) -> None:
+    options = ("--dir", str(directory))
     with UpProcess(*options) as cluster:
         first, port = read_topology(cluster), cluster.port
-        assert f"Its state is kept in {folder}" in cluster.text().replace("\n", "")
+        assert f"Data is persisted in {directory}" in cluster.text().replace("\n", "")
         with UpProcess(*options, port=port, wait=False) as second:
             assert second.process.wait(20) == 2
             assert "another hashslot" in second.text() or "in use" in second.text()
@@ -237,7 +237,7 @@ def test_restart_with_dir_keeps_the_topology(folder: Path) -> None:
             assert "another hashslot" in third.text()
         assert cluster.finish() == 0
         cluster.assert_nothing_left()
-    assert sorted(entry.name for entry in folder.iterdir() if entry.is_dir()) == [str(port + at) for at in range(6)]
+    assert sorted(entry.name for entry in directory.iterdir() if entry.is_dir()) == [str(port + at) for at in range(6)]
     with UpProcess(*options, port=port) as again:
         assert read_topology(again) == first
         with RedisCluster(host="127.0.0.1", port=port) as client:
@@ -246,14 +246,14 @@ def test_restart_with_dir_keeps_the_topology(folder: Path) -> None:
         again.assert_nothing_left()
     for options_of_another in (("--replicas", "2"), ("--replicas", "0")):
         output = assert_refused(*options, *options_of_another, port=port)
-        assert "holds another cluster" in output and "--replicas 1" in output and f"--port {port}" in output
+        assert "holds a cluster with different options" in output and "--replicas 1" in output and f"--port {port}" in output
     assert "del-node" in assert_refused(*options, nodes=5, port=port)
-    assert "holds another cluster" in assert_refused(*options)
+    assert "holds a cluster with different options" in assert_refused(*options)
 
 
-def test_manually_moved_slots_survive_a_restart(folder: Path) -> None:
+def test_manually_moved_slots_survive_a_restart(directory: Path) -> None:
     """The nodes' current topology takes precedence over the initial plan."""
-    with UpProcess("--dir", str(folder), nodes=2) as cluster:
+    with UpProcess("--dir", str(directory), nodes=2) as cluster:
         port = cluster.port
         with cluster.connect(port) as giver, cluster.connect(port + 1) as taker:
             old_owner, new_owner = (one.execute_command("CLUSTER", "MYID").decode() for one in (giver, taker))
@@ -263,7 +263,7 @@ def test_manually_moved_slots_survive_a_restart(folder: Path) -> None:
             until(lambda: "1-8191" in str(giver.execute_command("CLUSTER", "NODES")), "rid of slot 0")
         assert cluster.finish() == 0
         cluster.assert_nothing_left()
-    with UpProcess("--dir", str(folder), nodes=2, port=port) as again, again.connect(port + 1) as taker:
+    with UpProcess("--dir", str(directory), nodes=2, port=port) as again, again.connect(port + 1) as taker:
         assert taker.execute_command("CLUSTER", "COUNTKEYSINSLOT", 0) == 0
         with again.connect(port) as giver, pytest.raises(redis.exceptions.MovedError):
             giver.get("{06S}")
@@ -271,11 +271,11 @@ def test_manually_moved_slots_survive_a_restart(folder: Path) -> None:
 
 
 @pytest.fixture
-def grown(grown_once: tuple[int, Path], folder: Path) -> tuple[int, Path]:
-    """A stopped three-node cluster in `folder` plus one external member: its first port and that member's directory."""
+def grown(grown_once: tuple[int, Path], directory: Path) -> tuple[int, Path]:
+    """A stopped three-node cluster in `directory` plus one external member: its first port and that member's directory."""
     port, kept = grown_once
-    shutil.copytree(kept, folder.parent, dirs_exist_ok=True)
-    return port, folder.parent / "apart"
+    shutil.copytree(kept, directory.parent, dirs_exist_ok=True)
+    return port, directory.parent / "apart"
 
 
 @pytest.fixture(scope="module")
@@ -300,10 +300,10 @@ def grown_once(tmp_path_factory: pytest.TempPathFactory) -> tuple[int, Path]:
 SHORT = ("--cluster-node-timeout", "1000")
 
 
-def start_extra_node(port: int, folder: Path) -> ServerRun:
+def start_extra_node(port: int, directory: Path) -> ServerRun:
     """Start a cluster-mode node manually, outside the launcher."""
     options = ["--port", str(port), "--cluster-enabled", "yes", "--cluster-announce-ip", "127.0.0.1", *SHORT]
-    return ServerRun("hashslot", folder, "--dir", str(folder), *options).wait_until_ready()
+    return ServerRun("hashslot", directory, "--dir", str(directory), *options).wait_until_ready()
 
 
 def admin(*words: str) -> None:
@@ -318,12 +318,12 @@ def has_all_keys(port: int, **options: Any) -> bool:
         return all(client.get(f"key {number}") == str(number).encode() for number in range(200))
 
 
-def test_launcher_waits_for_an_external_member(grown: tuple[int, Path], folder: Path) -> None:
+def test_launcher_waits_for_an_external_member(grown: tuple[int, Path], directory: Path) -> None:
     """The launcher names the member and its slot count, and reports ready once it is running."""
     port, apart = grown
-    with UpProcess("--dir", str(folder), nodes=3, port=port, wait=False) as cluster:
+    with UpProcess("--dir", str(directory), nodes=3, port=port, wait=False) as cluster:
         missing = rf"Waiting: 127\.0\.0\.1:{port + 3} owns 4,0\d\d slots and is not running"
-        until(lambda: re.search(missing, cluster.text()), "told what is missing")
+        until(lambda: re.search(missing, cluster.text()), "reporting the missing node")
         assert cluster.process.poll() is None and "The cluster is ready" not in cluster.text()
         with start_extra_node(port + 3, apart):
             cluster.wait_until_ready()
@@ -331,32 +331,32 @@ def test_launcher_waits_for_an_external_member(grown: tuple[int, Path], folder: 
         assert cluster.finish() == 0
 
 
-def test_external_member_may_start_first(grown: tuple[int, Path], folder: Path) -> None:
+def test_external_member_may_start_first(grown: tuple[int, Path], directory: Path) -> None:
     port, apart = grown
-    with start_extra_node(port + 3, apart), UpProcess("--dir", str(folder), nodes=3, port=port) as cluster:
+    with start_extra_node(port + 3, apart), UpProcess("--dir", str(directory), nodes=3, port=port) as cluster:
         assert has_all_keys(port)
         assert cluster.finish() == 0
 
 
-def test_current_members_are_started_and_removed_ones_are_not(grown: tuple[int, Path], folder: Path) -> None:
+def test_current_members_are_started_and_removed_ones_are_not(grown: tuple[int, Path], directory: Path) -> None:
     """The next start reflects nodes that were added manually or removed with `del-node`."""
     port, apart = grown
-    apart.rename(folder / str(port + 3))
-    with UpProcess("--dir", str(folder), nodes=3, port=port) as cluster:
+    apart.rename(directory / str(port + 3))
+    with UpProcess("--dir", str(directory), nodes=3, port=port) as cluster:
         assert len(cluster.node_pids) == 4 and has_all_keys(port)
         admin("del-node", f"127.0.0.1:{port}", f"127.0.0.1:{port + 1}", "--evacuate")
         assert has_all_keys(port)
         assert cluster.finish() == 0
-    with UpProcess("--dir", str(folder), nodes=3, port=port) as cluster:
-        assert f"{port + 1} is of a node that has left the cluster" in cluster.text()
+    with UpProcess("--dir", str(directory), nodes=3, port=port) as cluster:
+        assert f"{port + 1}: its node has left the cluster" in cluster.text()
         assert len(cluster.node_pids) == 3 and has_all_keys(port)
         assert cluster.finish() == 0
 
 
-def test_larger_node_count_grows_the_cluster(folder: Path) -> None:
+def test_larger_node_count_grows_the_cluster(directory: Path) -> None:
     """One command turns two shards of two nodes into three, and rebalances the data."""
     port = find_free_port_range(6)
-    kept = ("--dir", str(folder))
+    kept = ("--dir", str(directory))
     with UpProcess(*kept, "--replicas", "1", "--requirepass", "secret", *SHORT, nodes=4, port=port) as cluster:
         with RedisCluster(host="127.0.0.1", port=port, password="secret") as client:
             for number in range(200):
@@ -372,35 +372,35 @@ def test_larger_node_count_grows_the_cluster(folder: Path) -> None:
             assert cluster.finish() == 0
 
 
-def test_node_with_a_deleted_directory_restarts_with_the_same_id(folder: Path) -> None:
+def test_node_with_a_deleted_directory_restarts_with_the_same_id(directory: Path) -> None:
     """Its replica still has the data. If all node directories are gone, a new cluster of the same shape is created."""
-    options = ("--dir", str(folder), "--replicas", "1", *SHORT)
+    options = ("--dir", str(directory), "--replicas", "1", *SHORT)
     with UpProcess(*options, nodes=4) as cluster:
         port, before = cluster.port, read_topology(cluster)
         with RedisCluster(host="127.0.0.1", port=port) as client:
             for number in range(200):
                 client.set(f"key {number}", number)
         assert cluster.finish() == 0
-    shutil.rmtree(folder / str(port))
+    shutil.rmtree(directory / str(port))
     with UpProcess(*options, nodes=4, port=port) as cluster:
-        assert f"{folder / str(port)} was gone: its node starts without data" in cluster.text().replace("\n", "")
+        assert f"{directory / str(port)} was missing, so its node starts without data" in cluster.text().replace("\n", "")
         assert read_topology(cluster).keys() == before.keys() and has_all_keys(port)
         assert cluster.finish() == 0
     for each in range(4):
-        shutil.rmtree(folder / str(port + each))
+        shutil.rmtree(directory / str(port + each))
     with UpProcess(*options, nodes=4, port=port) as cluster:
         assert len(cluster.node_pids) == 4 and not has_all_keys(port)
         assert cluster.finish() == 0
 
 
-def test_stored_options_apply_until_overridden(folder: Path) -> None:
+def test_stored_options_apply_until_overridden(directory: Path) -> None:
     """This matters most for the password: a restart that dropped it would leave the cluster open."""
     port = find_free_port_range(2)
 
     def check(password: str, clients: str, *options: str) -> None:
-        output = folder.parent / f"{password} {clients} {len(options)}.txt"
+        output = directory.parent / f"{password} {clients} {len(options)}.txt"
         output.touch()
-        process = fork(["up", "--with-parent", "--dir", str(folder), *options], output)
+        process = fork(["up", "--with-parent", "--dir", str(directory), *options], output)
         try:
             until(lambda: READY in output.read_text(), "ready")
             with client_of(port, password=password) as client:
@@ -414,19 +414,19 @@ def test_stored_options_apply_until_overridden(folder: Path) -> None:
     check("secret", "77", "--nodes", "2", "--port", str(port), "--requirepass", "secret", "--maxclients", "77")
     check("secret", "77")
     check("new", "88", "--maxclients", "88", "--requirepass", "new")
-    assert stat.S_IMODE((folder / "cluster.json").stat().st_mode) == 0o600
+    assert stat.S_IMODE((directory / "cluster.json").stat().st_mode) == 0o600
 
 
-def test_directory_from_an_earlier_release_opens(folder: Path) -> None:
+def test_directory_from_an_earlier_release_opens(directory: Path) -> None:
     """Its cluster.json has no "options" key."""
-    with UpProcess("--dir", str(folder), nodes=2) as cluster:
+    with UpProcess("--dir", str(directory), nodes=2) as cluster:
         port, first = cluster.port, read_topology(cluster)
         assert cluster.finish() == 0
-    path = folder / "cluster.json"
+    path = directory / "cluster.json"
     manifest = json.loads(path.read_text())
     del manifest["options"]
     path.write_text(json.dumps(manifest))
-    with UpProcess("--dir", str(folder), nodes=2, port=port) as cluster:
+    with UpProcess("--dir", str(directory), nodes=2, port=port) as cluster:
         assert read_topology(cluster) == first
         assert cluster.finish() == 0
 
@@ -471,8 +471,8 @@ def test_dead_node_is_reported_and_the_others_keep_serving() -> None:
         victim = cluster.ports[2]
         pid = cluster.pid_of(victim)
         os.kill(pid, signal.SIGKILL)
-        until(lambda: f"node 127.0.0.1:{victim} (pid {pid}) ended: killed by SIGKILL" in cluster.text(), "told of it")
-        until(lambda: f"By hand: hashslot node --port {victim}" in cluster.text(), "told how to start it again")
+        until(lambda: f"node 127.0.0.1:{victim} (pid {pid}) ended: killed by SIGKILL" in cluster.text(), "reported")
+        until(lambda: f"manually: hashslot node --port {victim}" in cluster.text(), "showing the start command")
         with cluster.connect() as client:
             until(lambda: "fail" in str(read_topology(cluster)).replace("fail?", ""), "seen as failed")
             assert client.set("{06S}", "still here")
@@ -525,16 +525,16 @@ def test_launcher_exits_when_all_nodes_are_dead() -> None:
         for pid in cluster.node_pids:
             os.kill(pid, signal.SIGKILL)
         cluster.process.wait(20)
-        assert "No node is left." in cluster.text()
+        assert "No nodes are running." in cluster.text()
         cluster.assert_nothing_left()
 
 
 # Files ----------------------------------------------------------------------------------------------------------------
 
 
-def test_files_of_a_persistent_cluster(folder: Path) -> None:
-    with UpProcess("--dir", str(folder), nodes=2) as cluster:
-        manifest = json.loads((folder / "cluster.json").read_text())
+def test_files_of_a_persistent_cluster(directory: Path) -> None:
+    with UpProcess("--dir", str(directory), nodes=2) as cluster:
+        manifest = json.loads((directory / "cluster.json").read_text())
         assert (manifest["nodes"], manifest["replicas"], manifest["port"], manifest["bind"]) == (
             2,
             0,
@@ -543,8 +543,8 @@ def test_files_of_a_persistent_cluster(folder: Path) -> None:
         )
         assert len({member["id"] for member in manifest["members"]}) == 2
         for port in cluster.ports:
-            assert (folder / str(port) / "nodes.conf").is_file()
-            assert "Ready to accept connections" in (folder / str(port) / "node.log").read_text()
+            assert (directory / str(port) / "nodes.conf").is_file()
+            assert "Ready to accept connections" in (directory / str(port) / "node.log").read_text()
         assert cluster.finish() == 0
 
 

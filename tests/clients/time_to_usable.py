@@ -51,24 +51,24 @@ def measure() -> tuple[float, float, int, int]:
                 raise SystemExit(cluster.text())
         usable_s = time.monotonic() - began
         cluster.wait_until_ready()
-        told_s = time.monotonic() - began
+        reported_s = time.monotonic() - began
         nodes_kib = proportional_memory_kib(cluster.node_pids)
         all_kib = proportional_memory_kib([cluster.process.pid, *cluster.node_pids])
         cluster.finish()
         cluster.assert_nothing_left()
-    return usable_s, told_s, nodes_kib, all_kib
+    return usable_s, reported_s, nodes_kib, all_kib
 
 
 def main() -> None:
     runs = int(sys.argv[1]) if len(sys.argv) > 1 else 10
-    print("run   usable   told so   memory of six   with launcher")
+    print("run   usable   reported  memory of six   with launcher")
     results = []
     for run in range(1, runs + 1):
         results.append(measure())
-        usable_s, told_s, nodes_kib, all_kib = results[-1]
-        print(f"{run:3}  {usable_s:5.2f} s  {told_s:6.2f} s  {nodes_kib / 1024:10.1f} MiB  {all_kib / 1024:10.1f} MiB")
-    usable_s, told_s, nodes_kib, all_kib = (statistics.median(column) for column in zip(*results, strict=True))
-    print(f"median {usable_s:.2f} s  {told_s:6.2f} s  {nodes_kib / 1024:10.1f} MiB  {all_kib / 1024:10.1f} MiB")
+        usable_s, reported_s, nodes_kib, all_kib = results[-1]
+        print(f"{run:3}  {usable_s:5.2f} s  {reported_s:6.2f} s  {nodes_kib / 1024:10.1f} MiB  {all_kib / 1024:10.1f} MiB")
+    usable_s, reported_s, nodes_kib, all_kib = (statistics.median(column) for column in zip(*results, strict=True))
+    print(f"median {usable_s:.2f} s  {reported_s:6.2f} s  {nodes_kib / 1024:10.1f} MiB  {all_kib / 1024:10.1f} MiB")
     print(f"bar: usable in under {_BAR_S:.1f} s: {'held' if usable_s < _BAR_S else 'MISSED'}")
 
 

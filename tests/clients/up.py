@@ -154,7 +154,7 @@ class UpProcess(ClosedOnExit):
         until(lambda: not [pid for pid in self.node_pids if is_alive(pid)], "rid of all nodes", timeout_s)
         assert not self.children()
         taken = [port for port in self.ports if is_listening(port) or is_listening(port + 10000)]
-        assert not taken, f"somebody still listens on {taken}"
+        assert not taken, f"ports still in use: {taken}"
 
     def close(self) -> None:
         """Stop the launcher and all nodes, by force if necessary."""

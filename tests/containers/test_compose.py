@@ -119,7 +119,7 @@ def test_another_container_reaches_the_same_cluster(nodes: ComposeCluster, clien
         assert seen["same"]
         assert seen["outside"] == [str(number) for number in range(200)]
         assert sorted(port for _, port, _ in seen["nodes"]) == [*PORTS]
-        assert HOST not in {host for host, _, _ in seen["nodes"]}, "containers were told the host's loopback"
+        assert HOST not in {host for host, _, _ in seen["nodes"]}, "containers were given the host's loopback"
         assert len({host for host, _, _ in seen["nodes"]}) == len(PORTS)
         assert seen["moved"] not in (HOST, "")
         assert seen["reached"] == [True] * len(PORTS)

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from tests.clients.test_nodejs import FOLDER, run_script
+from tests.clients.test_nodejs import SCRIPTS_DIR, run_script
 from tests.clients.up import until
 from tests.containers.conftest import IN_CI, PAGE, page_commands
 
@@ -58,7 +58,7 @@ def test_python_example(image: str) -> None:
 
 def test_nodejs_example(image: str, tmp_path: Path) -> None:
     """ioredis connects through randomly assigned published ports."""
-    script = FOLDER / "example.mjs"  # Next to its node_modules.
+    script = SCRIPTS_DIR / "example.mjs"  # Next to its node_modules.
     script.write_text(example("js") + 'console.log("ok example");\nconsole.log("all 1 checks held");\n')
     try:
         assert run_script(script.name) == ["example"]
@@ -82,7 +82,7 @@ def test_paused_container_fails_over_with_one_container_per_node(image: str) -> 
 
 
 def test_missing_image_error_gives_the_build_command(engine: object) -> None:
-    with pytest.raises(NotStarted, match=r"no image .* `docker build -t hashslot"):
+    with pytest.raises(NotStarted, match=r"was not found .* `docker build -t hashslot"):
         HashslotClusterContainer("hashslot:none").start()
 
 

@@ -93,7 +93,7 @@ def test_another_cluster_name_gives_other_ids() -> None:
     [
         ({"HASHSLOT_MEMBERS": "node-0"}, "node-0", "'node-0' is not host:port"),
         ({"HASHSLOT_MEMBERS": "node-0:60000"}, "node-0", "port is above 55535"),
-        ({"HASHSLOT_MEMBERS": "node-0:7000 node-0:7001"}, "node-0", "named twice"),
+        ({"HASHSLOT_MEMBERS": "node-0:7000 node-0:7001"}, "node-0", "listed twice"),
         ({}, "3f2a", "'3f2a' is not one of"),
         ({"HASHSLOT_REPLICAS": "six"}, "node-0", "'six' is not a number"),
         ({"HASHSLOT_ADDRESS": "localhost"}, "node-0", "not an IPv4 address"),
@@ -158,7 +158,7 @@ def test_only_the_first_start_needs_all_members_to_resolve(tmp_path: Path, monke
     here = dict(ADDRESSES)
     monkeypatch.setattr(entrypoint, "resolve_hosts", lambda hosts, wait_s: {one: here[one] for one in hosts if one in here})
     del here["node-4"]
-    with pytest.raises(ContainerConfigError, match="no address for node-4"):
+    with pytest.raises(ContainerConfigError, match="cannot resolve node-4"):
         entrypoint.prepare_nodes_conf(make_config(), tmp_path)
     assert not (tmp_path / "nodes.conf").exists()
     here["node-4"] = "172.18.0.6"

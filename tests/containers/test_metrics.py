@@ -59,7 +59,7 @@ def prometheus(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
         url = f"http://127.0.0.1:{port}"
         deadline = time.monotonic() + 60
         while not query_prometheus(url, "min(count_over_time(redis_up[1m])) >= 4 and sum(redis_up) == 6"):
-            assert time.monotonic() < deadline, "Prometheus has heard nothing of the nodes"
+            assert time.monotonic() < deadline, "Prometheus has no data from the nodes"
             time.sleep(0.1)
         yield url
 
@@ -93,5 +93,5 @@ def test_dashboard_values_match_the_cluster(prometheus: str) -> None:
         for title, query in QUERIES
         if "redis_memory_max" not in query
     }
-    assert (results["Cluster"], results["Nodes that answer"], results["Slots served"]) == ("1", "6", "16384")
-    assert (results["Keys of all primaries"], results["Failovers"]) == ("100", "0")
+    assert (results["Cluster"], results["Nodes up"], results["Slots served"]) == ("1", "6", "16384")
+    assert (results["Total keys"], results["Failovers"]) == ("100", "0")

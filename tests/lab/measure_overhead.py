@@ -103,8 +103,8 @@ def measure_page_growth(minutes: int) -> None:
         tools.send("Performance.enable")
         for minute in range(minutes + 1):
             tools.send("HeapProfiler.collectGarbage")
-            told = {one["name"]: one["value"] for one in tools.send("Performance.getMetrics")["metrics"]}
-            click.echo(f"minute {minute}: {told['Nodes']:,.0f} parts of the page, {told['JSHeapUsedSize'] / 1e6:.2f} MB")
+            metrics = {one["name"]: one["value"] for one in tools.send("Performance.getMetrics")["metrics"]}
+            click.echo(f"minute {minute}: {metrics['Nodes']:,.0f} DOM nodes, {metrics['JSHeapUsedSize'] / 1e6:.2f} MB")
             if minute < minutes:
                 seen.wait_for_timeout(60_000)
         browser.close()

@@ -66,7 +66,7 @@ def test_page_shows_a_kill_a_failover_and_a_slot_move(browser: Any) -> None:
             assert lab.stdout is not None
             url = next(found[0] for line in lab.stdout if (found := re.search(r"http://\S+", line)))
             page = open_page(browser, url)
-            told = page.locator("#events")
+            events = page.locator("#events")
             assert len(set(read_slot_colors(page))) == 3 and page.locator("#nodes tr").count() == 6
             victim = page.locator("#chosen").input_value()
 
@@ -75,14 +75,14 @@ def test_page_shows_a_kill_a_failover_and_a_slot_move(browser: Any) -> None:
             assert re.fullmatch(r"Slot 16383: \d+", page.locator("#map").get_attribute("aria-valuetext"))
             page.fill("[name=key]", "user:{42}:cart")
             page.click("#key-form button")
-            page.locator("#key-reply", has_text="Only its tag “42” counts. Slot 8000").wait_for()
+            page.locator("#key-reply", has_text="Only the hash tag “42” is hashed. Slot 8000").wait_for()
             moved = page.locator("#key-reply li", has_text="MOVED").inner_text()
             assert re.match(r"(\d+, ){4}\d+: MOVED 8000 127.0.0.1:", moved)
 
             page.click("[data-action=kill]")
             page.locator("#command", has_text="kill -9 ").wait_for()
-            told.get_by_text("is a primary now").wait_for(timeout=60_000)
-            told.get_by_text("had no owner for").first.wait_for(timeout=60_000)
+            events.get_by_text("is promoted to primary").wait_for(timeout=60_000)
+            events.get_by_text("unavailable for").first.wait_for(timeout=60_000)
             page.locator(f"tr[data-id='{victim}']", has_text="failed").wait_for()
             page.click("[data-action=start]")
             page.locator(f"tr[data-id='{victim}']", has_text="replica of").wait_for(timeout=60_000)
@@ -92,7 +92,9 @@ def test_page_shows_a_kill_a_failover_and_a_slot_move(browser: Any) -> None:
             page.select_option("#move-form select", index=1)
             page.click("#move-form button")
             page.locator("#command", has_text="hashslot cluster reshard").wait_for(timeout=60_000)
-            told.get_by_text("slots 0-199 (200) went from").or_(told.get_by_text("slots 0-199 (200) on")).first.wait_for()
+            events.get_by_text("slots 0-199 (200) moved from").or_(
+                events.get_by_text("slots 0-199 (200) migrating")
+            ).first.wait_for()
             assert read_slot_colors(page)[1:] == before[1:] or len(set(read_slot_colors(page))) >= 2
             assert not page.wrong
         finally:
@@ -132,8 +134,8 @@ def test_page_does_not_grow_over_ten_minutes_of_frames(browser: Any) -> None:
                     page.locator("#events").get_by_text(f"event {at}", exact=True).wait_for()
             tools.send("HeapProfiler.collectGarbage")
             tools.send("Performance.enable")
-            told = {one["name"]: one["value"] for one in tools.send("Performance.getMetrics")["metrics"]}
-            return told["Nodes"], told["JSHeapUsedSize"]
+            metrics = {one["name"]: one["value"] for one in tools.send("Performance.getMetrics")["metrics"]}
+            return metrics["Nodes"], metrics["JSHeapUsedSize"]
 
         nodes, heap = size(1, 700)
         later_nodes, later_heap = size(700, 3000)
@@ -188,7 +190,9 @@ def test_every_action_takes_effect_and_returns_its_command() -> None:
                 return {node["id"]: node["state"] for node in frame["nodes"]}
 
             first = until(lambda frame: True)
-            assert not any("answers" in event["text"] for event in first["events"]), "that nodes are there is no news"
+            assert not any("responding" in event["text"] for event in first["events"]), (
+                "the initial nodes must not produce events"
+            )
             a, b, c = states(first)
             assert "--load zipf:1.4,rate=50,split=4" in do("load", load="zipf:1.4,rate=50,split=4")
             assert do("pause", node=b).startswith("kill -STOP ")
@@ -208,12 +212,12 @@ def test_every_action_takes_effect_and_returns_its_command() -> None:
             until(lambda frame: {node["slots"] for node in frame["nodes"]} == {4096})
             assert "hashslot cluster del-node" in do("remove", node=new)
             until(lambda frame: states(frame).keys() == {a, b, c})
-            assert "there is no such action" in do("explode")
+            assert "unknown action" in do("explode")
             do("pause", node=a)
             stream.close()
         finally:
             lab.terminate()
-            assert lab.wait(30) == 0, "one that stands still ends, too"
+            assert lab.wait(30) == 0, "a paused node must stop too"
 
 
 def test_page_opened_late_in_a_replay_gets_the_earlier_events(tmp_path: Path) -> None:
@@ -226,8 +230,8 @@ def test_page_opened_late_in_a_replay_gets_the_earlier_events(tmp_path: Path) ->
         assert "has ended" in lab.stdout.readline()
         link = http.client.HTTPConnection("127.0.0.1", port, timeout=30)
         link.request("GET", "/frames", headers={"X-Lab-Token": "none"})
-        told = json.loads(link.getresponse().readline())
-        assert (told["t"], told["events"], told["actions"]) == (1.1, frame["events"], [])
+        first_frame = json.loads(link.getresponse().readline())
+        assert (first_frame["t"], first_frame["events"], first_frame["actions"]) == (1.1, frame["events"], [])
         link.close()
         lab.terminate()
         assert lab.wait(60) == 0
@@ -252,9 +256,9 @@ def test_invalid_arguments_give_one_line_errors(tmp_path: Path) -> None:
     broken = tmp_path / "broken.jsonl"
     broken.write_text('{"t": 1}\n')
     for args, message in (
-        (["127.0.0.1:1"], "127.0.0.1:1 is no node of a cluster, or does not answer (127.0.0.1:1: "),
-        (["--load", "fast"], "'fast' is no part of a load"),
-        (["--replay", str(broken)], "line 1: this is not what `hashslot lab --record` writes"),
+        (["127.0.0.1:1"], "127.0.0.1:1 is not responding or is not a cluster node (127.0.0.1:1: "),
+        (["--load", "fast"], "Invalid --load 'fast'"),
+        (["--replay", str(broken)], "line 1: not a valid frame. Create recordings with `hashslot lab --record`"),
     ):
         running = fork(["lab", "--json", *args], tmp_path / "said")
         assert running.wait() == 2

@@ -34,11 +34,11 @@ def test_load_descriptions_parse_and_round_trip(text: str, load: LoadSpec) -> No
 @pytest.mark.parametrize(
     ("text", "cause"),
     [
-        ("zipf:much", "'zipf:much' is no part of a load: zipf:1.1"),
-        ("speed=3", "a load has no 'speed'"),
-        ("keys=0", "keys of a load is between 1 and"),
-        ("rate=inf", "rate of a load is between 0 and"),
-        ("reads=nan", "reads of a load is between"),
+        ("zipf:much", "Invalid --load 'zipf:much'. Example: zipf:1.1"),
+        ("speed=3", "Unknown --load parameter 'speed'"),
+        ("keys=0", "keys must be between 1 and"),
+        ("rate=inf", "rate must be between 0 and"),
+        ("reads=nan", "reads must be between"),
     ],
 )
 def test_invalid_load_description_is_rejected(text: str, cause: str) -> None:

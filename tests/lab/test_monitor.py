@@ -59,7 +59,7 @@ async def _check_polling(nodes: FakeNodes) -> None:
     task = asyncio.create_task(monitor.run())
 
     async def looks(count: int) -> Counter[str]:
-        """What is asked during so many."""
+        """Return the requests sent during the next `count` samples."""
         end, before = len(frames) + count, nodes.request_counts.copy()
         while len(frames) < end:
             await asyncio.sleep(0.001)
@@ -71,7 +71,7 @@ async def _check_polling(nodes: FakeNodes) -> None:
     assert 50 <= calm["PING"] <= 70 and 10 <= calm["CLUSTER NODES"] <= 20, "three nodes see the same 20 times of 25"
     nodes.silent.add(7000)
     found = await looks(10)
-    assert any("does not answer" in event["text"] for frame in frames[-10:] for event in frame["events"])
+    assert any("is not responding" in event["text"] for frame in frames[-10:] for event in frame["events"])
     assert found["CLUSTER NODES"] >= 14, "now every look counts"
     task.cancel()
     await client.close()

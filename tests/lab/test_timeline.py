@@ -28,13 +28,13 @@ OK = ClusterInfoSample(state="ok")
 
 def format_cluster_nodes(myself: str, lines: dict[str, str]) -> str:
     """Return the CLUSTER NODES text of node `myself`. `lines` gives the fields after the address, by node ID."""
-    told = []
+    output = []
     for node, rest in lines.items():
         flags, *others = rest.split(" ")
-        told.append(
+        output.append(
             f"{node} 127.0.0.1:{PORTS[node]}@{PORTS[node] + 10000} {'myself,' * (node == myself)}{flags} {' '.join(others)}"
         )
-    return "\n".join(told)
+    return "\n".join(output)
 
 
 HEALTHY = {A: "master - 0 0 1 connected 0-9999", B: "master - 0 0 2 connected 10000-16383", C: f"slave {A} 0 0 1 connected"}
@@ -67,14 +67,14 @@ def test_first_sample_produces_no_events() -> None:
 
 def test_failover_events_appear_in_order() -> None:
     silent = make_sample(2.0, HEALTHY, FIRST, silent=A)
-    assert format_events(detect_events(FIRST, silent)) == ["silent: 127.0.0.1:7000 does not answer"]
+    assert format_events(detect_events(FIRST, silent)) == ["silent: 127.0.0.1:7000 is not responding"]
     failed = {**HEALTHY, A: "master,fail - 0 0 1 disconnected 0-9999"}
     voting = make_sample(
         3.0, failed, silent, silent=A, b=ClusterInfoSample("ok", votes=1), c=ClusterInfoSample("ok", vote_requests=1)
     )
     assert format_events(detect_events(silent, voting)) == [
-        "failed: 127.0.0.1:7000 has failed: a majority agrees",
-        "votes: 127.0.0.1:7001 votes", "votes: 127.0.0.1:7002 asks for votes",
+        "failed: 127.0.0.1:7000 is marked as failed (FAIL) by a majority",
+        "votes: 127.0.0.1:7001 grants its vote", "votes: 127.0.0.1:7002 requests failover votes",
     ]  # fmt: skip
     elected = {
         A: "master,fail - 0 0 1 disconnected", B: HEALTHY[B], C: "master - 0 0 5 connected 0-9999"
@@ -83,8 +83,8 @@ def test_failover_events_appear_in_order() -> None:
         4.0, elected, voting, silent=A, b=ClusterInfoSample("ok", votes=1), c=ClusterInfoSample("ok", vote_requests=1)
     )
     assert format_events(detect_events(voting, after)) == [
-        "elected: 127.0.0.1:7002 is a primary now, with 10,000 slots and epoch 5",
-        "moved: slots 0-9999 (10,000) went from 127.0.0.1:7000 to 127.0.0.1:7002",
+        "elected: 127.0.0.1:7002 is promoted to primary, with 10,000 slots and epoch 5",
+        "moved: slots 0-9999 (10,000) moved from 127.0.0.1:7000 to 127.0.0.1:7002",
     ]
 
 
@@ -97,8 +97,8 @@ def test_suspicion_names_the_reporter_and_ignores_partitioned_nodes() -> None:
     }
     both = build_sample(2.0, [(parse_nodes_reply(text), OK) for text in views.values()], FIRST)
     assert format_events(detect_events(FIRST, both)) == [
-        "suspected: 127.0.0.1:7000 is suspected by 127.0.0.1:7001, which gets no answer from it",
-        "suspected: 127.0.0.1:7001 is suspected by 127.0.0.1:7000, which gets no answer from it",
+        "suspected: 127.0.0.1:7000 is suspected (PFAIL) by 127.0.0.1:7001",
+        "suspected: 127.0.0.1:7001 is suspected (PFAIL) by 127.0.0.1:7000",
     ]
     views[B] = format_cluster_nodes(B, {**HEALTHY, A: "master,fail - 0 0 1 connected 0-9999"})
     decided = build_sample(3.0, [(parse_nodes_reply(text), OK) for text in views.values()], both)
@@ -130,9 +130,9 @@ def test_outage_spans_from_the_last_served_sample_to_the_next() -> None:
     assert metrics.on_sample(FIRST, silent) == []
     assert metrics.build_frame(silent, [], False)["figures"]["slots_without_owner"] == 10_000
     back = make_sample(4.0, HEALTHY, silent)
-    assert format_events(metrics.on_sample(silent, back)) == ["outage: slots 0-9999 (10,000) had no owner for 3.00 s"]
-    told = metrics.build_frame(back, [], False)["figures"]
-    assert (told["slots_without_owner"], told["last_outage_s"], told["longest_outage_s"]) == (0, 3.0, 3.0)
+    assert format_events(metrics.on_sample(silent, back)) == ["outage: slots 0-9999 (10,000) unavailable for 3.00 s"]
+    result = metrics.build_frame(back, [], False)["figures"]
+    assert (result["slots_without_owner"], result["last_outage_s"], result["longest_outage_s"]) == (0, 3.0, 3.0)
 
 
 def test_outages_of_different_lengths_are_reported_separately() -> None:
@@ -145,14 +145,14 @@ def test_outages_of_different_lengths_are_reported_separately() -> None:
     refusing = make_sample(3.0, HEALTHY, silent, silent=A, b=down, c=down)
     metrics.on_sample(silent, refusing)
     back = make_sample(4.0, HEALTHY, refusing)
-    assert format_events(detect_events(silent, refusing)) == ["silent: 2 nodes take the cluster for down"]
+    assert format_events(detect_events(silent, refusing)) == ["silent: 2 nodes report CLUSTERDOWN"]
     assert format_events(detect_events(refusing, back)) == [
-        "back: 127.0.0.1:7000 answers again",
-        "back: 2 nodes serve again",
+        "back: 127.0.0.1:7000 is responding again",
+        "back: 2 nodes serve requests again",
     ]
     assert format_events(metrics.on_sample(refusing, back)) == [
-        "outage: slots 10000-16383 (6,384) had no owner for 2.00 s",
-        "outage: slots 0-9999 (10,000) had no owner for 3.00 s",
+        "outage: slots 10000-16383 (6,384) unavailable for 2.00 s",
+        "outage: slots 0-9999 (10,000) unavailable for 3.00 s",
     ]
 
 
@@ -167,7 +167,7 @@ def test_migrating_slots_and_moved_keys_are_reported() -> None:
         metrics.on_slot_stats(slot, 5, None)
     open_slot = {**HEALTHY, A: f"master - 0 0 1 connected 0-9999 [7->-{B}]"}
     moving = make_sample(2.0, open_slot, FIRST)
-    assert format_events(detect_events(FIRST, moving)) == ["moving: slot 7 on the way from 127.0.0.1:7000 to 127.0.0.1:7001"]
+    assert format_events(detect_events(FIRST, moving)) == ["moving: slot 7 migrating from 127.0.0.1:7000 to 127.0.0.1:7001"]
     after = {**HEALTHY, B: "master - 0 0 6 connected 0-9 10000-16383", A: "master - 0 0 1 connected 10-9999"}
     moved = make_sample(3.0, after, moving)
     assert find_owner_changes(moving, moved) == {(A, B): list(range(10))}
@@ -181,12 +181,12 @@ def test_atomic_migrations_are_parsed_in_both_formats() -> None:
     redis = {"slots": "5-5 20-21", "source": A, "dest": B, "operation": "migrate", "state": "send-bulk-and-stream"}
     for job, gets, ended in ((valkey, "IMPORT", "success"), (redis, "import", "completed")):
         replies = [{**job, "state": ended, "slot_ranges": "9-9", "slots": "9-9"}, {**job, "operation": gets}, job]
-        told = parse_slot_migrations([[word.encode() for pair in item.items() for word in pair] for item in replies])
-        assert told == dict.fromkeys((5, 20, 21), (A, B))
+        result = parse_slot_migrations([[word.encode() for pair in item.items() for word in pair] for item in replies])
+        assert result == dict.fromkeys((5, 20, 21), (A, B))
     answers = [(parse_nodes_reply(format_cluster_nodes(node, HEALTHY)), OK) for node in HEALTHY]
-    moving = build_sample(2.0, answers, FIRST, {**told, 12_000: (A, B)})
+    moving = build_sample(2.0, answers, FIRST, {**result, 12_000: (A, B)})
     assert format_events(detect_events(FIRST, moving)) == [
-        "moving: slots 5, 20-21 (3) on the way from 127.0.0.1:7000 to 127.0.0.1:7001"
+        "moving: slots 5, 20-21 (3) migrating from 127.0.0.1:7000 to 127.0.0.1:7001"
     ]
     assert LabMetrics().build_frame(moving, [], False)["moving"] == [[5, 5, A, B], [20, 21, A, B]]
 
@@ -194,8 +194,8 @@ def test_atomic_migrations_are_parsed_in_both_formats() -> None:
 def test_redirects_are_reported_when_they_stop_or_after_ten_seconds() -> None:
     redirects = RedirectTracker()
     seen = [redirects.on_counts(float(at), moved, 1 if moved else 0) for at, moved in enumerate([0, 3, 5, 5, 5])]
-    told = ["redirects: the load was sent to other nodes: 5 MOVED and 1 ASK"]
-    assert [format_events(item) for item in seen] == [[], [], [], told, []]
+    result = ["redirects: the load generator was redirected: 5 MOVED and 1 ASK"]
+    assert [format_events(item) for item in seen] == [[], [], [], result, []]
     assert [at for at in range(25) if redirects.on_counts(float(at), 6 + at, 1)] == [9, 19]
 
 
@@ -211,7 +211,7 @@ def test_terminal_view_shows_as_much_as_fits() -> None:
         lines = console.export_text().splitlines()
         assert len(lines) <= height and lines[-1].endswith("s  7001 votes 99")
         assert (lines[3].startswith("7002  up     replica of 7000") and "epoch" in lines[0]) or width == 80
-        assert lines[5].startswith("slots  █░░░") and "99.9 % 3.0 ms" in "".join(lines)
+        assert lines[5].startswith("slots  █░░░") and "p99.9 3.0 ms" in "".join(lines)
 
 
 def test_rates_come_from_consecutive_polls_and_skip_restarts() -> None:

@@ -63,7 +63,7 @@ def test_cross_origin_requests_are_rejected(site: LabHttpServer) -> None:
 def test_unknown_host_header_is_rejected(site: LabHttpServer) -> None:
     status, body = send_request(site, "GET", "/", {"Host": f"other.example:{site.port}"})
     assert (status, body) == (
-        (200, body) if site.token else (421, f"open the lab at http://127.0.0.1:{site.port}/\n".encode())
+        (200, body) if site.token else (421, f"Unknown host name. Open the lab at http://127.0.0.1:{site.port}/\n".encode())
     )
     for host in (f"LOCALHOST:{site.port}", "[::1]:8080", "[::1]", "127.0.0.1"):
         assert send_request(site, "GET", "/", {"Host": host})[0] == 200, f"{host}, as at the other end of a tunnel"

@@ -1,4 +1,4 @@
-"""What a build produces: a compiled native engine, or a pure-Python wheel that records why there is none.
+"""Build results: a compiled native engine, or a pure-Python wheel that records why there is none.
 
 Runs the build hook as pip does, but in the tests' environment, restricted to imitate a machine without git, Cython or a
 compiler.
@@ -26,31 +26,31 @@ ROOT = Path(__file__).parents[2]
 NATIVE = "hashslot/node/engine/native/"
 
 
-def hatchling(source: Path, target: str, folder: Path, **environment: str) -> subprocess.CompletedProcess[str]:
-    """Build `target` ("sdist" or "wheel") from the tree `source` into `folder`."""
-    command = [sys.executable, "-m", "hatchling", "build", "-t", target, "-d", str(folder)]
+def hatchling(source: Path, target: str, directory: Path, **environment: str) -> subprocess.CompletedProcess[str]:
+    """Build `target` ("sdist" or "wheel") from the tree `source` into `directory`."""
+    command = [sys.executable, "-m", "hatchling", "build", "-t", target, "-d", str(directory)]
     settings = {"HASHSLOT_NATIVE": "", **environment}
     return subprocess.run(
         command, cwd=source, env={**os.environ, **settings}, capture_output=True, text=True, timeout=500, check=False
     )
 
 
-def version_of(wheel: Path, folder: Path) -> str:
-    """Unpack `wheel` into `folder` and return the output of its `hashslot --version`."""
-    zipfile.ZipFile(wheel).extractall(folder)
-    environment = {**os.environ, "PYTHONPATH": str(folder), "HASHSLOT_NATIVE": ""}
+def version_of(wheel: Path, directory: Path) -> str:
+    """Unpack `wheel` into `directory` and return the output of its `hashslot --version`."""
+    zipfile.ZipFile(wheel).extractall(directory)
+    environment = {**os.environ, "PYTHONPATH": str(directory), "HASHSLOT_NATIVE": ""}
     command = [sys.executable, "-m", "hashslot", "--version"]
-    ran = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, timeout=60, check=False)
+    ran = subprocess.run(command, cwd=directory, env=environment, capture_output=True, text=True, timeout=60, check=False)
     assert ran.returncode == 0, ran.stderr
     return ran.stdout.strip()
 
 
-def without_tools(folder: Path) -> dict[str, str]:
+def without_tools(directory: Path) -> dict[str, str]:
     """Return environment variables with an empty PATH, so that there is no compiler, and with Cython not importable."""
-    folder.mkdir()
+    directory.mkdir()
     for name in ("cython.py", "Cython.py"):
-        (folder / name).write_text("raise ImportError('there is no Cython here')\n")
-    return {"PATH": str(folder), "CC": "", "PYTHONPATH": str(folder)}
+        (directory / name).write_text("raise ImportError('there is no Cython here')\n")
+    return {"PATH": str(directory), "CC": "", "PYTHONPATH": str(directory)}
 
 
 @pytest.mark.skipif(shutil.which("cc") is None, reason="apt-get install gcc libc6-dev")

@@ -22,13 +22,13 @@ def test_it(redis_cluster):
 """
 
 
-def package(kind: str, folder: Path) -> str:
-    """Return the pip requirement for the package `kind`, building it into `folder` if necessary."""
+def package(kind: str, directory: Path) -> str:
+    """Return the pip requirement for the package `kind`, building it into `directory` if necessary."""
     if kind == "git":
         return f"git+file://{ROOT}"
-    built = hatchling(ROOT, kind, folder, HASHSLOT_NATIVE="0")
+    built = hatchling(ROOT, kind, directory, HASHSLOT_NATIVE="0")
     assert built.returncode == 0, built.stderr
-    (made,) = folder.glob("hashslot-*")
+    (made,) = directory.glob("hashslot-*")
     return str(made)
 
 
@@ -59,7 +59,7 @@ def test_installed_package_runs(kind: str, tmp_path: Path) -> None:
         used = f"from redis import RedisCluster; client = {client}; client.set('a', 1); print(client.get('a'))"
         assert run(sys.executable, "-c", used) == "b'1'\n"
         up.terminate()
-        assert "All nodes have ended." in up.stdout.read()
+        assert "All nodes have stopped." in up.stdout.read()
 
     (tmp_path / "test_it.py").write_text(USED)
     assert "1 passed" in run(programs / "python", "-m", "pytest", "-p", "no:cacheprovider", "test_it.py")

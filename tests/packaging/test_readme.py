@@ -25,9 +25,9 @@ COMMANDS = [
 
 @pytest.fixture(scope="module")
 def checkout(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    folder = tmp_path_factory.mktemp("cloned") / "hashslot"
-    subprocess.run(["git", "clone", "--quiet", str(ROOT), str(folder)], check=True)
-    return folder
+    directory = tmp_path_factory.mktemp("cloned") / "hashslot"
+    subprocess.run(["git", "clone", "--quiet", str(ROOT), str(directory)], check=True)
+    return directory
 
 
 def test_readme_has_three_start_commands() -> None:
@@ -57,4 +57,4 @@ def test_readme_command_starts_a_cluster(command: str, checkout: Path) -> None:
         finally:
             os.killpg(shell.pid, signal.SIGINT)
         assert len([line for line in said if "127.0.0.1:" in line]) >= 6, "".join(said)
-        assert "All nodes have ended." in shell.stdout.read()
+        assert "All nodes have stopped." in shell.stdout.read()

@@ -332,10 +332,11 @@ def test_nodes_and_files_are_removed_when_the_program_is_killed(tmp_path: Path, 
     """Without `forks`, each node is a new interpreter, as on Windows."""
     program = f"""
         import sys, time
-        from hashslot import Cluster, directed
+        from hashslot import Cluster
+        from hashslot.testing import launcher_process
 
         if not {forks}:
-            directed.COMMAND = (sys.executable, "-c", {WITHOUT_FORK!r})
+            launcher_process.COMMAND = (sys.executable, "-c", {WITHOUT_FORK!r})
         with Cluster(nodes=2) as cluster:
             cluster.get_client().set("a", 1)
             print(*(one.pid for one in cluster.nodes), flush=True)

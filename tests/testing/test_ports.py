@@ -25,11 +25,7 @@ def taken() -> Iterator[int]:
 def test_port_in_use_error_names_the_port_and_a_remedy(taken: int) -> None:
     for address in (Address("127.0.0.1", taken, 0), Address("127.0.0.1", 0, taken)):
         problem = ports.find_bind_problem(address)
-        assert (
-            f"port {taken} on 127.0.0.1" in problem
-            and "--port (0: any that are free)" in problem
-            and "AirPlay" not in problem
-        )
+        assert f"127.0.0.1:{taken}" in problem and "--port (0 picks free ports)" in problem and "AirPlay" not in problem
     assert not ports.find_bind_problem(Address("127.0.0.1", 0, 0))
 
 

@@ -1,11 +1,11 @@
-// Latency over the last two minutes, on a logarithmic scale: a millisecond of every day and a second of a failover both show.
+// Latency over the last two minutes. The scale is logarithmic, so that normal latency and a failover are both visible.
 
-const SECONDS = 120, FOOT = 8, LEFT = 56, LEAST_MS = 0.1;
+const SECONDS = 120, FOOT = 8, LEFT = 56, MIN_MS = 0.1;
 
 export class Chart {
   constructor(canvas) {
     this.canvas = canvas;
-    this.past = [];  // Figures of the client, one a second.
+    this.past = [];  // The load generator's metrics, one entry per second.
     this.due = null;
     new ResizeObserver(() => this.draw()).observe(canvas);
     matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => this.draw());
@@ -22,37 +22,37 @@ export class Chart {
   draw() { this.due ??= requestAnimationFrame(() => { this.due = null; this.paint(); }); }
 
   paint() {
-    const { canvas, past } = this, sharp = devicePixelRatio || 1, width = canvas.clientWidth, height = canvas.clientHeight;
-    if (canvas.width !== Math.round(width * sharp) || canvas.height !== Math.round(height * sharp)) {
-      canvas.width = Math.round(width * sharp);
-      canvas.height = Math.round(height * sharp);
+    const { canvas, past } = this, pixelRatio = devicePixelRatio || 1, width = canvas.clientWidth, height = canvas.clientHeight;
+    if (canvas.width !== Math.round(width * pixelRatio) || canvas.height !== Math.round(height * pixelRatio)) {
+      canvas.width = Math.round(width * pixelRatio);
+      canvas.height = Math.round(height * pixelRatio);
     }
-    const pen = canvas.getContext("2d"), style = getComputedStyle(canvas), ink = (name) => style.getPropertyValue(name);
-    const told = past.filter((one) => one.p99 !== null), most = Math.max(10, ...told.map((one) => one.p99));
-    const decades = Math.ceil(Math.log10(most / LEAST_MS)), top = 8, foot = height - FOOT - 4;
+    const context = canvas.getContext("2d"), style = getComputedStyle(canvas), cssColor = (name) => style.getPropertyValue(name);
+    const measured = past.filter((point) => point.p99 !== null), maxMs = Math.max(10, ...measured.map((point) => point.p99));
+    const decades = Math.ceil(Math.log10(maxMs / MIN_MS)), top = 8, foot = height - FOOT - 4;
     const x = (at) => LEFT + (at + SECONDS - past.length) * (width - LEFT) / SECONDS;
-    const y = (ms) => foot - (foot - top) * Math.log10(Math.max(ms, LEAST_MS) / LEAST_MS) / decades;
-    pen.setTransform(sharp, 0, 0, sharp, 0, 0);
-    pen.clearRect(0, 0, width, height);
-    pen.font = "12px system-ui, sans-serif";
-    pen.textAlign = "right";
-    pen.textBaseline = "middle";
+    const y = (ms) => foot - (foot - top) * Math.log10(Math.max(ms, MIN_MS) / MIN_MS) / decades;
+    context.setTransform(pixelRatio, 0, 0, pixelRatio, 0, 0);
+    context.clearRect(0, 0, width, height);
+    context.font = "12px system-ui, sans-serif";
+    context.textAlign = "right";
+    context.textBaseline = "middle";
     for (let decade = 0; decade <= decades; decade++) {
-      const ms = LEAST_MS * 10 ** decade, at = Math.round(y(ms)) + 0.5;
-      pen.strokeStyle = ink("--line");
-      pen.lineWidth = 1;
-      pen.beginPath(); pen.moveTo(LEFT, at); pen.lineTo(width, at); pen.stroke();
-      pen.fillStyle = ink("--quiet");
-      pen.fillText(ms < 1000 ? `${+ms.toPrecision(1)} ms` : `${Math.round(ms / 1000)} s`, LEFT - 6, at);
+      const ms = MIN_MS * 10 ** decade, at = Math.round(y(ms)) + 0.5;
+      context.strokeStyle = cssColor("--line");
+      context.lineWidth = 1;
+      context.beginPath(); context.moveTo(LEFT, at); context.lineTo(width, at); context.stroke();
+      context.fillStyle = cssColor("--quiet");
+      context.fillText(ms < 1000 ? `${+ms.toPrecision(1)} ms` : `${Math.round(ms / 1000)} s`, LEFT - 6, at);
     }
-    pen.lineWidth = 2;
-    for (const [name, colour] of [["p99", "--quiet"], ["p50", "--accent"]]) {
-      pen.strokeStyle = ink(colour);
-      pen.beginPath();
-      past.forEach((one, at) => { if (one[name] !== null) pen.lineTo(x(at), y(one[name])); });
-      pen.stroke();
+    context.lineWidth = 2;
+    for (const [name, color] of [["p99", "--quiet"], ["p50", "--accent"]]) {
+      context.strokeStyle = cssColor(color);
+      context.beginPath();
+      past.forEach((point, at) => { if (point[name] !== null) context.lineTo(x(at), y(point[name])); });
+      context.stroke();
     }
-    pen.fillStyle = ink("--bad");
-    past.forEach((one, at) => { if (one.errors) pen.fillRect(x(at), height - FOOT, Math.max(2, (width - LEFT) / SECONDS), FOOT); });
+    context.fillStyle = cssColor("--bad");
+    past.forEach((point, at) => { if (point.errors) context.fillRect(x(at), height - FOOT, Math.max(2, (width - LEFT) / SECONDS), FOOT); });
   }
 }

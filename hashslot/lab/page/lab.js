@@ -1,46 +1,46 @@
-// The page of `hashslot lab`: reads frames, one line of JSON each, and shows the last one. Nothing here grows with time.
+// The page of `hashslot lab`: reads a stream of JSON frames and displays the latest one. Memory use stays bounded.
 
 import { Chart } from "./chart.js";
-import { SlotMap, colour } from "./map.js";
+import { SlotMap, color } from "./map.js";
 
 const $ = (id) => document.getElementById(id);
 const TOKEN = new URLSearchParams(location.hash.slice(1)).get("token") ?? "none";
-const MOST_EVENTS = 200, KINDS = { failed: "bad", silent: "bad", suspected: "bad", outage: "bad", elected: "good", back: "good" };
-const NODE_ACTIONS = [["kill", "Kill"], ["pause", "Pause"], ["cut", "Cut off"], ["start", "Start"], ["failover", "Promote"], ["remove", "Remove"]];
-const CLUSTER_ACTIONS = [["add", "Add a node"], ["rebalance", "Rebalance"], ["heal", "Heal all cuts"]];
+const MAX_EVENTS = 200, EVENT_CLASSES = { failed: "bad", silent: "bad", suspected: "bad", outage: "bad", elected: "good", back: "good" };
+const NODE_ACTIONS = [["kill", "Kill"], ["pause", "Pause"], ["cut", "Partition"], ["start", "Start"], ["failover", "Promote"], ["remove", "Remove"]];
+const CLUSTER_ACTIONS = [["add", "Add node"], ["rebalance", "Rebalance"], ["heal", "Heal partitions"]];
 
 let nodes = [], latest = null, actions = null;
-let home = "";  // What all nodes' names begin with: their ports say enough then.
-const places = new Map();  // Of primaries: which colour each has.
+let hostPrefix = "";  // The host prefix that all node names share. It is stripped, leaving only the ports.
+const colorIndexes = new Map();  // The color index of each primary, by node ID.
 
-const map = new SlotMap($("map"), $("map-names"), tellSlot), chart = new Chart($("chart"));
+const map = new SlotMap($("map"), $("map-names"), describeSlot), chart = new Chart($("chart"));
 
-function make(tag, text = "", attributes = {}) {
+function createElement(tag, text = "", attributes = {}) {
   const element = document.createElement(tag);
   element.textContent = text;
   for (const [name, value] of Object.entries(attributes)) element.setAttribute(name, value);
   return element;
 }
 
-// Screen readers say again what is written again.
-function write(element, text) { if (element.textContent !== String(text)) element.textContent = text; }
+// Skips unchanged text, because screen readers announce every write.
+function setText(element, text) { if (element.textContent !== String(text)) element.textContent = text; }
 
-const number = new Intl.NumberFormat("en"), short = (text) => home ? text.replaceAll(home, "") : text;
-const nameOf = (id) => { const node = nodes.find((one) => one.id === id); return node ? short(node.name) : "nobody"; };
+const number = new Intl.NumberFormat("en"), stripHost = (text) => hostPrefix ? text.replaceAll(hostPrefix, "") : text;
+const nameOf = (id) => { const node = nodes.find((item) => item.id === id); return node ? stripHost(node.name) : "no owner"; };
 
-function size(bytes) {
+function formatBytes(bytes) {
   for (const unit of ["B", "kB", "MB", "GB"]) { if (bytes < 1000) return `${bytes < 10 && unit !== "B" ? bytes.toFixed(1) : Math.round(bytes)} ${unit}`; bytes /= 1000; }
   return `${bytes.toFixed(1)} TB`;
 }
 
-function time(ms) {
+function formatDuration(ms) {
   if (ms === null || ms === undefined) return "–";
   return ms < 1000 ? `${ms < 100 ? +ms.toPrecision(2) : Math.round(ms)} ms` : `${(ms / 1000).toFixed(1)} s`;
 }
 
 // Frames ---------------------------------------------------------------------------------------------------------------
 
-async function read() {
+async function readFrames() {
   const reply = await fetch("frames", { headers: { "X-Lab-Token": TOKEN } });
   if (!reply.ok) throw new Error((await reply.text()).trim());
   const reader = reply.body.pipeThrough(new TextDecoderStream()).getReader();
@@ -55,173 +55,173 @@ async function read() {
       if (frame.t === undefined || (!first && frame.t <= latest.t && !frame.whole)) continue;
       if (first || frame.whole) $("events").replaceChildren();
       first = false;
-      show(frame);
+      showFrame(frame);
     }
   }
 }
 
-async function stay() {
+async function stayConnected() {
   for (;;) {
     try {
-      await read();
-      write($("state"), "The lab has ended. This page goes on when it runs again.");
+      await readFrames();
+      setText($("state"), "The lab has stopped. This page reconnects when it is restarted.");
     } catch (error) {
-      write($("state"), error instanceof TypeError ? "The lab does not answer. Does it run?" : error.message);
+      setText($("state"), error instanceof TypeError ? "Cannot reach the lab. Is it still running?" : error.message);
     }
     await new Promise((done) => setTimeout(done, 1000));
   }
 }
 
-function show(frame) {
+function showFrame(frame) {
   latest = frame;
   nodes = frame.nodes;
-  const homes = new Set(nodes.map((one) => one.name.slice(0, one.name.lastIndexOf(":") + 1)));
-  home = homes.size === 1 ? [...homes][0] : "";
+  const hosts = new Set(nodes.map((item) => item.name.slice(0, item.name.lastIndexOf(":") + 1)));
+  hostPrefix = hosts.size === 1 ? [...hosts][0] : "";
   if (frame.actions) setActions(frame.actions, Boolean(frame.replay));
-  if (frame.whole) fillLoad(frame.load);
-  for (const node of nodes) if (node.role === "primary" && !places.has(node.id)) places.set(node.id, places.size);
-  const place = (id) => places.get(id) ?? -1;
+  if (frame.whole) fillLoadForm(frame.load);
+  for (const node of nodes) if (node.role === "primary" && !colorIndexes.has(node.id)) colorIndexes.set(node.id, colorIndexes.size);
+  const colorOf = (id) => colorIndexes.get(id) ?? -1;
   if (frame.heat) {
-    map.heat.set(Uint8Array.from(atob(frame.heat), (one) => one.charCodeAt(0)));
-    write($("heat-of"), frame.heat_of);
+    map.heat.set(Uint8Array.from(atob(frame.heat), (item) => item.charCodeAt(0)));
+    setText($("heat-of"), frame.heat_of);
   }
-  const names = new Map(nodes.map((one) => [place(one.id), short(one.name)]));
+  const names = new Map(nodes.map((item) => [colorOf(item.id), stripHost(item.name)]));
   names.delete(-1);
-  map.show(frame.slots.map(([start, end, owner]) => [start, end, place(owner)]), frame.moving.map(([start, end, , target]) => [start, end, place(target)]), names);
-  showNodes(place);
-  showFigures(frame);
+  map.show(frame.slots.map(([start, end, owner]) => [start, end, colorOf(owner)]), frame.moving.map(([start, end, , target]) => [start, end, colorOf(target)]), names);
+  showNodes(colorOf);
+  showMetrics(frame);
   for (const event of frame.events) addEvent(event);
-  const up = nodes.filter((one) => one.state === "up").length, without = frame.figures.slots_without_owner;
-  write($("state"), `${frame.replay ? "Replay: " : ""}${up} of ${nodes.length} nodes up, ${without ? `${number.format(without)} slots without an owner` : "all slots served"}`);
-  $("state").className = without ? "bad" : up < nodes.length ? "" : "good";
-  write($("clock"), `${frame.t.toFixed(0)} s`);
+  const up = nodes.filter((item) => item.state === "up").length, unavailable = frame.figures.slots_without_owner;
+  setText($("state"), `${frame.replay ? "Replay: " : ""}${up} of ${nodes.length} nodes up, ${unavailable ? `${number.format(unavailable)} slots unavailable` : "all slots served"}`);
+  $("state").className = unavailable ? "bad" : up < nodes.length ? "" : "good";
+  setText($("clock"), `${frame.t.toFixed(0)} s`);
 }
 
 // Nodes ----------------------------------------------------------------------------------------------------------------
 
-function setActions(names, replays) {
+function setActions(names, isReplay) {
   if (String(names) === String(actions) && actions) return;
   actions = names;
   for (const part of document.querySelectorAll("[data-needs]")) part.hidden = !names.includes(part.dataset.needs);
   document.body.classList.toggle("acting", names.includes("failover"));
-  $("key-part").hidden = replays;
-  $("only-looking").hidden = replays || names.includes("failover");
-  const buttons = (known, what) => known.filter(([name]) => names.includes(name)).map(([name, text]) => {
-    const button = make("button", text, { type: "button", "data-action": name });
-    button.addEventListener("click", () => run(button, { action: name, ...what() }));
+  $("key-part").hidden = isReplay;
+  $("only-looking").hidden = isReplay || names.includes("failover");
+  const buttons = (known, request) => known.filter(([name]) => names.includes(name)).map(([name, text]) => {
+    const button = createElement("button", text, { type: "button", "data-action": name });
+    button.addEventListener("click", () => runAction(button, { action: name, ...request() }));
     return button;
   });
   $("cluster-actions").replaceChildren(...buttons(CLUSTER_ACTIONS, () => ({})));
   $("node-actions").replaceChildren(...buttons(NODE_ACTIONS, () => ({ node: $("chosen").value })));
 }
 
-// Only what makes sense for the chosen node can be pressed.
+// Shows only the buttons that apply to the selected node.
 function showActions() {
-  const node = nodes.find((one) => one.id === $("chosen").value);
+  const node = nodes.find((item) => item.id === $("chosen").value);
   for (const button of $("node-actions").children)
     button.hidden = { start: node?.answers, failover: node?.state !== "up" || node.role === "primary" }[button.dataset.action] ?? !node?.answers;
   for (const row of $("nodes").children) row.classList.toggle("chosen", row.dataset.id === node?.id);
 }
 
-function offer(select, offered) {
-  const texts = offered.map((one) => [one.id, short(one.name)]);
-  if (String([...select.options].map((one) => [one.value, one.textContent])) === String(texts)) return;
+function setOptions(select, offered) {
+  const texts = offered.map((item) => [item.id, stripHost(item.name)]);
+  if (String([...select.options].map((item) => [item.value, item.textContent])) === String(texts)) return;
   const chosen = select.value;
-  select.replaceChildren(...texts.map(([id, name]) => make("option", name, { value: id })));
-  if (offered.some((one) => one.id === chosen)) select.value = chosen;
+  select.replaceChildren(...texts.map(([id, name]) => createElement("option", name, { value: id })));
+  if (offered.some((item) => item.id === chosen)) select.value = chosen;
 }
 
-function rowOf(node) {
-  const row = make("tr", "", { "data-id": node.id });
-  const head = make("th", "", { scope: "row" });
-  head.append(make("span", "", { class: "swatch" }), make("span"));
+function createRow(node) {
+  const row = createElement("tr", "", { "data-id": node.id });
+  const head = createElement("th", "", { scope: "row" });
+  head.append(createElement("span", "", { class: "swatch" }), createElement("span"));
   row.append(head);
-  for (let at = 0; at < 9; at++) row.append(make("td", "", at > 1 ? { class: "number" } : {}));
+  for (let at = 0; at < 9; at++) row.append(createElement("td", "", at > 1 ? { class: "number" } : {}));
   row.addEventListener("click", () => { $("chosen").value = node.id; showActions(); });
   return row;
 }
 
-function showNodes(place) {
+function showNodes(colorOf) {
   const body = $("nodes"), known = new Map([...body.children].map((row) => [row.dataset.id, row]));
-  for (const [id, row] of known) if (!nodes.some((one) => one.id === id)) row.remove();
+  for (const [id, row] of known) if (!nodes.some((item) => item.id === id)) row.remove();
   nodes.forEach((node, at) => {
-    const row = known.get(node.id) ?? rowOf(node);
+    const row = known.get(node.id) ?? createRow(node);
     if (body.children[at] !== row) body.insertBefore(row, body.children[at] ?? null);
     const replica = node.role === "replica", isLinked = !replica || !node.answers || node.link === "up";
     const texts = [
       node.state, replica ? `replica of ${nameOf(node.follows)}` : node.role,
       node.slots ? `${number.format(node.slots)} (${(node.slots / 163.84).toFixed(0)} %)` : "",
-      number.format(node.requests), `${node.cpu} %`, number.format(node.keys), size(node.memory),
-      replica ? `${isLinked ? "" : `${node.link}, `}${size(node.lag)}` : "", node.epoch,
+      number.format(node.requests), `${node.cpu} %`, number.format(node.keys), formatBytes(node.memory),
+      replica ? `${isLinked ? "" : `${node.link}, `}${formatBytes(node.lag)}` : "", node.epoch,
     ];
-    texts.forEach((text, cell) => write(row.children[cell + 1], text));
+    texts.forEach((text, cell) => setText(row.children[cell + 1], text));
     row.children[1].className = node.state === "up" ? "" : "bad";
     row.children[8].className = isLinked ? "number" : "number bad";
     const [swatch, name] = row.firstChild.children;
-    write(name, short(node.name));
+    setText(name, stripHost(node.name));
     swatch.className = replica ? "swatch replica" : "swatch";
-    swatch.style.background = colour(place(replica ? node.follows : node.id));
+    swatch.style.background = color(colorOf(replica ? node.follows : node.id));
   });
-  offer($("chosen"), nodes);
-  offer($("move-form").elements.node, nodes.filter((one) => one.role === "primary" && one.answers));
+  setOptions($("chosen"), nodes);
+  setOptions($("move-form").elements.node, nodes.filter((item) => item.role === "primary" && item.answers));
   showActions();
 }
 
-// Figures --------------------------------------------------------------------------------------------------------------
+// Metrics --------------------------------------------------------------------------------------------------------------
 
-function showFigures({ t, figures, client, load }) {
-  const told = {
-    "requests/s": number.format(client.requests ?? 0), "median": time(client.p50), "99 %": time(client.p99), "99.9 %": time(client.p999),
-    "redirects": number.format(client.redirects_in_all ?? 0), "errors": number.format(client.errors_in_all ?? 0),
-    "busiest node, times the mean": figures.largest_to_mean ?? "–", "keys moved by the last change": number.format(figures.keys_moved),
-    "last time without an owner": `${figures.last_outage_s} s`, "longest such time": `${figures.longest_outage_s} s`,
-    "bus": figures.bus_bytes === null ? "not told" : `${size(figures.bus_bytes)}/s`, "load": load.text.replaceAll(",", ", "),
+function showMetrics({ t, figures, client, load }) {
+  const values = {
+    "Requests/s": number.format(client.requests ?? 0), "p50 latency": formatDuration(client.p50), "p99 latency": formatDuration(client.p99), "p99.9 latency": formatDuration(client.p999),
+    "Redirects": number.format(client.redirects_in_all ?? 0), "Errors": number.format(client.errors_in_all ?? 0),
+    "Busiest node / mean": figures.largest_to_mean ?? "–", "Keys moved (last change)": number.format(figures.keys_moved),
+    "Last outage": `${figures.last_outage_s} s`, "Longest outage": `${figures.longest_outage_s} s`,
+    "Bus traffic": figures.bus_bytes === null ? "not reported" : `${formatBytes(figures.bus_bytes)}/s`, "Load": load.text.replaceAll(",", ", "),
   };
   const list = $("figures");
   if (!list.children.length)
-    for (const name of Object.keys(told)) { const part = make("div"); part.append(make("dt", name), make("dd")); list.append(part); }
-  Object.values(told).forEach((text, at) => write(list.children[at].lastChild, text));
+    for (const name of Object.keys(values)) { const part = createElement("div"); part.append(createElement("dt", name), createElement("dd")); list.append(part); }
+  Object.values(values).forEach((text, at) => setText(list.children[at].lastChild, text));
   if (client.p50 !== undefined) chart.add(Math.floor(t), client);
-  const measured = chart.past.some((one) => one.p50 !== null);
+  const measured = chart.past.some((item) => item.p50 !== null);
   $("latency").hidden = !measured;
   $("no-load").hidden = measured || load.text !== "none";
 }
 
-function fillLoad(load) {
+function fillLoadForm(load) {
   const fields = $("load-form").elements;
   for (const [name, value] of Object.entries(load)) if (fields[name]) fields[name].value = value;
 }
 
 function addEvent({ t, kind, text }) {
-  const item = make("li");
-  item.append(make("time", `${t.toFixed(2)} s`), make("span", short(text), { class: KINDS[kind] ?? "" }));
+  const item = createElement("li");
+  item.append(createElement("time", `${t.toFixed(2)} s`), createElement("span", stripHost(text), { class: EVENT_CLASSES[kind] ?? "" }));
   $("events").prepend(item);
-  while ($("events").children.length > MOST_EVENTS) $("events").lastChild.remove();
+  while ($("events").children.length > MAX_EVENTS) $("events").lastChild.remove();
 }
 
-function tellSlot(slot) {
+function describeSlot(slot) {
   const at = ([start, end]) => start <= slot && slot <= end, owner = latest?.slots.find(at)?.[2], target = latest?.moving.find(at)?.[3];
-  const text = `Slot ${slot}: ${nameOf(owner)}${target ? `, on its way to ${nameOf(target)}` : ""}`;
-  write($("slot"), text);
+  const text = `Slot ${slot}: ${nameOf(owner)}${target ? `, migrating to ${nameOf(target)}` : ""}`;
+  setText($("slot"), text);
   $("map").setAttribute("aria-valuenow", slot);
   $("map").setAttribute("aria-valuetext", text);
 }
 
-// Doing ----------------------------------------------------------------------------------------------------------------
+// Actions --------------------------------------------------------------------------------------------------------------
 
-async function ask(what) {
-  const reply = await fetch("ask", { method: "POST", headers: { "X-Lab-Token": TOKEN, "Content-Type": "application/json" }, body: JSON.stringify(what) });
+async function post(request) {
+  const reply = await fetch("ask", { method: "POST", headers: { "X-Lab-Token": TOKEN, "Content-Type": "application/json" }, body: JSON.stringify(request) });
   if (!reply.ok) throw new Error(await reply.text());
   return reply.json();
 }
 
-async function run(button, what) {
+async function runAction(button, request) {
   const box = $("command");
   button.disabled = true;
   box.className = "quiet";
   box.textContent = `${button.textContent} …`;
   try {
-    const reply = await ask(what);
+    const reply = await post(request);
     box.textContent = reply.error ?? reply.command;
     box.className = reply.error ? "bad" : "";
   } catch (error) {
@@ -234,30 +234,30 @@ async function run(button, what) {
 $("move-form").addEventListener("submit", (event) => {
   event.preventDefault();
   const fields = event.target.elements;
-  run(event.submitter, { action: "move", slots: fields.slots.value.replaceAll(" ", ""), node: fields.node.value });
+  runAction(event.submitter, { action: "move", slots: fields.slots.value.replaceAll(" ", ""), node: fields.node.value });
 });
 
 $("load-form").addEventListener("submit", (event) => {
   event.preventDefault();
   const parts = [...new FormData(event.target)].filter(([, value]) => value !== "").map(([name, value]) => `${name}=${value}`);
-  run(event.submitter, { action: "load", load: parts.join(",") });
+  runAction(event.submitter, { action: "load", load: parts.join(",") });
 });
 
 $("key-form").addEventListener("submit", async (event) => {
   event.preventDefault();
   const box = $("key-reply");
   try {
-    const reply = await ask({ key: event.target.elements.key.value });
+    const reply = await post({ key: event.target.elements.key.value });
     if (reply.error) throw new Error(reply.error);
-    const list = make("ul"), answers = new Map();
-    for (const [name, told] of Object.entries(reply.told)) answers.set(told, [...answers.get(told) ?? [], short(name)]);
-    for (const [told, names] of answers) list.append(make("li", `${names.join(", ")}: ${told}`));
-    box.replaceChildren(make("p", `${reply.tag ? `Only its tag “${reply.tag}” counts. ` : ""}Slot ${reply.slot}, which ${nameOf(reply.owner)} has. What nodes tell a client that asks them:`), list);
-    map.go(reply.slot);
+    const list = createElement("ul"), answers = new Map();
+    for (const [name, text] of Object.entries(reply.told)) answers.set(text, [...answers.get(text) ?? [], stripHost(name)]);
+    for (const [text, names] of answers) list.append(createElement("li", `${names.join(", ")}: ${text}`));
+    box.replaceChildren(createElement("p", `${reply.tag ? `Only the hash tag “${reply.tag}” is hashed. ` : ""}Slot ${reply.slot}, served by ${nameOf(reply.owner)}. Reply from each node:`), list);
+    map.moveCursor(reply.slot);
   } catch (error) {
-    box.replaceChildren(make("p", error.message, { class: "bad" }));
+    box.replaceChildren(createElement("p", error.message, { class: "bad" }));
   }
 });
 
 $("chosen").addEventListener("change", showActions);
-stay();
+stayConnected();

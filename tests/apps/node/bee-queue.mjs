@@ -1,4 +1,4 @@
-// Bee-Queue: a worker. Jobs that are retried, and those that come later.
+// Bee-Queue with a worker: retried and delayed jobs.
 import Queue from 'bee-queue'
 import { address, ok } from './checks.mjs'
 

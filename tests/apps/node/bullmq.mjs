@@ -1,4 +1,4 @@
-// BullMQ: a worker. Jobs that are retried, delayed, have a priority, and a parent that waits for its children.
+// BullMQ with a worker: retried, delayed and prioritized jobs, and a parent that waits for its children.
 import { createRequire } from 'node:module'
 import { FlowProducer, Queue, QueueEvents, Worker } from 'bullmq'
 import { client, ok } from './checks.mjs'

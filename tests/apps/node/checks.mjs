@@ -1,4 +1,4 @@
-// What the scripts of this folder share: node script.mjs URL [cluster]
+// Helpers for the scripts in this directory. Usage: node script.mjs URL [cluster]
 import assert from 'node:assert/strict'
 
 export const url = new URL(process.argv[2])

@@ -1,4 +1,4 @@
-// ioredis: commands of one's own, by defineCommand, in pipelines and transactions too.
+// ioredis: custom commands from defineCommand, including in pipelines and transactions.
 import Redis from 'ioredis'
 import { client, clustered, ok } from './checks.mjs'
 

@@ -1,4 +1,4 @@
-// rate-limiter-flexible: a limit that is reached, and one that blocks.
+// rate-limiter-flexible: reaching a limit, and blocking a key.
 import Redis from 'ioredis'
 import { RateLimiterRedis } from 'rate-limiter-flexible'
 import { client, ok } from './checks.mjs'
@@ -10,7 +10,7 @@ for (let number = 0; number < 5; number++) {
   answers.push(await limiter.consume('user').then(() => 'yes', () => 'no'))
 }
 ok('a limit is reached', answers.join() === 'yes,yes,yes,no,no')
-ok('the rest is told', (await limiter.get('user')).remainingPoints === 0)
+ok('remaining points are reported', (await limiter.get('user')).remainingPoints === 0)
 await limiter.reward('user', 3)
 ok('points are given back', await limiter.consume('user').then(() => true))
 await limiter.delete('user')

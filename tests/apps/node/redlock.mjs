@@ -1,4 +1,4 @@
-// redlock: a lock that is held by one, extended, and released.
+// redlock: mutual exclusion, extension and release.
 import { createRequire } from 'node:module'
 import Redis from 'ioredis'
 import { client, ok } from './checks.mjs'

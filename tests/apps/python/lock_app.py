@@ -8,10 +8,10 @@ from redis.exceptions import LockError, LockNotOwnedError
 
 client = RedisCluster.from_url(URL.rpartition("/")[0]) if CLUSTERED else Redis.from_url(URL)
 lock = client.lock("only one", timeout=10)
-ok("a lock is taken", lock.acquire(blocking=False))
-ok("by one", not client.lock("only one", timeout=10).acquire(blocking=False))
+ok("the lock is acquired", lock.acquire(blocking=False))
+ok("a second client cannot acquire it", not client.lock("only one", timeout=10).acquire(blocking=False))
 ok("it is extended", lock.extend(10) and client.pttl("only one") > 10_000)
-ok("and begins anew", lock.reacquire() and client.pttl("only one") <= 10_000)
+ok("reacquire resets the TTL", lock.reacquire() and client.pttl("only one") <= 10_000)
 lock.release()
 ok("it is released", not client.exists("only one"))
 lock = client.lock("only one", timeout=10)
@@ -22,9 +22,9 @@ try:
     released = True
 except LockNotOwnedError:
     released = False
-ok("nobody releases another's", not released and client.get("only one") == b"another's")
+ok("a lock held by another client is not released", not released and client.get("only one") == b"another's")
 client.delete("only one")
 try:
     lock.release()
 except LockError:
-    ok("nor one that is gone")
+    ok("releasing a deleted lock fails")

@@ -1,4 +1,4 @@
-// What ioredis makes of the addresses that it is told: node address.mjs HOST PORT RUN. Ends with the line "all N checks held".
+// How ioredis handles announced endpoints: node address.mjs HOST PORT RUN. The last line printed is "all N checks held".
 import assert from "node:assert/strict";
 import Redis from "ioredis";
 

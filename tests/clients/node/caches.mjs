@@ -33,7 +33,7 @@ await check("what was read is not asked for again", async () => {
   assert.equal(cache.stats().hitCount, before + names.length);
 });
 
-await check("changes are heard of", async () => {
+await check("changes invalidate the cache", async () => {
   for (const name of names) await other.set(name, `${name}!`);
   for (let turn = 0; turn < 200 && cache.size() > 0; turn++) await sleep(10);
   assert.equal(cache.size(), 0);

@@ -1,4 +1,4 @@
-// What both clients' scripts share: arguments, and a line for each check that held.
+// Helpers for the client scripts: parsing arguments, and printing a line for each passed check.
 export const port = Number(process.argv[2]);
 export const prefix = process.argv[3];
 export const sleep = (ms) => new Promise((done) => setTimeout(done, ms));

@@ -1,6 +1,6 @@
-// node-redis while the servers under it change: node handoffs.mjs PORT RUN node|cluster. Writes and reads until its input ends.
-// Prints "ready" first and every hundred requests how many there were; an error ends it. Without a cluster a write that came
-// while the server handed over is refused, and sent once more.
+// node-redis during migrations and failovers: node handoffs.mjs PORT RUN node|cluster. Writes and reads until stdin closes.
+// Prints "ready", then the request count every hundred requests, and exits on an error. On a standalone server, a write
+// that arrives during the failover is rejected and retried once.
 import { createClient, createCluster } from "redis";
 import { port, prefix, sleep } from "./checks.mjs";
 

@@ -1,4 +1,4 @@
-// ioredis on a cluster: node ioredis.mjs PORT RUN. Prints "ok NAME" for each check; an assertion ends it with status 1.
+// ioredis on a cluster: node ioredis.mjs PORT RUN. Prints "ok NAME" for each check; a failed assertion exits with status 1.
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import Redis from "ioredis";

@@ -78,14 +78,14 @@ await check("big value", async () => {
 });
 
 await check("pipeline over many slots", async () => {
-  // Commands of one turn of the event loop leave together, by node.
+  // Commands issued in one event-loop iteration are pipelined per node.
   const lengths = await Promise.all(many.map((key) => cluster.append(key, "!")));
   assert.deepEqual(lengths, many.map((key) => key.length + 1));
   assert.deepEqual(await Promise.all(many.map((key) => cluster.strLen(key))), lengths);
 });
 
 await check("knows replicas", async () => {
-  // Only that: version 5.12 forgets READONLY on some connections and then follows MOVED in circles, real servers' too.
+  // Reads are not tested: version 5.12 omits READONLY on some connections and then loops on MOVED, also on real servers.
   const reader = createCluster({ rootNodes, RESP, useReplicas: true });
   await reader.connect();
   assert.equal(reader.replicas.length, 3);
