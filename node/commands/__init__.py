@@ -22,7 +22,6 @@ from hashslot.node.commands.json import commands as json_commands
 from hashslot.node.commands.json import values as json_values
 from hashslot.node.commands.lists import blocking as list_blocking
 from hashslot.node.commands.lists import commands as list_commands
-from hashslot.node.commands.lists import reading
 from hashslot.node.commands.probabilistic import bloom, count_min, cuckoo, tdigest, top_k
 from hashslot.node.commands.pubsub import commands as pubsub_commands
 from hashslot.node.commands.scripting import functions, scripts
@@ -75,7 +74,6 @@ GROUPS = [
     hyperloglog_commands.group,
     list_commands.group,
     list_blocking.group,
-    reading.group,
     set_commands.group,
     sorted_set_commands.group,
     sorted_set_ranges.group,

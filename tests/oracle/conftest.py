@@ -22,7 +22,7 @@ class ReferenceServers:
     def __init__(self, stack: ExitStack) -> None:
         self._stack = stack
         self._servers: dict[str, ServerProcess] = {}
-        self._wires: dict[tuple[str, int], RawConnection] = {}
+        self._connections: dict[tuple[str, int], RawConnection] = {}
 
     def get_server(self, kind: str) -> ServerProcess:
         if kind not in self._servers:
@@ -30,10 +30,10 @@ class ReferenceServers:
         return self._servers[kind]
 
     def get_connection(self, kind: str, protocol: int) -> RawConnection:
-        if (kind, protocol) not in self._wires:
-            self._wires[kind, protocol] = RawConnection(self.get_server(kind).port, protocol)
-            self._stack.callback(self._wires[kind, protocol].close)
-        return self._wires[kind, protocol]
+        if (kind, protocol) not in self._connections:
+            self._connections[kind, protocol] = RawConnection(self.get_server(kind).port, protocol)
+            self._stack.callback(self._connections[kind, protocol].close)
+        return self._connections[kind, protocol]
 
 
 @pytest.fixture(scope="session")
@@ -59,5 +59,21 @@ def redis70(servers: ReferenceServers) -> ServerProcess:
 def oracle(request: pytest.FixtureRequest, real: ServerProcess, servers: ReferenceServers) -> Iterator[Oracle]:
     """An `Oracle` with both sides empty and at default settings. Settings changed by `reset` are restored afterwards."""
     oracle = Oracle(real, servers.get_connection(real.kind, request.param), request.param)
+    yield oracle
+    oracle.restore_server()
+
+
+@pytest.fixture
+def valkey(oracle: Oracle) -> Oracle:
+    """The `oracle` fixture for Valkey only, for features that Redis 7.0 does not have."""
+    if oracle.kind != "valkey":
+        pytest.skip("Redis 7.0 does not have this feature")
+    return oracle
+
+
+@pytest.fixture(params=[2, 3], ids=["resp2", "resp3"])
+def redis8(request: pytest.FixtureRequest, servers: ReferenceServers) -> Iterator[Oracle]:
+    """An `Oracle` for redis-server 8.8, for features that were added after Redis 7.2."""
+    oracle = Oracle(servers.get_server("redis8"), servers.get_connection("redis8", request.param), request.param)
     yield oracle
     oracle.restore_server()

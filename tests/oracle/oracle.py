@@ -314,6 +314,13 @@ def _parse_quoted(line: str, index: int) -> tuple[str, int]:
     return text, index + 1
 
 
+def check_replies(oracle: Oracle, table: str, normalize: Callable[[ReplyTree], ReplyTree] | None = None) -> None:
+    """Check the reply to each line of `table`, without comparing the final state."""
+    for line in table.splitlines():
+        if request := split_arguments(line):
+            oracle.check(*request, normalize=normalize)
+
+
 def _format_request(request: Sequence[bytes]) -> str:
     """Format a request for a failure message, abbreviating long arguments."""
     return " ".join(repr(arg)[1:] if len(arg) < 100 else f"{arg[:20]!r}...({len(arg)} bytes)" for arg in request)

@@ -12,11 +12,8 @@ from hashslot.node.persistence.payload import restore
 from hashslot.node.types.array import Array
 from tests.oracle.command_metadata import fetch_arguments, fetch_metadata, get_declared_arguments, get_declared_metadata
 from tests.oracle.conftest import ReferenceServers
-from tests.oracle.oracle import EXAMPLES, SEED, Oracle
+from tests.oracle.oracle import EXAMPLES, SEED, Oracle, check_replies
 from tests.oracle.propagation import check_propagation
-from tests.oracle.test_redis_8 import check_replies, redis8
-
-__all__ = ["redis8"]
 
 COMMANDS = {command.name: command for group in (arrays.group, ranges.group) for command in group.commands}
 

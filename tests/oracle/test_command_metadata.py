@@ -16,7 +16,8 @@ from tests.oracle.conftest import ReferenceServers
 from tests.oracle.replies import ReplyTree, parse_single_reply
 
 GROUPS = (strings.group, substrings.group, counters.group, hashes.group)
-COMMANDS = {command.name: command for group in GROUPS for command in group.commands}
+COMMANDS = {command.name: command for group in GROUPS for command in group.commands if command.since < "7.4"}
+"""Later commands are compared with redis-server 8.8, in `test_redis_8_metadata.py`."""
 
 KNOWN_DIFFERENCES: dict[tuple[str, str, str], str] = {
     ("redis", "msetnx", "tips"): "7.2 took back that MSETNX can be split",

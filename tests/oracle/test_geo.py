@@ -354,13 +354,6 @@ POLYGONS = """
 """
 
 
-@pytest.fixture
-def valkey(oracle: Oracle) -> Oracle:
-    if oracle.kind != "valkey":
-        pytest.skip("Redis 7.0 has no polygons")
-    return oracle
-
-
 def test_polygon_replies_match_valkey(valkey: Oracle) -> None:
     check_table_with_doubles(valkey, POLYGONS, {})
 

@@ -7,7 +7,6 @@ import random
 import pytest
 
 from hashslot.node.commands.lists import commands as lists
-from hashslot.node.commands.lists import reading
 from hashslot.node.engine.registry import Command
 from tests.oracle.command_metadata import fetch_arguments, fetch_metadata, get_declared_arguments, get_declared_metadata
 from tests.oracle.conftest import ReferenceServers
@@ -459,11 +458,8 @@ def test_small_list_uses_less_than_twice_the_memory(oracle: Oracle, size: int) -
     assert int(ours.value) < 2.0 * int(theirs.value)
 
 
-_GROUPS = (lists.group, reading.group)
-
-
 @pytest.mark.parametrize("kind", ["redis", "valkey"])
-@pytest.mark.parametrize("command", [one for group in _GROUPS for one in group.commands], ids=lambda command: command.name)
+@pytest.mark.parametrize("command", lists.group.commands, ids=lambda command: command.name)
 def test_metadata_matches(servers: ReferenceServers, kind: str, command: Command) -> None:
     theirs = fetch_metadata(servers.get_connection(kind, 3), command.name)
     ours = get_declared_metadata(command)

@@ -23,10 +23,7 @@ from tests.oracle.oracle import EXAMPLES, SEED, Oracle
 from tests.oracle.random_requests import BLOCKING, Request, generate_sequence
 from tests.oracle.replies import ReplyTree, sort_reply, sort_reply_pairs
 from tests.oracle.streams import drop_redis_8_8_fields, mask_times
-from tests.oracle.test_redis_8 import redis8
 from tests.oracle.test_sets import ORDERS as SET_ORDERS
-
-__all__ = ["redis8"]
 
 STEPS = 250
 STATE_EVERY = 40

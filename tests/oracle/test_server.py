@@ -459,3 +459,25 @@ def test_monitor_lines_match(real: ServerProcess) -> None:
     assert len(seen) == shown
     watcher.close()
     connection.close()
+
+
+# WAITAOF --------------------------------------------------------------------------------------------------------------
+
+WAITAOF = """
+    WAITAOF 0 0 0
+    WAITAOF 1 0 0
+    WAITAOF 1 0 -1
+    WAITAOF 1 0
+    WAITAOF 2 0 0
+    WAITAOF -1 0 0
+    WAITAOF x 0 0
+    WAITAOF 0 x 0
+    WAITAOF 0 -1 0
+    WAITAOF 0 0 x
+    WAITAOF 0 0 -1
+    WAITAOF 2 -1 -1
+"""
+
+
+def test_waitaof_replies_match_valkey(valkey: Oracle) -> None:
+    valkey.check_table(WAITAOF)

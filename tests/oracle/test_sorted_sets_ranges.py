@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.oracle.doubles import check_table_with_doubles
-from tests.oracle.oracle import KnownDifference, Oracle
+from tests.oracle.oracle import KnownDifference, Oracle, check_replies
 
 TABLES = {
     "zrange": """
@@ -351,3 +351,22 @@ def test_replies_match_with_skiplist_encoding(oracle: Oracle, name: str) -> None
     oracle.reset(zset_max_listpack_entries="0")
     lines = [line for line in TABLES[name].splitlines() if " mixed " not in line]
     check_table_with_doubles(oracle, "\n".join(lines), SKIPLIST_DIFFERENCES)
+
+
+COUNTS = """
+    ZADD z 1 a 2 b
+    ZADD y 5 a 7 c
+    SADD s a d
+    ZUNION 2 z y AGGREGATE COUNT WITHSCORES
+    ZUNION 3 z y s WEIGHTS 2 3 0.5 AGGREGATE COUNT WITHSCORES
+    ZUNION 2 z y WEIGHTS inf -inf aggregate count WITHSCORES
+    ZINTER 3 z y s WEIGHTS 2 3 0.5 AGGREGATE COUNT WITHSCORES
+    ZINTERSTORE d 2 z y AGGREGATE COUNT
+    ZUNIONSTORE e 2 z nothing WEIGHTS 5 6 AGGREGATE COUNT
+    ZRANGE d 0 -1 WITHSCORES
+    ZRANGE e 0 -1 WITHSCORES
+"""
+
+
+def test_aggregate_count_replies_match(redis8: Oracle) -> None:
+    check_replies(redis8, COUNTS)

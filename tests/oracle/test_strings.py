@@ -299,3 +299,66 @@ def test_replies_match_after_keys_expire(oracle: Oracle) -> None:
         INCR d
         """
     )
+
+
+CONDITIONAL_WRITES = """
+    SET k v IFEQ x
+    EXISTS k
+    SET k v
+    SET k w IFEQ v
+    SET k x IFEQ v
+    SET k x IFEQ w GET
+    SET k y IFEQ w GET
+    SET k y IFEQ x EX 100
+    TTL k
+    SET k z IFEQ y KEEPTTL
+    TTL k
+    SET k z IFEQ z
+    TTL k
+    SET k z IFEQ z NX
+    SET k z NX IFEQ z
+    SET k z IFEQ
+    SET n 5
+    SET n 6 IFEQ 5
+    SET n 7 IFEQ 05
+    HSET h a 1
+    SET h v IFEQ x
+    DELIFEQ k x
+    DELIFEQ k z
+    DELIFEQ k z
+    DELIFEQ n 6
+    DELIFEQ h a
+    DELIFEQ k
+    MSETEX 0 a b
+    MSETEX x a b
+    MSETEX -1 a b
+    MSETEX 2147483648 a b
+    MSETEX 2 a b
+    MSETEX 1 a b c
+    MSETEX 1 a b NX XX
+    MSETEX 1 a b EX 0
+    MSETEX 1 a b EX x
+    MSETEX 1 a b EX
+    MSETEX 1 a b EX 10 KEEPTTL
+    MSETEX 1 a b EX 10 PX 10
+    MSETEX 1 a b PERSIST
+    MSETEX 1 a b GET
+    MSETEX 2 a 1 b 2
+    MSETEX 2 a 1 c 2 NX
+    EXISTS c
+    MSETEX 2 a 3 c 2 XX
+    MSETEX 2 a 3 b 4 XX EX 100
+    MSETEX 2 a 5 b 6 KEEPTTL
+    MSETEX 2 a 5 b 6 xx px 100000
+    MSETEX 2 h 7 a 8
+    MSETEX 2 d 1 e 2 NX EXAT 99999999999
+    MSETEX 1 f 1 PXAT 99999999999999
+    MSETEX 1 d x
+    MSETEX 1 a
+    MSETEX
+    MGET a b c d e f
+"""
+
+
+def test_conditional_set_delifeq_and_msetex_match_valkey(valkey: Oracle) -> None:
+    valkey.check_table(CONDITIONAL_WRITES)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.oracle.oracle import Oracle
+from tests.oracle.oracle import Oracle, check_replies
 
 TABLES = {
     "append strlen": """
@@ -264,3 +264,75 @@ def test_strings_cannot_grow_beyond_proto_max_bulk_len(oracle: Oracle) -> None:
         LCS a b LEN
         """
     )
+
+
+INCREX = """
+    INCREX k
+    INCREX k BYINT 5
+    INCREX k BYINT x
+    INCREX k BYFLOAT 1.5
+    INCREX k BYINT 1
+    GET k
+    SET k 10
+    INCREX k BYINT 5 UBOUND 12
+    INCREX k BYINT 5 UBOUND 12 SATURATE
+    INCREX k BYINT 5 UBOUND 12 SATURATE
+    INCREX k BYINT -50 LBOUND 0 SATURATE
+    INCREX k BYINT -50 LBOUND 0
+    INCREX k BYINT 1 LBOUND 10 UBOUND 5 EX 0
+    INCREX k BYINT 1 LBOUND x EX x
+    INCREX k BYINT 1 UBOUND 1.5
+    INCREX k BYFLOAT 1 UBOUND 1.5
+    INCREX k BYFLOAT 1 UBOUND 1.5 SATURATE
+    INCREX k BYFLOAT 1 UBOUND nan
+    INCREX k BYFLOAT inf
+    INCREX k BYFLOAT 1 BYINT 1
+    INCREX k SATURATE SATURATE
+    INCREX k BYFLOAT 1 UBOUND inf LBOUND inf SATURATE
+    INCREX k BYFLOAT 1e17
+    INCREX k BYFLOAT 123456789.123456789
+    INCREX k BYFLOAT 1e4932
+    INCREX k BYFLOAT 1.1e4932
+    INCREX k BYFLOAT 1.1e4932 SATURATE
+    SET k inf
+    INCREX k BYFLOAT 1
+    SET k 9223372036854775807
+    INCREX k
+    INCREX k SATURATE
+    INCREX k BYINT -9223372036854775808
+    SET k -9223372036854775808
+    INCREX k LBOUND 9223372036854775807 SATURATE
+    SET k abc
+    INCREX k
+    INCREX k BYFLOAT 1
+    SET k 10
+    INCREX k EX 100
+    TTL k
+    INCREX k EX 200 ENX
+    INCREX k
+    TTL k
+    INCREX k PERSIST
+    TTL k
+    INCREX k ENX
+    INCREX k PERSIST ENX
+    INCREX k EX 0
+    INCREX k EX x
+    INCREX k EX
+    INCREX k EX 10 PX 10
+    INCREX k EXAT 1 UBOUND 0
+    INCREX k EXAT 1
+    EXISTS k
+    INCREX new EXAT 1
+    EXISTS new
+    INCREX new BYINT 5 UBOUND 3 EX 100
+    EXISTS new
+    INCREX new BYINT 5 LBOUND 10 SATURATE
+    HSET h a 1
+    INCREX h
+    INCREX h FOO
+"""
+
+
+def test_increx_replies_match(redis8: Oracle) -> None:
+    check_replies(redis8, INCREX)
+    redis8.check_same_state(["k", "new"])

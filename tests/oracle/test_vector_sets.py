@@ -13,11 +13,8 @@ from hashslot.node.persistence.payload import restore
 from hashslot.node.types.vector_set import VectorSet
 from tests.oracle.command_metadata import fetch_metadata
 from tests.oracle.conftest import ReferenceServers
-from tests.oracle.oracle import SEED, Oracle
+from tests.oracle.oracle import SEED, Oracle, check_replies
 from tests.oracle.replies import ReplyTree
-from tests.oracle.test_redis_8 import check_replies, redis8
-
-__all__ = ["redis8"]
 
 
 @pytest.mark.parametrize("name", [one.name for one in vectors.group.commands])

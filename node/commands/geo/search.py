@@ -2,26 +2,313 @@
 
 from __future__ import annotations
 
+from msgspec import Struct
+
 from hashslot.node.commands.geo.commands import (
     READ,
-    UPPERCASE_UNITS_HISTORY,
     WRITE,
-    GeoSearch,
-    get_member_position,
+    coordinates_reply,
+    format_distance,
     parse_coordinates,
-    parse_radius,
-    run_search,
+    parse_unit,
 )
+from hashslot.node.commands.sorted_sets.common import store_result
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import SYNTAX, CommandError
 from hashslot.node.engine.registry import KEY_READ, Args, CommandGroup, KeySpec
 from hashslot.node.engine.resp import Reply
-from hashslot.node.types.zset import ZSet
+from hashslot.node.text.numbers import parse_double, parse_int
+from hashslot.node.types import geohash
+from hashslot.node.types.geohash import Box, Circle, GeoPoint, Polygon, Shape
+from hashslot.node.types.zset import ScoreRange, ZSet
 
 group = CommandGroup("geo")
 
+_NO_SUCH_MEMBER = "ERR could not decode requested zset member"
+_SEARCH_COMPLEXITY = "O(N+log(M)) for N places in the box of grid cells around the shape, M of them inside it."
+_INT_MIN, _INT_MAX = -(1 << 31), (1 << 31) - 1
+_UPPERCASE_UNITS_HISTORY = ("7.0.0", "Units can be written in capitals.")
 _RADIUS_COMPLEXITY = "O(N+log(M)) for N places in the box around the circle and M in the whole sorted set."
 _ANY_HISTORY = ("6.2.0", "`COUNT` takes `ANY`.")
+
+
+# Parsing and running a search -----------------------------------------------------------------------------------------
+
+
+def _parse_length(text: bytes, name: str) -> float:
+    """Parse a radius, width or height. `name` says which, for the error message."""
+    number = parse_double(text)
+    if number is None:
+        raise CommandError(f"ERR need numeric {name}")
+    return number
+
+
+def _parse_radius(amount: bytes, unit: bytes) -> tuple[float, float]:
+    """Parse a radius and its unit. Return the radius and the unit's length in meters."""
+    radius = _parse_length(amount, "radius")
+    if radius < 0:
+        raise CommandError("ERR radius cannot be negative")
+    return radius, parse_unit(unit)
+
+
+def _parse_polygon(args: Args, index: int) -> Polygon:
+    """Parse the arguments of BYPOLYGON, starting with the vertex count at `args[index]`.
+
+    Raises: CommandError if there are fewer than three vertices or a vertex is invalid.
+    """
+    count = parse_int(args[index])
+    if count is None or not _INT_MIN <= count <= _INT_MAX:
+        raise CommandError("ERR invalid number of vertices")
+    if count < 3 or 2 * count > len(args) - index - 1:
+        raise CommandError("ERR GEOSEARCH BYPOLYGON must have at least 3 vertices")
+    return Polygon.from_vertices(
+        tuple(
+            parse_coordinates(args[vertex_index], args[vertex_index + 1])
+            for vertex_index in range(index + 1, index + 1 + 2 * count, 2)
+        )
+    )
+
+
+class _GeoSearch(Struct):
+    """The parsed options of a GEOSEARCH or GEORADIUS request.
+
+    `size` is `(radius,)` or `(width, height)`. `unit_m` is the length in meters of the unit of `size` and of the
+    distances in the result. A `count` of 0 means no limit, and `stop_at_count` is the ANY option.
+    """
+
+    center: GeoPoint | None = None
+    size: tuple[float, ...] = ()
+    unit_m: float = 1.0
+    with_distance: bool = False
+    with_hash: bool = False
+    with_coordinates: bool = False
+    stop_at_count: bool = False
+    sort: bytes = b""
+    count: int = 0
+    destination: bytes | None = None
+    store_distances: bool = False
+    from_member: bool = False
+    from_coordinates: bool = False
+    polygon: Polygon | None = None
+
+    @property
+    def shape(self) -> Shape:
+        """The area to search: the polygon if there is one, otherwise a circle or a box around `center`."""
+        if self.polygon is not None:
+            return self.polygon
+        assert self.center is not None
+        if len(self.size) == 1:
+            return Circle(self.center, self.size[0], self.unit_m)
+        width, height = self.size
+        return Box(self.center, width, height, self.unit_m)
+
+    def parse_common_option(self, args: Args, index: int) -> int:
+        """Parse the option at `args[index]` if all geo searches accept it.
+
+        Return the number of arguments consumed, or 0 if it is another option.
+        """
+        option = args[index].upper()
+        if option == b"WITHDIST":
+            self.with_distance = True
+        elif option == b"WITHHASH":
+            self.with_hash = True
+        elif option == b"WITHCOORD":
+            self.with_coordinates = True
+        elif option == b"ANY":
+            self.stop_at_count = True
+        elif option in (b"ASC", b"DESC"):
+            self.sort = option
+        elif option == b"COUNT" and index + 1 < len(args):
+            number = parse_int(args[index + 1])
+            if number is None:
+                raise CommandError("ERR value is not an integer or out of range")
+            if number <= 0:
+                raise CommandError("ERR COUNT must be > 0")
+            self.count = number
+            return 2
+        else:
+            return 0
+        return 1
+
+    def parse_shape_option(self, args: Args, index: int, zset: ZSet | None) -> int:
+        """Parse the option at `args[index]` if it gives the center or the shape of a GEOSEARCH.
+
+        Return the number of arguments consumed, or 0 if it is another option or conflicts with an earlier one.
+        FROMMEMBER is looked up in `zset`.
+        """
+        option = args[index].upper()
+        remaining = len(args) - index - 1
+        if option == b"BYPOLYGON" and remaining >= 2 and not (self.from_member or self.from_coordinates or self.size):
+            self.polygon = _parse_polygon(args, index + 1)
+            return 2 + 2 * len(self.polygon.vertices)
+        if self.polygon is not None:
+            return 0
+        if option == b"FROMMEMBER" and remaining >= 1 and not self.from_coordinates:
+            self.from_member = True
+            if zset is not None:
+                self.center = _get_member_position(zset, args[index + 1])
+            return 2
+        if option == b"FROMLONLAT" and remaining >= 2 and not self.from_member:
+            self.from_coordinates = True
+            self.center = parse_coordinates(args[index + 1], args[index + 2])
+            return 3
+        if option == b"BYRADIUS" and remaining >= 2 and len(self.size) != 2:
+            radius, self.unit_m = _parse_radius(args[index + 1], args[index + 2])
+            self.size = (radius,)
+            return 3
+        if option == b"BYBOX" and remaining >= 3 and len(self.size) != 1:
+            width, height = _parse_length(args[index + 1], "width"), _parse_length(args[index + 2], "height")
+            if width < 0 or height < 0:
+                raise CommandError("ERR height or width cannot be negative")
+            self.unit_m = parse_unit(args[index + 3])
+            self.size = (width, height)
+            return 4
+        return 0
+
+    def check_store_options(self, name: str) -> None:
+        """Raise CommandError if a search that stores its result has a WITH* option. `name` is for the error message."""
+        if self.destination is not None and (self.with_distance or self.with_hash or self.with_coordinates):
+            raise CommandError(f"ERR {name} is not compatible with WITHDIST, WITHHASH and WITHCOORD options")
+
+    def resolve_count_options(self) -> None:
+        """Default to ascending order when COUNT is given without ANY, so that the nearest members are returned.
+
+        Raises: CommandError if ANY is given without COUNT.
+        """
+        if self.stop_at_count and not self.count:
+            raise CommandError("ERR the ANY argument requires COUNT argument")
+        if self.count and not self.sort and not self.stop_at_count:
+            self.sort = b"ASC"
+
+
+def _get_member_position(zset: ZSet, member: bytes) -> GeoPoint:
+    """Return the coordinates of `member`.
+
+    Raises: CommandError if it is not in the sorted set.
+    """
+    score = zset.get(member)
+    if score is None:
+        raise CommandError(_NO_SUCH_MEMBER)
+    return geohash.decode(score)
+
+
+_SearchResult = tuple[float, bytes, float, GeoPoint]
+"""Distance from the center in meters, member, score and coordinates."""
+
+
+def _find_members(zset: ZSet, search: _GeoSearch) -> list[_SearchResult]:
+    """Return the members inside the search area, sorted and limited as `search` specifies."""
+    shape = search.shape
+    stop_count = search.count if search.stop_at_count else 0
+    results: list[_SearchResult] = []
+    for low, high in geohash.iter_score_ranges(shape):
+        start, stop = zset.find_ranks_by_score(ScoreRange(float(low), float(high), without_high=True))
+        for member, score in zip(*zset.slice(start, stop), strict=True):
+            position = geohash.decode(score)
+            distance = shape.distance_m(position)
+            if distance is not None:
+                results.append((distance, member, score, position))
+                if len(results) == stop_count:
+                    break
+        if stop_count and len(results) >= stop_count:
+            break
+    if search.sort:
+        results.sort(key=_get_result_distance, reverse=search.sort == b"DESC")
+    return results[: search.count] if search.count else results
+
+
+def _get_result_distance(result: _SearchResult) -> float:
+    return result[0]
+
+
+def _run_search(ctx: Context, zset: ZSet | None, search: _GeoSearch, event: str) -> Reply:
+    """Run a parsed search and return its reply: the matching members, or their number if they are stored.
+
+    `event` is the keyspace notification for the destination key.
+    """
+    results = [] if zset is None else _find_members(zset, search)
+    if search.destination is not None:
+        unit_m = search.unit_m
+        scores = {result[1]: result[0] / unit_m if search.store_distances else result[2] for result in results}
+        stored = store_result(ctx, search.destination, event, scores)
+        if stored:
+            ctx.dirty += stored - 1
+        return stored
+    if not (search.with_distance or search.with_hash or search.with_coordinates):
+        return [member for _, member, _, _ in results]
+    reply = []
+    for distance, member, score, position in results:
+        row: list[object] = [member]
+        if search.with_distance:
+            row.append(format_distance(distance / search.unit_m))
+        if search.with_hash:
+            row.append(int(score))
+        if search.with_coordinates:
+            row.append(coordinates_reply(position))
+        reply.append(row)
+    return reply
+
+
+# GEOSEARCH ------------------------------------------------------------------------------------------------------------
+
+
+@group.command(
+    "GEOSEARCH key [FROMMEMBER member | FROMLONLAT longitude latitude] "
+    "<BYRADIUS radius <M | KM | FT | MI> | BYBOX width height <M | KM | FT | MI>"
+    " | BYPOLYGON num-vertices <longitude latitude [longitude latitude ...]>> "
+    "[ASC | DESC] [COUNT count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]",
+    arity=-7,
+    flags=READ,
+    keys=KEY_READ,
+    since="6.2.0",
+    summary="Finds the places in a circle, a box or a polygon.",
+    complexity=_SEARCH_COMPLEXITY,
+    history=(_UPPERCASE_UNITS_HISTORY,),
+)
+def geosearch(ctx: Context, args: Args) -> Reply:
+    return _execute_geosearch(ctx, args, 1, _GeoSearch())
+
+
+@group.command(
+    "GEOSEARCHSTORE destination source [FROMMEMBER member | FROMLONLAT longitude latitude] "
+    "<BYRADIUS radius <M | KM | FT | MI> | BYBOX width height <M | KM | FT | MI>"
+    " | BYPOLYGON num-vertices <longitude latitude [longitude latitude ...]>> "
+    "[ASC | DESC] [COUNT count [ANY]] [STOREDIST]",
+    arity=-8,
+    flags=WRITE,
+    keys=(KeySpec("OW update"), KeySpec("RO access", begin=2)),
+    since="6.2.0",
+    summary="Stores the places in a circle, a box or a polygon.",
+    complexity=_SEARCH_COMPLEXITY,
+    history=(_UPPERCASE_UNITS_HISTORY,),
+)
+def geosearchstore(ctx: Context, args: Args) -> Reply:
+    return _execute_geosearch(ctx, args, 2, _GeoSearch(destination=args[1]))
+
+
+def _execute_geosearch(ctx: Context, args: Args, key_index: int, search: _GeoSearch) -> Reply:
+    """Parse and run GEOSEARCH or GEOSEARCHSTORE. The source key is `args[key_index]`; options are parsed into `search`."""
+    zset = ctx.read_as(args[key_index], ZSet)
+    index = key_index + 1
+    while index < len(args):
+        consumed = search.parse_common_option(args, index) or search.parse_shape_option(args, index, zset)
+        if not consumed and search.destination is not None and args[index].upper() == b"STOREDIST":
+            search.store_distances = True
+            consumed = 1
+        if not consumed:
+            raise CommandError(SYNTAX)
+        index += consumed
+    search.check_store_options("GEOSEARCHSTORE")
+    name = args[0].decode()
+    if not (search.from_member or search.from_coordinates or search.polygon):
+        raise CommandError(f"ERR exactly one of FROMMEMBER or FROMLONLAT can be specified for {name}")
+    if not (search.size or search.polygon):
+        raise CommandError(f"ERR exactly one of BYRADIUS and BYBOX can be specified for {name}")
+    search.resolve_count_options()
+    return _run_search(ctx, zset, search, "geosearchstore")
+
+
+# GEORADIUS ------------------------------------------------------------------------------------------------------------
 
 
 def _make_store_key_specs(start: int) -> tuple[KeySpec, ...]:
@@ -52,7 +339,7 @@ def _find_georadius_keys(args: Args, first_option: int) -> list[int]:
     since="3.2.0",
     summary="Finds the places near a point; STORE and STOREDIST keep them in a key.",
     complexity=_RADIUS_COMPLEXITY,
-    history=(_ANY_HISTORY, UPPERCASE_UNITS_HISTORY),
+    history=(_ANY_HISTORY, _UPPERCASE_UNITS_HISTORY),
     deprecated_since="6.2.0",
     replaced_by="`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` argument",
 )
@@ -69,7 +356,7 @@ def georadius(ctx: Context, args: Args) -> Reply:
     since="3.2.10",
     summary="Finds the places near a point, and stores nothing.",
     complexity=_RADIUS_COMPLEXITY,
-    history=(_ANY_HISTORY, UPPERCASE_UNITS_HISTORY),
+    history=(_ANY_HISTORY, _UPPERCASE_UNITS_HISTORY),
     deprecated_since="6.2.0",
     replaced_by="`GEOSEARCH` with the `BYRADIUS` argument",
 )
@@ -87,7 +374,7 @@ def georadius_ro(ctx: Context, args: Args) -> Reply:
     since="3.2.0",
     summary="Finds the places near another one; STORE and STOREDIST keep them in a key.",
     complexity=_RADIUS_COMPLEXITY,
-    history=(_ANY_HISTORY, UPPERCASE_UNITS_HISTORY),
+    history=(_ANY_HISTORY, _UPPERCASE_UNITS_HISTORY),
     deprecated_since="6.2.0",
     replaced_by="`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` and `FROMMEMBER` arguments",
 )
@@ -104,7 +391,7 @@ def georadiusbymember(ctx: Context, args: Args) -> Reply:
     since="3.2.10",
     summary="Finds the places near another one, and stores nothing.",
     complexity=_RADIUS_COMPLEXITY,
-    history=(_ANY_HISTORY, UPPERCASE_UNITS_HISTORY),
+    history=(_ANY_HISTORY, _UPPERCASE_UNITS_HISTORY),
     deprecated_since="6.2.0",
     replaced_by="`GEOSEARCH` with the `BYRADIUS` and `FROMMEMBER` arguments",
 )
@@ -116,22 +403,24 @@ def _search_around_coordinates(ctx: Context, args: Args, may_store: bool) -> Rep
     """Run GEORADIUS, or GEORADIUS_RO if `may_store` is false."""
     zset = ctx.read_as(args[1], ZSet)
     center = parse_coordinates(args[2], args[3])
-    radius, unit_m = parse_radius(args[4], args[5])
-    return _execute_georadius(ctx, args, 6, zset, GeoSearch(center, (radius,), unit_m), may_store)
+    radius, unit_m = _parse_radius(args[4], args[5])
+    return _execute_georadius(ctx, args, 6, zset, _GeoSearch(center, (radius,), unit_m), may_store)
 
 
 def _search_around_member(ctx: Context, args: Args, may_store: bool) -> Reply:
     """Run GEORADIUSBYMEMBER, or GEORADIUSBYMEMBER_RO if `may_store` is false."""
     zset = ctx.read_as(args[1], ZSet)
-    search = GeoSearch(size=(0.0,))
+    search = _GeoSearch(size=(0.0,))
     if zset is not None:
-        center = get_member_position(zset, args[2])
-        radius, unit_m = parse_radius(args[3], args[4])
-        search = GeoSearch(center, (radius,), unit_m)
+        center = _get_member_position(zset, args[2])
+        radius, unit_m = _parse_radius(args[3], args[4])
+        search = _GeoSearch(center, (radius,), unit_m)
     return _execute_georadius(ctx, args, 5, zset, search, may_store)
 
 
-def _execute_georadius(ctx: Context, args: Args, index: int, zset: ZSet | None, search: GeoSearch, may_store: bool) -> Reply:
+def _execute_georadius(
+    ctx: Context, args: Args, index: int, zset: ZSet | None, search: _GeoSearch, may_store: bool
+) -> Reply:
     """Parse the options of a GEORADIUS command from `args[index]` on into `search`, then run it on `zset`."""
     while index < len(args):
         consumed = search.parse_common_option(args, index)
@@ -144,4 +433,4 @@ def _execute_georadius(ctx: Context, args: Args, index: int, zset: ZSet | None, 
         index += consumed
     search.check_store_options("STORE option in GEORADIUS")
     search.resolve_count_options()
-    return run_search(ctx, zset, search, "georadiusstore")
+    return _run_search(ctx, zset, search, "georadiusstore")

@@ -16,6 +16,7 @@ from hashslot.node.engine.registry import (
     KeySpec,
 )
 from hashslot.node.engine.resp import OK, Reply
+from hashslot.node.text.numbers import INT_MAX, parse_int
 from hashslot.node.types.string import ABOVE_DIGITS, STRING_TYPES, StringValue, compact, to_bytes
 from hashslot.node.types.xxh3 import hex_digest
 
@@ -340,6 +341,64 @@ def msetnx(ctx: Context, args: Args) -> Reply:
         return 0
     _set_pairs(ctx, args)
     return 1
+
+
+@group.command(
+    "MSETEX numkeys key value [key value ...] [NX | XX] [EX seconds | PX milliseconds | EXAT unix-time-seconds | "
+    "PXAT unix-time-milliseconds | KEEPTTL]",
+    arity=-4,
+    flags=Flag.WRITE | Flag.DENYOOM,
+    keys=(KeySpec("OW update", count_at=0, step=2),),
+    hints=("request_policy:multi_shard", "response_policy:all_succeeded"),
+    since="8.4.0",
+    summary="Writes several strings in one step, under one condition and with one expiry. Options may come in any order.",
+    complexity="O(N) for N keys.",
+)
+def msetex(ctx: Context, args: Args) -> Reply:
+    """Set all keys and reply with 1, or set none and reply with 0 if NX or XX fails for any. Propagated as SETs."""
+    count = parse_int(args[1])
+    if count is None or not 0 < count <= INT_MAX:
+        raise CommandError("ERR invalid numkeys value or out of range")
+    first = 2 + count * 2
+    if first > len(args):
+        raise CommandError(SYNTAX)
+    condition, keep_ttl, expires_at_ms = _parse_msetex_options(ctx, args, first)
+    keys, texts = args[2:first:2], args[3:first:2]
+    if condition and any((ctx.peek(key) is None) != (condition == b"NX") for key in keys):
+        return 0
+    expiry_args = [b"PXAT", b"%d" % expires_at_ms] if expires_at_ms is not None else [b"KEEPTTL"] if keep_ttl else []
+    for key, text in zip(keys, texts, strict=True):
+        store_string(ctx, key, text, expires_at_ms, keep_ttl=keep_ttl)
+        ctx.propagate(b"SET", key, text, *expiry_args)
+    return 1
+
+
+def _parse_msetex_options(ctx: Context, args: Args, first: int) -> tuple[bytes, bool, int | None]:
+    """Parse the options of MSETEX from `args[first]` on.
+
+    Return the condition (NX, XX or empty), whether KEEPTTL is given, and the expiry time in Unix milliseconds or None.
+
+    Raises: CommandError if an option is invalid or conflicts with another.
+    """
+    condition, unit, amount = b"", b"", b""
+    index = first
+    while index < len(args):
+        option = args[index].upper()
+        index += 1
+        if option in (b"NX", b"XX"):
+            if condition and condition != option:
+                raise CommandError(SYNTAX)
+            condition = option
+        elif option == b"KEEPTTL" and unit in (b"", option):
+            unit = option
+        elif option in EXPIRY_UNITS and index < len(args) and unit in (b"", option):
+            unit, amount = option, args[index]
+            index += 1
+        else:
+            raise CommandError(SYNTAX)
+    if unit == b"KEEPTTL":
+        return condition, True, None
+    return condition, False, parse_expiry_ms(unit, amount, ctx.now_ms, "msetex") if unit else None
 
 
 # Reading and writing in one command -----------------------------------------------------------------------------------

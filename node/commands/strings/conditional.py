@@ -5,13 +5,11 @@ Deletions are propagated as DEL or UNLINK, which every replica supports.
 
 from __future__ import annotations
 
-from hashslot.node.commands.arguments import EXPIRY_UNITS, parse_expiry_ms
-from hashslot.node.commands.strings.commands import COMPARISONS, is_comparison_met, store_string
+from hashslot.node.commands.strings.commands import COMPARISONS, is_comparison_met
 from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import SYNTAX, WRONG_TYPE, CommandError, arity_error
+from hashslot.node.engine.errors import WRONG_TYPE, CommandError, arity_error
 from hashslot.node.engine.registry import KEY_READ, Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import Reply
-from hashslot.node.text.numbers import INT_MAX, parse_int
 from hashslot.node.types.string import STRING_TYPES, to_bytes
 from hashslot.node.types.xxh3 import hex_digest
 
@@ -80,61 +78,3 @@ def delex(ctx: Context, args: Args) -> Reply:
 )
 def delifeq(ctx: Context, args: Args) -> Reply:
     return _delete_key(ctx, args[1]) if is_comparison_met(ctx, args[1], b"IFEQ", args[2]) else 0
-
-
-@group.command(
-    "MSETEX numkeys key value [key value ...] [NX | XX] [EX seconds | PX milliseconds | EXAT unix-time-seconds | "
-    "PXAT unix-time-milliseconds | KEEPTTL]",
-    arity=-4,
-    flags=Flag.WRITE | Flag.DENYOOM,
-    keys=(KeySpec("OW update", count_at=0, step=2),),
-    hints=("request_policy:multi_shard", "response_policy:all_succeeded"),
-    since="8.4.0",
-    summary="Writes several strings in one step, under one condition and with one expiry. Options may come in any order.",
-    complexity="O(N) for N keys.",
-)
-def msetex(ctx: Context, args: Args) -> Reply:
-    """Set all keys and reply with 1, or set none and reply with 0 if NX or XX fails for any. Propagated as SETs."""
-    count = parse_int(args[1])
-    if count is None or not 0 < count <= INT_MAX:
-        raise CommandError("ERR invalid numkeys value or out of range")
-    first = 2 + count * 2
-    if first > len(args):
-        raise CommandError(SYNTAX)
-    condition, keep_ttl, expires_at_ms = _parse_msetex_options(ctx, args, first)
-    keys, texts = args[2:first:2], args[3:first:2]
-    if condition and any((ctx.peek(key) is None) != (condition == b"NX") for key in keys):
-        return 0
-    expiry_args = [b"PXAT", b"%d" % expires_at_ms] if expires_at_ms is not None else [b"KEEPTTL"] if keep_ttl else []
-    for key, text in zip(keys, texts, strict=True):
-        store_string(ctx, key, text, expires_at_ms, keep_ttl=keep_ttl)
-        ctx.propagate(b"SET", key, text, *expiry_args)
-    return 1
-
-
-def _parse_msetex_options(ctx: Context, args: Args, first: int) -> tuple[bytes, bool, int | None]:
-    """Parse the options of MSETEX from `args[first]` on.
-
-    Return the condition (NX, XX or empty), whether KEEPTTL is given, and the expiry time in Unix milliseconds or None.
-
-    Raises: CommandError if an option is invalid or conflicts with another.
-    """
-    condition, unit, amount = b"", b"", b""
-    index = first
-    while index < len(args):
-        option = args[index].upper()
-        index += 1
-        if option in (b"NX", b"XX"):
-            if condition and condition != option:
-                raise CommandError(SYNTAX)
-            condition = option
-        elif option == b"KEEPTTL" and unit in (b"", option):
-            unit = option
-        elif option in EXPIRY_UNITS and index < len(args) and unit in (b"", option):
-            unit, amount = option, args[index]
-            index += 1
-        else:
-            raise CommandError(SYNTAX)
-    if unit == b"KEEPTTL":
-        return condition, True, None
-    return condition, False, parse_expiry_ms(unit, amount, ctx.now_ms, "msetex") if unit else None
