@@ -65,7 +65,7 @@ class Oracle:
         self.server = server
         self.kind = server.kind
         self.protocol = protocol
-        self._wire = connection
+        self._connection = connection
         self.history: list[str] = []
         self._before: dict[bytes, bytes] = {}
         self.reset()
@@ -91,7 +91,7 @@ class Oracle:
         self._before.clear()
 
     def _call_real(self, *args: bytes) -> ReplyTree:
-        return self._wire.call(*args)
+        return self._connection.call(*args)
 
     # Replies ------------------------------------------------------------------------------------------------------
 
@@ -391,6 +391,7 @@ __all__ = [
     "ReplicationStreamReader",
     "PropagationRecorder",
     "KnownDifference",
+    "check_replies",
     "start_reference_server",
     "sort_reply",
     "sort_reply_pairs",

@@ -57,7 +57,7 @@ def parse_reply(data: bytes, offset: int = 0) -> tuple[ReplyTree, int] | None:
 def parse_single_reply(data: bytes) -> ReplyTree:
     """Parse `data`, asserting that it holds exactly one reply."""
     parsed = parse_reply(data)
-    assert parsed is not None and parsed[1] == len(data), f"not one whole reply: {data!r}"
+    assert parsed is not None and parsed[1] == len(data), f"not exactly one complete reply: {data!r}"
     return parsed[0]
 
 

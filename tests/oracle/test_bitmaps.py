@@ -14,7 +14,7 @@ from tests.oracle.hypothesis_settings import seeded_settings
 from tests.oracle.oracle import KnownDifference, Oracle
 from tests.oracle.propagation import check_propagation
 
-_ARGUMENTS_FIRST = "from 7.2 on arguments are looked at before the key"
+_ARGUMENTS_FIRST = "since 7.2, arguments are validated before the key is looked up"
 _VALKEY_END = "Valkey 8 made the end of BITCOUNT's range optional"
 
 TABLES = {
@@ -330,7 +330,7 @@ _keys = st.sampled_from(["a", "a", "b", "b", "c", "n"])
 _bits = st.one_of(st.integers(-3, 80), st.sampled_from([1000, 8192, 2**32]))
 _positions = st.one_of(st.integers(-30, 30), st.integers(-(2**63), 2**63 - 1))
 _types = st.tuples(st.sampled_from("iu"), st.one_of(st.integers(1, 64), st.integers(-1, 66))).map(
-    lambda one: f"{one[0]}{one[1]}"
+    lambda pair: f"{pair[0]}{pair[1]}"
 )
 _offsets = st.one_of(st.integers(0, 70).map(str), st.integers(0, 9).map("#{}".format), st.just("-1"))
 _amounts = st.one_of(

@@ -20,10 +20,10 @@ COMMANDS = {command.name: command for group in GROUPS for command in group.comma
 """Later commands are compared with redis-server 8.8, in `test_redis_8_metadata.py`."""
 
 KNOWN_DIFFERENCES: dict[tuple[str, str, str], str] = {
-    ("redis", "msetnx", "tips"): "7.2 took back that MSETNX can be split",
-    ("redis", "setnx", "deprecated"): "deprecated in the documents of 7.2",
-    ("redis", "setex", "deprecated"): "deprecated in the documents of 7.2",
-    ("redis", "psetex", "deprecated"): "deprecated in the documents of 7.2",
+    ("redis", "msetnx", "tips"): "7.2 removed the tip that MSETNX can be split across shards",
+    ("redis", "setnx", "deprecated"): "deprecated in the documentation of 7.2",
+    ("redis", "setex", "deprecated"): "deprecated in the documentation of 7.2",
+    ("redis", "psetex", "deprecated"): "deprecated in the documentation of 7.2",
     ("valkey", "*", "deprecated"): "Valkey deprecates none of these",
     ("valkey", "set", "history"): "Valkey 8.1 added IFEQ",
     ("redis", "set", "history"): "Redis 8.4 added IFEQ, IFNE, IFDEQ, IFDNE",
@@ -45,7 +45,7 @@ def _find_differences(kind: str, command: Command, metadata: dict[str, Any]) -> 
 @pytest.mark.parametrize("name", COMMANDS)
 def test_metadata_matches(servers: ReferenceServers, kind: str, name: str) -> None:
     metadata = fetch_metadata(servers.get_connection(kind, 3), name)
-    assert metadata is not None, f"no {kind} server knows {name}: commands of our own stand in a file that is not in GROUPS"
+    assert metadata is not None, f"no {kind} server knows {name}: put our own commands in a module that is not in GROUPS"
     assert _find_differences(kind, COMMANDS[name], metadata) == {}
 
 

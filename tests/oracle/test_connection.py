@@ -16,7 +16,7 @@ from tests.oracle.replies import RawConnection, parse_single_reply
 from tests.servers import start
 
 TABLES = {
-    "small ones": """
+    "simple commands": """
         PING
         PING hello
         PING a b
@@ -104,7 +104,7 @@ TABLES = {
 @pytest.mark.real
 @pytest.mark.parametrize("name", TABLES)
 def test_replies_match(oracle: Oracle, name: str) -> None:
-    several = KnownDifference("valkey", "Valkey takes several ids, and says less about a wrong one")
+    several = KnownDifference("valkey", "Valkey accepts several IDs, and has a shorter error for an invalid one")
     known_differences = {"CLIENT KILL ID x": several, "CLIENT LIST ID x": several}
     oracle.check_table(TABLES[name], known_differences)
 
@@ -262,7 +262,7 @@ def test_blocking_commands_still_block_with_client_reply_off(kind: str, tmp_path
         connection = RawConnection(server.port)
         requests = "CLIENT REPLY OFF", "BLPOP list 0", "INCR n", "BLPOP list 0.01", "CLIENT REPLY ON", "ECHO end"
         connection.socket.sendall("\r\n".join([*requests, ""]).encode())
-        server.until(lambda: server.info("clients")["blocked_clients"], "a client that waits")
+        server.until(lambda: server.info("clients")["blocked_clients"], "a blocked client")
         assert server.client.get("n") is None
         server.client.rpush("list", "a")
         assert [connection.read(), connection.read()] == [("+", b"OK"), ("$", b"end")]

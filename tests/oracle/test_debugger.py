@@ -139,8 +139,8 @@ SESSIONS = {
     "no text": ("", "w | s"),
     "a first line": ("#!lua flags=no-writes\nredis.call('set','a',1)\nreturn 1", "w | s"),
     "a bad first line": ("#!lua x=y\nreturn 1", ""),
-    "other ends of lines": ("local a = 1\r\n\r\nreturn a\r\n\r\n", "w | s"),
-    "no such word": (LOOP, "quit | x y z"),
+    "other line endings": ("local a = 1\r\n\r\nreturn a\r\n\r\n", "w | s"),
+    "unknown command": (LOOP, "quit | x y z"),
 }
 """A script and the debugger commands to send. After the last command, the script is run to its end."""
 

@@ -25,7 +25,7 @@ FAR_S = int(time.time()) + 1000
 """An expiry time that no test reaches, in Unix seconds."""
 
 TABLES = {
-    "delete and look": """
+    "delete and inspect": """
         MSET a 1 b 2 c 3
         HSET h f v
         DEL a nothing b a
@@ -104,7 +104,7 @@ TABLES = {
         MOVE a 2
         SELECT 0
     """,
-    "conditions of expire": f"""
+    "expire conditions": f"""
         SET k v
         EXPIREAT k {FAR_S} XX
         EXPIREAT k {FAR_S} GT
@@ -134,7 +134,7 @@ TABLES = {
         EXPIREAT nothing {FAR_S}
         EXPIREAT nothing {FAR_S} WHAT
     """,
-    "amounts of expire": """
+    "expire times": """
         SET k v
         EXPIRE k x
         EXPIRE k 1.5

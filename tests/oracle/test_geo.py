@@ -50,7 +50,7 @@ TABLES = {
         GEOADD s x 1 a
         GEOADD g
     """,
-    "look": f"""
+    "read": f"""
         {SICILY}
         GEOADD g 0 0 zero -179.5 -80 far 179.5 80 farther 0.5 0 east 0 0.5 north
         ZADD g 1 one 4503599627370495 last 4503599627370496 beyond 1.5 half 1e15 round
@@ -282,8 +282,8 @@ def test_searches_of_random_maps_match(oracle: Oracle, spread: str) -> None:
             shape = ("BYBOX", reach, 10 ** rng.uniform(0, 4.5), rng.choice(["km", "mi"]))
         extra = rng.choice([(), (), ("ASC",), ("DESC", "WITHDIST"), ("COUNT", 5), ("COUNT", 7, "ANY")])
         oracle.check("GEOSEARCH", "g", *start, *shape, *extra)
-    for one, other in zip(members[::2], members[1::2], strict=True):
-        oracle.check("GEODIST", "g", one[2], other[2])
+    for first, second in zip(members[::2], members[1::2], strict=True):
+        oracle.check("GEODIST", "g", first[2], second[2])
 
 
 def test_arbitrary_scores_decode_to_the_same_positions(oracle: Oracle) -> None:
@@ -377,7 +377,14 @@ def test_searches_of_random_polygons_match_valkey(valkey: Oracle, reach: float) 
     for _ in range(60):
         vertices = [random_position() for _ in range(rng.randrange(3, 10))]
         extra = rng.choice([(), (), ("ASC",), ("DESC", "WITHDIST"), ("COUNT", 5), ("COUNT", 7, "ANY")])
-        valkey.check("GEOSEARCH", "g", "BYPOLYGON", len(vertices), *[one for two in vertices for one in two], *extra)
+        valkey.check(
+            "GEOSEARCH",
+            "g",
+            "BYPOLYGON",
+            len(vertices),
+            *[coordinate for vertex in vertices for coordinate in vertex],
+            *extra,
+        )
 
 
 def _generate_nearby_coordinate(rng: random.Random, center: float, limit: float, reach: float) -> float:

@@ -336,7 +336,7 @@ TABLES = {
     """,
 }
 
-_LONGEST = "Redis 7.0 does not refuse the number that has no opposite; 7.2 does"
+_LONGEST = "Redis 7.0 accepts LONG_MIN, which cannot be negated; 7.2 rejects it"
 KNOWN_DIFFERENCES = {
     line: KnownDifference("redis", _LONGEST)
     for line in ("LREM l -9223372036854775808 a", "LPOS l c RANK -9223372036854775808")

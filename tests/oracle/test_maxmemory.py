@@ -62,7 +62,7 @@ def test_commands_that_may_use_memory_are_rejected_at_maxmemory(oracle: Oracle) 
 @pytest.mark.real
 def test_script_replies_match_at_maxmemory(oracle: Oracle) -> None:
     if oracle.kind != "redis":
-        pytest.skip("Valkey words the places of errors in another way")
+        pytest.skip("Valkey formats the location of a script error differently")
     oracle.reset(maxmemory="0")
     oracle.check("MSET", "old", "value", "number", 5)
     oracle.check("CONFIG", "SET", "maxmemory", 1)

@@ -31,7 +31,7 @@ class EventSubscribers:
 
     def __init__(self, server: ServerProcess, events: str = "AKEnm") -> None:
         self.kind, port = server.kind, server.port
-        self.wire, self._subscriber, self._marker = RawConnection(port), RawConnection(port), RawConnection(port)
+        self.connection, self._subscriber, self._marker = RawConnection(port), RawConnection(port), RawConnection(port)
         self.call_real("FLUSHALL")
         self.call_real("CONFIG", "SET", "notify-keyspace-events", events)
         self.call_real("DEBUG", "SET-ACTIVE-EXPIRE", "0")
@@ -44,14 +44,14 @@ class EventSubscribers:
         self.ours.node.run(listener, [b"PSUBSCRIBE", b"__*key*__:*"])
 
     def call_real(self, *args: object) -> ReplyTree:
-        return self.wire.call(*[arg if isinstance(arg, bytes) else str(arg).encode() for arg in args])
+        return self.connection.call(*[arg if isinstance(arg, bytes) else str(arg).encode() for arg in args])
 
     def has_command(self, name: bytes) -> bool:
         return self.ours.node.commands.find(name) is not None
 
     def capture_events(self, request: list[bytes]) -> tuple[Events, Events, ReplyTree, bytes]:
         """Send `request` to both sides. Return their events, our events, their reply and our reply."""
-        theirs = self.wire.call(*request)
+        theirs = self.connection.call(*request)
         self._marker.call(b"PUBLISH", MARK, b"")
         their_events: Events = []
         while (message := self._subscriber.read()).value[2].value != MARK:
@@ -69,7 +69,7 @@ class EventSubscribers:
         self.call_real("CONFIG", "SET", "notify-keyspace-events", "")
         self.call_real("DEBUG", "SET-ACTIVE-EXPIRE", "1")
         self.call_real("FLUSHALL")
-        self.wire.close()
+        self.connection.close()
         self._subscriber.close()
         self._marker.close()
 
@@ -562,8 +562,8 @@ SCENARIOS: dict[str, str] = {
     """,
 }
 
-_PASSED = "Valkey 9 calls a key whose new deadline has passed expired, Redis calls it deleted, or tells of SET first"
-_CONSUMERS = "Redis 7.2 makes the consumer also when there is nothing to read"
+_PASSED = "for an expiry time in the past, Valkey 9 sends expired; Redis sends del, or set first"
+_CONSUMERS = "Redis 7.2 creates the consumer even if there is nothing to read"
 KNOWN_DIFFERENCES: dict[tuple[str, str], str] = {
     **dict.fromkeys([("valkey", f"{command} a {ms}") for command, ms in (("EXPIRE", -1), ("EXPIRE", 0))], _PASSED),
     **dict.fromkeys([("valkey", f"{command} a 1") for command in ("EXPIREAT", "PEXPIREAT")], _PASSED),
@@ -573,11 +573,11 @@ KNOWN_DIFFERENCES: dict[tuple[str, str], str] = {
 """Why a server's events differ from those of Redis 7.2, by server and line."""
 
 
-@pytest.mark.parametrize("story", SCENARIOS)
-def test_events_match(listeners: EventSubscribers, story: str) -> None:
+@pytest.mark.parametrize("scenario", SCENARIOS)
+def test_events_match(listeners: EventSubscribers, scenario: str) -> None:
     run = 0
     mismatches = []
-    for line in SCENARIOS[story].splitlines():
+    for line in SCENARIOS[scenario].splitlines():
         request = split_arguments(line)
         if not request:
             continue
@@ -587,18 +587,18 @@ def test_events_match(listeners: EventSubscribers, story: str) -> None:
             theirs, ours, their_reply, our_reply = listeners.capture_events(request)
             run += 1
             if (listeners.kind, line.strip()) in KNOWN_DIFFERENCES:
-                assert theirs != ours, f"no longer so: {line}"
+                assert theirs != ours, f"the known difference is gone: {line}"
             elif theirs != ours:
                 mismatches.append(f"{line.strip()}\n  theirs: {theirs}\n  ours:   {ours}\n  {their_reply} {our_reply!r}")
     assert not mismatches, "\n" + "\n".join(mismatches)
     if not run:
-        pytest.skip("no command of this story is here")
+        pytest.skip("we implement no command of this scenario")
 
 
 @pytest.mark.parametrize("events", ["", "K", "KA", "Kg$", "El", "KEx", "Em", "Kn", "KEA", "KEmn", "Ksz", "Eht", "A"])
 def test_only_the_configured_event_classes_are_sent(servers: ReferenceServers, events: str) -> None:
     listeners = EventSubscribers(servers.get_server("redis"), events)
-    story = """
+    scenario = """
         SET a 1 EX 100
         GET none
         SET p 1 PX 1
@@ -611,7 +611,7 @@ def test_only_the_configured_event_classes_are_sent(servers: ReferenceServers, e
         XADD x 1-1 f v
         DEL a h l s z x
     """
-    for line in story.splitlines():
+    for line in scenario.splitlines():
         request = split_arguments(line)
         if request[:1] == [b"WAIT_MS"]:
             time.sleep(int(request[1]) / 1000)
@@ -653,7 +653,7 @@ _UNPREDICTABLE = (b"WAIT_MS", b"SPOP", b"MULTI", b"EXEC", b"WATCH", b"DISCARD", 
 
 def test_events_match_for_shuffled_requests(listeners: EventSubscribers) -> None:
     """Runs the lines of all scenarios in random order, so that keys are often missing or of the wrong type."""
-    lines = [split_arguments(line) for story in SCENARIOS.values() for line in story.splitlines()]
+    lines = [split_arguments(line) for scenario in SCENARIOS.values() for line in scenario.splitlines()]
     requests = [
         request
         for request in lines
@@ -667,11 +667,11 @@ def test_events_match_for_shuffled_requests(listeners: EventSubscribers) -> None
     ]
     source = random.Random(SEED)
     for number in range(EXAMPLES):
-        story = source.choices(requests, k=60)
+        scenario = source.choices(requests, k=60)
         listeners.capture_events([b"FLUSHALL"])
-        for offset, request in enumerate(story):
+        for step, request in enumerate(scenario):
             theirs, ours, *replies = listeners.capture_events(request)
-            assert theirs == ours, f"seed {SEED}, sequence {number}: {story[: offset + 1]}, {replies}"
+            assert theirs == ours, f"seed {SEED}, sequence {number}: {scenario[: step + 1]}, {replies}"
 
 
 REPLACED = """
@@ -741,14 +741,14 @@ FIELDS = """
 """
 
 
-@pytest.mark.parametrize(("events", "story"), [
+@pytest.mark.parametrize(("events", "scenario"), [
     ("E$lshztgaocn", REPLACED), ("Eo", REPLACED), ("Kc", REPLACED), ("KESTIVh", FIELDS), ("Ih", FIELDS), ("SVsE", FIELDS),
     ("TAK", FIELDS),
 ])  # fmt: skip
-def test_event_classes_of_redis_8_match(servers: ReferenceServers, events: str, story: str) -> None:
+def test_event_classes_of_redis_8_match(servers: ReferenceServers, events: str, scenario: str) -> None:
     """The classes added after Redis 7.2: overwritten values, and the hash fields that an event affects."""
     listeners = EventSubscribers(servers.get_server("redis8"), events)
-    for line in filter(None, map(str.strip, story.splitlines())):
+    for line in filter(None, map(str.strip, scenario.splitlines())):
         theirs, ours, *_ = listeners.capture_events(split_arguments(line))
         assert theirs == ours, line
     listeners.close()

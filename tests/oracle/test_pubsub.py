@@ -58,7 +58,7 @@ SCENARIOS = {
         P2: PUBSUB SHARDCHANNELS a* | PUBSUB SHARDCHANNELS x | PUBSUB SHARDNUMSUB | PUBSUB SHARDNUMSUB a b none
         A2: SUBSCRIBE a | SUNSUBSCRIBE a | GET x | SUNSUBSCRIBE | UNSUBSCRIBE | GET x
     """,
-    "looking": """
+    "introspection": """
         A2: SUBSCRIBE a
         B2: SUBSCRIBE a | PSUBSCRIBE p
         P2: PUBSUB CHANNELS | PUBSUB CHANNELS a | PUBSUB CHANNELS b | PUBSUB CHANNELS a b
@@ -108,7 +108,7 @@ SCENARIOS = {
         C3: CLIENT REPLY SKIP | SUBSCRIBE a | GET x | CLIENT REPLY SKIP | GET x | GET x
     """,
 }
-_MESSAGE_FIRST = "Redis 7.0 sends a client's own message before its reply, 7.2 behind it"
+_MESSAGE_FIRST = "Redis 7.0 sends a client's own message before its reply, 7.2 after it"
 KNOWN_DIFFERENCES = {
     (
         "redis",
@@ -131,8 +131,8 @@ class ClientGroup:
         self._clients: dict[str, RawConnection] = {}
         self._ids: dict[str, str] = {}
         self._marks = 0
-        self._wire = RawConnection(port)
-        self._wire.call(b"FLUSHALL")
+        self._connection = RawConnection(port)
+        self._connection.call(b"FLUSHALL")
 
     def send(self, name: str, requests: str) -> dict[str, list[ReplyTree]]:
         """Send `requests` as the client `name`, and return what each client received."""
@@ -188,7 +188,7 @@ class ClientGroup:
         return tree
 
     def close(self) -> None:
-        for client in (*self._clients.values(), self._wire):
+        for client in (*self._clients.values(), self._connection):
             client.close()
 
 
@@ -214,10 +214,10 @@ def ours() -> Iterator[ServerProcess]:
 
 
 @pytest.mark.parametrize("kind", ["redis", "valkey"])
-@pytest.mark.parametrize("story", SCENARIOS)
-def test_clients_receive_the_same_messages(servers: ReferenceServers, ours: ServerProcess, story: str, kind: str) -> None:
+@pytest.mark.parametrize("scenario", SCENARIOS)
+def test_clients_receive_the_same_messages(servers: ReferenceServers, ours: ServerProcess, scenario: str, kind: str) -> None:
     check_scenario(
-        SCENARIOS[story], kind, ClientGroup(servers.get_server(kind).port), ClientGroup(ours.port), KNOWN_DIFFERENCES
+        SCENARIOS[scenario], kind, ClientGroup(servers.get_server(kind).port), ClientGroup(ours.port), KNOWN_DIFFERENCES
     )
 
 

@@ -147,7 +147,7 @@ TABLES = {
         SMOVE b new y
         SMEMBERS new
     """,
-    "pop and draw": """
+    "pop and random members": """
         SPOP nothing
         SPOP nothing 0
         SPOP nothing 5
@@ -467,5 +467,9 @@ def test_sscan_rejects_novalues(oracle: Oracle) -> None:
     oracle.check("SADD", "s", "a")
     error_of_7_4 = b"-ERR NOVALUES option can only be used in HSCAN\r\n"
     oracle.check(
-        "SSCAN", "s", 0, "NOVALUES", known_difference=KnownDifference("redis", "7.0 does not know it", ours=error_of_7_4)
+        "SSCAN",
+        "s",
+        0,
+        "NOVALUES",
+        known_difference=KnownDifference("redis", "7.0 does not support NOVALUES", ours=error_of_7_4),
     )

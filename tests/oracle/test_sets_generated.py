@@ -24,7 +24,7 @@ def _generate_request(rng: random.Random) -> list[object]:
     keys = rng.sample("abcd", 3)
     members = [member() for _ in range(rng.choice((1, 1, 2, 8)))]
     if rng.random() < 0.6:
-        members = [one for one in members if isinstance(one, int)] or [rng.randrange(40)]
+        members = [value for value in members if isinstance(value, int)] or [rng.randrange(40)]
     some = keys[: rng.randrange(1, 4)]
     choices: list[list[object]] = [
         ["SADD", keys[0], *members],
@@ -109,14 +109,14 @@ def test_spop_is_propagated_as_srem(servers: ReferenceServers, kind: str, count:
         for side in (stream, ours):
             side.capture(b"FLUSHALL")
             side.capture(b"SADD", b"s", *members)
-            told_of = side.capture(b"SPOP", b"s", b"%d" % count)
-            if side is ours and len(told_of) > 1:
-                assert [told_of.pop(0), told_of.pop()] == [[b"MULTI"], [b"EXEC"]]
-            assert {tuple(command[:2]) for command in told_of} == {(b"SREM", b"s")}
-            popped = [member for command in told_of for member in command[2:]]
+            propagated = side.capture(b"SPOP", b"s", b"%d" % count)
+            if side is ours and len(propagated) > 1:
+                assert [propagated.pop(0), propagated.pop()] == [[b"MULTI"], [b"EXEC"]]
+            assert {tuple(command[:2]) for command in propagated} == {(b"SREM", b"s")}
+            popped = [member for command in propagated for member in command[2:]]
             assert len(popped) == len(set(popped)) == count
             if side is ours or kind == "valkey":
-                assert [len(command) - 2 for command in told_of] == [min(1024, count - i) for i in range(0, count, 1024)]
+                assert [len(command) - 2 for command in propagated] == [min(1024, count - i) for i in range(0, count, 1024)]
     finally:
         stream.close()
 

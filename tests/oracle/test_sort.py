@@ -155,7 +155,7 @@ def test_weights_are_parsed_like_strtod(oracle: Oracle) -> None:
     oracle.check(
         "SORT",
         "l",
-        known_difference=KnownDifference("valkey", "Valkey reads numbers with a library that knows no spaces or hex"),
+        known_difference=KnownDifference("valkey", "Valkey's number parser rejects leading spaces and hexadecimal"),
     )
 
 

@@ -83,7 +83,7 @@ TABLES = {
         ZRANGE bin 0 -1 WITHSCORES
         zadd z 1 lower
     """,
-    "texts that C reads": """
+    "strtod formats": """
         ZADD z 0x10 hex
         ZADD z 0x1p-3 fraction
         ZADD z +7 plus
@@ -142,7 +142,7 @@ TABLES = {
         ZINCRBY z 1e308 h
         ZSCORE z a
     """,
-    "look": """
+    "read": """
         ZADD z 1 a 2 b 2 c 3 d
         ZCARD z
         ZCARD nothing
@@ -387,7 +387,7 @@ TABLES = {
     """,
 }
 
-_WITHSCORE_IS_NEWER = "WITHSCORE is of 7.2"
+_WITHSCORE_IS_NEWER = "WITHSCORE was added in 7.2"
 KNOWN_DIFFERENCES = {
     line: KnownDifference("redis", _WITHSCORE_IS_NEWER)
     for line in (
@@ -403,12 +403,12 @@ KNOWN_DIFFERENCES = {
 
 @pytest.mark.parametrize("name", TABLES)
 def test_replies_match(oracle: Oracle, name: str) -> None:
-    if name == "texts that C reads" and oracle.kind == "valkey":
-        pytest.skip("Valkey 9 reads doubles in a way of its own")
+    if name == "strtod formats" and oracle.kind == "valkey":
+        pytest.skip("Valkey 9 parses doubles differently")
     check_table_with_doubles(oracle, TABLES[name], KNOWN_DIFFERENCES)
 
 
-@pytest.mark.parametrize("name", ["zpop", "look", "zrem", "zincrby"])
+@pytest.mark.parametrize("name", ["zpop", "read", "zrem", "zincrby"])
 def test_replies_match_with_skiplist_encoding(oracle: Oracle, name: str) -> None:
     oracle.reset(zset_max_listpack_entries="0")
     check_table_with_doubles(oracle, TABLES[name], KNOWN_DIFFERENCES)

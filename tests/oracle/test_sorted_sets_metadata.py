@@ -23,8 +23,8 @@ COMMANDS = {command.name: command for group in GROUPS for command in group.comma
 
 _POLYGONS = "Valkey 9.0 added BYPOLYGON"
 _WITHSCORE = "WITHSCORE came with 7.2"
-_ORDER = "7.0 names another order than 7.2"
-_UNITS = "7.0 forgets to tell of the units here"
+_ORDER = "7.0 documents a different complexity than 7.2"
+_UNITS = "7.0 omits the history entry about units"
 KNOWN_DIFFERENCES: dict[tuple[str, str, str], str] = {
     ("redis", "zrank", "arity"): _WITHSCORE,
     ("redis", "zrank", "history"): _WITHSCORE,

@@ -108,7 +108,7 @@ TABLES = {
         ZCOUNT z " 1" 2
         ZCOUNT z 0x1 2
     """,
-    "by bytes": """
+    "by lex": """
         ZADD z 0 a 0 b 0 c 0 d 0 e 0 '' 0 aa 0 "\\xff"
         ZRANGE z - + BYLEX
         ZRANGE z + - BYLEX REV
@@ -346,7 +346,7 @@ def test_replies_match(oracle: Oracle, name: str) -> None:
     check_table_with_doubles(oracle, TABLES[name], KNOWN_DIFFERENCES)
 
 
-@pytest.mark.parametrize("name", ["zrange", "by score", "by bytes", "zremrange", "zrangestore", "algebra"])
+@pytest.mark.parametrize("name", ["zrange", "by score", "by lex", "zremrange", "zrangestore", "algebra"])
 def test_replies_match_with_skiplist_encoding(oracle: Oracle, name: str) -> None:
     oracle.reset(zset_max_listpack_entries="0")
     lines = [line for line in TABLES[name].splitlines() if " mixed " not in line]

@@ -683,7 +683,7 @@ TABLES = {
 }
 
 
-_BEFORE_7_2 = "so since 7.2"
+_BEFORE_7_2 = "changed in 7.2"
 KNOWN_DIFFERENCES = {
     "XADD s 11-* a 1": KnownDifference("redis", "7.0 gives the wrong error"),
     "XSETID s 6-5": KnownDifference("redis", "7.0 lets the last id fall below a deleted one"),

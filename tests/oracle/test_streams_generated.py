@@ -19,7 +19,7 @@ _ids = st.one_of(
     st.tuples(st.integers(0, 30), st.integers(0, 3)).map(lambda pair: f"{pair[0]}-{pair[1]}"),
     st.sampled_from(["x", "-1", "18446744073709551615", ""]),
 )
-_bounds = st.one_of(_ids, st.sampled_from(["-", "+"]), _ids.map(lambda one: "(" + one))
+_bounds = st.one_of(_ids, st.sampled_from(["-", "+"]), _ids.map(lambda entry_id: "(" + entry_id))
 _keys = st.sampled_from(["s", "s", "s", "r", "t"])
 _groups = st.sampled_from(["g", "g", "h"])
 _names = st.sampled_from(["c", "d", "e"])

@@ -270,7 +270,7 @@ TABLES = {
 }
 
 
-_CHECKED_EARLY = "Valkey 9 looks at the expiry before the key, Redis up to 7.2 after it"
+_CHECKED_EARLY = "Valkey 9 validates the expiry before the key, Redis up to 7.2 after it"
 KNOWN_DIFFERENCES = {
     "GETEX nothing EX 0": KnownDifference("valkey", _CHECKED_EARLY),
     "GETEX nothing EX abc": KnownDifference("valkey", _CHECKED_EARLY),

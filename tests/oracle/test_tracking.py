@@ -64,7 +64,7 @@ SCENARIOS = {
         B3: SET n 2 | SET m 2
         W2: MSET n1 1 n2 2 k 3 | LPUSH l a b | LPOP l | RPOP l
     """,
-    "everything goes": """
+    "flush": """
         A3: CLIENT TRACKING ON | GET a
         B3: CLIENT TRACKING ON BCAST | GET a
         W2: FLUSHALL
@@ -73,7 +73,7 @@ SCENARIOS = {
         B3: MULTI | FLUSHALL | PING | EXEC
         W2: SET a 1
     """,
-    "another client hears": """
+    "redirect": """
         P2: SUBSCRIBE __redis__:invalidate
         Q3: PING
         A2: CLIENT TRACKING ON REDIRECT $P2 | GET a | GET b | MGET c d
@@ -85,7 +85,7 @@ SCENARIOS = {
         A2: CLIENT TRACKING ON REDIRECT 999999 | CLIENT TRACKING ON REDIRECT x | CLIENT TRACKING ON REDIRECT
         A2: CLIENT TRACKING ON REDIRECT $P2 REDIRECT $Q3 | CLIENT TRACKING OFF REDIRECT 9999999
     """,
-    "the other client is gone": """
+    "redirect target disconnects": """
         Q3: PING
         B3: CLIENT TRACKING ON REDIRECT $Q3 | GET a | GET b
         C2: CLIENT TRACKING ON REDIRECT $Q3 | GET a | GET b
@@ -113,7 +113,7 @@ SCENARIOS = {
         A3: GET a
         W2: MOVE a 5 | FLUSHDB
     """,
-    "the one who hears writes too": """
+    "redirect target writes": """
         Q3: SET a 1
         A3: CLIENT TRACKING ON REDIRECT $Q3 | GET a | GET b
         Q3: SET a 2
@@ -143,17 +143,17 @@ SCENARIOS = {
         W2: PFADD p a | PFADD p a | SETBIT c 1 1 | SADD s 5 | XADD x 9-1 f v
     """,
 }
-KNOWN_DIFFERENCES = {("redis", "Q3: SET a 2"): "Redis 7.0 sends it before the reply, Valkey behind it"}
+KNOWN_DIFFERENCES = {("redis", "Q3: SET a 2"): "Redis 7.0 sends it before the reply, Valkey after it"}
 """Why a server differs from the other one and from us, by server and line."""
 
 
 @pytest.mark.parametrize("kind", ["redis", "valkey"])
-@pytest.mark.parametrize("story", SCENARIOS)
+@pytest.mark.parametrize("scenario", SCENARIOS)
 def test_clients_receive_the_same_invalidations(
-    servers: ReferenceServers, ours: ServerProcess, story: str, kind: str
+    servers: ReferenceServers, ours: ServerProcess, scenario: str, kind: str
 ) -> None:
     check_scenario(
-        SCENARIOS[story], kind, ClientGroup(servers.get_server(kind).port), ClientGroup(ours.port), KNOWN_DIFFERENCES
+        SCENARIOS[scenario], kind, ClientGroup(servers.get_server(kind).port), ClientGroup(ours.port), KNOWN_DIFFERENCES
     )
 
 

@@ -17,7 +17,7 @@ from tests.oracle.oracle import SEED, Oracle, check_replies
 from tests.oracle.replies import ReplyTree
 
 
-@pytest.mark.parametrize("name", [one.name for one in vectors.group.commands])
+@pytest.mark.parametrize("name", [command.name for command in vectors.group.commands])
 def test_arity_and_version_match(servers: ReferenceServers, name: str) -> None:
     """Redis reports less metadata for a module's commands than for its own, so only these fields are compared."""
     metadata, ours = (
@@ -197,7 +197,7 @@ def test_filter_expressions_match(redis8: Oracle) -> None:
 def test_dump_payloads_restore_in_both_directions(servers: ReferenceServers, redis8: Oracle, kind: str) -> None:
     """A set dumped by either side gives the same search results on the other."""
     if redis8.protocol == 3:
-        pytest.skip("the same payloads")
+        pytest.skip("payloads do not depend on the protocol")
     rng = random.Random(SEED)
     connection = servers.get_connection("redis8", 2)
     ours = redis8.ours

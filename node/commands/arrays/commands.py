@@ -79,7 +79,7 @@ def _record_deletions(ctx: Context, event: str, key: bytes, array: Array, count:
     keys=KEY_UPDATE,
     acl=ACL,
     since="8.8.0",
-    summary="Writes values from a place on. Tells how many places were empty.",
+    summary="Writes values at consecutive indexes, starting at the given one. Returns how many were empty before.",
     complexity="O(N) for N values.",
 )
 def arset(ctx: Context, args: Args) -> Reply:
@@ -97,7 +97,7 @@ def arset(ctx: Context, args: Args) -> Reply:
     keys=KEY_UPDATE,
     acl=ACL,
     since="8.8.0",
-    summary="Writes values to several places. Tells how many of them were empty.",
+    summary="Writes values at several indexes. Returns how many were empty before.",
     complexity="O(N) for N values.",
 )
 def armset(ctx: Context, args: Args) -> Reply:
@@ -123,7 +123,7 @@ def _write_values(ctx: Context, event: str, key: bytes, indexes: Sequence[int], 
     keys=KEY_READ,
     acl=ACL,
     since="8.8.0",
-    summary="Reads the value at a place.",
+    summary="Reads the value at an array index.",
 )
 def arget(ctx: Context, args: Args) -> Reply:
     array = ctx.read_as(args[1], Array)
@@ -138,8 +138,8 @@ def arget(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     acl=ACL,
     since="8.8.0",
-    summary="Reads the values at several places.",
-    complexity="O(N) for N places.",
+    summary="Reads the values at several array indexes.",
+    complexity="O(N) for N indexes.",
 )
 def armget(ctx: Context, args: Args) -> Reply:
     array = ctx.read_as(args[1], Array)
@@ -154,8 +154,8 @@ def armget(ctx: Context, args: Args) -> Reply:
     keys=KEY_DELETE,
     acl=ACL,
     since="8.8.0",
-    summary="Empties places. Tells how many were not.",
-    complexity="O(N) for N places.",
+    summary="Deletes the values at the given indexes. Returns how many existed.",
+    complexity="O(N) for N indexes.",
 )
 def ardel(ctx: Context, args: Args) -> Reply:
     indexes = [parse_array_index(text) for text in args[2:]]
@@ -172,8 +172,8 @@ def ardel(ctx: Context, args: Args) -> Reply:
     keys=KEY_DELETE,
     acl=ACL,
     since="8.8.0",
-    summary="Empties ranges of places, both ends included. Tells how many were not empty.",
-    complexity="O(N) for N values that go, however wide the ranges are.",
+    summary="Deletes the values in inclusive index ranges. Returns how many existed.",
+    complexity="O(N) for N deleted values, however wide the ranges are.",
 )
 def ardelrange(ctx: Context, args: Args) -> Reply:
     if len(args) % 2:
@@ -197,7 +197,7 @@ def ardelrange(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     acl=ACL,
     since="8.8.0",
-    summary="Tells an array's length: the last place that is not empty, plus one.",
+    summary="Reports an array's length, which is its highest non-empty index plus one.",
 )
 def arlen(ctx: Context, args: Args) -> Reply:
     array = ctx.read_as(args[1], Array)
@@ -211,7 +211,7 @@ def arlen(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     acl=ACL,
     since="8.8.0",
-    summary="Counts the places that are not empty.",
+    summary="Counts the non-empty indexes of an array.",
 )
 def arcount(ctx: Context, args: Args) -> Reply:
     array = ctx.read_as(args[1], Array)
@@ -225,8 +225,8 @@ def arcount(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     acl=ACL,
     since="8.8.0",
-    summary="Describes an array. FULL adds how its slices are filled, which here lie in tables, none in rows.",
-    complexity="O(N) for N slices of 4096 places.",
+    summary="Describes an array. FULL adds slice statistics; every slice is reported as sparse.",
+    complexity="O(N) for N slices of 4096 indexes.",
 )
 def arinfo(ctx: Context, args: Args) -> Reply:
     """Reply with the array's statistics, using Redis's field names.
@@ -265,7 +265,7 @@ def arinfo(ctx: Context, args: Args) -> Reply:
     keys=KEY_UPDATE,
     acl=ACL,
     since="8.8.0",
-    summary="Writes values from the cursor on, which moves behind them. Tells the last place.",
+    summary="Writes values at the insert cursor and advances it. Returns the last index written.",
     complexity="O(N) for N values.",
 )
 def arinsert(ctx: Context, args: Args) -> Reply:
@@ -286,8 +286,8 @@ def arinsert(ctx: Context, args: Args) -> Reply:
     keys=KEY_UPDATE,
     acl=ACL,
     since="8.8.0",
-    summary="Writes values from the cursor on and, behind so many places, from the start on. Tells the last place.",
-    complexity="O(M) for M values; O(N+M) when the size is another than before, for N places of the greater.",
+    summary="Inserts values into an array used as a ring buffer of the given size. Returns the last index written.",
+    complexity="O(M) for M values; O(N+M) if the size changes, where N is the larger of the two sizes.",
 )
 def arring(ctx: Context, args: Args) -> Reply:
     """Insert values into the array as into a ring buffer of `size` elements, and reply with the last index written."""
@@ -308,7 +308,7 @@ def arring(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     acl=ACL,
     since="8.8.0",
-    summary="Tells where the cursor is; nothing when no place is left.",
+    summary="Reports the index of the insert cursor, or nil if the indexes are exhausted.",
 )
 def arnext(ctx: Context, args: Args) -> Reply:
     array = ctx.read_as(args[1], Array)
@@ -324,7 +324,7 @@ def arnext(ctx: Context, args: Args) -> Reply:
     keys=KEY_UPDATE,
     acl=ACL,
     since="8.8.0",
-    summary="Moves the cursor of an array that is there.",
+    summary="Moves the insert cursor of an existing array.",
 )
 def arseek(ctx: Context, args: Args) -> Reply:
     index = parse_array_index(args[2], INDEX_MAX + 1)
@@ -343,8 +343,8 @@ def arseek(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     acl=ACL,
     since="8.8.0",
-    summary="Reads what was inserted last, in order; REV: the latest first.",
-    complexity="O(N) for N places.",
+    summary="Reads the most recently inserted values, oldest first, or newest first with REV.",
+    complexity="O(N) for N indexes.",
 )
 def arlastitems(ctx: Context, args: Args) -> Reply:
     """Reply with up to `count` elements before the insert cursor, wrapping around to the end of the array."""

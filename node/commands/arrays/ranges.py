@@ -42,8 +42,8 @@ def _parse_limit(text: bytes) -> int:
     keys=KEY_READ,
     acl=ACL,
     since="8.8.0",
-    summary="Reads the values at all places of a range, empty ones included: a million at most.",
-    complexity="O(N) for N places.",
+    summary="Reads a range of up to a million indexes, with nil for the empty ones.",
+    complexity="O(N) for N indexes.",
 )
 def argetrange(ctx: Context, args: Args) -> Reply:
     start, end = parse_array_index(args[2]), parse_array_index(args[3])
@@ -65,7 +65,7 @@ def argetrange(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     acl=ACL,
     since="8.8.0",
-    summary="Reads the values of a range with their places.",
+    summary="Reads the non-empty indexes of a range, with their values.",
     complexity=_RANGE_COMPLEXITY,
 )
 def arscan(ctx: Context, args: Args) -> Reply:
@@ -136,7 +136,7 @@ def _make_regex_predicate(pattern: bytes, ignore_case: bool) -> Predicate:
     except BackReferenceError:
         raise CommandError("ERR regular expression backreferences are not supported") from None
     except ImportError:
-        text = "ERR regular expressions need RE2: pip install google-re2 where this node is installed"
+        text = "ERR regular expressions need RE2: run pip install google-re2 in this node's Python environment"
         raise CommandError(text) from None
 
 
@@ -205,8 +205,8 @@ class _GrepOptions:
     keys=KEY_READ,
     acl=ACL,
     since="8.8.0",
-    summary="Finds values of a range by their text. `-` and `+` are the ends of the array.",
-    complexity="O(N*C) for N values in the range and what it costs to look at one.",
+    summary="Searches a range for values that match text predicates. `-` and `+` stand for the ends of the array.",
+    complexity="O(N*C) for N values in the range and a cost of C to test one.",
 )
 def argrep(ctx: Context, args: Args) -> Reply:
     ends = [None if text in (b"-", b"+") else parse_array_index(text) for text in args[2:4]]
@@ -347,7 +347,7 @@ _OPERATIONS: dict[bytes, Callable[[Iterator[bytes]], Reply]] = {
     keys=KEY_READ,
     acl=ACL,
     since="8.8.0",
-    summary="Sums up the numbers of a range, or counts its values, or those that are equal to one.",
+    summary="Aggregates the numbers in a range, or counts its values, or those equal to a given one.",
     complexity=_RANGE_COMPLEXITY,
 )
 def arop(ctx: Context, args: Args) -> Reply:

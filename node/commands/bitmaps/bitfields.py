@@ -154,9 +154,9 @@ def _apply_write(buffer: bytearray, operation: _FieldOperation) -> tuple[Reply, 
     "<SET encoding offset value | INCRBY encoding offset increment> ...]]",
     arity=-2,
     flags=Flag.WRITE | Flag.DENYOOM,
-    keys=(KeySpec("RW access update variable_flags", notes="It may read the key and change it"),),
+    keys=(KeySpec("RW access update variable_flags", notes="The key may be both read and modified"),),
     since="3.2.0",
-    summary="Reads, writes and adds to integers of any width up to 64 bits, anywhere in a string.",
+    summary="Reads, writes and increments integers of up to 64 bits at any bit offset in a string.",
     complexity="O(1) per operation.",
 )
 def bitfield(ctx: Context, args: Args) -> Reply:
@@ -188,7 +188,7 @@ def bitfield(ctx: Context, args: Args) -> Reply:
     flags=Flag.READONLY | Flag.FAST,
     keys=KEY_READ,
     since="6.0.0",
-    summary="Reads integers of any width up to 64 bits, anywhere in a string.",
+    summary="Reads integers of up to 64 bits at any bit offset in a string.",
     complexity="O(1) per operation.",
 )
 def bitfield_ro(ctx: Context, args: Args) -> Reply:

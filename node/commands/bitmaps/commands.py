@@ -94,7 +94,7 @@ def parse_bit_offset(ctx: Context, text: bytes, bits: int = 0) -> int:
     flags=Flag.WRITE | Flag.DENYOOM,
     keys=KEY_ACCESS_UPDATE,
     since="2.2.0",
-    summary="Writes one bit of a string, which grows if it has to, and gives back the old bit.",
+    summary="Writes one bit of a string, growing the string if needed. Returns the previous bit.",
 )
 def setbit(ctx: Context, args: Args) -> Reply:
     key = args[1]
@@ -118,7 +118,7 @@ def setbit(ctx: Context, args: Args) -> Reply:
     flags=Flag.READONLY | Flag.FAST,
     keys=KEY_READ,
     since="2.2.0",
-    summary="Reads one bit of a string; behind its end all bits are 0.",
+    summary="Reads one bit of a string. Bits past the end are 0.",
 )
 def getbit(ctx: Context, args: Args) -> Reply:
     offset = parse_bit_offset(ctx, args[2])
@@ -180,9 +180,9 @@ def _count_set_bits(text: bytes | bytearray, first: int, end: int) -> int:
     flags=Flag.READONLY,
     keys=KEY_READ,
     since="2.6.0",
-    summary="Counts the ones among the bits of a string, or of a part of it.",
+    summary="Counts the 1 bits in a string or in a range of it.",
     complexity="O(N)",
-    history=(("7.0.0", "Takes `BYTE|BIT`."),),
+    history=(("7.0.0", "Accepts `BYTE|BIT`."),),
 )
 def bitcount(ctx: Context, args: Args) -> Reply:
     if len(args) == 3 or len(args) > 5:
@@ -225,11 +225,12 @@ def _find_first_bit(text: bytes | bytearray, bit: int, first: int, end: int) -> 
     flags=Flag.READONLY,
     keys=KEY_READ,
     since="2.8.7",
-    summary="Finds where the first 1, or the first 0, stands among the bits of a string.",
+    summary="Finds the position of the first 1 bit or 0 bit in a string.",
     complexity="O(N)",
-    history=(("7.0.0", "Takes `BYTE|BIT`."),),
+    history=(("7.0.0", "Accepts `BYTE|BIT`."),),
 )
 def bitpos(ctx: Context, args: Args) -> Reply:
+    """Reply with the position of the first matching bit, counted from the start of the string, or -1 if there is none."""
     bit = parse_integer(args[2])
     if bit not in (0, 1):
         raise CommandError("ERR The bit argument must be 1 or 0.")
@@ -295,9 +296,9 @@ def _combine_bitmaps(texts: Sequence[bytes | bytearray], size: int, operation: C
     flags=Flag.WRITE | Flag.DENYOOM,
     keys=(KeySpec("OW update", begin=2), KeySpec("RO access", begin=3, last=-1)),
     since="2.6.0",
-    summary="Combines strings bit by bit and stores what comes out.",
+    summary="Applies a bitwise operation to strings and stores the result in a key.",
     complexity="O(N)",
-    history=(("8.2.0", "Takes `DIFF`, `DIFF1`, `ANDOR` and `ONE`."),),
+    history=(("8.2.0", "Accepts `DIFF`, `DIFF1`, `ANDOR` and `ONE`."),),
 )
 def bitop(ctx: Context, args: Args) -> Reply:
     """Store the result at the destination key and reply with its length. An empty result deletes the destination."""

@@ -59,9 +59,9 @@ def parse_coordinates(longitude: bytes, latitude: bytes) -> GeoPoint:
     flags=WRITE,
     keys=KEY_UPDATE,
     since="3.2.0",
-    summary="Puts places into a sorted set, each by longitude and latitude; one that is there moves.",
-    complexity="O(log(N)) per place, in a sorted set of N.",
-    history=(("6.2.0", "Takes `CH`, `NX` and `XX`."),),
+    summary="Adds members to a geospatial index by longitude and latitude, or moves existing ones.",
+    complexity="O(log(N)) per member, in a sorted set of N members.",
+    history=(("6.2.0", "Accepts `CH`, `NX` and `XX`."),),
 )
 def geoadd(ctx: Context, args: Args) -> Reply:
     """Rewrite the request as ZADD with geohashes as scores, then run and propagate that."""
@@ -90,7 +90,7 @@ def geoadd(ctx: Context, args: Args) -> Reply:
     flags=READ,
     keys=KEY_READ,
     since="3.2.0",
-    summary="Measures how far two places are apart.",
+    summary="Measures the distance between two members of a geospatial index.",
     complexity="O(1)",
 )
 def geodist(ctx: Context, args: Args) -> Reply:
@@ -117,8 +117,8 @@ def format_distance(distance: float) -> bytes:
     flags=READ,
     keys=KEY_READ,
     since="3.2.0",
-    summary="Writes where places are as geohashes, the short texts that maps use.",
-    complexity="O(1) per place.",
+    summary="Reads the positions of members as standard geohash strings.",
+    complexity="O(1) per member.",
 )
 def geohash_texts(ctx: Context, args: Args) -> Reply:
     """Reply with the standard geohash string of each member, or nil for a missing member."""
@@ -133,8 +133,8 @@ def geohash_texts(ctx: Context, args: Args) -> Reply:
     flags=READ,
     keys=KEY_READ,
     since="3.2.0",
-    summary="Reads the longitude and latitude of places.",
-    complexity="O(1) per place.",
+    summary="Reads the longitude and latitude of members.",
+    complexity="O(1) per member.",
 )
 def geopos(ctx: Context, args: Args) -> Reply:
     zset = ctx.read_as(args[1], ZSet)

@@ -25,11 +25,11 @@ from hashslot.node.types.zset import ScoreRange, ZSet
 group = CommandGroup("geo")
 
 _NO_SUCH_MEMBER = "ERR could not decode requested zset member"
-_SEARCH_COMPLEXITY = "O(N+log(M)) for N places in the box of grid cells around the shape, M of them inside it."
+_SEARCH_COMPLEXITY = "O(N+log(M)) for N members in the grid cells that cover the shape, M of them inside it."
 _INT_MIN, _INT_MAX = -(1 << 31), (1 << 31) - 1
-_UPPERCASE_UNITS_HISTORY = ("7.0.0", "Units can be written in capitals.")
-_RADIUS_COMPLEXITY = "O(N+log(M)) for N places in the box around the circle and M in the whole sorted set."
-_ANY_HISTORY = ("6.2.0", "`COUNT` takes `ANY`.")
+_UPPERCASE_UNITS_HISTORY = ("7.0.0", "Accepts units in upper case.")
+_RADIUS_COMPLEXITY = "O(N+log(M)) for N members in the circle's bounding box and M in the whole sorted set."
+_ANY_HISTORY = ("6.2.0", "`COUNT` accepts `ANY`.")
 
 
 # Parsing and running a search -----------------------------------------------------------------------------------------
@@ -261,7 +261,7 @@ def _run_search(ctx: Context, zset: ZSet | None, search: _GeoSearch, event: str)
     flags=READ,
     keys=KEY_READ,
     since="6.2.0",
-    summary="Finds the places in a circle, a box or a polygon.",
+    summary="Finds the members inside a circle, a box or a polygon.",
     complexity=_SEARCH_COMPLEXITY,
     history=(_UPPERCASE_UNITS_HISTORY,),
 )
@@ -278,7 +278,7 @@ def geosearch(ctx: Context, args: Args) -> Reply:
     flags=WRITE,
     keys=(KeySpec("OW update"), KeySpec("RO access", begin=2)),
     since="6.2.0",
-    summary="Stores the places in a circle, a box or a polygon.",
+    summary="Stores the members that are inside a circle, a box or a polygon.",
     complexity=_SEARCH_COMPLEXITY,
     history=(_UPPERCASE_UNITS_HISTORY,),
 )
@@ -337,7 +337,7 @@ def _find_georadius_keys(args: Args, first_option: int) -> list[int]:
     keys=_make_store_key_specs(6),
     find_keys=lambda args: _find_georadius_keys(args, 5),
     since="3.2.0",
-    summary="Finds the places near a point; STORE and STOREDIST keep them in a key.",
+    summary="Finds the members within a radius of a point. STORE and STOREDIST save them in a key.",
     complexity=_RADIUS_COMPLEXITY,
     history=(_ANY_HISTORY, _UPPERCASE_UNITS_HISTORY),
     deprecated_since="6.2.0",
@@ -354,7 +354,7 @@ def georadius(ctx: Context, args: Args) -> Reply:
     flags=READ,
     keys=KEY_READ,
     since="3.2.10",
-    summary="Finds the places near a point, and stores nothing.",
+    summary="Finds the members within a radius of a point, without the option to store them.",
     complexity=_RADIUS_COMPLEXITY,
     history=(_ANY_HISTORY, _UPPERCASE_UNITS_HISTORY),
     deprecated_since="6.2.0",
@@ -372,7 +372,7 @@ def georadius_ro(ctx: Context, args: Args) -> Reply:
     keys=_make_store_key_specs(5),
     find_keys=lambda args: _find_georadius_keys(args, 4),
     since="3.2.0",
-    summary="Finds the places near another one; STORE and STOREDIST keep them in a key.",
+    summary="Finds the members within a radius of another member. STORE and STOREDIST save them in a key.",
     complexity=_RADIUS_COMPLEXITY,
     history=(_ANY_HISTORY, _UPPERCASE_UNITS_HISTORY),
     deprecated_since="6.2.0",
@@ -389,7 +389,7 @@ def georadiusbymember(ctx: Context, args: Args) -> Reply:
     flags=READ,
     keys=KEY_READ,
     since="3.2.10",
-    summary="Finds the places near another one, and stores nothing.",
+    summary="Finds the members within a radius of another member, without the option to store them.",
     complexity=_RADIUS_COMPLEXITY,
     history=(_ANY_HISTORY, _UPPERCASE_UNITS_HISTORY),
     deprecated_since="6.2.0",

@@ -131,7 +131,7 @@ def hmget(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     hints=_ANY_ORDER,
     since="2.0.0",
-    summary="Reads a whole hash, names and values.",
+    summary="Reads all fields of a hash with their values.",
     complexity="O(N) for a hash of N fields.",
 )
 def hgetall(ctx: Context, args: Args) -> Reply:
@@ -150,7 +150,7 @@ def hgetall(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     hints=_ANY_ORDER,
     since="2.0.0",
-    summary="Lists the names of a hash's fields.",
+    summary="Lists the field names of a hash.",
     complexity="O(N) for a hash of N fields.",
 )
 def hkeys(ctx: Context, args: Args) -> Reply:
@@ -164,7 +164,7 @@ def hkeys(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     hints=_ANY_ORDER,
     since="2.0.0",
-    summary="Lists the values of a hash, without their names.",
+    summary="Lists the values of a hash, without the field names.",
     complexity="O(N) for a hash of N fields.",
 )
 def hvals(ctx: Context, args: Args) -> Reply:
@@ -190,7 +190,7 @@ def hlen(ctx: Context, args: Args) -> Reply:
     flags=_FAST_READ,
     keys=KEY_METADATA,
     since="2.0.0",
-    summary="Tells whether a hash has this field.",
+    summary="Tests whether a hash has a field.",
 )
 def hexists(ctx: Context, args: Args) -> Reply:
     hash_value = ctx.read_as(args[1], Hash)
@@ -219,9 +219,9 @@ def hstrlen(ctx: Context, args: Args) -> Reply:
     flags=_FAST_WRITE,
     keys=KEY_UPDATE,
     since="2.0.0",
-    summary="Writes fields of a hash and counts the new ones.",
+    summary="Writes fields of a hash. Returns how many are new.",
     complexity="O(1) for one field, O(N) for N.",
-    history=(("4.0.0", "Takes more than one pair of `field` and `value`."),),
+    history=(("4.0.0", "Accepts more than one pair of `field` and `value`."),),
 )
 def hset(ctx: Context, args: Args) -> Reply:
     """Set fields, remove their expiry times, and reply with the number of new fields."""
@@ -290,7 +290,7 @@ def _set_fields(ctx: Context, args: Args) -> int:
     flags=_FAST_WRITE,
     keys=KEY_INSERT,
     since="2.0.0",
-    summary="Writes a field only if the hash lacks it.",
+    summary="Writes a hash field only if it does not exist yet.",
 )
 def hsetnx(ctx: Context, args: Args) -> Reply:
     hash_value = _get_or_create_hash(ctx, args[1])
@@ -308,9 +308,9 @@ def hsetnx(ctx: Context, args: Args) -> Reply:
     flags=Flag.WRITE | Flag.FAST,
     keys=KEY_DELETE,
     since="2.0.0",
-    summary="Removes fields from a hash; when the last one goes, so does the key.",
+    summary="Removes fields from a hash. Removing the last field deletes the key.",
     complexity="O(N) for N fields.",
-    history=(("2.4.0", "Takes more than one `field`."),),
+    history=(("2.4.0", "Accepts more than one `field`."),),
 )
 def hdel(ctx: Context, args: Args) -> Reply:
     key = args[1]
@@ -336,7 +336,7 @@ def hdel(ctx: Context, args: Args) -> Reply:
     flags=_FAST_WRITE,
     keys=KEY_ACCESS_UPDATE,
     since="2.0.0",
-    summary="Adds a number to the integer in a field; a missing field counts as 0.",
+    summary="Adds an integer to the value of a field. A missing field counts as 0.",
 )
 def hincrby(ctx: Context, args: Args) -> Reply:
     key, field = args[1], args[2]
@@ -361,7 +361,7 @@ def hincrby(ctx: Context, args: Args) -> Reply:
     flags=_FAST_WRITE,
     keys=KEY_ACCESS_UPDATE,
     since="2.6.0",
-    summary="Adds a decimal number to the one in a field; a missing field counts as 0.",
+    summary="Adds a floating-point number to the value of a field. A missing field counts as 0.",
 )
 def hincrbyfloat(ctx: Context, args: Args) -> Reply:
     """Add to a field in long double arithmetic. Propagated as HSET, so that replicas cannot round differently."""
@@ -400,8 +400,8 @@ def hincrbyfloat(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     hints=_RANDOM,
     since="6.2.0",
-    summary="Draws fields of a hash at random; WITHVALUES adds what they hold.",
-    complexity="O(N) for N drawn fields.",
+    summary="Picks random fields of a hash. WITHVALUES includes their values.",
+    complexity="O(N) for N returned fields.",
 )
 def hrandfield(ctx: Context, args: Args) -> Reply:
     """Reply with random fields: distinct ones for a positive count, possibly repeated ones for a negative count."""
@@ -435,8 +435,8 @@ def hrandfield(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     hints=_RANDOM,
     since="2.8.0",
-    summary="Walks through a hash in small steps, led by a cursor.",
-    complexity="O(1) for each step, O(N) for a whole walk through N elements.",
+    summary="Reads a hash one page at a time, using a cursor.",
+    complexity="O(1) per call, O(N) for a full scan of N elements.",
 )
 def hscan(ctx: Context, args: Args) -> Reply:
     hash_value, start_cursor = start_scan(ctx, args, Hash)

@@ -288,15 +288,15 @@ def _register_expire_command(name: str, argument: str, summary: str, unit_ms: in
     return expire
 
 
-_register_expire_command("HEXPIRE", "seconds", "Lets fields expire after so many seconds.", 1000, relative=True)
-_register_expire_command("HPEXPIRE", "milliseconds", "Lets fields expire after so many milliseconds.", 1, relative=True)
+_register_expire_command("HEXPIRE", "seconds", "Sets the TTL of hash fields in seconds.", 1000, relative=True)
+_register_expire_command("HPEXPIRE", "milliseconds", "Sets the TTL of hash fields in milliseconds.", 1, relative=True)
 _register_expire_command(
-    "HEXPIREAT", "unix-time-seconds", "Lets fields expire at a Unix time in seconds.", 1000, relative=False
+    "HEXPIREAT", "unix-time-seconds", "Sets when hash fields expire, in Unix seconds.", 1000, relative=False
 )
 _register_expire_command(
     "HPEXPIREAT",
     "unix-time-milliseconds",
-    "Lets fields expire at a Unix time in milliseconds.",
+    "Sets when hash fields expire, in Unix milliseconds.",
     1,
     relative=False,
 )
@@ -308,7 +308,7 @@ _register_expire_command(
     flags=_FAST_WRITE,
     keys=KEY_UPDATE,
     since="7.4.0",
-    summary="Lifts the expiry of fields: they stay until they are removed.",
+    summary="Removes the expiry times of hash fields.",
     complexity=_FIELDS_COMPLEXITY,
 )
 def hpersist(ctx: Context, args: Args) -> Reply:
@@ -375,10 +375,10 @@ def _get_field_ttl(hash_value: Hash, field: bytes, base_ms: int, unit_ms: int) -
     return -1 if expires_at_ms is None else (max(expires_at_ms - base_ms, 0) + unit_ms - 1) // unit_ms
 
 
-_register_ttl_command("HTTL", "Tells how many seconds each field has left.", 1000, relative=True)
-_register_ttl_command("HPTTL", "Tells how many milliseconds each field has left.", 1, relative=True)
-_register_ttl_command("HEXPIRETIME", "Tells the Unix time in seconds at which each field expires.", 1000, relative=False)
-_register_ttl_command("HPEXPIRETIME", "Tells the Unix time in milliseconds at which each field expires.", 1, relative=False)
+_register_ttl_command("HTTL", "Reports the remaining TTL of each field in seconds.", 1000, relative=True)
+_register_ttl_command("HPTTL", "Reports the remaining TTL of each field in milliseconds.", 1, relative=True)
+_register_ttl_command("HEXPIRETIME", "Reports when each field expires, in Unix seconds.", 1000, relative=False)
+_register_ttl_command("HPEXPIRETIME", "Reports when each field expires, in Unix milliseconds.", 1, relative=False)
 
 
 # Values and expiry times together -------------------------------------------------------------------------------------
@@ -414,9 +414,9 @@ def hgetdel(ctx: Context, args: Args) -> Reply:
     "FIELDS <numfields field [field ...]>",
     arity=-5,
     flags=_FAST_WRITE,
-    keys=(KeySpec("RW access update", notes="It can change when fields expire: hence RW and UPDATE"),),
+    keys=(KeySpec("RW access update", notes="RW and UPDATE, because the fields' expiry times can change"),),
     since="8.0.0",
-    summary="Reads fields, and sets or lifts their expiry.",
+    summary="Reads hash fields, and sets or removes their expiry times.",
     complexity=_FIELDS_COMPLEXITY,
 )
 def hgetex(ctx: Context, args: Args) -> Reply:
@@ -443,7 +443,7 @@ def hgetex(ctx: Context, args: Args) -> Reply:
     flags=_FAST_WRITE | Flag.DENYOOM,
     keys=KEY_UPDATE,
     since="8.0.0",
-    summary="Writes fields with one expiry for all; FNX and FXX ask for none, or all, of them to exist.",
+    summary="Writes hash fields with a shared expiry time. FNX requires that none of them exist, FXX that all do.",
     complexity="O(N) for N fields.",
 )
 def hsetex(ctx: Context, args: Args) -> Reply:

@@ -57,10 +57,11 @@ def _lookup_for_write(ctx: Context, key: bytes) -> bytearray | None:
     flags=Flag.WRITE | Flag.DENYOOM | Flag.FAST,
     keys=KEY_INSERT,
     since="2.8.9",
-    summary="Shows elements to a HyperLogLog, which estimates how many different ones it has seen.",
+    summary="Adds elements to a HyperLogLog, which estimates how many distinct ones it has seen.",
     complexity="O(1) per element.",
 )
 def pfadd(ctx: Context, args: Args) -> Reply:
+    """Add the elements. Reply with 1 if the key was created or a register changed, otherwise with 0."""
     key = args[1]
     buffer = _lookup_for_write(ctx, key)
     updated = 0
@@ -85,10 +86,12 @@ def pfadd(ctx: Context, args: Args) -> Reply:
     "PFCOUNT key [key ...]",
     arity=-2,
     flags=Flag.READONLY,
-    keys=(KeySpec("RW access", last=-1, notes="The result is remembered in the value, and replicas are told: hence RW"),),
+    keys=(
+        KeySpec("RW access", last=-1, notes="RW, because the result is cached in the value and that change is replicated"),
+    ),
     since="2.8.9",
-    summary="Estimates how many different elements HyperLogLogs have seen, together if there are several.",
-    complexity="O(1) for one key, whose result is remembered; O(N) for N keys, with much more work for each.",
+    summary="Estimates the number of distinct elements in one HyperLogLog, or in the union of several.",
+    complexity="O(1) for one key, whose result is cached; O(N) for N keys, with a much larger constant.",
 )
 def pfcount(ctx: Context, args: Args) -> Reply:
     try:
@@ -134,8 +137,8 @@ def _merge_registers(ctx: Context, keys: Args) -> tuple[bytes, bool]:
     flags=Flag.WRITE | Flag.DENYOOM,
     keys=(KeySpec("RW access insert"), KeySpec("RO access", begin=2, last=-1)),
     since="2.8.9",
-    summary="Joins HyperLogLogs into one that has seen what each of them has.",
-    complexity="O(N) for N HyperLogLogs, with much work for each.",
+    summary="Stores the union of several HyperLogLogs in the destination key.",
+    complexity="O(N) for N HyperLogLogs, with a large constant.",
 )
 def pfmerge(ctx: Context, args: Args) -> Reply:
     key = args[1]
@@ -164,7 +167,7 @@ def pfmerge(ctx: Context, args: Args) -> Reply:
     flags=Flag.WRITE | Flag.DENYOOM | Flag.ADMIN,
     keys=(KeySpec("RW access", begin=2),),
     since="2.8.9",
-    summary="Shows how a HyperLogLog is stored, or converts it. For tests.",
+    summary="Inspects or converts the encoding of a HyperLogLog. Intended for tests.",
     complexity="N/A",
 )
 def pfdebug(ctx: Context, args: Args) -> Reply:
@@ -207,7 +210,7 @@ def _format_opcode(size: int, length: int, value: int) -> bytes:
     arity=1,
     flags=Flag.ADMIN,
     since="2.8.9",
-    summary="Checks that HyperLogLogs count right and that both of their forms agree.",
+    summary="Checks that HyperLogLog estimates are accurate and that the sparse and dense encodings agree.",
     complexity="N/A",
 )
 def pfselftest(ctx: Context, args: Args) -> Reply:

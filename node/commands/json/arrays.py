@@ -52,7 +52,7 @@ def _select_arrays(document: Json, path: JsonPath) -> list[JsonMatch | None]:
     keys=KEY_CHANGED,
     acl=ACL,
     since="1.0.0",
-    summary="Adds values to the end of arrays.",
+    summary="Appends values to the arrays at a path.",
     complexity="O(1) if the path matches once, else O(N) for a document of size N.",
 )
 def json_arrappend(ctx: Context, args: Args) -> Reply:
@@ -79,7 +79,7 @@ def json_arrappend(ctx: Context, args: Args) -> Reply:
     keys=KEY_CHANGED,
     acl=ACL,
     since="1.0.0",
-    summary="Inserts values into arrays, before the element at an index.",
+    summary="Inserts values before an index in the arrays at a path.",
     complexity=_ARRAY_COMPLEXITY,
 )
 def json_arrinsert(ctx: Context, args: Args) -> Reply:
@@ -109,13 +109,14 @@ def json_arrinsert(ctx: Context, args: Args) -> Reply:
     keys=KEY_CHANGED,
     acl=ACL,
     since="1.0.0",
-    summary="Takes an element out of arrays: the last one, or the one at an index.",
+    summary="Pops one element from each array at a path: the last one, or the one at an index.",
     complexity=(
-        "O(1) for the last element of one array, O(N) for another element of N; O(N) for a document of size N if the path "
-        "matches more."
+        "O(1) for the last element of one array, O(N) for any other of its N elements; O(N) for a document of size "
+        "N if the path matches several values."
     ),
 )
 def json_arrpop(ctx: Context, args: Args) -> Reply:
+    """Pop from each matched array and reply with the elements. An index out of range is clamped to the nearest end."""
     format, rest = b"STRINGS", args[2:]
     if len(rest) > 1 and rest[0].upper() == b"FORMAT":
         format = parse_reply_format(ctx, rest[1], (b"STRINGS", b"EXPAND1", b"EXPAND"))
@@ -157,7 +158,7 @@ def _clamp_index(index: int, count: int) -> int:
     keys=KEY_CHANGED,
     acl=ACL,
     since="1.0.0",
-    summary="Keeps what lies between two positions of an array, both included, and removes the rest.",
+    summary="Trims the arrays at a path to an inclusive range of indexes.",
     complexity=_ARRAY_COMPLEXITY,
 )
 def json_arrtrim(ctx: Context, args: Args) -> Reply:
@@ -185,7 +186,7 @@ def json_arrtrim(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     acl=ACL,
     since="1.0.0",
-    summary="Counts the elements of arrays.",
+    summary="Counts the elements of the arrays at a path.",
     complexity="O(1) if the path matches once, else O(N) for a document of size N.",
 )
 def json_arrlen(ctx: Context, args: Args) -> Reply:
@@ -207,7 +208,7 @@ def json_arrlen(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     acl=ACL,
     since="1.0.0",
-    summary="Finds at which index of an array a value first stands.",
+    summary="Finds the first index of a value in the arrays at a path.",
     complexity=_ARRAY_COMPLEXITY,
 )
 def json_arrindex(ctx: Context, args: Args) -> Reply:

@@ -151,6 +151,10 @@ def _write_to_targets(document: Json, targets: list[tuple[Location, bool]], valu
     complexity="O(M+N) for an old value of size M and a new one of size N.",
 )
 def json_set(ctx: Context, args: Args) -> Reply:
+    """Replace the values that the path matches, or add the object member that it names.
+
+    A new key can only be set at the root. The reply is nil if nothing was written, for example because of NX or XX.
+    """
     key, path = args[1], parse_path_argument(args[2])
     condition, float_type = _parse_set_options(args)
     document = lookup_for_write(ctx, key)
@@ -203,7 +207,7 @@ def _parse_set_options(args: Args) -> tuple[bytes, bytes]:
     keys=(KeySpec("RW update", last=-1, step=3),),
     acl=ACL,
     since="2.6.0",
-    summary="Writes values into several JSON documents in one step.",
+    summary="Writes values to several JSON documents atomically.",
     complexity="O(K*(M+N)) for K keys, old values of size M and new ones of size N, if each path matches once.",
 )
 def json_mset(ctx: Context, args: Args) -> Reply:
@@ -240,7 +244,7 @@ def json_mset(ctx: Context, args: Args) -> Reply:
     keys=KEY_CHANGED,
     acl=ACL,
     since="2.6.0",
-    summary="Merges a value into those at a path: objects take over its members, and null removes one.",
+    summary="Applies a JSON merge patch to the values at a path. A null removes an object member.",
     complexity="O(M+N) for an old value of size M and a new one of size N, if the path matches once.",
 )
 def json_merge(ctx: Context, args: Args) -> Reply:
@@ -323,10 +327,11 @@ def _delete_matches(matches: list[JsonMatch]) -> int:
     keys=KEY_CHANGED,
     acl=ACL,
     since="2.0.0",
-    summary="Empties arrays and objects and turns numbers into 0.",
+    summary="Empties the arrays and objects at a path, and sets the numbers to 0.",
     complexity="O(N) for one value of size N; O(N) for a document of size N if the path matches several.",
 )
 def json_clear(ctx: Context, args: Args) -> Reply:
+    """Clear the matched arrays, objects and numbers, and reply with how many changed."""
     document = require_document(lookup_for_write(ctx, args[1]))
     cleared = 0
     for match in find_matches(document, parse_optional_path(args, 2)):
@@ -392,7 +397,7 @@ class _OutputFormat:
     keys=KEY_READ,
     acl=ACL,
     since="1.0.0",
-    summary="Writes out the values at one or more paths as JSON.",
+    summary="Reads the values at one or more paths as JSON text.",
     complexity="O(N) for a document of size N.",
 )
 def json_get(ctx: Context, args: Args) -> Reply:
@@ -476,10 +481,10 @@ def convert_to_resp3(value: Any, format: bytes) -> Reply:
     keys=(KeySpec("RO access", last=-2),),
     acl=ACL,
     since="1.0.0",
-    summary="Writes out the values at one path in several documents.",
+    summary="Reads the values at the same path in several documents as JSON text.",
     complexity=(
-        "O(M*N) for M keys and a value of size N in each; O(N1+N2+...+Nm) for m documents of these sizes if the path "
-        "matches more."
+        "O(M*N) for M keys with a value of size N each; O(N1+N2+...+Nm) for m documents of these sizes if the path "
+        "matches several values."
     ),
     hints=("request_policy:multi_shard",),
 )
@@ -503,7 +508,7 @@ def json_mget(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     acl=ACL,
     since="1.0.0",
-    summary="Gives the values at a path as arrays, integers and strings of the protocol, not as JSON text.",
+    summary="Reads the values at a path as RESP arrays, integers and strings instead of JSON text.",
     complexity="O(N) for one value of size N; O(N) for a document of size N if the path matches several.",
 )
 def json_resp(ctx: Context, args: Args) -> Reply:

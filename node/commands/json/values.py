@@ -45,7 +45,7 @@ _NUMBER_TYPES = (int, float)
     keys=KEY_READ,
     acl=ACL,
     since="1.0.0",
-    summary="Names the types of the values at a path.",
+    summary="Reports the JSON types of the values at a path.",
     complexity=_PATH_COMPLEXITY,
 )
 def json_type(ctx: Context, args: Args) -> Reply:
@@ -110,7 +110,7 @@ def _update_numbers(document: Json, numbers: list[JsonMatch], text: bytes, multi
     keys=KEY_CHANGED,
     acl=ACL,
     since="1.0.0",
-    summary="Adds to the numbers at a path.",
+    summary="Adds a number to the numbers at a path.",
     complexity=_PATH_COMPLEXITY,
 )
 def json_numincrby(ctx: Context, args: Args) -> Reply:
@@ -141,7 +141,7 @@ def json_nummultby(ctx: Context, args: Args) -> Reply:
     keys=KEY_CHANGED,
     acl=ACL,
     since="2.0.0",
-    summary="Turns true into false and false into true.",
+    summary="Negates the booleans at a path.",
     complexity=_PATH_COMPLEXITY,
 )
 def json_toggle(ctx: Context, args: Args) -> Reply:
@@ -167,7 +167,7 @@ def json_toggle(ctx: Context, args: Args) -> Reply:
     keys=KEY_CHANGED,
     acl=ACL,
     since="1.0.0",
-    summary="Adds text to the end of the strings at a path.",
+    summary="Appends text to the strings at a path.",
     complexity=_PATH_COMPLEXITY,
 )
 def json_strappend(ctx: Context, args: Args) -> Reply:
@@ -228,7 +228,7 @@ def _count_utf8_bytes(text: str) -> int:
     keys=KEY_READ,
     acl=ACL,
     since="1.0.0",
-    summary="Lists the names of the members that objects have.",
+    summary="Lists the member names of the objects at a path.",
     complexity=_PATH_COMPLEXITY,
 )
 def json_objkeys(ctx: Context, args: Args) -> Reply:
@@ -258,7 +258,7 @@ def _encode_member_names(value: dict[str, Any]) -> list[bytes]:
     keys=KEY_READ,
     acl=ACL,
     since="1.0.0",
-    summary="Counts the members of objects.",
+    summary="Counts the members of the objects at a path.",
     complexity=_PATH_COMPLEXITY,
 )
 def json_objlen(ctx: Context, args: Args) -> Reply:
@@ -291,13 +291,13 @@ def _find_debug_keys(args: Args) -> list[int]:
     find_keys=_find_debug_keys,
     acl=ACL,
     since="1.0.0",
-    summary="Estimates the memory that the values at a path take.",
+    summary="Estimates the memory used by the values at a path.",
     complexity="O(N) for a document of size N.",
 )
 def json_debug(ctx: Context, args: Args) -> Reply:
     subcommand = args[1].upper()
     if subcommand == b"HELP":
-        return [b"MEMORY <key> [path] - estimates the bytes that a value takes", b"HELP                - shows these lines"]
+        return [b"MEMORY <key> [path] - estimates a value's memory usage in bytes", b"HELP                - shows this help"]
     if subcommand != b"MEMORY":
         raise CommandError("ERR unknown subcommand - try `JSON.DEBUG HELP`")
     if len(args) < 3:

@@ -25,7 +25,7 @@ _BLOCKING_WRITE = Flag.WRITE | Flag.BLOCKING
 _KEYS = (KeySpec("RW access delete", last=-2),)
 _KEYS_MOVE = (KeySpec("RW access delete"), KeySpec("RW insert", begin=2))
 _KEYS_COUNTED = (KeySpec("RW access delete", begin=2, count_at=0),)
-_TIMEOUT_HISTORY = (("6.0.0", "`timeout` can have decimals."),)
+_TIMEOUT_HISTORY = (("6.0.0", "`timeout` can be fractional."),)
 
 
 def _pop_or_block(ctx: Context, args: Args, head: bool) -> Reply:
@@ -48,7 +48,7 @@ def _pop_or_block(ctx: Context, args: Args, head: bool) -> Reply:
     flags=_BLOCKING_WRITE,
     keys=_KEYS,
     since="2.0.0",
-    summary="Takes the first element out of the first list that has any, and waits while none has.",
+    summary="Pops from the head of the first non-empty list, blocking while all are empty.",
     complexity="O(N) for N keys.",
     history=_TIMEOUT_HISTORY,
 )
@@ -62,7 +62,7 @@ def blpop(ctx: Context, args: Args) -> Reply:
     flags=_BLOCKING_WRITE,
     keys=_KEYS,
     since="2.0.0",
-    summary="Takes the last element out of the first list that has any, and waits while none has.",
+    summary="Pops from the tail of the first non-empty list, blocking while all are empty.",
     complexity="O(N) for N keys.",
     history=_TIMEOUT_HISTORY,
 )
@@ -76,7 +76,7 @@ def brpop(ctx: Context, args: Args) -> Reply:
     flags=_BLOCKING_WRITE | Flag.DENYOOM,
     keys=_KEYS_MOVE,
     since="6.2.0",
-    summary="Does what LMOVE does, and waits while there is nothing to move.",
+    summary="Works like LMOVE, but blocks while the source list is empty.",
 )
 def blmove(ctx: Context, args: Args) -> Reply:
     from_head, to_head = parse_direction(args[3]), parse_direction(args[4])
@@ -94,7 +94,7 @@ def blmove(ctx: Context, args: Args) -> Reply:
     flags=_BLOCKING_WRITE | Flag.DENYOOM,
     keys=_KEYS_MOVE,
     since="2.2.0",
-    summary="Does what RPOPLPUSH does, and waits while there is nothing to move.",
+    summary="Works like RPOPLPUSH, but blocks while the source list is empty.",
     history=_TIMEOUT_HISTORY,
     deprecated_since="6.2.0",
     replaced_by="`BLMOVE` with the `RIGHT` and `LEFT` arguments",
@@ -114,8 +114,8 @@ def brpoplpush(ctx: Context, args: Args) -> Reply:
     flags=Flag.WRITE | Flag.BLOCKING | Flag.MOVABLEKEYS,
     keys=_KEYS_COUNTED,
     since="7.0.0",
-    summary="Does what LMPOP does, and waits while all the lists are empty.",
-    complexity="O(N+M) for N keys and M elements taken.",
+    summary="Works like LMPOP, but blocks while all the lists are empty.",
+    complexity="O(N+M) for N keys and M popped elements.",
 )
 def blmpop(ctx: Context, args: Args) -> Reply:
     wait_ms = parse_timeout_ms(args[1], ctx.now_ms)

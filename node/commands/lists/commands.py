@@ -32,7 +32,7 @@ KEYS_COUNTED = (KeySpec("RW access delete", begin=1, count_at=0),)
 """Key specs for `numkeys key [key ...]`, where elements are popped from the first non-empty list."""
 
 _PUSH_COMPLEXITY = "O(1) for one element, O(N) for N."
-_MULTIPLE_ELEMENTS_HISTORY = "Takes more than one `element`."
+_MULTIPLE_ELEMENTS_HISTORY = "Accepts more than one `element`."
 _IS_HEAD_BY_DIRECTION = {b"LEFT": True, b"RIGHT": False}
 _POP_EVENTS = {True: "lpop", False: "rpop"}
 _PUSH_EVENTS = {True: "lpush", False: "rpush"}
@@ -138,7 +138,7 @@ def move_element(ctx: Context, source: bytes, destination: bytes, from_head: boo
     flags=_FAST_WRITE,
     keys=KEY_INSERT,
     since="1.0.0",
-    summary="Puts elements at the head of a list, which is created if need be.",
+    summary="Pushes elements onto the head of a list, creating the list if needed.",
     complexity=_PUSH_COMPLEXITY,
     history=(("2.4.0", _MULTIPLE_ELEMENTS_HISTORY),),
 )
@@ -152,7 +152,7 @@ def lpush(ctx: Context, args: Args) -> Reply:
     flags=_FAST_WRITE,
     keys=KEY_INSERT,
     since="1.0.0",
-    summary="Puts elements at the tail of a list, which is created if need be.",
+    summary="Pushes elements onto the tail of a list, creating the list if needed.",
     complexity=_PUSH_COMPLEXITY,
     history=(("2.4.0", _MULTIPLE_ELEMENTS_HISTORY),),
 )
@@ -166,7 +166,7 @@ def rpush(ctx: Context, args: Args) -> Reply:
     flags=_FAST_WRITE,
     keys=KEY_INSERT,
     since="2.2.0",
-    summary="Puts elements at the head of a list, if there is one.",
+    summary="Pushes elements onto the head of a list, only if the list exists.",
     complexity=_PUSH_COMPLEXITY,
     history=(("4.0.0", _MULTIPLE_ELEMENTS_HISTORY),),
 )
@@ -180,7 +180,7 @@ def lpushx(ctx: Context, args: Args) -> Reply:
     flags=_FAST_WRITE,
     keys=KEY_INSERT,
     since="2.2.0",
-    summary="Puts elements at the tail of a list, if there is one.",
+    summary="Pushes elements onto the tail of a list, only if the list exists.",
     complexity=_PUSH_COMPLEXITY,
     history=(("4.0.0", _MULTIPLE_ELEMENTS_HISTORY),),
 )
@@ -194,9 +194,9 @@ def rpushx(ctx: Context, args: Args) -> Reply:
     flags=Flag.WRITE | Flag.FAST,
     keys=KEY_ACCESS_DELETE,
     since="1.0.0",
-    summary="Takes the first element, or several, out of a list.",
-    complexity="O(N) for N elements taken.",
-    history=(("6.2.0", "Takes `count`."),),
+    summary="Pops one or more elements from the head of a list.",
+    complexity="O(N) for N popped elements.",
+    history=(("6.2.0", "Accepts `count`."),),
 )
 def lpop(ctx: Context, args: Args) -> Reply:
     return _execute_pop(ctx, args, True)
@@ -208,9 +208,9 @@ def lpop(ctx: Context, args: Args) -> Reply:
     flags=Flag.WRITE | Flag.FAST,
     keys=KEY_ACCESS_DELETE,
     since="1.0.0",
-    summary="Takes the last element, or several, out of a list.",
-    complexity="O(N) for N elements taken.",
-    history=(("6.2.0", "Takes `count`."),),
+    summary="Pops one or more elements from the tail of a list.",
+    complexity="O(N) for N popped elements.",
+    history=(("6.2.0", "Accepts `count`."),),
 )
 def rpop(ctx: Context, args: Args) -> Reply:
     return _execute_pop(ctx, args, False)
@@ -245,8 +245,8 @@ def _execute_pop(ctx: Context, args: Args, head: bool) -> Reply:
     flags=Flag.WRITE | Flag.MOVABLEKEYS,
     keys=KEYS_COUNTED,
     since="7.0.0",
-    summary="Takes elements out of the first list that is not empty.",
-    complexity="O(N+M) for N keys and M elements taken.",
+    summary="Pops elements from the first non-empty list among the keys.",
+    complexity="O(N+M) for N keys and M popped elements.",
 )
 def lmpop(ctx: Context, args: Args) -> Reply:
     keys, head, count = parse_lmpop_arguments(args, 1)
@@ -294,7 +294,7 @@ def pop_for_lmpop(ctx: Context, key: bytes, list_value: List, head: bool, count:
     flags=_WRITE,
     keys=_KEYS_MOVE,
     since="6.2.0",
-    summary="Takes an element from one end of a list and puts it at an end of another.",
+    summary="Pops an element from one end of a list and pushes it onto one end of another.",
 )
 def lmove(ctx: Context, args: Args) -> Reply:
     from_head = parse_direction(args[3])
@@ -307,7 +307,7 @@ def lmove(ctx: Context, args: Args) -> Reply:
     flags=_WRITE,
     keys=_KEYS_MOVE,
     since="1.2.0",
-    summary="Takes the last element of a list and puts it at the head of another.",
+    summary="Pops the last element of a list and pushes it onto the head of another.",
     deprecated_since="6.2.0",
     replaced_by="`LMOVE` with the `RIGHT` and `LEFT` arguments",
 )
@@ -349,7 +349,7 @@ def lset(ctx: Context, args: Args) -> Reply:
     flags=_WRITE,
     keys=KEY_INSERT,
     since="2.2.0",
-    summary="Puts an element next to the first one that equals the pivot.",
+    summary="Inserts an element before or after the first occurrence of a pivot element.",
     complexity="O(N) for N elements before the pivot: O(1) near the head, O(N) near the tail.",
 )
 def linsert(ctx: Context, args: Args) -> Reply:
@@ -373,8 +373,8 @@ def linsert(ctx: Context, args: Args) -> Reply:
     flags=Flag.WRITE,
     keys=KEY_DELETE,
     since="1.0.0",
-    summary="Removes elements that equal the given one: all of them, or a number counted from either end.",
-    complexity="O(N+M) for a list of N elements, M of which go.",
+    summary="Removes occurrences of an element from a list: all of them, or a given number from either end.",
+    complexity="O(N+M) for a list of N elements, M of which are removed.",
 )
 def lrem(ctx: Context, args: Args) -> Reply:
     key = args[1]
@@ -396,8 +396,8 @@ def lrem(ctx: Context, args: Args) -> Reply:
     flags=Flag.WRITE,
     keys=KEY_DELETE,
     since="1.0.0",
-    summary="Keeps what lies between two positions of a list, and removes the rest.",
-    complexity="O(N) for N elements that go.",
+    summary="Trims a list to an inclusive range of indexes.",
+    complexity="O(N) for N removed elements.",
 )
 def ltrim(ctx: Context, args: Args) -> Reply:
     key = args[1]
@@ -438,8 +438,8 @@ def llen(ctx: Context, args: Args) -> Reply:
     flags=_READ,
     keys=KEY_READ,
     since="1.0.0",
-    summary="Reads the element at an index; -1 is the last one.",
-    complexity="O(N) for N elements on the way to it, so O(1) at both ends.",
+    summary="Reads the list element at an index. -1 is the last element.",
+    complexity="O(N) for N elements traversed, so O(1) at either end.",
 )
 def lindex(ctx: Context, args: Args) -> Reply:
     list_value = ctx.read_as(args[1], List)
@@ -457,10 +457,11 @@ def lindex(ctx: Context, args: Args) -> Reply:
     flags=_READ,
     keys=KEY_READ,
     since="1.0.0",
-    summary="Reads the part of a list between two positions.",
-    complexity="O(S+N) for N elements that begin S from the head, or in a long list from the nearer end.",
+    summary="Reads the list elements in an inclusive range of indexes.",
+    complexity="O(S+N) for N elements starting at distance S from the head, or from the nearer end of a long list.",
 )
 def lrange(ctx: Context, args: Args) -> Reply:
+    """Reply with the elements in the range. The encoded reply for a medium-sized range is cached until the list changes."""
     start, stop = parse_integer(args[2]), parse_integer(args[3])
     list_value = ctx.read_as(args[1], List)
     if list_value is None:
@@ -487,10 +488,11 @@ def lrange(ctx: Context, args: Args) -> Reply:
     flags=_READ,
     keys=KEY_READ,
     since="6.0.6",
-    summary="Finds at which index, or indexes, an element stands.",
+    summary="Finds the indexes at which an element occurs in a list.",
     complexity="O(N) for a list of N elements; a match near the start, or MAXLEN, ends the search early.",
 )
 def lpos(ctx: Context, args: Args) -> Reply:
+    """Reply with the index of the RANK-th occurrence or, with COUNT, with a list of indexes from that occurrence on."""
     rank = 1
     count: int | None = None
     max_comparisons = 0

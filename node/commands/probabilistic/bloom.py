@@ -41,7 +41,7 @@ _MANY_ITEMS_COMPLEXITY = "O(k * n) for k hash functions and n items."
 
 _TOO_LARGE = "ERR could not create filter"
 _FULL = "ERR non scaling filter is full"
-_CANNOT_GROW = "ERR filter is full and may not grow further"
+_CANNOT_GROW = "ERR filter is full and cannot be expanded any further"
 _BAD_DUMP = "ERR received bad data"
 
 FilterFactory = Callable[[], Bloom]
@@ -70,9 +70,10 @@ def _create_default_filter() -> Bloom:
     keys=KEY_INSERT,
     acl=_ACL,
     since="1.0.0",
-    summary="Makes an empty Bloom filter for so many items and such a share of false positives.",
+    summary="Creates an empty Bloom filter with the given capacity and false positive rate.",
 )
 def bf_reserve(ctx: Context, args: Args) -> Reply:
+    """Validate the parameters and create an empty Bloom filter. Fails if the key exists."""
     if len(args) > 7:
         raise arity_error("bf.reserve")
     error_rate = parse_double_or_raise(args[2], "ERR bad error rate")
@@ -141,7 +142,7 @@ def _add_items(ctx: Context, key: bytes, items: list[bytes], create: FilterFacto
     keys=KEY_INSERT,
     acl=_ACL,
     since="1.0.0",
-    summary="Puts an item into a Bloom filter, which is made if need be.",
+    summary="Adds an item to a Bloom filter, creating the filter if needed.",
     complexity=_ONE_ITEM_COMPLEXITY,
 )
 def bf_add(ctx: Context, args: Args) -> Reply:
@@ -155,7 +156,7 @@ def bf_add(ctx: Context, args: Args) -> Reply:
     keys=KEY_INSERT,
     acl=_ACL,
     since="1.0.0",
-    summary="Puts items into a Bloom filter, which is made if need be.",
+    summary="Adds several items to a Bloom filter, creating the filter if needed.",
     complexity=_MANY_ITEMS_COMPLEXITY,
 )
 def bf_madd(ctx: Context, args: Args) -> Reply:
@@ -169,10 +170,11 @@ def bf_madd(ctx: Context, args: Args) -> Reply:
     keys=KEY_INSERT,
     acl=_ACL,
     since="1.0.0",
-    summary="Puts items into a Bloom filter; options say whether and how it is made if need be.",
+    summary="Adds items to a Bloom filter. Options control whether and how a missing filter is created.",
     complexity=_MANY_ITEMS_COMPLEXITY,
 )
 def bf_insert(ctx: Context, args: Args) -> Reply:
+    """Add the items and reply for each whether it was new. The sizing options only apply if the filter is created."""
     capacity, error_rate, expansion = DEFAULT_CAPACITY, DEFAULT_ERROR_RATE, DEFAULT_EXPANSION
     creates = scales = True
     items: list[bytes] = []
@@ -212,7 +214,7 @@ def bf_insert(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     acl=_ACL,
     since="1.0.0",
-    summary="Tells whether a Bloom filter may have seen an item. A no is certain.",
+    summary="Tests whether an item may be in a Bloom filter. There are no false negatives.",
     complexity="O(k) for the k hash functions of all sub-filters.",
 )
 def bf_exists(ctx: Context, args: Args) -> Reply:
@@ -227,7 +229,7 @@ def bf_exists(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     acl=_ACL,
     since="1.0.0",
-    summary="Tells for each of several items whether a Bloom filter may have seen it. A no is certain.",
+    summary="Tests whether each of several items may be in a Bloom filter. There are no false negatives.",
     complexity=_MANY_ITEMS_COMPLEXITY,
 )
 def bf_mexists(ctx: Context, args: Args) -> Reply:
@@ -242,7 +244,7 @@ def bf_mexists(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     acl=_ACL,
     since="2.4.4",
-    summary="Counts the items that a Bloom filter took in as new.",
+    summary="Counts the items that a Bloom filter accepted as new.",
 )
 def bf_card(ctx: Context, args: Args) -> Reply:
     bloom = ctx.read_as(args[1], Bloom)
@@ -265,7 +267,7 @@ _INFO_FIELDS: dict[bytes, tuple[str, Callable[[Bloom], int | None]]] = {
     keys=KEY_READ,
     acl=_ACL,
     since="1.0.0",
-    summary="Tells a Bloom filter's capacity, size, sub-filters, items and rate of growth.",
+    summary="Reports a Bloom filter's capacity, size, sub-filter count, item count and expansion rate.",
 )
 def bf_info(ctx: Context, args: Args) -> Reply:
     if len(args) > 3:
@@ -306,7 +308,7 @@ def bf_debug(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     acl=_ACL,
     since="1.0.0",
-    summary="Gives out a Bloom filter piece by piece, for BF.LOADCHUNK.",
+    summary="Exports a Bloom filter in chunks, for BF.LOADCHUNK.",
     complexity="O(n) for a capacity of n.",
 )
 def bf_scandump(ctx: Context, args: Args) -> Reply:
@@ -325,7 +327,7 @@ def bf_scandump(ctx: Context, args: Args) -> Reply:
     keys=KEY_UPDATE,
     acl=_ACL,
     since="1.0.0",
-    summary="Takes in a piece that BF.SCANDUMP gave out.",
+    summary="Imports a chunk that BF.SCANDUMP exported.",
     complexity="O(n) for a capacity of n.",
 )
 def bf_loadchunk(ctx: Context, args: Args) -> Reply:

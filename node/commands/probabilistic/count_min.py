@@ -46,7 +46,7 @@ def _store_new_sketch(ctx: Context, key: bytes, width: int, depth: int) -> Reply
     keys=KEY_INSERT,
     acl=_ACL,
     since="2.0.0",
-    summary="Makes an empty count-min sketch of this width and depth.",
+    summary="Creates an empty count-min sketch with the given width and depth.",
 )
 def cms_initbydim(ctx: Context, args: Args) -> Reply:
     if ctx.peek(args[1]) is not None:
@@ -62,7 +62,7 @@ def cms_initbydim(ctx: Context, args: Args) -> Reply:
     keys=KEY_INSERT,
     acl=_ACL,
     since="2.0.0",
-    summary="Makes an empty count-min sketch, as large as an error and its probability ask for.",
+    summary="Creates an empty count-min sketch sized for the given error and probability.",
 )
 def cms_initbyprob(ctx: Context, args: Args) -> Reply:
     if ctx.peek(args[1]) is not None:
@@ -83,7 +83,7 @@ def cms_initbyprob(ctx: Context, args: Args) -> Reply:
     keys=KEY_UPDATE,
     acl=_ACL,
     since="2.0.0",
-    summary="Adds to the counts of items.",
+    summary="Increments the counts of items in a count-min sketch.",
     complexity="O(n) for n items.",
 )
 def cms_incrby(ctx: Context, args: Args) -> Reply:
@@ -106,7 +106,7 @@ def cms_incrby(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     acl=_ACL,
     since="2.0.0",
-    summary="Estimates how often items were counted, never too low.",
+    summary="Estimates the counts of items. An estimate is never too low.",
     complexity="O(n) for n items.",
 )
 def cms_query(ctx: Context, args: Args) -> Reply:
@@ -121,7 +121,7 @@ def cms_query(ctx: Context, args: Args) -> Reply:
     keys=(KeySpec("RW access update"), KeySpec("RO access", begin=2, count_at=0)),
     acl=_ACL,
     since="2.0.0",
-    summary="Adds up sketches of one size, each with a weight if given.",
+    summary="Stores the sum of sketches that have the same dimensions, optionally weighted.",
     complexity="O(n) for n sketches.",
 )
 def cms_merge(ctx: Context, args: Args) -> Reply:
@@ -157,7 +157,7 @@ def cms_merge(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     acl=_ACL,
     since="2.0.0",
-    summary="Tells a sketch's width, depth and total count.",
+    summary="Reports a count-min sketch's width, depth and total count.",
 )
 def cms_info(ctx: Context, args: Args) -> Reply:
     sketch = require_for_read(ctx, args[1], CountMin, _MISSING)

@@ -70,9 +70,10 @@ def _create_filter(
     keys=KEY_INSERT,
     acl=_ACL,
     since="1.0.0",
-    summary="Makes an empty cuckoo filter for so many items.",
+    summary="Creates an empty cuckoo filter with the given capacity.",
 )
 def cf_reserve(ctx: Context, args: Args) -> Reply:
+    """Validate the parameters and create an empty cuckoo filter. Fails if the key exists."""
     if len(args) % 2 == 0:
         raise arity_error("cf.reserve")
     capacity = parse_int_or_raise(args[2], "Bad capacity", 1)
@@ -139,7 +140,7 @@ def _add_items(ctx: Context, args: Args, items: list[bytes], *, unique: bool, ca
     keys=KEY_INSERT,
     acl=_ACL,
     since="1.0.0",
-    summary="Puts an item into a cuckoo filter, once more if it is there already.",
+    summary="Adds an item to a cuckoo filter, even if it is already present.",
     complexity=_ADD_COMPLEXITY,
 )
 def cf_add(ctx: Context, args: Args) -> Reply:
@@ -153,7 +154,7 @@ def cf_add(ctx: Context, args: Args) -> Reply:
     keys=KEY_INSERT,
     acl=_ACL,
     since="1.0.0",
-    summary="Puts an item into a cuckoo filter, unless it seems to be there.",
+    summary="Adds an item to a cuckoo filter, unless it appears to be present.",
     complexity=_ADD_COMPLEXITY,
 )
 def cf_addnx(ctx: Context, args: Args) -> Reply:
@@ -192,7 +193,7 @@ def _execute_insert(ctx: Context, args: Args, *, unique: bool) -> Reply:
     keys=KEY_INSERT,
     acl=_ACL,
     since="1.0.0",
-    summary="Puts items into a cuckoo filter; options say whether and how it is made if need be.",
+    summary="Adds items to a cuckoo filter. Options control whether and how a missing filter is created.",
     complexity=_ADD_MANY_COMPLEXITY,
 )
 def cf_insert(ctx: Context, args: Args) -> Reply:
@@ -206,7 +207,7 @@ def cf_insert(ctx: Context, args: Args) -> Reply:
     keys=KEY_INSERT,
     acl=_ACL,
     since="1.0.0",
-    summary="Puts items into a cuckoo filter, except those that seem to be there.",
+    summary="Adds items to a cuckoo filter, skipping those that appear to be present.",
     complexity=_ADD_MANY_COMPLEXITY,
 )
 def cf_insertnx(ctx: Context, args: Args) -> Reply:
@@ -220,7 +221,7 @@ def cf_insertnx(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     acl=_ACL,
     since="1.0.0",
-    summary="Tells whether an item may be in a cuckoo filter. A no is certain.",
+    summary="Tests whether an item may be in a cuckoo filter. There are no false negatives.",
     complexity=_LOOKUP_COMPLEXITY,
 )
 def cf_exists(ctx: Context, args: Args) -> Reply:
@@ -235,7 +236,7 @@ def cf_exists(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     acl=_ACL,
     since="1.0.0",
-    summary="Tells for each of several items whether it may be in a cuckoo filter. A no is certain.",
+    summary="Tests whether each of several items may be in a cuckoo filter. There are no false negatives.",
     complexity=_LOOKUP_MANY_COMPLEXITY,
 )
 def cf_mexists(ctx: Context, args: Args) -> Reply:
@@ -265,7 +266,7 @@ def cf_count(ctx: Context, args: Args) -> Reply:
     keys=KEY_DELETE,
     acl=_ACL,
     since="1.0.0",
-    summary="Takes an item out of a cuckoo filter, once.",
+    summary="Removes one occurrence of an item from a cuckoo filter.",
     complexity=_LOOKUP_COMPLEXITY,
 )
 def cf_del(ctx: Context, args: Args) -> Reply:
@@ -299,7 +300,7 @@ def cf_debug(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     acl=_ACL,
     since="1.0.0",
-    summary="Tells a cuckoo filter's size, buckets, sub-filters, items and rate of growth.",
+    summary="Reports a cuckoo filter's size, bucket count, sub-filter count, item counts and expansion rate.",
 )
 def cf_info(ctx: Context, args: Args) -> Reply:
     cuckoo = require_for_read(ctx, args[1], Cuckoo, NOT_FOUND)
@@ -322,7 +323,7 @@ def cf_info(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     acl=_ACL,
     since="1.0.0",
-    summary="Gives out a cuckoo filter piece by piece, for CF.LOADCHUNK.",
+    summary="Exports a cuckoo filter in chunks, for CF.LOADCHUNK.",
     complexity="O(n) for a capacity of n.",
 )
 def cf_scandump(ctx: Context, args: Args) -> Reply:
@@ -342,7 +343,7 @@ def cf_scandump(ctx: Context, args: Args) -> Reply:
     keys=KEY_UPDATE,
     acl=_ACL,
     since="1.0.0",
-    summary="Takes in a piece that CF.SCANDUMP gave out.",
+    summary="Imports a chunk that CF.SCANDUMP exported.",
     complexity="O(n) for a capacity of n.",
 )
 def cf_loadchunk(ctx: Context, args: Args) -> Reply:

@@ -67,7 +67,7 @@ def _lookup_view(ctx: Context, key: bytes) -> DigestView | None:
     keys=KEY_INSERT,
     acl=_ACL,
     since="2.4.0",
-    summary="Makes an empty t-digest, which estimates how numbers are spread.",
+    summary="Creates an empty t-digest, which estimates the distribution of a series of numbers.",
 )
 def tdigest_create(ctx: Context, args: Args) -> Reply:
     if len(args) not in (2, 4):
@@ -92,7 +92,7 @@ def tdigest_create(ctx: Context, args: Args) -> Reply:
     keys=KEY_UPDATE,
     acl=_ACL,
     since="2.4.0",
-    summary="Makes a t-digest forget its numbers.",
+    summary="Removes all observations from a t-digest.",
 )
 def tdigest_reset(ctx: Context, args: Args) -> Reply:
     require_for_write(ctx, args[1], TDigest, _MISSING).reset()
@@ -107,7 +107,7 @@ def tdigest_reset(ctx: Context, args: Args) -> Reply:
     keys=KEY_UPDATE,
     acl=_ACL,
     since="2.4.0",
-    summary="Puts numbers into a t-digest.",
+    summary="Adds observations to a t-digest.",
     complexity="O(N) for N numbers.",
 )
 def tdigest_add(ctx: Context, args: Args) -> Reply:
@@ -130,7 +130,7 @@ def tdigest_add(ctx: Context, args: Args) -> Reply:
     keys=(KeySpec("RW access insert"), KeySpec("RO access", begin=2, count_at=0)),
     acl=_ACL,
     since="2.4.0",
-    summary="Joins t-digests into one.",
+    summary="Merges t-digests into a destination key.",
     complexity="O(N*K) for K t-digests of N centroids.",
 )
 def tdigest_merge(ctx: Context, args: Args) -> Reply:
@@ -182,7 +182,7 @@ def tdigest_merge(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     acl=_ACL,
     since="2.4.0",
-    summary="Tells the lowest number that a t-digest has seen.",
+    summary="Reports the lowest observation in a t-digest.",
 )
 def tdigest_min(ctx: Context, args: Args) -> Reply:
     digest = require_for_read(ctx, args[1], TDigest, _MISSING)
@@ -196,7 +196,7 @@ def tdigest_min(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     acl=_ACL,
     since="2.4.0",
-    summary="Tells the highest number that a t-digest has seen.",
+    summary="Reports the highest observation in a t-digest.",
 )
 def tdigest_max(ctx: Context, args: Args) -> Reply:
     digest = require_for_read(ctx, args[1], TDigest, _MISSING)
@@ -210,7 +210,7 @@ def tdigest_max(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     acl=_ACL,
     since="2.4.0",
-    summary="Estimates below which number each of these fractions of all numbers lies.",
+    summary="Estimates the value at each of the given quantiles.",
     complexity=_PER_ARGUMENT_COMPLEXITY,
 )
 def tdigest_quantile(ctx: Context, args: Args) -> Reply:
@@ -231,7 +231,7 @@ def tdigest_quantile(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     acl=_ACL,
     since="2.4.0",
-    summary="Estimates which fraction of all numbers lies below each value. Those that equal it count half.",
+    summary="Estimates the fraction of observations below each value. Equal observations count as half.",
     complexity=_PER_ARGUMENT_COMPLEXITY,
 )
 def tdigest_cdf(ctx: Context, args: Args) -> Reply:
@@ -273,7 +273,7 @@ def _estimate_ranks(ctx: Context, args: Args, *, reverse: bool) -> list[int]:
     keys=KEY_READ,
     acl=_ACL,
     since="2.4.0",
-    summary="Estimates how many numbers lie below each value. Those that equal it count half.",
+    summary="Estimates the number of observations below each value. Equal observations count as half.",
     complexity=_PER_ARGUMENT_COMPLEXITY,
 )
 def tdigest_rank(ctx: Context, args: Args) -> Reply:
@@ -287,7 +287,7 @@ def tdigest_rank(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     acl=_ACL,
     since="2.4.0",
-    summary="Estimates how many numbers lie above each value. Those that equal it count half.",
+    summary="Estimates the number of observations above each value. Equal observations count as half.",
     complexity=_PER_ARGUMENT_COMPLEXITY,
 )
 def tdigest_revrank(ctx: Context, args: Args) -> Reply:
@@ -317,7 +317,7 @@ def _estimate_values_by_rank(ctx: Context, args: Args, *, reverse: bool) -> list
     keys=KEY_READ,
     acl=_ACL,
     since="2.4.0",
-    summary="Estimates which number stands at each rank, from the lowest up.",
+    summary="Estimates the value at each rank, counting from the lowest.",
     complexity=_PER_ARGUMENT_COMPLEXITY,
 )
 def tdigest_byrank(ctx: Context, args: Args) -> Reply:
@@ -331,7 +331,7 @@ def tdigest_byrank(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     acl=_ACL,
     since="2.4.0",
-    summary="Estimates which number stands at each rank, from the highest down.",
+    summary="Estimates the value at each rank, counting from the highest.",
     complexity=_PER_ARGUMENT_COMPLEXITY,
 )
 def tdigest_byrevrank(ctx: Context, args: Args) -> Reply:
@@ -345,7 +345,7 @@ def tdigest_byrevrank(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     acl=_ACL,
     since="2.4.0",
-    summary="Estimates the mean of the numbers between two quantiles.",
+    summary="Estimates the mean of the observations between two quantiles.",
     complexity="O(N) for N centroids.",
 )
 def tdigest_trimmed_mean(ctx: Context, args: Args) -> Reply:
@@ -367,7 +367,7 @@ def tdigest_trimmed_mean(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     acl=_ACL,
     since="2.4.0",
-    summary="Tells a t-digest's compression, centroids, count and memory.",
+    summary="Reports a t-digest's compression, centroid counts, observation count and memory usage.",
 )
 def tdigest_info(ctx: Context, args: Args) -> Reply:
     digest = require_for_read(ctx, args[1], TDigest, _MISSING)

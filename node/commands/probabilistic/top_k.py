@@ -42,7 +42,7 @@ _BAD_INCREMENT = "TopK: increment must be an integer greater or equal to 0 and s
     keys=KEY_INSERT,
     acl=_ACL,
     since="2.0.0",
-    summary="Makes an empty sketch that will know the k most frequent items.",
+    summary="Creates an empty sketch that tracks the k most frequent items.",
 )
 def topk_reserve(ctx: Context, args: Args) -> Reply:
     if len(args) not in (3, 6):
@@ -73,7 +73,7 @@ def topk_reserve(ctx: Context, args: Args) -> Reply:
     keys=KEY_UPDATE,
     acl=_ACL,
     since="2.0.0",
-    summary="Counts items once each, and names those that they push out of the top k.",
+    summary="Counts one occurrence of each item. Returns the items that this expels from the top k.",
     complexity="O(n * k) for n items and a depth of k.",
 )
 def topk_add(ctx: Context, args: Args) -> Reply:
@@ -90,7 +90,7 @@ def topk_add(ctx: Context, args: Args) -> Reply:
     keys=KEY_UPDATE,
     acl=_ACL,
     since="2.0.0",
-    summary="Adds to the counts of items, and names those that they push out of the top k.",
+    summary="Increments the counts of items. Returns the items that this expels from the top k.",
     complexity="O(n * k * incr) for n items, a depth of k and increments of incr.",
 )
 def topk_incrby(ctx: Context, args: Args) -> Reply:
@@ -111,7 +111,7 @@ def topk_incrby(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     acl=_ACL,
     since="2.0.0",
-    summary="Tells which of these items are in the top k.",
+    summary="Tests whether each item is in the top k.",
     complexity="O(n) for n items.",
 )
 def topk_query(ctx: Context, args: Args) -> Reply:
@@ -126,7 +126,7 @@ def topk_query(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     acl=_ACL,
     since="2.0.0",
-    summary="Estimates how often items were counted.",
+    summary="Estimates the counts of items.",
     complexity="O(n) for n items.",
     deprecated_since="2.4.0",
 )
@@ -142,7 +142,7 @@ def topk_count(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     acl=_ACL,
     since="2.0.0",
-    summary="Lists the top k, the most frequent item first.",
+    summary="Lists the top k items, most frequent first.",
     complexity="O(k*log(k)) for a top k.",
 )
 def topk_list(ctx: Context, args: Args) -> Reply:
@@ -163,7 +163,7 @@ def topk_list(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     acl=_ACL,
     since="2.0.0",
-    summary="Tells a Top-K sketch's k, width, depth and decay.",
+    summary="Reports a Top-K sketch's k, width, depth and decay.",
 )
 def topk_info(ctx: Context, args: Args) -> Reply:
     sketch = require_for_read(ctx, args[1], TopK, _MISSING)

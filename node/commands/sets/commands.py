@@ -38,7 +38,7 @@ _KEYS_MOVE = (KeySpec("RW access delete"), KeySpec("RW insert", begin=2))
 
 _ALL_SETS_COMPLEXITY = "O(N) for N members in all the sets together."
 _INTERSECTION_COMPLEXITY = "O(N*M) at worst, for M sets, the smallest of N members."
-_MULTIPLE_MEMBERS_HISTORY = "Takes more than one `member`."
+_MULTIPLE_MEMBERS_HISTORY = "Accepts more than one `member`."
 
 _RANDOM_MEMBERS_MAX = 1 << 23
 """The most members in an SRANDMEMBER reply. A negative count repeats members, and could otherwise exhaust memory."""
@@ -64,7 +64,7 @@ def _delete_if_empty(ctx: Context, key: bytes, set_value: Set) -> None:
     flags=_FAST_WRITE,
     keys=KEY_INSERT,
     since="1.0.0",
-    summary="Puts members into a set and counts the new ones.",
+    summary="Adds members to a set. Returns how many are new.",
     complexity="O(1) for one member, O(N) for N.",
     history=(("2.4.0", _MULTIPLE_MEMBERS_HISTORY),),
 )
@@ -96,7 +96,7 @@ def sadd(ctx: Context, args: Args) -> Reply:
     flags=Flag.WRITE | Flag.FAST,
     keys=KEY_DELETE,
     since="1.0.0",
-    summary="Removes members from a set; when the last one goes, so does the key.",
+    summary="Removes members from a set. Removing the last member deletes the key.",
     complexity="O(N) for N members.",
     history=(("2.4.0", _MULTIPLE_MEMBERS_HISTORY),),
 )
@@ -120,9 +120,10 @@ def srem(ctx: Context, args: Args) -> Reply:
     flags=Flag.WRITE | Flag.FAST,
     keys=_KEYS_MOVE,
     since="1.0.0",
-    summary="Takes a member out of one set and puts it into another.",
+    summary="Removes a member from one set and adds it to another.",
 )
 def smove(ctx: Context, args: Args) -> Reply:
+    """Reply with 1 if the member was in the source set, otherwise with 0. Creates the destination if needed."""
     source, destination, member = args[1:]
     if ctx.write(source) is None:
         return 0
@@ -162,7 +163,7 @@ def scard(ctx: Context, args: Args) -> Reply:
     flags=_FAST_READ,
     keys=KEY_METADATA,
     since="1.0.0",
-    summary="Tells whether a set has this member.",
+    summary="Tests whether a set contains a member.",
 )
 def sismember(ctx: Context, args: Args) -> Reply:
     set_value = ctx.read_as(args[1], Set)
@@ -175,8 +176,8 @@ def sismember(ctx: Context, args: Args) -> Reply:
     flags=_FAST_READ,
     keys=KEY_READ,
     since="6.2.0",
-    summary="Tells for each of several members whether a set has it.",
-    complexity="O(N) for N members asked about.",
+    summary="Tests whether a set contains each of several members.",
+    complexity="O(N) for N requested members.",
 )
 def smismember(ctx: Context, args: Args) -> Reply:
     set_value = ctx.read_as(args[1], Set)
@@ -192,7 +193,7 @@ def smismember(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     hints=_ANY_ORDER,
     since="1.0.0",
-    summary="Reads a whole set.",
+    summary="Reads all members of a set.",
     complexity="O(N) for a set of N members.",
 )
 def smembers(ctx: Context, args: Args) -> Reply:
@@ -210,9 +211,9 @@ def smembers(ctx: Context, args: Args) -> Reply:
     keys=KEY_ACCESS_DELETE,
     hints=_RANDOM,
     since="1.0.0",
-    summary="Takes random members out of a set.",
+    summary="Pops random members from a set.",
     complexity="O(1) for a single member, O(N) for a count of N.",
-    history=(("3.2.0", "Takes `count`."),),
+    history=(("3.2.0", "Accepts `count`."),),
 )
 def spop(ctx: Context, args: Args) -> Reply:
     """Remove random members and reply with them. Propagated as SREM, so that replicas remove the same ones."""
@@ -266,9 +267,9 @@ def _spop_with_count(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     hints=_RANDOM,
     since="1.0.0",
-    summary="Draws random members of a set, which keeps them.",
+    summary="Picks random members of a set without removing them.",
     complexity="O(1) for a single member, O(N) for a count of N or -N.",
-    history=(("2.6.0", "Takes `count`."),),
+    history=(("2.6.0", "Accepts `count`."),),
 )
 def srandmember(ctx: Context, args: Args) -> Reply:
     """Reply with random members: distinct ones for a positive count, possibly repeated ones for a negative count."""
@@ -296,8 +297,8 @@ def srandmember(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     hints=_RANDOM,
     since="2.8.0",
-    summary="Walks through a set in small steps, led by a cursor.",
-    complexity="O(1) for each step, O(N) for a whole walk through N elements.",
+    summary="Reads a set one page at a time, using a cursor.",
+    complexity="O(1) per call, O(N) for a full scan of N elements.",
 )
 def sscan(ctx: Context, args: Args) -> Reply:
     set_value, start_cursor = start_scan(ctx, args, Set)
@@ -349,7 +350,7 @@ def _store_result(ctx: Context, key: bytes, event: str, result: Set) -> int:
     keys=_KEYS_READ,
     hints=_ANY_ORDER,
     since="1.0.0",
-    summary="Finds the members that all the sets share.",
+    summary="Computes the intersection of sets.",
     complexity=_INTERSECTION_COMPLEXITY,
 )
 def sinter(ctx: Context, args: Args) -> Reply:
@@ -362,7 +363,7 @@ def sinter(ctx: Context, args: Args) -> Reply:
     flags=_READ | Flag.MOVABLEKEYS,
     keys=_KEYS_COUNTED,
     since="7.0.0",
-    summary="Counts the members that all the sets share; LIMIT ends the count early.",
+    summary="Counts the members in the intersection of sets. LIMIT stops counting early.",
     complexity=_INTERSECTION_COMPLEXITY,
 )
 def sintercard(ctx: Context, args: Args) -> Reply:
@@ -386,7 +387,7 @@ def sintercard(ctx: Context, args: Args) -> Reply:
     flags=_WRITE,
     keys=_KEYS_STORE,
     since="1.0.0",
-    summary="Stores the members that all the sets share.",
+    summary="Computes the intersection of sets and stores it.",
     complexity=_INTERSECTION_COMPLEXITY,
 )
 def sinterstore(ctx: Context, args: Args) -> Reply:
@@ -410,7 +411,7 @@ def sinterstore(ctx: Context, args: Args) -> Reply:
     keys=_KEYS_READ,
     hints=_ANY_ORDER,
     since="1.0.0",
-    summary="Joins sets: every member of any of them, once.",
+    summary="Computes the union of sets.",
     complexity=_ALL_SETS_COMPLEXITY,
 )
 def sunion(ctx: Context, args: Args) -> Reply:
@@ -423,7 +424,7 @@ def sunion(ctx: Context, args: Args) -> Reply:
     flags=_WRITE,
     keys=_KEYS_STORE,
     since="1.0.0",
-    summary="Joins sets and stores what comes out.",
+    summary="Computes the union of sets and stores it.",
     complexity=_ALL_SETS_COMPLEXITY,
 )
 def sunionstore(ctx: Context, args: Args) -> Reply:
@@ -439,7 +440,7 @@ def sunionstore(ctx: Context, args: Args) -> Reply:
     keys=_KEYS_READ,
     hints=_ANY_ORDER,
     since="1.0.0",
-    summary="Finds the members of the first set that none of the others has.",
+    summary="Finds the members of the first set that are in none of the others.",
     complexity=_ALL_SETS_COMPLEXITY,
 )
 def sdiff(ctx: Context, args: Args) -> Reply:
@@ -455,7 +456,7 @@ def sdiff(ctx: Context, args: Args) -> Reply:
     flags=_WRITE,
     keys=_KEYS_STORE,
     since="1.0.0",
-    summary="Stores the members of the first set that none of the others has.",
+    summary="Stores the members of the first set that are in none of the others.",
     complexity=_ALL_SETS_COMPLEXITY,
 )
 def sdiffstore(ctx: Context, args: Args) -> Reply:

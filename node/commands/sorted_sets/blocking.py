@@ -18,7 +18,7 @@ group = CommandGroup("sorted-set")
 _BLOCKING_WRITE = Flag.WRITE | Flag.BLOCKING | Flag.FAST
 _KEYS = (KeySpec("RW access delete", last=-2),)
 _POP_COMPLEXITY = "O(log(N)) in a sorted set of N members."
-_TIMEOUT_HISTORY = (("6.0.0", "`timeout` can have decimals."),)
+_TIMEOUT_HISTORY = (("6.0.0", "`timeout` can be fractional."),)
 
 
 def _pop_or_block(ctx: Context, args: Args, highest: bool) -> Reply:
@@ -41,7 +41,7 @@ def _pop_or_block(ctx: Context, args: Args, highest: bool) -> Reply:
     keys=_KEYS,
     acl=("sortedset",),
     since="5.0.0",
-    summary="Takes the lowest score out of the first sorted set that has any member, and waits while none has.",
+    summary="Pops the lowest-scoring member of the first non-empty sorted set, blocking while all are empty.",
     complexity=_POP_COMPLEXITY,
     history=_TIMEOUT_HISTORY,
 )
@@ -56,7 +56,7 @@ def bzpopmin(ctx: Context, args: Args) -> Reply:
     keys=_KEYS,
     acl=("sortedset",),
     since="5.0.0",
-    summary="Takes the highest score out of the first sorted set that has any member, and waits while none has.",
+    summary="Pops the highest-scoring member of the first non-empty sorted set, blocking while all are empty.",
     complexity=_POP_COMPLEXITY,
     history=_TIMEOUT_HISTORY,
 )
@@ -71,8 +71,8 @@ def bzpopmax(ctx: Context, args: Args) -> Reply:
     keys=(KeySpec("RW access delete", begin=2, count_at=0),),
     acl=("sortedset",),
     since="7.0.0",
-    summary="Does what ZMPOP does, and waits while all the sorted sets are empty.",
-    complexity="O(K) + O(M*log(N)) for K keys, to take out M of N members.",
+    summary="Works like ZMPOP, but blocks while all the sorted sets are empty.",
+    complexity="O(K) + O(M*log(N)) for K keys, to pop M of N members.",
 )
 def bzmpop(ctx: Context, args: Args) -> Reply:
     wait_ms = parse_timeout_ms(args[1], ctx.now_ms)

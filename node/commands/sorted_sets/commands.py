@@ -40,7 +40,7 @@ _READ = Flag.READONLY
 _FAST_READ = Flag.READONLY | Flag.FAST
 _FAST_WRITE = Flag.WRITE | Flag.DENYOOM | Flag.FAST
 _RANDOM = ("nondeterministic_output",)
-_MULTIPLE_MEMBERS_HISTORY = (("2.4.0", "Takes more than one member."),)
+_MULTIPLE_MEMBERS_HISTORY = (("2.4.0", "Accepts more than one member."),)
 
 _NOT_A_SCORE = "ERR resulting score is not a number (NaN)"
 _RANDOM_MEMBERS_MAX = 1 << 23
@@ -114,12 +114,12 @@ class _ZaddOptions:
     flags=_FAST_WRITE,
     keys=KEY_UPDATE,
     since="1.2.0",
-    summary="Puts members with their scores into a sorted set; one that is there gets the new score.",
-    complexity="O(log(N)) per member, in a sorted set of N.",
+    summary="Adds members with scores to a sorted set. An existing member gets the new score.",
+    complexity="O(log(N)) per member, in a sorted set of N members.",
     history=(
         *_MULTIPLE_MEMBERS_HISTORY,
-        ("3.0.2", "Takes `XX`, `NX`, `CH` and `INCR`."),
-        ("6.2.0", "Takes `GT` and `LT`."),
+        ("3.0.2", "Accepts `XX`, `NX`, `CH` and `INCR`."),
+        ("6.2.0", "Accepts `GT` and `LT`."),
     ),
 )
 def zadd(ctx: Context, args: Args) -> Reply:
@@ -155,7 +155,7 @@ _ZADD_OPTIONS = frozenset((b"NX", b"XX", b"GT", b"LT", b"CH", b"INCR"))
     flags=_FAST_WRITE,
     keys=KEY_ACCESS_UPDATE,
     since="1.2.0",
-    summary="Adds a number to a member's score; a missing member counts as 0.",
+    summary="Adds a number to a member's score. A missing member counts as 0.",
     complexity="O(log(N)) in a sorted set of N members.",
 )
 def zincrby(ctx: Context, args: Args) -> Reply:
@@ -220,7 +220,7 @@ def _execute_zadd(ctx: Context, args: Args, increment: bool) -> Reply:
     flags=Flag.WRITE | Flag.FAST,
     keys=KEY_DELETE,
     since="1.2.0",
-    summary="Removes members from a sorted set; when the last one goes, so does the key.",
+    summary="Removes members from a sorted set. Removing the last member deletes the key.",
     complexity="O(M*log(N)) to remove M of N members.",
     history=_MULTIPLE_MEMBERS_HISTORY,
 )
@@ -243,8 +243,8 @@ def zrem(ctx: Context, args: Args) -> Reply:
     flags=Flag.WRITE | Flag.FAST,
     keys=KEY_ACCESS_DELETE,
     since="5.0.0",
-    summary="Takes out the members with the lowest scores.",
-    complexity="O(log(N)*M) to take out M of N members.",
+    summary="Pops the members with the lowest scores.",
+    complexity="O(log(N)*M) to pop M of N members.",
 )
 def zpopmin(ctx: Context, args: Args) -> Reply:
     return _execute_pop(ctx, args, highest=False)
@@ -256,8 +256,8 @@ def zpopmin(ctx: Context, args: Args) -> Reply:
     flags=Flag.WRITE | Flag.FAST,
     keys=KEY_ACCESS_DELETE,
     since="5.0.0",
-    summary="Takes out the members with the highest scores.",
-    complexity="O(log(N)*M) to take out M of N members.",
+    summary="Pops the members with the highest scores.",
+    complexity="O(log(N)*M) to pop M of N members.",
 )
 def zpopmax(ctx: Context, args: Args) -> Reply:
     return _execute_pop(ctx, args, highest=True)
@@ -283,8 +283,8 @@ def _execute_pop(ctx: Context, args: Args, highest: bool) -> Reply:
     flags=Flag.WRITE | Flag.MOVABLEKEYS,
     keys=(KeySpec("RW access delete", begin=1, count_at=0),),
     since="7.0.0",
-    summary="Takes the lowest or highest scores out of the first sorted set that is not empty.",
-    complexity="O(K) + O(M*log(N)) for K keys, to take out M of N members.",
+    summary="Pops the members with the lowest or highest scores from the first non-empty sorted set.",
+    complexity="O(K) + O(M*log(N)) for K keys, to pop M of N members.",
 )
 def zmpop(ctx: Context, args: Args) -> Reply:
     keys, highest, count = parse_zmpop_arguments(args, 1)
@@ -331,7 +331,7 @@ def zscore(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     since="6.2.0",
     summary="Reads the scores of several members; a missing one gives nil.",
-    complexity="O(N) for N members asked about.",
+    complexity="O(N) for N requested members.",
 )
 def zmscore(ctx: Context, args: Args) -> Reply:
     zset = ctx.read_as(args[1], ZSet)
@@ -344,9 +344,9 @@ def zmscore(ctx: Context, args: Args) -> Reply:
     flags=_FAST_READ,
     keys=KEY_READ,
     since="2.0.0",
-    summary="Counts the members before this one, from the lowest score up.",
+    summary="Reports a member's zero-based rank, counting from the lowest score.",
     complexity="O(log(N))",
-    history=(("7.2.0", "Takes `WITHSCORE`."),),
+    history=(("7.2.0", "Accepts `WITHSCORE`."),),
 )
 def zrank(ctx: Context, args: Args) -> Reply:
     return _execute_rank(ctx, args, "zrank", from_end=False)
@@ -358,9 +358,9 @@ def zrank(ctx: Context, args: Args) -> Reply:
     flags=_FAST_READ,
     keys=KEY_READ,
     since="2.0.0",
-    summary="Counts the members before this one, from the highest score down.",
+    summary="Reports a member's zero-based rank, counting from the highest score.",
     complexity="O(log(N))",
-    history=(("7.2.0", "Takes `WITHSCORE`."),),
+    history=(("7.2.0", "Accepts `WITHSCORE`."),),
 )
 def zrevrank(ctx: Context, args: Args) -> Reply:
     return _execute_rank(ctx, args, "zrevrank", from_end=True)
@@ -392,8 +392,8 @@ def _execute_rank(ctx: Context, args: Args, name: str, from_end: bool) -> Reply:
     keys=KEY_READ,
     hints=_RANDOM,
     since="6.2.0",
-    summary="Draws random members of a sorted set; WITHSCORES adds their scores.",
-    complexity="O(N) for N drawn members.",
+    summary="Picks random members of a sorted set. WITHSCORES includes their scores.",
+    complexity="O(N) for N returned members.",
 )
 def zrandmember(ctx: Context, args: Args) -> Reply:
     """Reply with random members: distinct ones for a positive count, possibly repeated ones for a negative count."""
@@ -426,8 +426,8 @@ def zrandmember(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     hints=_RANDOM,
     since="2.8.0",
-    summary="Walks through a sorted set in small steps, led by a cursor.",
-    complexity="O(1) for each step, O(N) for a whole walk through N elements.",
+    summary="Reads a sorted set one page at a time, using a cursor.",
+    complexity="O(1) per call, O(N) for a full scan of N elements.",
 )
 def zscan(ctx: Context, args: Args) -> Reply:
     """Reply with a page of members and scores. As in Redis, a skiplist's scores are formatted with 17 digits."""

@@ -175,9 +175,9 @@ def _execute_range(ctx: Context, args: Args, by: bytes | None, reverse: bool | N
     flags=_READ,
     keys=KEY_READ,
     since="1.2.0",
-    summary="Reads the members between two ranks, or with an option between two scores or texts.",
+    summary="Reads a range of a sorted set by rank or, with an option, by score or lexicographic order.",
     complexity=_READ_COMPLEXITY,
-    history=(("6.2.0", "Takes `REV`, `BYSCORE`, `BYLEX` and `LIMIT`."),),
+    history=(("6.2.0", "Accepts `REV`, `BYSCORE`, `BYLEX` and `LIMIT`."),),
 )
 def zrange(ctx: Context, args: Args) -> Reply:
     return _execute_range(ctx, args, None, None)
@@ -206,7 +206,7 @@ def zrevrange(ctx: Context, args: Args) -> Reply:
     since="1.0.5",
     summary="Reads the members between two scores, lowest first.",
     complexity=_READ_WITH_LIMIT_COMPLEXITY,
-    history=(("2.0.0", "Takes `WITHSCORES`."),),
+    history=(("2.0.0", "Accepts `WITHSCORES`."),),
     deprecated_since="6.2.0",
     replaced_by="`ZRANGE` with the `BYSCORE` argument",
 )
@@ -222,7 +222,7 @@ def zrangebyscore(ctx: Context, args: Args) -> Reply:
     since="2.2.0",
     summary="Reads the members between two scores, highest first.",
     complexity=_READ_WITH_LIMIT_COMPLEXITY,
-    history=(("2.1.6", "The range can leave out `min` and `max` themselves."),),
+    history=(("2.1.6", "The bounds `min` and `max` can be exclusive."),),
     deprecated_since="6.2.0",
     replaced_by="`ZRANGE` with the `REV` and `BYSCORE` arguments",
 )
@@ -236,7 +236,7 @@ def zrevrangebyscore(ctx: Context, args: Args) -> Reply:
     flags=_READ,
     keys=KEY_READ,
     since="2.8.9",
-    summary="Reads the members between two texts in byte order, where all scores are equal.",
+    summary="Reads the members in a lexicographic range. All scores should be equal.",
     complexity=_READ_WITH_LIMIT_COMPLEXITY,
     deprecated_since="6.2.0",
     replaced_by="`ZRANGE` with the `BYLEX` argument",
@@ -251,7 +251,7 @@ def zrangebylex(ctx: Context, args: Args) -> Reply:
     flags=_READ,
     keys=KEY_READ,
     since="2.8.9",
-    summary="Reads the members between two texts, last in byte order first, where all scores are equal.",
+    summary="Reads the members in a lexicographic range, in descending order. All scores should be equal.",
     complexity=_READ_WITH_LIMIT_COMPLEXITY,
     deprecated_since="6.2.0",
     replaced_by="`ZRANGE` with the `REV` and `BYLEX` arguments",
@@ -266,7 +266,7 @@ def zrevrangebylex(ctx: Context, args: Args) -> Reply:
     flags=Flag.WRITE | Flag.DENYOOM,
     keys=(KeySpec("OW update"), KeySpec("RO access", begin=2)),
     since="6.2.0",
-    summary="Stores what ZRANGE would read.",
+    summary="Stores the range that ZRANGE would return in another key.",
     complexity="O(log(N)+M) to store M of N members.",
 )
 def zrangestore(ctx: Context, args: Args) -> Reply:
@@ -303,7 +303,7 @@ def zcount(ctx: Context, args: Args) -> Reply:
     flags=_FAST_READ,
     keys=KEY_READ,
     since="2.8.9",
-    summary="Counts the members between two texts in byte order, where all scores are equal.",
+    summary="Counts the members in a lexicographic range. All scores should be equal.",
     complexity=_COUNT_COMPLEXITY,
 )
 def zlexcount(ctx: Context, args: Args) -> Reply:
@@ -368,7 +368,7 @@ def zremrangebyscore(ctx: Context, args: Args) -> Reply:
     flags=Flag.WRITE,
     keys=KEY_DELETE,
     since="2.8.9",
-    summary="Removes the members between two texts in byte order, where all scores are equal.",
+    summary="Removes the members in a lexicographic range. All scores should be equal.",
     complexity=_REMOVE_COMPLEXITY,
 )
 def zremrangebylex(ctx: Context, args: Args) -> Reply:

@@ -207,9 +207,9 @@ def _build_sorted_reply(scores: dict[bytes, float], with_scores: bool) -> Reply:
     flags=_READ,
     keys=KEYS_COUNTED,
     since="6.2.0",
-    summary="Joins sorted sets; scores of the same member are added up unless AGGREGATE says otherwise.",
+    summary="Computes the union of sorted sets. A member's scores are summed unless AGGREGATE says otherwise.",
     complexity=_UNION_COMPLEXITY,
-    history=(("8.8.0", "Takes `COUNT`."),),
+    history=(("8.8.0", "Accepts `COUNT`."),),
 )
 def zunion(ctx: Context, args: Args) -> Reply:
     operation = _parse_operation(ctx, args, 1, _COMBINE_OPTIONS)
@@ -222,9 +222,9 @@ def zunion(ctx: Context, args: Args) -> Reply:
     flags=_WRITE,
     keys=KEYS_STORE,
     since="2.0.0",
-    summary="Joins sorted sets like ZUNION and stores what comes out.",
+    summary="Computes the union of sorted sets like ZUNION and stores it.",
     complexity=_UNION_STORE_COMPLEXITY,
-    history=(("8.8.0", "Takes `COUNT`."),),
+    history=(("8.8.0", "Accepts `COUNT`."),),
 )
 def zunionstore(ctx: Context, args: Args) -> Reply:
     return store_result(ctx, args[1], "zunionstore", _compute_union(_parse_operation(ctx, args, 2, _COMBINE_STORE_OPTIONS)))
@@ -239,9 +239,9 @@ def zunionstore(ctx: Context, args: Args) -> Reply:
     flags=_READ,
     keys=KEYS_COUNTED,
     since="6.2.0",
-    summary="Finds the members that all the sorted sets share, with their scores combined.",
+    summary="Computes the intersection of sorted sets, aggregating each member's scores.",
     complexity=_INTERSECTION_COMPLEXITY,
-    history=(("8.8.0", "Takes `COUNT`."),),
+    history=(("8.8.0", "Accepts `COUNT`."),),
 )
 def zinter(ctx: Context, args: Args) -> Reply:
     operation = _parse_operation(ctx, args, 1, _COMBINE_OPTIONS)
@@ -254,9 +254,9 @@ def zinter(ctx: Context, args: Args) -> Reply:
     flags=_WRITE,
     keys=KEYS_STORE,
     since="2.0.0",
-    summary="Stores the members that all the sorted sets share, with their scores combined.",
+    summary="Computes the intersection of sorted sets like ZINTER and stores it.",
     complexity=_INTERSECTION_COMPLEXITY,
-    history=(("8.8.0", "Takes `COUNT`."),),
+    history=(("8.8.0", "Accepts `COUNT`."),),
 )
 def zinterstore(ctx: Context, args: Args) -> Reply:
     return store_result(
@@ -270,7 +270,7 @@ def zinterstore(ctx: Context, args: Args) -> Reply:
     flags=_READ,
     keys=KEYS_COUNTED,
     since="7.0.0",
-    summary="Counts the members that all the sorted sets share; LIMIT ends the count early.",
+    summary="Counts the members in the intersection of sorted sets. LIMIT stops counting early.",
     complexity="O(N*K) at worst, for K inputs, the smallest of N members.",
 )
 def zintercard(ctx: Context, args: Args) -> Reply:
@@ -302,7 +302,7 @@ def _count_common_members(members: Iterable[bytes], lookups: list[dict[bytes, fl
     flags=_READ,
     keys=KEYS_COUNTED,
     since="6.2.0",
-    summary="Finds the members of the first sorted set that none of the others has.",
+    summary="Finds the members of the first sorted set that are in none of the others.",
     complexity=_DIFFERENCE_COMPLEXITY,
 )
 def zdiff(ctx: Context, args: Args) -> Reply:
@@ -316,7 +316,7 @@ def zdiff(ctx: Context, args: Args) -> Reply:
     flags=_WRITE,
     keys=KEYS_STORE,
     since="6.2.0",
-    summary="Stores the members of the first sorted set that none of the others has.",
+    summary="Stores the members of the first sorted set that are in none of the others.",
     complexity=_DIFFERENCE_COMPLEXITY,
 )
 def zdiffstore(ctx: Context, args: Args) -> Reply:

@@ -114,7 +114,7 @@ def _is_propagated_nack(ctx: Context, args: Args, options: _ClaimOptions) -> boo
     keys=KEY_UPDATE,
     hints=("nondeterministic_output",),
     since="5.0.0",
-    summary="Hands pending entries over to another consumer.",
+    summary="Transfers pending entries to another consumer.",
     complexity="O(log N) for N pending entries of the group.",
 )
 def xclaim(ctx: Context, args: Args) -> Reply:
@@ -215,9 +215,9 @@ def _parse_autoclaim_options(args: Args) -> tuple[int, bool]:
     keys=(KeySpec("RW delete"),),
     hints=("nondeterministic_output",),
     since="6.2.0",
-    summary="Hands entries that have been pending for long over to another consumer, a few in each call.",
+    summary="Scans for idle pending entries and transfers them to a consumer, a batch per call.",
     complexity="O(1) for a small COUNT.",
-    history=(("7.0.0", "The reply ends with the IDs that left the pending list because their entries are gone."),),
+    history=(("7.0.0", "The reply ends with the IDs of deleted entries that were dropped from the pending entries list."),),
 )
 def xautoclaim(ctx: Context, args: Args) -> Reply:
     """Scan the pending entries from `start`, and claim up to COUNT idle ones. Examines at most 10 times COUNT entries.
@@ -302,7 +302,7 @@ def _parse_nack_options(args: Args) -> tuple[list[int], int | None, bool]:
     flags=Flag.WRITE | Flag.FAST,
     keys=KEY_UPDATE,
     since="8.8.0",
-    summary="Gives pending entries back to their group: they are nobody's, and whoever claims next has them.",
+    summary="Releases pending entries from their consumers, so that any consumer can claim them immediately.",
     complexity="O(1) per entry.",
 )
 def xnack(ctx: Context, args: Args) -> Reply:

@@ -239,16 +239,16 @@ def _parse_trim_strategy(options: _AddTrimOptions, args: Args, index: int, strat
     " [<MAXLEN | MINID> [= | ~] threshold [LIMIT count]] <* | id> field value [field value ...]",
     arity=-5,
     flags=Flag.WRITE | Flag.DENYOOM | Flag.FAST,
-    keys=(KeySpec("RW update", notes="It can trim entries as well: hence UPDATE, not INSERT"),),
+    keys=(KeySpec("RW update", notes="UPDATE rather than INSERT, because entries may also be trimmed"),),
     hints=_NONDETERMINISTIC,
     since="5.0.0",
-    summary="Adds an entry to the end of a stream; options trim the stream at the same time.",
+    summary="Appends an entry to a stream, optionally trimming the stream too.",
     complexity="O(1) for the new entry, O(N) for N that are trimmed.",
     history=(
-        ("6.2.0", "Takes `NOMKSTREAM`, `MINID` and `LIMIT`."),
-        ("7.0.0", "An ID can be `<ms>-*`: the server adds the second half."),
-        ("8.2.0", "Takes `KEEPREF`, `DELREF` and `ACKED`."),
-        ("8.6.0", "Takes `IDMP` and `IDMPAUTO`."),
+        ("6.2.0", "Accepts `NOMKSTREAM`, `MINID` and `LIMIT`."),
+        ("7.0.0", "An ID can be `<ms>-*`, and the server chooses the sequence number."),
+        ("8.2.0", "Accepts `KEEPREF`, `DELREF` and `ACKED`."),
+        ("8.6.0", "Accepts `IDMP` and `IDMPAUTO`."),
     ),
 )
 def xadd(ctx: Context, args: Args) -> Reply:
@@ -348,9 +348,9 @@ def _resolve_explicit_id(stream: Stream, options: _AddTrimOptions | None) -> int
     keys=KEY_DELETE,
     hints=_NONDETERMINISTIC,
     since="5.0.0",
-    summary="Removes a stream's oldest entries, down to a length or up to an ID.",
-    complexity="O(N) for N entries that go, with little work for each, since whole nodes of entries go at once.",
-    history=(("6.2.0", "Takes `MINID` and `LIMIT`."), ("8.2.0", "Takes `KEEPREF`, `DELREF` and `ACKED`.")),
+    summary="Removes a stream's oldest entries, by maximum length or minimum ID.",
+    complexity="O(N) for N removed entries, with a small constant because whole nodes are removed at once.",
+    history=(("6.2.0", "Accepts `MINID` and `LIMIT`."), ("8.2.0", "Accepts `KEEPREF`, `DELREF` and `ACKED`.")),
 )
 def xtrim(ctx: Context, args: Args) -> Reply:
     options = _parse_add_trim_options(ctx, args, False)
@@ -371,10 +371,11 @@ def xtrim(ctx: Context, args: Args) -> Reply:
     flags=Flag.WRITE | Flag.DENYOOM | Flag.FAST,
     keys=KEY_UPDATE,
     since="5.0.0",
-    summary="Sets a stream's last ID and its counters. Replicas are told of them so.",
-    history=(("7.0.0", "Takes `entries_added` and `max_deleted_entry_id`."),),
+    summary="Sets a stream's last ID and counters. Used in replication.",
+    history=(("7.0.0", "Accepts `entries_added` and `max_deleted_entry_id`."),),
 )
 def xsetid(ctx: Context, args: Args) -> Reply:
+    """Set the stream's last ID and optionally its counters, after checking that they agree with its entries."""
     last_id = parse_stream_id(args[2])
     added: int | None = None
     max_deleted = 0
@@ -448,8 +449,8 @@ def _execute_range(ctx: Context, args: Args, start: bytes, end: bytes, reverse: 
     keys=KEY_READ,
     since="5.0.0",
     summary="Reads the entries between two IDs, oldest first.",
-    complexity="O(N) for N entries read: O(1) while COUNT keeps them few.",
-    history=(("6.2.0", "The range can leave out the two IDs themselves."),),
+    complexity="O(N) for N returned entries, so O(1) with a small COUNT.",
+    history=(("6.2.0", "The bounds of the range can be exclusive."),),
 )
 def xrange(ctx: Context, args: Args) -> Reply:
     return _execute_range(ctx, args, args[2], args[3], False)
@@ -462,8 +463,8 @@ def xrange(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     since="5.0.0",
     summary="Reads the entries between two IDs, newest first.",
-    complexity="O(N) for N entries read: O(1) while COUNT keeps them few.",
-    history=(("6.2.0", "The range can leave out the two IDs themselves."),),
+    complexity="O(N) for N returned entries, so O(1) with a small COUNT.",
+    history=(("6.2.0", "The bounds of the range can be exclusive."),),
 )
 def xrevrange(ctx: Context, args: Args) -> Reply:
     return _execute_range(ctx, args, args[3], args[2], True)

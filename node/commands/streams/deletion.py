@@ -98,7 +98,7 @@ def _record_and_propagate(ctx: Context, key: bytes, deleted: list[int], released
     flags=Flag.WRITE | Flag.FAST,
     keys=KEY_DELETE,
     since="8.2.0",
-    summary="Removes entries by their IDs; a policy decides about those that groups have not acknowledged.",
+    summary="Removes entries by ID. A policy controls entries that consumer groups have not acknowledged.",
     complexity="O(1) per entry, however long the stream is.",
 )
 def xdelex(ctx: Context, args: Args) -> Reply:
@@ -129,7 +129,7 @@ def xdelex(ctx: Context, args: Args) -> Reply:
     flags=Flag.WRITE | Flag.FAST,
     keys=(KeySpec("RW update delete"),),
     since="8.2.0",
-    summary="Acknowledges entries for a group and removes them; a policy decides about those that other groups still need.",
+    summary="Acknowledges entries for a group and removes them. A policy controls entries that other groups still need.",
     complexity="O(1) per entry.",
 )
 def xackdel(ctx: Context, args: Args) -> Reply:

@@ -97,8 +97,8 @@ def no_such_group_error(key: bytes, name: bytes) -> CommandError:
     flags=Flag.WRITE | Flag.DENYOOM,
     keys=(KeySpec("RW insert", begin=2),),
     since="5.0.0",
-    summary="Makes a consumer group, which will be delivered what comes after an ID.",
-    history=(("7.0.0", "Takes `entries_read`."),),
+    summary="Creates a consumer group that receives the entries after an ID.",
+    history=(("7.0.0", "Accepts `entries_read`."),),
     of="XGROUP",
 )
 def xgroup_create(ctx: Context, args: Args) -> Reply:
@@ -127,8 +127,8 @@ def xgroup_create(ctx: Context, args: Args) -> Reply:
     flags=Flag.WRITE,
     keys=(KeySpec("RW update", begin=2),),
     since="5.0.0",
-    summary="Changes the ID after which a group is delivered entries.",
-    history=(("7.0.0", "Takes `entries_read`."),),
+    summary="Changes the ID after which a group receives entries.",
+    history=(("7.0.0", "Accepts `entries_read`."),),
     of="XGROUP",
 )
 def xgroup_setid(ctx: Context, args: Args) -> Reply:
@@ -148,7 +148,7 @@ def xgroup_setid(ctx: Context, args: Args) -> Reply:
     flags=Flag.WRITE,
     keys=(KeySpec("RW delete", begin=2),),
     since="5.0.0",
-    summary="Deletes a group, its consumers and its list of pending entries.",
+    summary="Deletes a group with its consumers and its pending entries list.",
     complexity="O(N) for N pending entries.",
     of="XGROUP",
 )
@@ -182,7 +182,7 @@ def xgroup_createconsumer(ctx: Context, args: Args) -> Reply:
     flags=Flag.WRITE,
     keys=(KeySpec("RW delete", begin=2),),
     since="5.0.0",
-    summary="Removes a consumer from a group, and with it the entries that it has not acknowledged.",
+    summary="Removes a consumer from a group, and drops its pending entries.",
     of="XGROUP",
 )
 def xgroup_delconsumer(ctx: Context, args: Args) -> Reply:
@@ -206,7 +206,7 @@ add_help(group, "XGROUP", since="5.0.0")
     flags=Flag.WRITE | Flag.FAST,
     keys=KEY_UPDATE,
     since="5.0.0",
-    summary="Takes entries off a group's pending list: they have been dealt with.",
+    summary="Acknowledges entries, which removes them from a group's pending entries list.",
     complexity="O(1) per entry.",
 )
 def xack(ctx: Context, args: Args) -> Reply:
@@ -226,12 +226,12 @@ def xack(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     hints=("nondeterministic_output",),
     since="5.0.0",
-    summary="Shows what a group was delivered and has not acknowledged, as a summary or entry by entry.",
+    summary="Shows a group's delivered but unacknowledged entries, as a summary or individually.",
     complexity=(
-        "O(N) for N entries shown, so O(1) for a few; O(M) for M entries that IDLE looks at. A summary is O(1) for few "
-        "consumers, else O(N) for N."
+        "O(N) for N returned entries, so O(1) for a few; O(M) for M entries that IDLE examines. The summary is "
+        "O(1) for a few consumers, otherwise O(N) for N consumers."
     ),
-    history=(("6.2.0", "Takes `IDLE`, and ranges that leave out their ends."),),
+    history=(("6.2.0", "Accepts `IDLE` and exclusive bounds."),),
 )
 def xpending(ctx: Context, args: Args) -> Reply:
     """Reply with a summary of the group's pending entries or, if a range is given, with one row for each.

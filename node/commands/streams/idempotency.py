@@ -47,7 +47,7 @@ def record_idempotent_id(
     flags=Flag.WRITE | Flag.FAST,
     keys=KEY_UPDATE,
     since="8.6.0",
-    summary="Sets for how long, and how many, messages of each producer are remembered. A change forgets those that are.",
+    summary="Sets how many idempotent IDs a stream keeps per producer, and for how long. A change clears the stored IDs.",
 )
 def xcfgset(ctx: Context, args: Args) -> Reply:
     stream = ctx.write_as(args[1], Stream)
@@ -80,9 +80,10 @@ def xcfgset(ctx: Context, args: Args) -> Reply:
     flags=Flag.WRITE | Flag.DENYOOM | Flag.FAST,
     keys=KEY_UPDATE,
     since="8.6.2",
-    summary="Notes which entry a producer's message became. Replicas and append-only files are told so.",
+    summary="Records which entry a producer's idempotent ID refers to. Used in replication and in the AOF.",
 )
 def xidmprecord(ctx: Context, args: Args) -> Reply:
+    """Map a producer's idempotent ID to an existing entry. Fails if it is already mapped to a different entry."""
     _, key, producer, idempotent_id, text = args
     for name, part in (("producer", producer), ("idempotent", idempotent_id)):
         if not part:

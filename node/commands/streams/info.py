@@ -46,7 +46,9 @@ def _require_stream(ctx: Context, key: bytes) -> Stream:
     hints=("nondeterministic_output",),
     since="5.0.0",
     summary="Describes the consumers of a group.",
-    history=(("7.2.0", "`idle` counts from the last attempt to read; `inactive`, which is new, from the last success."),),
+    history=(
+        ("7.2.0", "`idle` counts from the last read attempt; the new `inactive` counts from the last successful read."),
+    ),
     of="XINFO",
 )
 def xinfo_consumers(ctx: Context, args: Args) -> Reply:
@@ -74,7 +76,7 @@ def _describe_consumer(consumer: Consumer, now_ms: int) -> dict[bytes, Any]:
     keys=_KEY,
     since="5.0.0",
     summary="Describes the groups of a stream.",
-    history=(("7.0.0", "Tells `entries-read` and `lag`."),),
+    history=(("7.0.0", "Reports `entries-read` and `lag`."),),
     of="XINFO",
 )
 def xinfo_groups(ctx: Context, args: Args) -> Reply:
@@ -105,19 +107,22 @@ def _get_entries_read(consumer_group: ConsumerGroup) -> int | None:
     since="5.0.0",
     summary="Describes a stream; FULL adds its entries, groups and consumers.",
     history=(
-        ("6.0.0", "Takes `FULL`."),
-        ("7.0.0", "Tells `max-deleted-entry-id`, `entries-added`, `recorded-first-entry-id`, `entries-read` and `lag`."),
-        ("7.2.0", "`seen-time` is that of the last attempt to read; `active-time`, which is new, that of the last success."),
+        ("6.0.0", "Accepts `FULL`."),
+        ("7.0.0", "Reports `max-deleted-entry-id`, `entries-added`, `recorded-first-entry-id`, `entries-read` and `lag`."),
+        ("7.2.0", "`seen-time` is the last read attempt; the new `active-time` is the last successful read."),
         (
             "8.6.0",
-            "Tells `idmp-duration`, `idmp-maxsize`, `pids-tracked`, `iids-tracked`, `iids-added` and `iids-duplicates` of "
-            "streams with producers that give their names.",
+            (
+                "Reports `idmp-duration`, `idmp-maxsize`, `pids-tracked`, `iids-tracked`, `iids-added` and "
+                "`iids-duplicates` for streams with idempotent producers."
+            ),
         ),
-        ("8.8.0", "`FULL` tells a group's `nacked-count`, if there is something to count."),
+        ("8.8.0", "`FULL` reports a group's `nacked-count` if it is not zero."),
     ),
     of="XINFO",
 )
 def xinfo_stream(ctx: Context, args: Args) -> Reply:
+    """Reply with an overview of the stream. FULL lists entries and pending entries too, up to COUNT each (0: all)."""
     stream = _require_stream(ctx, args[2])
     if len(args) == 3:
         return {

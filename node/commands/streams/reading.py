@@ -347,9 +347,9 @@ def _compute_next_claim_ms(ctx: Context, request: StreamReadRequest, idle_ms: in
     flags=Flag.READONLY | Flag.BLOCKING | Flag.MOVABLEKEYS,
     keys=(KeySpec("RO access", begin=1, keyword="STREAMS", last=-1, limit=2),),
     since="5.0.0",
-    summary="Reads what came after an ID, from one stream or more. BLOCK waits while there is nothing.",
+    summary="Reads the entries after an ID from one or more streams. BLOCK waits for new entries.",
     complexity=(
-        "O(N) per stream for N entries read: O(1) while COUNT keeps them few. An XADD pays O(M) for M clients that wait."
+        "O(N) per stream for N returned entries, so O(1) with a small COUNT. Each XADD costs O(M) for M blocked clients."
     ),
 )
 def xread(ctx: Context, args: Args) -> Reply:
@@ -363,9 +363,9 @@ def xread(ctx: Context, args: Args) -> Reply:
     flags=Flag.WRITE | Flag.BLOCKING | Flag.MOVABLEKEYS,
     keys=(KeySpec("RO access", begin=4, keyword="STREAMS", last=-1, limit=2),),
     since="5.0.0",
-    summary="Delivers entries to a consumer: new ones, or again those it has not acknowledged. BLOCK waits for new ones.",
+    summary="Delivers new entries to a consumer, or redelivers its pending ones. BLOCK waits for new entries.",
     complexity=(
-        "O(M) per stream for M entries read: O(1) while COUNT keeps them few. An XADD pays O(N) for N clients that wait."
+        "O(M) per stream for M returned entries, so O(1) with a small COUNT. Each XADD costs O(N) for N blocked clients."
     ),
 )
 def xreadgroup(ctx: Context, args: Args) -> Reply:

@@ -25,8 +25,8 @@ group = CommandGroup("string")
 _WRITE = Flag.WRITE | Flag.DENYOOM
 _FAST_WRITE = _WRITE | Flag.FAST
 
-_KEY_SET = (KeySpec("RW access update variable_flags", notes="With `GET` the old value is read too: hence RW and ACCESS"),)
-_KEY_GETEX = (KeySpec("RW access update", notes="It can change the expiry: hence RW and UPDATE"),)
+_KEY_SET = (KeySpec("RW access update variable_flags", notes="RW and ACCESS, because `GET` also reads the old value"),)
+_KEY_GETEX = (KeySpec("RW access update", notes="RW and UPDATE, because the expiry time can change"),)
 _KEY_NEW = (KeySpec("OW insert"),)
 
 _DIGEST_SIZE = 16
@@ -82,7 +82,7 @@ def get(ctx: Context, args: Args) -> Reply:
     keys=(KeySpec("RO access", last=-1),),
     hints=("request_policy:multi_shard",),
     since="1.0.0",
-    summary="Reads several strings at once; a key without a string gives nil.",
+    summary="Reads several strings at once. A key that is missing or is not a string gives nil.",
     complexity="O(N) for N keys.",
 )
 def mget(ctx: Context, args: Args) -> Reply:
@@ -177,13 +177,13 @@ def is_comparison_met(ctx: Context, key: bytes, comparison: bytes, expected: byt
     flags=_WRITE,
     keys=_KEY_SET,
     since="1.0.0",
-    summary="Writes a string to a key, whatever it held before. Options add a condition or an expiry.",
+    summary="Writes a string to a key, replacing a value of any type. Options add a condition or an expiry time.",
     history=(
-        ("2.6.12", "Takes `EX`, `PX`, `NX` and `XX`."),
-        ("6.0.0", "Takes `KEEPTTL`."),
-        ("6.2.0", "Takes `GET`, `EXAT` and `PXAT`."),
-        ("7.0.0", "`NX` and `GET` can stand together."),
-        ("8.4.0", "Takes `IFEQ`, `IFNE`, `IFDEQ` and `IFDNE`."),
+        ("2.6.12", "Accepts `EX`, `PX`, `NX` and `XX`."),
+        ("6.0.0", "Accepts `KEEPTTL`."),
+        ("6.2.0", "Accepts `GET`, `EXAT` and `PXAT`."),
+        ("7.0.0", "`NX` and `GET` can be combined."),
+        ("8.4.0", "Accepts `IFEQ`, `IFNE`, `IFDEQ` and `IFDNE`."),
     ),
 )
 def set_(ctx: Context, args: Args) -> Reply:
@@ -248,7 +248,7 @@ def store_string(ctx: Context, key: bytes, text: bytes, expires_at_ms: int | Non
     flags=_FAST_WRITE,
     keys=_KEY_NEW,
     since="1.0.0",
-    summary="Writes a string only if the key is free.",
+    summary="Writes a string only if the key does not exist.",
     deprecated_since="2.6.12",
     replaced_by="`SET` with the `NX` argument",
 )
@@ -273,7 +273,7 @@ def _set_with_ttl(ctx: Context, args: Args, unit: bytes, command: str) -> Reply:
     flags=_WRITE,
     keys=KEY_OVERWRITE,
     since="2.0.0",
-    summary="Writes a string that expires after so many seconds.",
+    summary="Writes a string with a TTL in seconds.",
     deprecated_since="2.6.12",
     replaced_by="`SET` with the `EX` argument",
 )
@@ -287,7 +287,7 @@ def setex(ctx: Context, args: Args) -> Reply:
     flags=_WRITE,
     keys=KEY_OVERWRITE,
     since="2.6.0",
-    summary="Writes a string that expires after so many milliseconds.",
+    summary="Writes a string with a TTL in milliseconds.",
     deprecated_since="2.6.12",
     replaced_by="`SET` with the `PX` argument",
 )
@@ -302,7 +302,7 @@ def psetex(ctx: Context, args: Args) -> Reply:
     keys=(KeySpec("OW update", last=-1, step=2),),
     hints=("request_policy:multi_shard", "response_policy:all_succeeded"),
     since="1.0.1",
-    summary="Writes several strings in one step.",
+    summary="Writes several strings atomically.",
     complexity="O(N) for N keys.",
 )
 def mset(ctx: Context, args: Args) -> Reply:
@@ -331,7 +331,7 @@ def _set_pairs(ctx: Context, args: Args) -> None:
     flags=_WRITE,
     keys=(KeySpec("OW insert", last=-1, step=2),),
     since="1.0.1",
-    summary="Writes several strings in one step, but none of them if any key is taken.",
+    summary="Writes several strings atomically, or none of them if any key exists.",
     complexity="O(N) for N keys.",
 )
 def msetnx(ctx: Context, args: Args) -> Reply:
@@ -351,7 +351,7 @@ def msetnx(ctx: Context, args: Args) -> Reply:
     keys=(KeySpec("OW update", count_at=0, step=2),),
     hints=("request_policy:multi_shard", "response_policy:all_succeeded"),
     since="8.4.0",
-    summary="Writes several strings in one step, under one condition and with one expiry. Options may come in any order.",
+    summary="Writes several strings atomically, with a shared condition and expiry time. Options may come in any order.",
     complexity="O(N) for N keys.",
 )
 def msetex(ctx: Context, args: Args) -> Reply:
@@ -410,7 +410,7 @@ def _parse_msetex_options(ctx: Context, args: Args, first: int) -> tuple[bytes, 
     flags=_FAST_WRITE,
     keys=KEY_ACCESS_UPDATE,
     since="1.0.0",
-    summary="Writes a string and gives back the one that it replaces.",
+    summary="Writes a string and returns the previous one.",
     deprecated_since="6.2.0",
     replaced_by="`SET` with the `!GET` argument",
 )
@@ -445,7 +445,7 @@ def getdel(ctx: Context, args: Args) -> Reply:
     flags=Flag.WRITE | Flag.FAST,
     keys=_KEY_GETEX,
     since="6.2.0",
-    summary="Reads a string, and sets or lifts its expiry.",
+    summary="Reads a string, and sets or removes its expiry time.",
 )
 def getex(ctx: Context, args: Args) -> Reply:
     """Reply with the string, and set or remove its expiry time. An expiry time in the past deletes the key."""

@@ -48,7 +48,7 @@ def _delete_key(ctx: Context, key: bytes) -> int:
     flags=Flag.WRITE | Flag.FAST,
     keys=(KeySpec("RW delete variable_flags"),),
     since="8.4.0",
-    summary="Deletes a key; a condition can compare its string, or the string's digest, first.",
+    summary="Deletes a key, optionally only if its string or the string's digest passes a comparison.",
     complexity="O(1) for IFEQ/IFNE, O(N) for IFDEQ/IFDNE on a string of N bytes.",
 )
 def delex(ctx: Context, args: Args) -> Reply:
@@ -74,7 +74,7 @@ def delex(ctx: Context, args: Args) -> Reply:
     flags=Flag.WRITE | Flag.FAST,
     keys=(KeySpec("RM delete"),),
     since="9.0.0",
-    summary="Deletes a key only if it holds exactly this string.",
+    summary="Deletes a key only if it holds the given string.",
 )
 def delifeq(ctx: Context, args: Args) -> Reply:
     return _delete_key(ctx, args[1]) if is_comparison_met(ctx, args[1], b"IFEQ", args[2]) else 0

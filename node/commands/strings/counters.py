@@ -106,7 +106,7 @@ def decrby(ctx: Context, args: Args) -> Reply:
     flags=_FLAGS,
     keys=KEY_ACCESS_UPDATE,
     since="2.6.0",
-    summary="Adds a decimal number to the one at a key; a missing key counts as 0.",
+    summary="Adds a floating-point number to the value of a key; a missing key counts as 0.",
 )
 def incrbyfloat(ctx: Context, args: Args) -> Reply:
     """Add in long double arithmetic. Propagated as SET, so that replicas cannot round differently."""

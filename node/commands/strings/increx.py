@@ -175,7 +175,7 @@ class _IncrexRequest:
     flags=Flag.WRITE | Flag.DENYOOM | Flag.FAST,
     keys=KEY_ACCESS_UPDATE,
     since="8.8.0",
-    summary="Adds to a number within bounds, and sets its expiry. Tells the new number, and by how much it has changed.",
+    summary="Increments a number within bounds and sets its expiry time. Returns the new value and the applied increment.",
 )
 def increx(ctx: Context, args: Args) -> Reply:
     """Reply with the new value and the increment that was applied.

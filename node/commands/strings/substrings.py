@@ -15,7 +15,7 @@ group = CommandGroup("string")
 
 _WRITE = Flag.WRITE | Flag.DENYOOM
 
-_RANGE_COMPLEXITY = "O(N) for a part of N bytes, as good as O(1) for a short one."
+_RANGE_COMPLEXITY = "O(N) for a substring of N bytes, effectively O(1) for a short one."
 
 
 def _lookup_for_read(ctx: Context, key: bytes) -> StringValue | None:
@@ -65,8 +65,8 @@ def strlen(ctx: Context, args: Args) -> Reply:
     flags=_WRITE | Flag.FAST,
     keys=KEY_INSERT,
     since="2.0.0",
-    summary="Adds bytes to the end of a string; a missing key counts as an empty one.",
-    complexity="O(1) on average for short additions, since the buffer grows by more than each of them needs.",
+    summary="Appends bytes to a string; a missing key counts as an empty string.",
+    complexity="Amortized O(1) for short values, because the buffer grows with spare capacity.",
 )
 def append(ctx: Context, args: Args) -> Reply:
     key, text = args[1], args[2]
@@ -137,7 +137,7 @@ def _execute_getrange(ctx: Context, args: Args) -> Reply:
     flags=Flag.READONLY,
     keys=KEY_READ,
     since="2.4.0",
-    summary="Reads the part of a string between two positions.",
+    summary="Reads the substring between two inclusive offsets.",
     complexity=_RANGE_COMPLEXITY,
 )
 def getrange(ctx: Context, args: Args) -> Reply:
@@ -168,6 +168,10 @@ class _LcsOptions:
     __slots__ = ("idx", "len", "min_match_len", "with_match_len")
 
     def __init__(self, args: Args) -> None:
+        """Parse the options after the two keys.
+
+        Raises: CommandError if an option is unknown, or if both LEN and IDX are given.
+        """
         self.idx = self.len = self.with_match_len = False
         self.min_match_len = 0
         options = OptionReader(args, 3)
@@ -192,7 +196,7 @@ class _LcsOptions:
     flags=Flag.READONLY,
     keys=(KeySpec("RO access", last=1),),
     since="7.0.0",
-    summary="Finds the longest run of bytes that two strings share, in order but with gaps allowed.",
+    summary="Computes the longest common subsequence of two strings.",
     complexity="O(N*M) for strings of N and M bytes.",
 )
 def lcs(ctx: Context, args: Args) -> Reply:

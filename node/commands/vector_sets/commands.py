@@ -74,6 +74,10 @@ class _VaddRequest:
     """A parsed VADD request. `reduced_dimensions` is 0 without REDUCE, `ef` is EF, and `max_links` is M."""
 
     def __init__(self, args: Args) -> None:
+        """Parse the arguments after the key.
+
+        Raises: CommandError if the vector or an option is invalid.
+        """
         index, self.reduced_dimensions = 2, 0
         if args[2].upper() == b"REDUCE":
             self.reduced_dimensions = parse_int_or_raise(args[3], _NO_VECTOR, 1)
@@ -156,8 +160,8 @@ def _project_vector(vector_set: VectorSet, vector: bytes) -> bytes:
     flags=Flag.WRITE | Flag.DENYOOM,
     keys=KEY_UPDATE,
     since="8.0.0",
-    summary="Gives a name in a vector set a vector.",
-    complexity="O(log(N)) for N names.",
+    summary="Adds an element with a vector to a vector set, or replaces the element's vector.",
+    complexity="O(log(N)) for N elements.",
 )
 def vadd(ctx: Context, args: Args) -> Reply:
     request = _VaddRequest(args)
@@ -181,7 +185,7 @@ def vadd(ctx: Context, args: Args) -> Reply:
     flags=Flag.WRITE,
     keys=KEY_DELETE,
     since="8.0.0",
-    summary="Removes a name from a vector set; when the last one goes, so does the key.",
+    summary="Removes an element from a vector set. Removing the last element deletes the key.",
 )
 def vrem(ctx: Context, args: Args) -> Reply:
     key = args[1]
@@ -200,7 +204,7 @@ def vrem(ctx: Context, args: Args) -> Reply:
     flags=Flag.WRITE | Flag.FAST,
     keys=KEY_UPDATE,
     since="8.0.0",
-    summary="Gives a name attributes for filters to ask for; an empty text takes them away.",
+    summary="Sets the JSON attributes of an element, for use in filters. An empty string removes them.",
 )
 def vsetattr(ctx: Context, args: Args) -> Reply:
     vector_set = ctx.write_as(args[1], VectorSet)
@@ -217,6 +221,10 @@ class _VsimOptions:
     """The parsed options of VSIM. `ef` and `filter_ef` are 0 for their defaults, and `exact` is the TRUTH option."""
 
     def __init__(self, args: Args, index: int) -> None:
+        """Parse the options from `args[index]` on.
+
+        Raises: CommandError if an option is invalid.
+        """
         self.count, self.ef, self.filter_ef, self.max_distance = 10, 0, 0, 2.0
         self.with_scores = self.with_attributes = self.exact = False
         self.attribute_filter: Callable[[bytes], bool] | None = None
@@ -278,8 +286,8 @@ class _VsimOptions:
     flags=_READ,
     keys=KEY_READ,
     since="8.0.0",
-    summary="Finds the names whose vectors are nearest to a vector, or to that of a name.",
-    complexity="O(log(N)) for N names.",
+    summary="Finds the elements whose vectors are most similar to a given vector or element.",
+    complexity="O(log(N)) for N elements.",
 )
 def vsim(ctx: Context, args: Args) -> Reply:
     """Reply with the elements most similar to a vector or to another element. Scores run from 1 (same) to 0 (opposite)."""
@@ -326,7 +334,7 @@ def _lookup_element(ctx: Context, args: Args) -> tuple[VectorSet, VectorElement]
     flags=_FAST_READ,
     keys=KEY_READ,
     since="8.0.0",
-    summary="Counts the names in a vector set.",
+    summary="Counts the elements of a vector set.",
 )
 def vcard(ctx: Context, args: Args) -> Reply:
     vector_set = ctx.read_as(args[1], VectorSet)
@@ -339,7 +347,7 @@ def vcard(ctx: Context, args: Args) -> Reply:
     flags=_FAST_READ,
     keys=KEY_READ,
     since="8.0.0",
-    summary="Tells how many numbers each vector has.",
+    summary="Reports the number of dimensions of the vectors in a vector set.",
 )
 def vdim(ctx: Context, args: Args) -> Reply:
     vector_set = ctx.read_as(args[1], VectorSet)
@@ -354,7 +362,7 @@ def vdim(ctx: Context, args: Args) -> Reply:
     flags=_FAST_READ,
     keys=KEY_READ,
     since="8.0.0",
-    summary="Gives about the vector that a name was given, or with RAW what is kept of it.",
+    summary="Reads the approximate vector of an element or, with RAW, its stored representation.",
     complexity="O(N) for N numbers.",
 )
 def vemb(ctx: Context, args: Args) -> Reply:
@@ -384,7 +392,7 @@ def vemb(ctx: Context, args: Args) -> Reply:
     flags=_FAST_READ,
     keys=KEY_READ,
     since="8.0.0",
-    summary="Reads the attributes of a name.",
+    summary="Reads the JSON attributes of an element.",
 )
 def vgetattr(ctx: Context, args: Args) -> Reply:
     lookup = _lookup_element(ctx, args)
@@ -397,8 +405,8 @@ def vgetattr(ctx: Context, args: Args) -> Reply:
     flags=_FAST_READ,
     keys=KEY_READ,
     since="8.0.0",
-    summary="Tells how a vector set is made.",
-    complexity="O(N) for N names.",
+    summary="Reports the parameters and size of a vector set.",
+    complexity="O(N) for N elements.",
 )
 def vinfo(ctx: Context, args: Args) -> Reply:
     vector_set = ctx.read_as(args[1], VectorSet)
@@ -423,7 +431,7 @@ def vinfo(ctx: Context, args: Args) -> Reply:
     flags=_READ,
     keys=KEY_READ,
     since="8.2.0",
-    summary="Tells whether a name is in a vector set.",
+    summary="Tests whether a vector set contains an element.",
 )
 def vismember(ctx: Context, args: Args) -> Reply:
     return _lookup_element(ctx, args) is not None
@@ -435,7 +443,7 @@ def vismember(ctx: Context, args: Args) -> Reply:
     flags=_FAST_READ,
     keys=KEY_READ,
     since="8.0.0",
-    summary="Shows which names one is linked with, layer by layer from the top.",
+    summary="Lists an element's neighbors in each layer of the HNSW graph, from the top layer down.",
 )
 def vlinks(ctx: Context, args: Args) -> Reply:
     if len(args) > 4 or (len(args) == 4 and args[3].upper() != b"WITHSCORES"):
@@ -462,8 +470,8 @@ def vlinks(ctx: Context, args: Args) -> Reply:
     flags=_READ,
     keys=KEY_READ,
     since="8.0.0",
-    summary="Draws random names from a vector set, which keeps them.",
-    complexity="O(N) for N names drawn.",
+    summary="Picks random elements of a vector set without removing them.",
+    complexity="O(N) for N returned elements.",
 )
 def vrandmember(ctx: Context, args: Args) -> Reply:
     """Reply with random elements: distinct ones for a positive count, possibly repeated ones for a negative count."""
@@ -508,8 +516,8 @@ def _check_range_bound(text: bytes, which: str) -> bytes:
     flags=_READ,
     keys=KEY_READ,
     since="8.4.0",
-    summary="Lists names in order, from one to another.",
-    complexity="O(log(N)+M) for N names and M in the range; more for the first after a change.",
+    summary="Lists the elements of a vector set in a lexicographic range.",
+    complexity="O(log(N)+M) for N elements, M of them in the range. The first call after a change costs more.",
 )
 def vrange(ctx: Context, args: Args) -> Reply:
     if len(args) > 5:
