@@ -1,6 +1,6 @@
--- cjson: values as JSON, with the limits, options and errors of lua-cjson 2.1 (https://kyne.au/~mark/software/lua-cjson-manual.html).
+-- The `cjson` library, with the limits, options and errors of lua-cjson 2.1 (https://kyne.au/~mark/software/lua-cjson-manual.html).
 
-local host, blame = ...
+local host, raise_error = ...
 
 local byte, char, concat, find, floor, format, gsub, lower, next, rawget, select, sub, tonumber, tostring, type = string.byte,
   string.char, table.concat, string.find, math.floor, string.format, string.gsub, string.lower, next, rawget, select,
@@ -17,267 +17,267 @@ for code = 0, 31 do
   escapes[char(code)] = escapes[char(code)] or format('\\u%04x', code)
 end
 
-local function quoted(text)
+local function quote_string(text)
   if find(text, '[%c"\\/\127%z]') then text = gsub(text, '[%c"\\/\127%z]', escapes) end
   return '"' .. text .. '"'
 end
 
-local function fail(value, reason)
-  blame('Cannot serialise ' .. type(value) .. ': ' .. reason)
+local function raise_encode_error(value, reason)
+  raise_error('Cannot serialise ' .. type(value) .. ': ' .. reason)
 end
 
--- The length of a list; nil for what is an object.
-local function length(one, options)
-  local count, greatest = 0, 0
-  for key in next, one do
+-- Return the length of `tbl` if it is encoded as an array, or nil if it is encoded as an object.
+local function get_array_length(tbl, options)
+  local count, max_index = 0, 0
+  for key in next, tbl do
     if type(key) ~= 'number' or key <= 0 or key % 1 ~= 0 then return nil end
-    if key > greatest then greatest = key end
+    if key > max_index then max_index = key end
     count = count + 1
   end
-  if options.sparse_ratio > 0 and greatest > count * options.sparse_ratio and greatest > options.sparse_safe then
-    if not options.sparse_convert then fail(one, 'excessively sparse array') end
+  if options.sparse_ratio > 0 and max_index > count * options.sparse_ratio and max_index > options.sparse_safe then
+    if not options.sparse_convert then raise_encode_error(tbl, 'excessively sparse array') end
     return nil
   end
-  return greatest
+  return max_index
 end
 
-local add
+local encode_value
 
-local function number_text(number, options)
+local function format_number(number, options)
   if number ~= number or number == 1 / 0 or number == -1 / 0 then
     if options.encode_invalid == 'null' then return 'null' end
-    if not options.encode_invalid then fail(number, 'must not be NaN or Inf') end
+    if not options.encode_invalid then raise_encode_error(number, 'must not be NaN or Inf') end
     return number ~= number and 'nan' or number > 0 and 'inf' or '-inf'
   end
   return format(options.number_format, number)
 end
 
-local function add_list(out, one, count, options, depth)
+local function encode_array(out, tbl, count, options, depth)
   out[#out + 1] = '['
-  for at = 1, count do
-    if at > 1 then out[#out + 1] = ',' end
-    add(out, rawget(one, at), options, depth)
+  for pos = 1, count do
+    if pos > 1 then out[#out + 1] = ',' end
+    encode_value(out, rawget(tbl, pos), options, depth)
   end
   out[#out + 1] = ']'
 end
 
-local function add_object(out, one, options, depth)
-  local before = '{'
-  for key, value in next, one do
+local function encode_object(out, tbl, options, depth)
+  local separator = '{'
+  for key, value in next, tbl do
     if type(key) == 'string' then
-      out[#out + 1] = before .. quoted(key) .. ':'
+      out[#out + 1] = separator .. quote_string(key) .. ':'
     elseif type(key) == 'number' then
-      out[#out + 1] = before .. '"' .. number_text(key, options) .. '":'
+      out[#out + 1] = separator .. '"' .. format_number(key, options) .. '":'
     else
-      fail(key, 'table key must be a number or string')
+      raise_encode_error(key, 'table key must be a number or string')
     end
-    add(out, value, options, depth)
-    before = ','
+    encode_value(out, value, options, depth)
+    separator = ','
   end
-  out[#out + 1] = before == '{' and '{}' or '}'
+  out[#out + 1] = separator == '{' and '{}' or '}'
 end
 
-function add(out, value, options, depth)
+function encode_value(out, value, options, depth)
   local kind = type(value)
   if kind == 'string' then
-    out[#out + 1] = quoted(value)
+    out[#out + 1] = quote_string(value)
   elseif kind == 'number' then
-    out[#out + 1] = number_text(value, options)
+    out[#out + 1] = format_number(value, options)
   elseif kind == 'table' then
     depth = depth + 1
-    if depth > options.encode_depth then blame('Cannot serialise, excessive nesting (' .. depth .. ')') end
-    local count = length(value, options)
+    if depth > options.encode_depth then raise_error('Cannot serialise, excessive nesting (' .. depth .. ')') end
+    local count = get_array_length(value, options)
     if count and count > 0 then
-      add_list(out, value, count, options, depth)
+      encode_array(out, value, count, options, depth)
     else
-      add_object(out, value, options, depth)
+      encode_object(out, value, options, depth)
     end
   elseif kind == 'boolean' then
     out[#out + 1] = value and 'true' or 'false'
   elseif value == nil or value == null then
     out[#out + 1] = 'null'
   else
-    fail(value, 'type not supported')
+    raise_encode_error(value, 'type not supported')
   end
 end
 
 -- Decoding --------------------------------------------------------------------------------------------------------------
 
-local unescaped = {['"'] = '"', ['\\'] = '\\', ['/'] = '/', b = '\b', t = '\t', n = '\n', f = '\f', r = '\r'}
+local unescapes = {['"'] = '"', ['\\'] = '\\', ['/'] = '/', b = '\b', t = '\t', n = '\n', f = '\f', r = '\r'}
 
-local names = {['{'] = 'T_OBJ_BEGIN', ['}'] = 'T_OBJ_END', ['['] = 'T_ARR_BEGIN', [']'] = 'T_ARR_END', [':'] = 'T_COLON',
+local token_names = {['{'] = 'T_OBJ_BEGIN', ['}'] = 'T_OBJ_END', ['['] = 'T_ARR_BEGIN', [']'] = 'T_ARR_END', [':'] = 'T_COLON',
   [','] = 'T_COMMA', ['"'] = 'T_STRING'}
 
-local function utf8(code)
+local function encode_utf8(code)
   if code < 0x80 then return char(code) end
   if code < 0x800 then return char(0xC0 + floor(code / 64), 0x80 + code % 64) end
   if code < 0x10000 then return char(0xE0 + floor(code / 4096), 0x80 + floor(code / 64) % 64, 0x80 + code % 64) end
   return char(0xF0 + floor(code / 262144), 0x80 + floor(code / 4096) % 64, 0x80 + floor(code / 64) % 64, 0x80 + code % 64)
 end
 
--- What \uXXXX at this place stands for, and how long it is; nil when it is no character.
-local function unicode(text, at)
-  local code = tonumber((find(text, '^%x%x%x%x', at + 2)) and sub(text, at + 2, at + 5) or 'x', 16)
+-- Decode the \uXXXX escape at `pos`. Return its UTF-8 bytes and the length of the escape, or nil if it is invalid.
+local function read_unicode_escape(text, pos)
+  local code = tonumber((find(text, '^%x%x%x%x', pos + 2)) and sub(text, pos + 2, pos + 5) or 'x', 16)
   if not code then return nil end
   if code >= 0xD800 and code < 0xE000 then
-    if code >= 0xDC00 or not find(text, '^\\u%x%x%x%x', at + 6) then return nil end
-    local second = tonumber(sub(text, at + 8, at + 11), 16)
+    if code >= 0xDC00 or not find(text, '^\\u%x%x%x%x', pos + 6) then return nil end
+    local second = tonumber(sub(text, pos + 8, pos + 11), 16)
     if second < 0xDC00 or second >= 0xE000 then return nil end
-    return utf8((code - 0xD800) * 1024 + second - 0xDC00 + 0x10000), 12
+    return encode_utf8((code - 0xD800) * 1024 + second - 0xDC00 + 0x10000), 12
   end
-  return utf8(code), 6
+  return encode_utf8(code), 6
 end
 
--- The text that begins behind the quote at this place, and what is behind it; nil, why and where when it is none.
-local function read_string(text, at)
-  local stop = find(text, '["\\%z]', at + 1)
-  if stop and byte(text, stop) == 34 then return sub(text, at + 1, stop - 1), stop + 1 end
-  local parts, from = {}, at + 1
+-- Read the string whose opening quote is at `pos`. Return it and the next position, or nil, a message and a position.
+local function read_string(text, pos)
+  local stop = find(text, '["\\%z]', pos + 1)
+  if stop and byte(text, stop) == 34 then return sub(text, pos + 1, stop - 1), stop + 1 end
+  local parts, from = {}, pos + 1
   while true do
     stop = find(text, '["\\%z]', from)
     if not stop or byte(text, stop) == 0 then return nil, 'unexpected end of string', stop or #text + 1 end
     parts[#parts + 1] = sub(text, from, stop - 1)
     if byte(text, stop) == 34 then return concat(parts), stop + 1 end
-    local letter = sub(text, stop + 1, stop + 1)
-    local plain, size = unescaped[letter], 2
-    if letter == 'u' then
-      plain, size = unicode(text, stop)
-      if not plain then return nil, 'invalid unicode escape code', stop end
-    elseif not plain then
+    local character = sub(text, stop + 1, stop + 1)
+    local decoded, size = unescapes[character], 2
+    if character == 'u' then
+      decoded, size = read_unicode_escape(text, stop)
+      if not decoded then return nil, 'invalid unicode escape code', stop end
+    elseif not decoded then
       return nil, 'invalid escape code', stop
     end
-    parts[#parts + 1] = plain
+    parts[#parts + 1] = decoded
     from = stop + size
   end
 end
 
-local function is_odd_number(text, at)
-  return find(text, '^%-?0[xX%d]', at) or find(text, '^%+', at) or find(lower(sub(text, at, at + 3)), '^%-?inf')
-    or find(lower(sub(text, at, at + 3)), '^%-?nan')
+local function is_nonstandard_number(text, pos)
+  return find(text, '^%-?0[xX%d]', pos) or find(text, '^%+', pos) or find(lower(sub(text, pos, pos + 3)), '^%-?inf')
+    or find(lower(sub(text, pos, pos + 3)), '^%-?nan')
 end
 
--- The number at this place, as C reads one, and what is behind it.
+-- Read the number at `pos` as C's strtod does. Return it and the next position, or nothing if it is invalid.
 local read_number
-function read_number(text, at)
-  if byte(text, at) == 43 and find(text, '^[^+-]', at + 1) then return read_number(text, at + 1) end
-  local _, stop = find(text, '^%-?%d+%.?%d*[eE][+-]?%d+', at)
-  if not stop then _, stop = find(text, '^%-?%d+%.?%d*', at) end
-  local _, hex = find(text, '^%-?0[xX]%x+', at)
+function read_number(text, pos)
+  if byte(text, pos) == 43 and find(text, '^[^+-]', pos + 1) then return read_number(text, pos + 1) end
+  local _, stop = find(text, '^%-?%d+%.?%d*[eE][+-]?%d+', pos)
+  if not stop then _, stop = find(text, '^%-?%d+%.?%d*', pos) end
+  local _, hex = find(text, '^%-?0[xX]%x+', pos)
   if hex then
-    local digits = sub(text, at, hex)
+    local digits = sub(text, pos, hex)
     local number = tonumber((gsub(digits, '^%-', '')), 16)
     return byte(digits) == 45 and -number or number, hex + 1
   end
-  if stop then return tonumber(sub(text, at, stop)), stop + 1 end
-  local word = lower(sub(text, at, at + 8))
+  if stop then return tonumber(sub(text, pos, stop)), stop + 1 end
+  local word = lower(sub(text, pos, pos + 8))
   local minus, kind = word:match('^([+-]?)(%a%a%a)')
   if kind == 'inf' then
     local size = #minus + (find(word, 'infinity', 1, true) and 8 or 3)
-    return minus == '-' and -1 / 0 or 1 / 0, at + size
+    return minus == '-' and -1 / 0 or 1 / 0, pos + size
   end
-  if kind == 'nan' then return 0 / 0, at + #minus + 3 end
+  if kind == 'nan' then return 0 / 0, pos + #minus + 3 end
 end
 
--- What the token at this place is called in an error, and where it is.
-local function found(text, at, options)
-  local letter = sub(text, at, at)
-  if letter == '' then return 'T_END' end
-  if letter == '"' then
-    local value, problem, place = read_string(text, at)
+-- Return the name of the token at `pos` for an error message, and for an invalid string the position of the error.
+local function describe_token(text, pos, options)
+  local character = sub(text, pos, pos)
+  if character == '' then return 'T_END' end
+  if character == '"' then
+    local value, message, error_pos = read_string(text, pos)
     if value then return 'T_STRING' end
-    return problem, place
+    return message, error_pos
   end
-  if names[letter] then return names[letter] end
-  if find(text, '^[%-%d]', at) then
-    if not options.decode_invalid and is_odd_number(text, at) then return 'invalid number' end
-    return read_number(text, at) and 'T_NUMBER' or 'invalid number'
+  if token_names[character] then return token_names[character] end
+  if find(text, '^[%-%d]', pos) then
+    if not options.decode_invalid and is_nonstandard_number(text, pos) then return 'invalid number' end
+    return read_number(text, pos) and 'T_NUMBER' or 'invalid number'
   end
-  if find(text, '^true', at) or find(text, '^false', at) then return 'T_BOOLEAN' end
-  if find(text, '^null', at) then return 'T_NULL' end
-  if options.decode_invalid and is_odd_number(text, at) then return 'T_NUMBER' end
+  if find(text, '^true', pos) or find(text, '^false', pos) then return 'T_BOOLEAN' end
+  if find(text, '^null', pos) then return 'T_NULL' end
+  if options.decode_invalid and is_nonstandard_number(text, pos) then return 'T_NUMBER' end
   return 'invalid token'
 end
 
-local function expected(what, text, at, options)
-  at = find(text, '[^ \t\r\n]', at) or #text + 1
-  local token, place = found(text, at, options)
-  blame('Expected ' .. what .. ' but found ' .. token .. ' at character ' .. (place or at))
+local function raise_expected(what, text, pos, options)
+  pos = find(text, '[^ \t\r\n]', pos) or #text + 1
+  local token, error_pos = describe_token(text, pos, options)
+  raise_error('Expected ' .. what .. ' but found ' .. token .. ' at character ' .. (error_pos or pos))
 end
 
-local read
+local read_value
 
-local function check_depth(at, options, depth)
+local function check_depth(pos, options, depth)
   if depth > options.decode_depth then
-    blame('Found too many nested data structures (' .. depth .. ') at character ' .. at)
+    raise_error('Found too many nested data structures (' .. depth .. ') at character ' .. pos)
   end
 end
 
-local function read_object(text, at, options, depth)
-  check_depth(at, options, depth)
+local function read_object(text, pos, options, depth)
+  check_depth(pos, options, depth)
   local object = {}
-  at = find(text, '[^ \t\r\n]', at + 1) or #text + 1
-  if byte(text, at) == 125 then return object, at + 1 end
+  pos = find(text, '[^ \t\r\n]', pos + 1) or #text + 1
+  if byte(text, pos) == 125 then return object, pos + 1 end
   while true do
     local key, value, stop
-    if byte(text, at) == 34 then key, stop = read_string(text, at) end
-    if not key then expected('object key string', text, at, options) end
-    at = find(text, '[^ \t\r\n]', stop) or #text + 1
-    if byte(text, at) ~= 58 then expected('colon', text, at, options) end
-    value, at = read(text, at + 1, options, depth)
+    if byte(text, pos) == 34 then key, stop = read_string(text, pos) end
+    if not key then raise_expected('object key string', text, pos, options) end
+    pos = find(text, '[^ \t\r\n]', stop) or #text + 1
+    if byte(text, pos) ~= 58 then raise_expected('colon', text, pos, options) end
+    value, pos = read_value(text, pos + 1, options, depth)
     object[key] = value
-    at = find(text, '[^ \t\r\n]', at) or #text + 1
-    local letter = byte(text, at)
-    if letter == 125 then return object, at + 1 end
-    if letter ~= 44 then expected('comma or object end', text, at, options) end
-    at = find(text, '[^ \t\r\n]', at + 1) or #text + 1
+    pos = find(text, '[^ \t\r\n]', pos) or #text + 1
+    local character = byte(text, pos)
+    if character == 125 then return object, pos + 1 end
+    if character ~= 44 then raise_expected('comma or object end', text, pos, options) end
+    pos = find(text, '[^ \t\r\n]', pos + 1) or #text + 1
   end
 end
 
-local function read_list(text, at, options, depth)
-  check_depth(at, options, depth)
+local function read_array(text, pos, options, depth)
+  check_depth(pos, options, depth)
   local items, count = {}, 0
-  at = find(text, '[^ \t\r\n]', at + 1) or #text + 1
-  if byte(text, at) == 93 then return items, at + 1 end
+  pos = find(text, '[^ \t\r\n]', pos + 1) or #text + 1
+  if byte(text, pos) == 93 then return items, pos + 1 end
   while true do
     count = count + 1
-    items[count], at = read(text, at, options, depth)
-    at = find(text, '[^ \t\r\n]', at) or #text + 1
-    local letter = byte(text, at)
-    if letter == 93 then return items, at + 1 end
-    if letter ~= 44 then expected('comma or array end', text, at, options) end
-    at = at + 1
+    items[count], pos = read_value(text, pos, options, depth)
+    pos = find(text, '[^ \t\r\n]', pos) or #text + 1
+    local character = byte(text, pos)
+    if character == 93 then return items, pos + 1 end
+    if character ~= 44 then raise_expected('comma or array end', text, pos, options) end
+    pos = pos + 1
   end
 end
 
--- The value at this place, and what is behind it.
-function read(text, at, options, depth)
-  at = find(text, '[^ \t\r\n]', at) or #text + 1
-  local letter = byte(text, at)
-  if letter == 34 then
-    local value, stop = read_string(text, at)
+-- Read the JSON value at `pos`. Return it and the next position.
+function read_value(text, pos, options, depth)
+  pos = find(text, '[^ \t\r\n]', pos) or #text + 1
+  local character = byte(text, pos)
+  if character == 34 then
+    local value, stop = read_string(text, pos)
     if value then return value, stop end
-  elseif letter == 123 then
-    return read_object(text, at, options, depth + 1)
-  elseif letter == 91 then
-    return read_list(text, at, options, depth + 1)
-  elseif letter == 116 and find(text, '^true', at) then
-    return true, at + 4
-  elseif letter == 102 and find(text, '^false', at) then
-    return false, at + 5
-  elseif letter == 110 and find(text, '^null', at) then
-    return null, at + 4
-  elseif letter and (options.decode_invalid or not is_odd_number(text, at))
-      and (letter == 45 or letter >= 48 and letter <= 57 or is_odd_number(text, at)) then
-    local number, stop = read_number(text, at)
+  elseif character == 123 then
+    return read_object(text, pos, options, depth + 1)
+  elseif character == 91 then
+    return read_array(text, pos, options, depth + 1)
+  elseif character == 116 and find(text, '^true', pos) then
+    return true, pos + 4
+  elseif character == 102 and find(text, '^false', pos) then
+    return false, pos + 5
+  elseif character == 110 and find(text, '^null', pos) then
+    return null, pos + 4
+  elseif character and (options.decode_invalid or not is_nonstandard_number(text, pos))
+      and (character == 45 or character >= 48 and character <= 57 or is_nonstandard_number(text, pos)) then
+    local number, stop = read_number(text, pos)
     if number then return number, stop end
   end
-  expected('value', text, at, options)
+  raise_expected('value', text, pos, options)
 end
 
 -- The module ------------------------------------------------------------------------------------------------------------
 
-local function wrong(at, name, what)
-  blame('bad argument #' .. at .. " to '" .. name .. "' (" .. what .. ')')
+local function argument_error(pos, name, what)
+  raise_error('bad argument #' .. pos .. " to '" .. name .. "' (" .. what .. ')')
 end
 
 function new()
@@ -288,32 +288,32 @@ function new()
   local module = {_NAME = 'cjson', _VERSION = '2.1.0', null = null, new = function() return new() end}
 
   function module.encode(...)
-    if select('#', ...) ~= 1 then wrong(1, 'encode', 'expected 1 argument') end
+    if select('#', ...) ~= 1 then argument_error(1, 'encode', 'expected 1 argument') end
     local out = {}
-    add(out, (...), options, 0)
+    encode_value(out, (...), options, 0)
     return concat(out)
   end
 
   function module.decode(...)
-    if select('#', ...) ~= 1 then wrong(1, 'decode', 'expected 1 argument') end
+    if select('#', ...) ~= 1 then argument_error(1, 'decode', 'expected 1 argument') end
     local text = (...)
     if type(text) == 'number' then text = tostring(text) end
-    if type(text) ~= 'string' then wrong(1, 'decode', 'string expected, got ' .. type(text)) end
+    if type(text) ~= 'string' then argument_error(1, 'decode', 'string expected, got ' .. type(text)) end
     if #text >= 2 and (byte(text, 1) == 0 or byte(text, 2) == 0) then
-      blame('JSON parser does not support UTF-16 or UTF-32')
+      raise_error('JSON parser does not support UTF-16 or UTF-32')
     end
-    local value, at = read(text, 1, options, 0)
-    at = find(text, '[^ \t\r\n]', at)
-    if at then expected('the end', text, at, options) end
+    local value, pos = read_value(text, 1, options, 0)
+    pos = find(text, '[^ \t\r\n]', pos)
+    if pos then raise_expected('the end', text, pos, options) end
     return value
   end
 
-  -- A whole number among the options: each function sets it, if it is given, and returns it.
-  local function number_option(name, field, low, high, at, value)
+  -- Set the integer option `field` if `value` is given, and return its current value.
+  local function number_option(name, field, low, high, pos, value)
     if value ~= nil then
       value = tonumber(value)
-      if not value then wrong(at, name, 'number expected, got ' .. type(value)) end
-      if value < low or value > high then wrong(at, name, 'expected integer between ' .. low .. ' and ' .. high) end
+      if not value then argument_error(pos, name, 'number expected, got ' .. type(value)) end
+      if value < low or value > high then argument_error(pos, name, 'expected integer between ' .. low .. ' and ' .. high) end
       options[field] = floor(value)
     end
     return options[field]
@@ -333,27 +333,27 @@ function new()
     return precision
   end
 
-  local words = {off = false, on = true, null = 'null'}
+  local choices = {off = false, on = true, null = 'null'}
 
-  local function choice(name, field, value, with_null)
+  local function enum_option(name, field, value, with_null)
     if value ~= nil then
       if type(value) == 'string' then
-        if words[value] == nil or value == 'null' and not with_null then wrong(1, name, "invalid option '" .. value .. "'") end
-        value = words[value]
+        if choices[value] == nil or value == 'null' and not with_null then argument_error(1, name, "invalid option '" .. value .. "'") end
+        value = choices[value]
       elseif type(value) ~= 'boolean' then
-        wrong(1, name, 'string expected, got ' .. type(value))
+        argument_error(1, name, 'string expected, got ' .. type(value))
       end
       options[field] = value
     end
     return options[field]
   end
 
-  function module.encode_keep_buffer(value) return choice('encode_keep_buffer', 'keep_buffer', value) end
-  function module.encode_invalid_numbers(value) return choice('encode_invalid_numbers', 'encode_invalid', value, true) end
-  function module.decode_invalid_numbers(value) return choice('decode_invalid_numbers', 'decode_invalid', value) end
+  function module.encode_keep_buffer(value) return enum_option('encode_keep_buffer', 'keep_buffer', value) end
+  function module.encode_invalid_numbers(value) return enum_option('encode_invalid_numbers', 'encode_invalid', value, true) end
+  function module.decode_invalid_numbers(value) return enum_option('decode_invalid_numbers', 'decode_invalid', value) end
 
   function module.encode_sparse_array(convert, ratio, safe)
-    choice('encode_sparse_array', 'sparse_convert', convert)
+    enum_option('encode_sparse_array', 'sparse_convert', convert)
     number_option('encode_sparse_array', 'sparse_ratio', 0, 2147483647, 2, ratio)
     number_option('encode_sparse_array', 'sparse_safe', 0, 2147483647, 3, safe)
     return options.sparse_convert, options.sparse_ratio, options.sparse_safe

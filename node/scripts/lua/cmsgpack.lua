@@ -1,94 +1,94 @@
--- cmsgpack: values as MessagePack (https://github.com/msgpack/msgpack/blob/master/spec.md), with the choices of lua-cmsgpack.
+-- The `cmsgpack` library: MessagePack (https://github.com/msgpack/msgpack/blob/master/spec.md), as lua-cmsgpack encodes it.
 
-local host, blame = ...
+local host, raise_error = ...
 
 local byte, char, concat, floor, next, select, sub, type, unpack = string.byte, string.char, table.concat, math.floor, next,
   select, string.sub, type, unpack
 
-local DEEPEST = 16
+local MAX_DEPTH = 16
 
 -- Packing ---------------------------------------------------------------------------------------------------------------
 
--- An unsigned number in so many bytes, the greatest first.
-local function big_endian(number, size)
+-- Encode an unsigned `number` as `size` big-endian bytes.
+local function encode_big_endian(number, size)
   if size == 1 then return char(number) end
   local bytes = {}
-  for at = size, 1, -1 do
-    bytes[at] = number % 256
+  for pos = size, 1, -1 do
+    bytes[pos] = number % 256
     number = floor(number / 256)
   end
   return char(unpack(bytes))
 end
 
-local function add_integer(out, number)
+local function encode_integer(out, number)
   local text
   if number >= 0 then
     if number < 128 then text = char(number)
     elseif number < 2 ^ 8 then text = '\204' .. char(number)
-    elseif number < 2 ^ 16 then text = '\205' .. big_endian(number, 2)
-    elseif number < 2 ^ 32 then text = '\206' .. big_endian(number, 4)
-    else text = '\207' .. big_endian(number, 8) end
+    elseif number < 2 ^ 16 then text = '\205' .. encode_big_endian(number, 2)
+    elseif number < 2 ^ 32 then text = '\206' .. encode_big_endian(number, 4)
+    else text = '\207' .. encode_big_endian(number, 8) end
   elseif number >= -32 then text = char(256 + number)
   elseif number >= -2 ^ 7 then text = '\208' .. char(256 + number)
-  elseif number >= -2 ^ 15 then text = '\209' .. big_endian(2 ^ 16 + number, 2)
-  elseif number >= -2 ^ 31 then text = '\210' .. big_endian(2 ^ 32 + number, 4)
+  elseif number >= -2 ^ 15 then text = '\209' .. encode_big_endian(2 ^ 16 + number, 2)
+  elseif number >= -2 ^ 31 then text = '\210' .. encode_big_endian(2 ^ 32 + number, 4)
   else text = '\211' .. host.signed_bytes(number) end
   out[#out + 1] = text
 end
 
--- The head of a text, array or map. small: the first byte of those with fewer than `few` elements.
-local function add_head(out, count, small, few, in1, in2, in4)
-  if count < few then out[#out + 1] = char(small + count)
-  elseif in1 and count < 2 ^ 8 then out[#out + 1] = char(in1, count)
-  elseif count < 2 ^ 16 then out[#out + 1] = char(in2) .. big_endian(count, 2)
-  else out[#out + 1] = char(in4) .. big_endian(count, 4) end
+-- Append the header of a string, array or map. A `count` below `fix_limit` is added to `fix_marker`.
+local function encode_header(out, count, fix_marker, fix_limit, marker8, marker16, marker32)
+  if count < fix_limit then out[#out + 1] = char(fix_marker + count)
+  elseif marker8 and count < 2 ^ 8 then out[#out + 1] = char(marker8, count)
+  elseif count < 2 ^ 16 then out[#out + 1] = char(marker16) .. encode_big_endian(count, 2)
+  else out[#out + 1] = char(marker32) .. encode_big_endian(count, 4) end
 end
 
--- How many elements a list has; nil for what is none, with the number of its pairs.
-local function length(one)
-  local count, greatest = 0, 0
-  for key in next, one do
+-- Return the length of `tbl` if it is an array (otherwise nil), and its number of entries.
+local function get_array_length(tbl)
+  local count, max_index = 0, 0
+  for key in next, tbl do
     count = count + 1
-    if greatest and type(key) == 'number' and key > 0 and key % 1 == 0 then
-      if key > greatest then greatest = key end
+    if max_index and type(key) == 'number' and key > 0 and key % 1 == 0 then
+      if key > max_index then max_index = key end
     else
-      greatest = nil
+      max_index = nil
     end
   end
-  return greatest == count and count or nil, count
+  return max_index == count and count or nil, count
 end
 
-local add
+local encode_value
 
-local function add_table(out, one, depth)
-  local items, pairs_count = length(one)
+local function encode_table(out, tbl, depth)
+  local items, pairs_count = get_array_length(tbl)
   if items then
-    add_head(out, items, 0x90, 16, nil, 0xDC, 0xDD)
-    for at = 1, items do add(out, one[at], depth) end
+    encode_header(out, items, 0x90, 16, nil, 0xDC, 0xDD)
+    for pos = 1, items do encode_value(out, tbl[pos], depth) end
   else
-    add_head(out, pairs_count, 0x80, 16, nil, 0xDE, 0xDF)
-    for key, value in next, one do
-      add(out, key, depth)
-      add(out, value, depth)
+    encode_header(out, pairs_count, 0x80, 16, nil, 0xDE, 0xDF)
+    for key, value in next, tbl do
+      encode_value(out, key, depth)
+      encode_value(out, value, depth)
     end
   end
 end
 
-function add(out, value, depth)
+function encode_value(out, value, depth)
   local kind = type(value)
   if kind == 'string' then
-    add_head(out, #value, 0xA0, 32, 0xD9, 0xDA, 0xDB)
+    encode_header(out, #value, 0xA0, 32, 0xD9, 0xDA, 0xDB)
     out[#out + 1] = value
   elseif kind == 'number' then
     if value % 1 == 0 and value >= -2 ^ 63 and value < 2 ^ 63 then
-      add_integer(out, value)
+      encode_integer(out, value)
     else
       out[#out + 1] = host.float_bytes(value)
     end
   elseif kind == 'boolean' then
     out[#out + 1] = value and '\195' or '\194'
-  elseif kind == 'table' and depth < DEEPEST then
-    add_table(out, value, depth + 1)
+  elseif kind == 'table' and depth < MAX_DEPTH then
+    encode_table(out, value, depth + 1)
   else
     out[#out + 1] = '\192'
   end
@@ -96,129 +96,129 @@ end
 
 local function pack(...)
   local count = select('#', ...)
-  if count == 0 then blame("bad argument #0 to 'pack' (MessagePack pack needs input.)") end
+  if count == 0 then raise_error("bad argument #0 to 'pack' (MessagePack pack needs input.)") end
   local out = {}
-  for at = 1, count do add(out, (select(at, ...)), 0) end
+  for pos = 1, count do encode_value(out, (select(pos, ...)), 0) end
   return concat(out)
 end
 
 -- Unpacking -------------------------------------------------------------------------------------------------------------
 
-local function need(text, at, size)
-  if at + size - 1 > #text then blame('Missing bytes in input.') end
+local function check_available(text, pos, size)
+  if pos + size - 1 > #text then raise_error('Missing bytes in input.') end
 end
 
-local function unsigned(text, at, size)
-  need(text, at, size)
+local function read_unsigned(text, pos, size)
+  check_available(text, pos, size)
   local number = 0
-  for place = at, at + size - 1 do number = number * 256 + byte(text, place) end
+  for index = pos, pos + size - 1 do number = number * 256 + byte(text, index) end
   return number
 end
 
-local read
+local read_value
 
-local function read_text(text, at, size)
-  need(text, at, size)
-  return sub(text, at, at + size - 1), at + size
+local function read_string(text, pos, size)
+  check_available(text, pos, size)
+  return sub(text, pos, pos + size - 1), pos + size
 end
 
-local function read_array(text, at, count)
+local function read_array(text, pos, count)
   local items = {}
-  for index = 1, count do items[index], at = read(text, at) end
-  return items, at
+  for index = 1, count do items[index], pos = read_value(text, pos) end
+  return items, pos
 end
 
-local function read_map(text, at, count)
+local function read_map(text, pos, count)
   local map, key, value = {}, nil, nil
   for _ = 1, count do
-    key, at = read(text, at)
-    value, at = read(text, at)
-    if key == nil then blame('table index is nil') end
+    key, pos = read_value(text, pos)
+    value, pos = read_value(text, pos)
+    if key == nil then raise_error('table index is nil') end
     map[key] = value
   end
-  return map, at
+  return map, pos
 end
 
-local function number_of(size)
-  return function(text, at) return unsigned(text, at, size), at + size end
+local function make_unsigned_reader(size)
+  return function(text, pos) return read_unsigned(text, pos, size), pos + size end
 end
 
-local function signed_of(size)
-  return function(text, at)
-    need(text, at, size)
-    return host.number_from(sub(text, at, at + size - 1), 'i'), at + size
+local function make_signed_reader(size)
+  return function(text, pos)
+    check_available(text, pos, size)
+    return host.number_from(sub(text, pos, pos + size - 1), 'i'), pos + size
   end
 end
 
-local function float_of(size)
-  return function(text, at)
-    need(text, at, size)
-    return host.number_from(sub(text, at, at + size - 1), 'f'), at + size
+local function make_float_reader(size)
+  return function(text, pos)
+    check_available(text, pos, size)
+    return host.number_from(sub(text, pos, pos + size - 1), 'f'), pos + size
   end
 end
 
-local function sized(size, read_it)
-  return function(text, at) return read_it(text, at + size, unsigned(text, at, size)) end
+local function make_sized_reader(size, read_body)
+  return function(text, pos) return read_body(text, pos + size, read_unsigned(text, pos, size)) end
 end
 
 local readers = {
-  [0xC0] = function(_, at) return nil, at end,
-  [0xC2] = function(_, at) return false, at end,
-  [0xC3] = function(_, at) return true, at end,
-  [0xCA] = float_of(4), [0xCB] = float_of(8),
-  [0xCC] = number_of(1), [0xCD] = number_of(2), [0xCE] = number_of(4),
-  [0xCF] = function(text, at)
-    need(text, at, 8)
-    return host.number_from(sub(text, at, at + 7), 'u'), at + 8
+  [0xC0] = function(_, pos) return nil, pos end,
+  [0xC2] = function(_, pos) return false, pos end,
+  [0xC3] = function(_, pos) return true, pos end,
+  [0xCA] = make_float_reader(4), [0xCB] = make_float_reader(8),
+  [0xCC] = make_unsigned_reader(1), [0xCD] = make_unsigned_reader(2), [0xCE] = make_unsigned_reader(4),
+  [0xCF] = function(text, pos)
+    check_available(text, pos, 8)
+    return host.number_from(sub(text, pos, pos + 7), 'u'), pos + 8
   end,
-  [0xD0] = signed_of(1), [0xD1] = signed_of(2), [0xD2] = signed_of(4), [0xD3] = signed_of(8),
-  [0xD9] = sized(1, read_text), [0xDA] = sized(2, read_text), [0xDB] = sized(4, read_text),
-  [0xDC] = sized(2, read_array), [0xDD] = sized(4, read_array),
-  [0xDE] = sized(2, read_map), [0xDF] = sized(4, read_map),
+  [0xD0] = make_signed_reader(1), [0xD1] = make_signed_reader(2), [0xD2] = make_signed_reader(4), [0xD3] = make_signed_reader(8),
+  [0xD9] = make_sized_reader(1, read_string), [0xDA] = make_sized_reader(2, read_string), [0xDB] = make_sized_reader(4, read_string),
+  [0xDC] = make_sized_reader(2, read_array), [0xDD] = make_sized_reader(4, read_array),
+  [0xDE] = make_sized_reader(2, read_map), [0xDF] = make_sized_reader(4, read_map),
 }
 
--- The value that begins at this place, and where the next one does.
-function read(text, at)
-  local head = byte(text, at)
-  if not head then blame('Missing bytes in input.') end
-  if head < 0x80 then return head, at + 1 end
-  if head >= 0xE0 then return head - 256, at + 1 end
-  if head < 0x90 then return read_map(text, at + 1, head - 0x80) end
-  if head < 0xA0 then return read_array(text, at + 1, head - 0x90) end
-  if head < 0xC0 then return read_text(text, at + 1, head - 0xA0) end
+-- Read the value at `pos`. Return it and the next position.
+function read_value(text, pos)
+  local head = byte(text, pos)
+  if not head then raise_error('Missing bytes in input.') end
+  if head < 0x80 then return head, pos + 1 end
+  if head >= 0xE0 then return head - 256, pos + 1 end
+  if head < 0x90 then return read_map(text, pos + 1, head - 0x80) end
+  if head < 0xA0 then return read_array(text, pos + 1, head - 0x90) end
+  if head < 0xC0 then return read_string(text, pos + 1, head - 0xA0) end
   local reader = readers[head]
-  if not reader then blame('Bad data format in input.') end
-  return reader(text, at + 1)
+  if not reader then raise_error('Bad data format in input.') end
+  return reader(text, pos + 1)
 end
 
-local function checked(text, name)
+local function check_string(text, name)
   if type(text) == 'number' then return text .. '' end
   if type(text) ~= 'string' then
-    blame("bad argument #1 to '" .. name .. "' (string expected, got " .. (text == nil and 'no value' or type(text)) .. ')')
+    raise_error("bad argument #1 to '" .. name .. "' (string expected, got " .. (text == nil and 'no value' or type(text)) .. ')')
   end
   return text
 end
 
--- Up to `limit` values from behind `offset` bytes on. Before them stands where the next one begins, or -1. With neither limit nor
--- offset it is all of them and nothing more.
-local function values(text, limit, offset)
+-- Unpack up to `limit` values, skipping `offset` bytes. Return the next offset (-1 at the end), then the values.
+-- If `limit` and `offset` are both 0, return all values without an offset.
+local function unpack_values(text, limit, offset)
   if offset < 0 or limit < 0 then
-    blame('Invalid request to unpack with offset of ' .. offset .. ' and limit of ' .. #text .. '.')
+    raise_error('Invalid request to unpack with offset of ' .. offset .. ' and limit of ' .. #text .. '.')
   end
-  if offset > #text then blame('Start offset ' .. offset .. ' greater than input length ' .. #text .. '.') end
-  local found, count, at, all = {}, 0, offset + 1, limit == 0 and offset == 0
-  while at <= #text and (all or count < limit) do
+  if offset > #text then raise_error('Start offset ' .. offset .. ' greater than input length ' .. #text .. '.') end
+  local results, count, pos, all = {}, 0, offset + 1, limit == 0 and offset == 0
+  while pos <= #text and (all or count < limit) do
     count = count + 1
-    found[count], at = read(text, at)
+    results[count], pos = read_value(text, pos)
   end
-  if all then return unpack(found, 1, count) end
-  return at > #text and -1 or at - 1, unpack(found, 1, count)
+  if all then return unpack(results, 1, count) end
+  return pos > #text and -1 or pos - 1, unpack(results, 1, count)
 end
 
 return {
   _NAME = 'cmsgpack', _VERSION = 'lua-cmsgpack 0.4.0', _COPYRIGHT = '', _DESCRIPTION = 'MessagePack for Lua',
   pack = pack,
-  unpack = function(text) return values(checked(text, 'unpack'), 0, 0) end,
-  unpack_one = function(text, offset) return values(checked(text, 'unpack_one'), 1, offset or 0) end,
-  unpack_limit = function(text, limit, offset) return values(checked(text, 'unpack_limit'), limit, offset or 0) end,
+  unpack = function(text) return unpack_values(check_string(text, 'unpack'), 0, 0) end,
+  unpack_one = function(text, offset) return unpack_values(check_string(text, 'unpack_one'), 1, offset or 0) end,
+  unpack_limit = function(text, limit, offset) return unpack_values(check_string(text, 'unpack_limit'), limit, offset or 0) end,
 }

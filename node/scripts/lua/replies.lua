@@ -1,4 +1,4 @@
--- Replies between Lua and the protocol: what a command answered becomes a value, what a script returns becomes a reply.
+-- Converts between RESP and Lua: a command's reply becomes a Lua value, and a script's result becomes a reply.
 
 local concat, find, gsub, sub, tonumber = table.concat, string.find, string.gsub, string.sub, tonumber
 local type, rawget, next, ipairs = type, rawget, next, ipairs
@@ -6,79 +6,79 @@ local format = string.format
 
 -- Reading ---------------------------------------------------------------------------------------------------------------
 
-local read
+local read_value
 
-local function read_items(text, at, count)
+local function read_items(text, pos, count)
   local items = {}
-  for index = 1, count do items[index], at = read(text, at) end
-  return items, at
+  for index = 1, count do items[index], pos = read_value(text, pos) end
+  return items, pos
 end
 
 local readers = {
-  ['$'] = function(text, at, line)
+  ['$'] = function(text, pos, line)
     local size = tonumber(line)
-    if size < 0 then return false, at end
-    return sub(text, at, at + size - 1), at + size + 2
+    if size < 0 then return false, pos end
+    return sub(text, pos, pos + size - 1), pos + size + 2
   end,
-  [':'] = function(_, at, line) return tonumber(line), at end,
-  ['+'] = function(_, at, line) return {ok = line}, at end,
-  ['-'] = function(_, at, line) return {err = line}, at end,
-  ['_'] = function(_, at) return nil, at end,
-  ['#'] = function(_, at, line) return line == 't', at end,
-  [','] = function(_, at, line)
+  [':'] = function(_, pos, line) return tonumber(line), pos end,
+  ['+'] = function(_, pos, line) return {ok = line}, pos end,
+  ['-'] = function(_, pos, line) return {err = line}, pos end,
+  ['_'] = function(_, pos) return nil, pos end,
+  ['#'] = function(_, pos, line) return line == 't', pos end,
+  [','] = function(_, pos, line)
     local special = {inf = 1 / 0, ['-inf'] = -1 / 0, nan = 0 / 0}
-    return {double = special[line] or tonumber(line)}, at
+    return {double = special[line] or tonumber(line)}, pos
   end,
-  ['('] = function(_, at, line) return {big_number = line}, at end,
-  ['='] = function(text, at, line)
+  ['('] = function(_, pos, line) return {big_number = line}, pos end,
+  ['='] = function(text, pos, line)
     local size = tonumber(line)
-    return {verbatim_string = {format = sub(text, at, at + 2), string = sub(text, at + 4, at + size - 1)}}, at + size + 2
+    return {verbatim_string = {format = sub(text, pos, pos + 2), string = sub(text, pos + 4, pos + size - 1)}}, pos + size + 2
   end,
-  ['*'] = function(text, at, line)
+  ['*'] = function(text, pos, line)
     local count = tonumber(line)
-    if count < 0 then return false, at end
-    return read_items(text, at, count)
+    if count < 0 then return false, pos end
+    return read_items(text, pos, count)
   end,
-  ['~'] = function(text, at, line)
+  ['~'] = function(text, pos, line)
     local members, member = {}, nil
     for _ = 1, tonumber(line) do
-      member, at = read(text, at)
+      member, pos = read_value(text, pos)
       if member ~= nil then members[member] = true end
     end
-    return {set = members}, at
+    return {set = members}, pos
   end,
-  ['%'] = function(text, at, line)
+  ['%'] = function(text, pos, line)
     local map, key, value = {}, nil, nil
     for _ = 1, tonumber(line) do
-      key, at = read(text, at)
-      value, at = read(text, at)
+      key, pos = read_value(text, pos)
+      value, pos = read_value(text, pos)
       if key ~= nil then map[key] = value end
     end
-    return {map = map}, at
+    return {map = map}, pos
   end,
-  ['|'] = function(text, at, line)
-    for _ = 1, 2 * tonumber(line) do _, at = read(text, at) end
-    return read(text, at)
+  ['|'] = function(text, pos, line)
+    for _ = 1, 2 * tonumber(line) do _, pos = read_value(text, pos) end
+    return read_value(text, pos)
   end,
 }
 readers['>'] = readers['*']
 
--- The value that begins at this place, and where the next one does.
-function read(text, at)
-  local stop = find(text, '\r\n', at, true)
-  return readers[sub(text, at, at)](text, stop + 2, sub(text, at + 1, stop - 1))
+-- Read the RESP value at `pos`. Return it and the next position.
+function read_value(text, pos)
+  local stop = find(text, '\r\n', pos, true)
+  return readers[sub(text, pos, pos)](text, stop + 2, sub(text, pos + 1, stop - 1))
 end
 
 -- Writing ---------------------------------------------------------------------------------------------------------------
 
-local DEEPEST = 4000
+local MAX_DEPTH = 4000
 
-local function integer(number)
+local function format_integer(number)
   if number ~= number or number >= 9223372036854775808 or number < -9223372036854775808 then return '-9223372036854775808' end
   return format('%d', number)
 end
 
-local function double(number)
+local function format_double(number)
   if number ~= number then return 'nan' end
   if number == 1 / 0 then return 'inf' end
   if number == -1 / 0 then return '-inf' end
@@ -88,92 +88,92 @@ local function double(number)
   end
 end
 
-local function one_line(text)
+local function to_single_line(text)
   return (gsub(text, '[\r\n]', ' '))
 end
 
-local function bulk(out, text)
+local function write_bulk(out, text)
   out[#out + 1] = '$' .. #text .. '\r\n' .. text .. '\r\n'
 end
 
-local add
+local write_value
 
--- The tables that say what they are, in Redis's order. Each gets what stands under its name.
-local kinds = {
-  {'err', function(out, text) out[#out + 1] = '-' .. one_line(gsub(text, '[\r\n]+$', '')) .. '\r\n' end, 'string'},
-  {'ok', function(out, text) out[#out + 1] = '+' .. one_line(text) .. '\r\n' end, 'string'},
+-- Tables with a special field, in the order in which Redis checks them: {field name, writer, required type of the field}.
+local typed_tables = {
+  {'err', function(out, text) out[#out + 1] = '-' .. to_single_line(gsub(text, '[\r\n]+$', '')) .. '\r\n' end, 'string'},
+  {'ok', function(out, text) out[#out + 1] = '+' .. to_single_line(text) .. '\r\n' end, 'string'},
   {'double', function(out, number, protocol)
-    if protocol == 3 then out[#out + 1] = ',' .. double(number) .. '\r\n' else bulk(out, double(number)) end
+    if protocol == 3 then out[#out + 1] = ',' .. format_double(number) .. '\r\n' else write_bulk(out, format_double(number)) end
   end, 'number'},
-  {'map', function(out, map, protocol, speaks, depth)
+  {'map', function(out, map, protocol, script_protocol, depth)
     local head, count = #out + 1, 0
     out[head] = ''
     for key, value in next, map do
-      add(out, key, protocol, speaks, depth)
-      add(out, value, protocol, speaks, depth)
+      write_value(out, key, protocol, script_protocol, depth)
+      write_value(out, value, protocol, script_protocol, depth)
       count = count + 1
     end
     out[head] = protocol == 3 and '%' .. count .. '\r\n' or '*' .. 2 * count .. '\r\n'
   end, 'table'},
-  {'set', function(out, members, protocol, speaks, depth)
+  {'set', function(out, members, protocol, script_protocol, depth)
     local head, count = #out + 1, 0
     out[head] = ''
     for member in next, members do
-      add(out, member, protocol, speaks, depth)
+      write_value(out, member, protocol, script_protocol, depth)
       count = count + 1
     end
     out[head] = (protocol == 3 and '~' or '*') .. count .. '\r\n'
   end, 'table'},
   {'big_number', function(out, text, protocol)
-    if protocol == 3 then out[#out + 1] = '(' .. one_line(text) .. '\r\n' else bulk(out, one_line(text)) end
+    if protocol == 3 then out[#out + 1] = '(' .. to_single_line(text) .. '\r\n' else write_bulk(out, to_single_line(text)) end
   end, 'string'},
-  {'verbatim_string', function(out, one, protocol)
-    local text, kind = rawget(one, 'string'), rawget(one, 'format')
+  {'verbatim_string', function(out, tbl, protocol)
+    local text, kind = rawget(tbl, 'string'), rawget(tbl, 'format')
     if protocol == 3 then
       out[#out + 1] = '=' .. #text + 4 .. '\r\n' .. sub(kind .. '   ', 1, 3) .. ':' .. text .. '\r\n'
     else
-      bulk(out, text)
+      write_bulk(out, text)
     end
   end, 'table'},
 }
 
-local function add_table(out, one, protocol, speaks, depth)
-  if depth > DEEPEST then
+local function write_table(out, tbl, protocol, script_protocol, depth)
+  if depth > MAX_DEPTH then
     out[#out + 1] = '-ERR reached lua stack limit\r\n'
     return
   end
-  local size = #one
-  if size == 0 or next(one, size) ~= nil then -- else it is a list and nothing more
-    for _, kind in ipairs(kinds) do
-      local value = rawget(one, kind[1])
+  local size = #tbl
+  if size == 0 or next(tbl, size) ~= nil then -- otherwise it is a plain list
+    for _, kind in ipairs(typed_tables) do
+      local value = rawget(tbl, kind[1])
       if type(value) == kind[3] and (kind[1] ~= 'verbatim_string' or type(rawget(value, 'string')) == 'string'
           and type(rawget(value, 'format')) == 'string') then
-        return kind[2](out, value, protocol, speaks, depth + 1)
+        return kind[2](out, value, protocol, script_protocol, depth + 1)
       end
     end
   end
   local head, count = #out + 1, 0
   out[head] = ''
   while true do
-    local value = rawget(one, count + 1)
+    local value = rawget(tbl, count + 1)
     if value == nil then break end
     count = count + 1
-    add(out, value, protocol, speaks, depth + 1)
+    write_value(out, value, protocol, script_protocol, depth + 1)
   end
   out[head] = '*' .. count .. '\r\n'
 end
 
--- protocol: what the client speaks. speaks: what the script has chosen.
-function add(out, value, protocol, speaks, depth)
+-- Append `value` to `out`. `protocol` is the client's RESP version, and `script_protocol` the one set by redis.setresp.
+function write_value(out, value, protocol, script_protocol, depth)
   local kind = type(value)
   if kind == 'string' then
     out[#out + 1] = '$' .. #value .. '\r\n' .. value .. '\r\n'
   elseif kind == 'number' then
-    out[#out + 1] = ':' .. integer(value) .. '\r\n'
+    out[#out + 1] = ':' .. format_integer(value) .. '\r\n'
   elseif kind == 'table' then
-    add_table(out, value, protocol, speaks, depth)
-  elseif kind == 'boolean' and (value or speaks == 3) then
-    if speaks == 3 and protocol == 3 then
+    write_table(out, value, protocol, script_protocol, depth)
+  elseif kind == 'boolean' and (value or script_protocol == 3) then
+    if script_protocol == 3 and protocol == 3 then
       out[#out + 1] = value and '#t\r\n' or '#f\r\n'
     else
       out[#out + 1] = value and ':1\r\n' or ':0\r\n'
@@ -183,10 +183,10 @@ function add(out, value, protocol, speaks, depth)
   end
 end
 
-local function write(value, protocol, speaks)
+local function encode_reply(value, protocol, script_protocol)
   local out = {}
-  add(out, value, protocol, speaks, 1)
+  write_value(out, value, protocol, script_protocol, 1)
   return concat(out)
 end
 
-return read, write
+return read_value, encode_reply

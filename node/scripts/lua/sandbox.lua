@@ -1,10 +1,10 @@
--- The world of a script. Runs once in a new Lua state and returns what Python calls.
+-- The sandbox in which scripts run. This file runs once in a new Lua state and returns the functions that Python calls.
 --
--- Only plain values and Lua functions ever get into a script's hands. A function of Python stays an upvalue in here, since as a
--- value it would be an object whose attributes lead everywhere. Tables that all scripts share are shown as closed userdata:
--- they can be read, and no function, raw ones included, can write to them.
+-- Scripts only ever see plain values and Lua functions. Python functions stay in upvalues here, because as values they
+-- would be objects whose attributes reach everything. Tables that all scripts share are exposed as read-only userdata
+-- proxies, which no function can write to, not even the raw ones.
 --
--- What this file has from outside: `host`, functions of Python; `libraries`, chunks of Lua by name.
+-- Arguments: `host` holds the Python functions, and `libraries` the compiled Lua modules by name.
 
 local host, libraries = ...
 
@@ -17,23 +17,23 @@ local real_globals = _G
 local host_call, host_pcall = host.call, host.pcall
 
 local READ_ONLY = 'Attempt to modify a readonly table'
-local OURS = '=hashslot'
-local INSTRUCTIONS = 100000 -- so many between two looks at the clock: about a millisecond
+local SANDBOX_SOURCE = '=hashslot'
+local INSTRUCTIONS = 100000 -- VM instructions between two polls: about a millisecond
 
--- Closed tables ---------------------------------------------------------------------------------------------------------
+-- Read-only tables ------------------------------------------------------------------------------------------------------
 
-local contents = setmetatable({}, {__mode = 'k'}) -- what is behind each closed table
+local contents = setmetatable({}, {__mode = 'k'}) -- the table behind each read-only proxy
 
-local function refuse_write()
+local function reject_write()
   error(READ_ONLY, 2)
 end
 
-local function closed(shown)
+local function read_only(fields)
   local proxy = newproxy(true)
   local meta = getmetatable(proxy)
-  meta.__index, meta.__newindex, meta.__len = shown, refuse_write, function() return #shown end
-  meta.__metatable = proxy -- whoever asks for the metatable finds nothing that could be changed
-  contents[proxy] = shown
+  meta.__index, meta.__newindex, meta.__len = fields, reject_write, function() return #fields end
+  meta.__metatable = proxy -- getmetatable returns the proxy itself, which cannot be modified
+  contents[proxy] = fields
   return proxy
 end
 
@@ -41,16 +41,16 @@ local function missing_global(_, name)
   error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'", 2)
 end
 
--- The environment of scripts: an empty table that reads from `shown`. No script can get hold of it.
-local function environment(shown)
-  setmetatable(shown, {__index = missing_global})
-  return setmetatable({}, {__index = shown, __newindex = refuse_write})
+-- Return a script environment: an empty table that reads from `fields`. Scripts cannot get a reference to it.
+local function make_environment(fields)
+  setmetatable(fields, {__index = missing_global})
+  return setmetatable({}, {__index = fields, __newindex = reject_write})
 end
 
--- The error of a library's function, as one in C would raise it: with the place where a script has called it.
-local function blame(text)
+-- Raise an error as a C library function would: prefixed with the position at which the script called it.
+local function raise_error(text)
   local level, info = 2, getinfo(2, 'Sl')
-  while info and (info.source == OURS or info.what == 'tail') do
+  while info and (info.source == SANDBOX_SOURCE or info.what == 'tail') do
     level = level + 1
     info = getinfo(level, 'Sl')
   end
@@ -58,21 +58,21 @@ local function blame(text)
   error(text, 0)
 end
 
--- Time ------------------------------------------------------------------------------------------------------------------
+-- Time limits -----------------------------------------------------------------------------------------------------------
 
--- After a kill the hook fires at every instruction until the script is out: a `pcall` swallows one error, not all. What runs in
--- here is let go on, since it ends by itself.
-local ending = false
-local look_at_clock
-function look_at_clock()
-  local verdict = host.tick()
-  ending = verdict ~= nil
-  sethook(look_at_clock, '', ending and 1 or INSTRUCTIONS)
-  if ending and getinfo(2, 'S').source ~= OURS then error({err = verdict}, 0) end
+-- After a kill, the hook fires at every instruction until the script has ended, because a `pcall` may swallow the error.
+-- The sandbox's own code is not interrupted, since it always terminates.
+local killed = false
+local poll_hook
+function poll_hook()
+  local kill_error = host.tick()
+  killed = kill_error ~= nil
+  sethook(poll_hook, '', killed and 1 or INSTRUCTIONS)
+  if killed and getinfo(2, 'S').source ~= SANDBOX_SOURCE then error({err = kill_error}, 0) end
 end
-sethook(look_at_clock, '', INSTRUCTIONS)
+sethook(poll_hook, '', INSTRUCTIONS)
 
-local hook, events = look_at_clock, '' -- a debugger has others (`set_debugger`)
+local hook, events = poll_hook, '' -- replaced while a debugger is attached (`set_debugger`)
 
 local create, resume, status = coroutine.create, coroutine.resume, coroutine.status
 
@@ -81,103 +81,103 @@ local function pack(...)
 end
 
 local function new_coroutine(body)
-  local done, made = pcall(create, body)
-  if not done then blame(made) end
-  sethook(made, hook, events, ending and 1 or INSTRUCTIONS)
-  return made
+  local ok, thread = pcall(create, body)
+  if not ok then raise_error(thread) end
+  sethook(thread, hook, events, killed and 1 or INSTRUCTIONS)
+  return thread
 end
 
-local function passed_on(done, ...)
-  if done then return ... end
+local function return_or_raise(ok, ...)
+  if ok then return ... end
   error(..., type((...)) == 'string' and 3 or 0)
 end
 
 -- Errors ----------------------------------------------------------------------------------------------------------------
 
--- An exception of Python, if ever one came through, is nothing that a script may hold.
-local function harmless(problem)
-  if type(problem) == 'userdata' and not contents[problem] then return 'internal error' end
-  return problem
+-- Replace a Python exception, should one ever get through, so that a script never holds a Python object.
+local function sanitize_error(err_value)
+  if type(err_value) == 'userdata' and not contents[err_value] then return 'internal error' end
+  return err_value
 end
 
--- Protected calls within protected calls. Lua allows 200 and has no room for a hook then: so a script gets less.
-local DEEPEST = 150
+-- The limit on nested protected calls. Lua allows 200, but could not run a hook at that depth, so scripts get fewer.
+local MAX_PCALL_DEPTH = 150
 local depth = 0
 
--- As Redis's pcall: the table of a failed command is its text.
-local function settled(done, ...)
+-- Return the results of a pcall. As in Redis, the error table of a failed command is replaced by its message.
+local function finish_pcall(ok, ...)
   depth = depth - 1
-  if done then return true, ... end
-  local problem = harmless((...))
-  if type(problem) == 'table' then
-    local text = problem.err
+  if ok then return true, ... end
+  local err_value = sanitize_error((...))
+  if type(err_value) == 'table' then
+    local text = err_value.err
     if type(text) == 'string' or type(text) == 'number' then return false, text end
   end
-  return false, problem
+  return false, err_value
 end
 
 local function safe_pcall(...)
-  if depth >= DEEPEST then return false, 'C stack overflow' end
+  if depth >= MAX_PCALL_DEPTH then return false, 'C stack overflow' end
   depth = depth + 1
-  return settled(pcall(...))
+  return finish_pcall(pcall(...))
 end
 
-local function risen(...)
+local function finish_xpcall(...)
   depth = depth - 1
   return ...
 end
 
 local function safe_xpcall(body, handler)
-  if depth >= DEEPEST then return false, 'C stack overflow' end
+  if depth >= MAX_PCALL_DEPTH then return false, 'C stack overflow' end
   depth = depth + 1
-  return risen(xpcall(body, function(problem)
-    if ending then return problem end -- here no hook would end a handler that goes on for ever
-    return handler(harmless(problem))
+  return finish_xpcall(xpcall(body, function(err_value)
+    if killed then return err_value end -- no hook could stop a handler that loops forever here
+    return handler(sanitize_error(err_value))
   end))
 end
 
-local function resumed(done, ...)
-  if ending then sethook(look_at_clock, '', 1) end -- who has waited for a coroutine has to end as well
-  if done then return true, ... end
-  return false, harmless((...))
+local function finish_resume(ok, ...)
+  if killed then sethook(poll_hook, '', 1) end -- the code that resumed a killed coroutine must end too
+  if ok then return true, ... end
+  return false, sanitize_error((...))
 end
 
 local function safe_resume(...)
-  return resumed(resume(...))
+  return finish_resume(resume(...))
 end
 
--- Where a script's own code was when something went wrong.
-local function place()
+-- Return the source name and line of the innermost stack frame that belongs to the script.
+local function find_script_position()
   local level, info = 3, getinfo(3, 'Sl')
-  while info and (info.what ~= 'Lua' and info.what ~= 'main' or info.source == OURS) do
+  while info and (info.what ~= 'Lua' and info.what ~= 'main' or info.source == SANDBOX_SOURCE) do
     level = level + 1
     info = getinfo(level, 'Sl')
   end
   if info then return info.source, info.currentline end
 end
 
-local function explain(problem)
-  problem = harmless(problem)
-  local text = problem
-  if type(problem) == 'table' then
-    text = type(problem.err) == 'string' and problem.err or 'ERR unknown error'
+local function describe_error(err_value)
+  err_value = sanitize_error(err_value)
+  local text = err_value
+  if type(err_value) == 'table' then
+    text = type(err_value.err) == 'string' and err_value.err or 'ERR unknown error'
   else
-    text = 'ERR ' .. tostring(problem)
+    text = 'ERR ' .. tostring(err_value)
   end
-  return {text, place()}
+  return {text, find_script_position()}
 end
 
-local function failure(text)
+local function make_error(text)
   return {err = text}
 end
 
-local function fail(text)
+local function raise_api_error(text)
   error({err = 'ERR ' .. text}, 0)
 end
 
 -- Replies ---------------------------------------------------------------------------------------------------------------
 
--- The value of cjson for `null`: like all that is closed it can not be changed, and it has no contents.
+-- cjson.null: an immutable userdata without contents.
 local null = newproxy(true)
 getmetatable(null).__tostring, getmetatable(null).__metatable = function() return 'userdata: (nil)' end, false
 host.null = null
@@ -185,121 +185,121 @@ host.null = null
 local read, write = libraries.replies()
 local random, randomseed = libraries.random()
 
--- The API of scripts ----------------------------------------------------------------------------------------------------
+-- The Lua API -----------------------------------------------------------------------------------------------------------
 
--- What `host.call` says behind its first value.
+-- The second result of `host.call`, which says how to interpret the first.
 local STATUS, FAILED, REPLY, NO_MEMORY = 1, 2, 3, 4
-local TOO_MUCH = {err = host.out_of_memory}
+local OUT_OF_MEMORY = {err = host.out_of_memory}
 
-local function odd(value, kind)
+local function convert_reply(value, kind)
   if kind == REPLY then return (read(value, 1)) end
-  if kind == NO_MEMORY then error(TOO_MUCH, 0) end
-  return kind == STATUS and {ok = value} or failure(value)
+  if kind == NO_MEMORY then error(OUT_OF_MEMORY, 0) end
+  return kind == STATUS and {ok = value} or make_error(value)
 end
 
 local function call(...)
   local value, kind = host_call(...)
   if not kind then return value end
-  if kind == FAILED then error(failure(value), 0) end
-  if kind == NO_MEMORY then error(TOO_MUCH, 0) end
-  return odd(value, kind)
+  if kind == FAILED then error(make_error(value), 0) end
+  if kind == NO_MEMORY then error(OUT_OF_MEMORY, 0) end
+  return convert_reply(value, kind)
 end
 
-local counted -- the error that `redis.pcall` gave last: it was counted, and as the script's reply it will be again
+local last_pcall_error -- already counted in the statistics, so it is uncounted if the script returns it
 
 local function protected_call(...)
   local value, kind = host_pcall(...)
   if not kind then return value end
-  value = odd(value, kind)
-  if kind == FAILED then counted = value end
+  value = convert_reply(value, kind)
+  if kind == FAILED then last_pcall_error = value end
   return value
 end
 
-local function one_text(...)
+local function is_single_string(...)
   return select('#', ...) == 1 and type((...)) == 'string'
 end
 
-local WRONG = 'ERR wrong number or type of arguments'
+local BAD_ARGUMENTS = 'ERR wrong number or type of arguments'
 
 local function error_reply(...)
-  if not one_text(...) then return failure(WRONG) end
+  if not is_single_string(...) then return make_error(BAD_ARGUMENTS) end
   local text = (...):gsub('^%-', '')
-  return failure(text:find(' ', 1, true) and text or 'ERR ' .. text)
+  return make_error(text:find(' ', 1, true) and text or 'ERR ' .. text)
 end
 
 local function status_reply(...)
-  return one_text(...) and {ok = (...)} or failure(WRONG)
+  return is_single_string(...) and {ok = (...)} or make_error(BAD_ARGUMENTS)
 end
 
 local function log(...)
-  if select('#', ...) < 2 then fail('redis.log() requires two arguments or more.') end
+  if select('#', ...) < 2 then raise_api_error('redis.log() requires two arguments or more.') end
   local level = (...)
-  if type(level) ~= 'number' then fail('First argument must be a number (log level).') end
+  if type(level) ~= 'number' then raise_api_error('First argument must be a number (log level).') end
   level = floor(level)
-  if not (level >= 0 and level <= 3) then fail('Invalid log level.') end
-  local words = {}
-  for at = 2, select('#', ...) do
-    local word = select(at, ...)
-    words[#words + 1] = (type(word) == 'string' or type(word) == 'number') and tostring(word) or nil
+  if not (level >= 0 and level <= 3) then raise_api_error('Invalid log level.') end
+  local parts = {}
+  for index = 2, select('#', ...) do
+    local part = select(index, ...)
+    parts[#parts + 1] = (type(part) == 'string' or type(part) == 'number') and tostring(part) or nil
   end
-  host.log(level, concat(words, ' '))
+  host.log(level, concat(parts, ' '))
 end
 
 local function sha1hex(...)
-  if select('#', ...) ~= 1 then fail('wrong number of arguments') end
+  if select('#', ...) ~= 1 then raise_api_error('wrong number of arguments') end
   local text = (...)
   return host.sha1hex((type(text) == 'string' or type(text) == 'number') and tostring(text) or '')
 end
 
-local speaks = 2 -- the protocol that the running script has chosen
+local script_protocol = 2 -- the RESP version that the running script chose
 
 local function setresp(...)
-  if select('#', ...) ~= 1 then fail('redis.setresp() requires one argument.') end
-  if (...) ~= 2 and (...) ~= 3 then fail('RESP version must be 2 or 3.') end
-  speaks = (...)
-  host.set_protocol(speaks)
+  if select('#', ...) ~= 1 then raise_api_error('redis.setresp() requires one argument.') end
+  if (...) ~= 2 and (...) ~= 3 then raise_api_error('RESP version must be 2 or 3.') end
+  script_protocol = (...)
+  host.set_protocol(script_protocol)
 end
 
 local function set_repl(...)
-  if select('#', ...) ~= 1 then fail('redis.set_repl() requires one argument.') end
+  if select('#', ...) ~= 1 then raise_api_error('redis.set_repl() requires one argument.') end
   local flags = (...)
   if type(flags) ~= 'number' or not (flags >= 0 and flags <= 3) or flags % 1 ~= 0 then
-    fail('Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.')
+    raise_api_error('Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.')
   end
   host.set_replication(flags)
 end
 
 local function acl_check_cmd(...)
-  local answer = host.may_run(...)
-  if type(answer) == 'string' then fail(answer) end
-  return answer
+  local result = host.may_run(...)
+  if type(result) == 'string' then raise_api_error(result) end
+  return result
 end
 
-local versions = {
+local constants = {
   REDIS_VERSION = host.version, REDIS_VERSION_NUM = host.version_number, SERVER_NAME = 'hashslot',
   LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
 }
 
--- A new table with all of these fields.
-local function together(...)
+-- Return a new table with the fields of all the given tables.
+local function merge_tables(...)
   local all = {}
-  for _, one in ipairs({...}) do
-    for name, value in pairs(one) do all[name] = value end
+  for _, tbl in ipairs({...}) do
+    for name, value in pairs(tbl) do all[name] = value end
   end
   return all
 end
 
-local function api(more)
-  return closed(together(versions, more, {
+local function make_api(extra)
+  return read_only(merge_tables(constants, extra, {
     call = call, pcall = protected_call, error_reply = error_reply, status_reply = status_reply, log = log,
     sha1hex = sha1hex, setresp = setresp, set_repl = set_repl, acl_check_cmd = acl_check_cmd,
     REPL_NONE = 0, REPL_AOF = 1, REPL_SLAVE = 2, REPL_REPLICA = 2, REPL_ALL = 3,
   }))
 end
 
--- The standard library, without what leads out --------------------------------------------------------------------------
+-- The safe subset of the standard library -------------------------------------------------------------------------------
 
-local function got(value, ...)
+local function get_type_name(value, ...)
   return select('#', ...) == 0 and value == nil and 'no value' or type(value)
 end
 
@@ -309,72 +309,72 @@ local function safe_type(...)
 end
 
 local function safe_pairs(...)
-  local one = (...)
-  local shown = contents[one]
-  if shown then
-    return function(_, key) return next(shown, key) end, one, nil
+  local tbl = (...)
+  local fields = contents[tbl]
+  if fields then
+    return function(_, key) return next(fields, key) end, tbl, nil
   end
-  if type(one) ~= 'table' then
-    error("bad argument #1 to 'pairs' (table expected, got " .. (select('#', ...) == 0 and 'no value' or type(one)) .. ')', 2)
+  if type(tbl) ~= 'table' then
+    error("bad argument #1 to 'pairs' (table expected, got " .. (select('#', ...) == 0 and 'no value' or type(tbl)) .. ')', 2)
   end
-  return next, one, nil
+  return next, tbl, nil
 end
 
-local function safe_setmetatable(one, ...)
+local function safe_setmetatable(tbl, ...)
   local meta = ...
-  if contents[one] then error(READ_ONLY, 0) end
-  if type(one) ~= 'table' then
-    error("bad argument #1 to 'setmetatable' (table expected, got " .. type(one) .. ')', 2)
+  if contents[tbl] then error(READ_ONLY, 0) end
+  if type(tbl) ~= 'table' then
+    error("bad argument #1 to 'setmetatable' (table expected, got " .. type(tbl) .. ')', 2)
   end
   if type(meta) ~= 'table' and (meta ~= nil or select('#', ...) == 0) then
     error("bad argument #2 to 'setmetatable' (nil or table expected)", 2)
   end
-  local own = getmetatable(one)
-  if type(own) == 'table' and rawget(own, '__metatable') ~= nil then error('cannot change a protected metatable', 2) end
-  return setmetatable(one, meta)
+  local current = getmetatable(tbl)
+  if type(current) == 'table' and rawget(current, '__metatable') ~= nil then error('cannot change a protected metatable', 2) end
+  return setmetatable(tbl, meta)
 end
 
-local function safe_rawset(one, key, value)
-  if contents[one] then error(READ_ONLY, 0) end
-  if type(one) ~= 'table' then error("bad argument #1 to 'rawset' (table expected, got " .. type(one) .. ')', 2) end
+local function safe_rawset(tbl, key, value)
+  if contents[tbl] then error(READ_ONLY, 0) end
+  if type(tbl) ~= 'table' then error("bad argument #1 to 'rawset' (table expected, got " .. type(tbl) .. ')', 2) end
   if key == nil then error('table index is nil', 2) end
-  return rawset(one, key, value)
+  return rawset(tbl, key, value)
 end
 
-local function safe_rawget(one, key)
-  if contents[one] then return rawget(contents[one], key) end
-  if type(one) ~= 'table' then error("bad argument #1 to 'rawget' (table expected, got " .. type(one) .. ')', 2) end
-  return rawget(one, key)
+local function safe_rawget(tbl, key)
+  if contents[tbl] then return rawget(contents[tbl], key) end
+  if type(tbl) ~= 'table' then error("bad argument #1 to 'rawget' (table expected, got " .. type(tbl) .. ')', 2) end
+  return rawget(tbl, key)
 end
 
-local function only(from, names)
-  local shown = {}
-  for name in names:gmatch('%S+') do shown[name] = assert(from[name], name) end
-  return shown
+local function pick_fields(from, names)
+  local fields = {}
+  for name in names:gmatch('%S+') do fields[name] = assert(from[name], name) end
+  return fields
 end
 
--- A new environment of scripts, and the table that it shows: what all kinds of scripts see is in it.
-local function new_home()
-  local shown = only(real_globals, '_VERSION assert error gcinfo getmetatable ipairs next rawequal select tonumber tostring '
+-- Return a new script environment and its table of globals, filled with everything that scripts and functions share.
+local function new_environment()
+  local fields = pick_fields(real_globals, '_VERSION assert error gcinfo getmetatable ipairs next rawequal select tonumber tostring '
     .. 'unpack')
-  local home = environment(shown)
-  shown.pcall, shown.xpcall, shown.pairs, shown.type = safe_pcall, safe_xpcall, safe_pairs, safe_type
-  shown.rawget, shown.rawset, shown.setmetatable = safe_rawget, safe_rawset, safe_setmetatable
+  local env = make_environment(fields)
+  fields.pcall, fields.xpcall, fields.pairs, fields.type = safe_pcall, safe_xpcall, safe_pairs, safe_type
+  fields.rawget, fields.rawset, fields.setmetatable = safe_rawget, safe_rawset, safe_setmetatable
 
-  -- Only the questions: a collector that was stopped would stay so for all others.
-  function shown.collectgarbage(what, ...)
+  -- Ignore options that reconfigure the collector, which would affect all later scripts.
+  function fields.collectgarbage(what, ...)
     if what == 'stop' or what == 'restart' or what == 'setpause' or what == 'setstepmul' then return 0 end
     return collectgarbage(what, ...)
   end
 
   local function compile(text, name)
     if text:byte(1) == 27 then return nil, 'compiled code is not allowed' end
-    local made, problem = loadstring(text, name)
-    if made then return setfenv(made, home) end
-    return nil, problem
+    local chunk_function, err_value = loadstring(text, name)
+    if chunk_function then return setfenv(chunk_function, env) end
+    return nil, err_value
   end
 
-  function shown.loadstring(text, name)
+  function fields.loadstring(text, name)
     if type(text) == 'number' then text = tostring(text) end
     if type(text) ~= 'string' then
       error("bad argument #1 to 'loadstring' (string expected, got " .. type(text) .. ')', 2)
@@ -382,91 +382,91 @@ local function new_home()
     return compile(text, name or text)
   end
 
-  function shown.load(reader, name)
+  function fields.load(reader, name)
     if type(reader) ~= 'function' then
       error("bad argument #1 to 'load' (function expected, got " .. type(reader) .. ')', 2)
     end
-    local pieces = {}
+    local chunks = {}
     while true do
-      local piece = reader()
-      if piece == nil or piece == '' then break end
-      if type(piece) ~= 'string' then return nil, 'reader function must return a string' end
-      pieces[#pieces + 1] = piece
+      local chunk = reader()
+      if chunk == nil or chunk == '' then break end
+      if type(chunk) ~= 'string' then return nil, 'reader function must return a string' end
+      chunks[#chunks + 1] = chunk
     end
-    return compile(concat(pieces), name or '=(load)')
+    return compile(concat(chunks), name or '=(load)')
   end
 
-  shown.string = closed(only(string, 'byte char dump find format gfind gmatch gsub len lower match rep reverse sub upper'))
-  shown.table = closed(only(table, 'concat foreach foreachi getn insert maxn remove setn sort'))
-  shown.os = closed({clock = os.clock})
-  local numbers = only(math, 'abs acos asin atan atan2 ceil cos cosh deg exp floor fmod frexp huge ldexp log log10 max min mod '
+  fields.string = read_only(pick_fields(string, 'byte char dump find format gfind gmatch gsub len lower match rep reverse sub upper'))
+  fields.table = read_only(pick_fields(table, 'concat foreach foreachi getn insert maxn remove setn sort'))
+  fields.os = read_only({clock = os.clock})
+  local math_fields = pick_fields(math, 'abs acos asin atan atan2 ceil cos cosh deg exp floor fmod frexp huge ldexp log log10 max min mod '
     .. 'modf pi pow rad sin sinh sqrt tan tanh')
-  numbers.random, numbers.randomseed = random, randomseed
-  shown.math = closed(numbers)
-  shown.coroutine = closed({
+  math_fields.random, math_fields.randomseed = random, randomseed
+  fields.math = read_only(math_fields)
+  fields.coroutine = read_only({
     create = new_coroutine, resume = safe_resume, status = status, running = running, yield = coroutine.yield,
     wrap = function(body)
-      local made = new_coroutine(body)
+      local thread = new_coroutine(body)
       return function(...)
-        local results = pack(passed_on(safe_resume(made, ...))) -- no tail call: an error names this function's caller
+        local results = pack(return_or_raise(safe_resume(thread, ...))) -- not a tail call, so that errors name the caller
         return unpack(results, 1, results.n)
       end
     end,
   })
   for _, name in ipairs({'bit', 'cjson', 'cmsgpack', 'struct'}) do
-    shown[name] = closed(libraries[name](host, blame))
+    fields[name] = read_only(libraries[name](host, raise_error))
   end
-  shown._G = closed(shown)
-  return home, shown
+  fields._G = read_only(fields)
+  return env, fields
 end
 
 -- EVAL ------------------------------------------------------------------------------------------------------------------
 
-local home, globals = new_home()
-local debugger_stops, debugger_shows -- while there is a debugger: see `debugger.lua`
-globals.redis = api({
+local env, globals = new_environment()
+local on_breakpoint, on_debug -- set while a debugger is attached; see `debugger.lua`
+globals.redis = make_api({
   replicate_commands = function() return true end,
   breakpoint = function()
-    if debugger_stops then debugger_stops() end
-    return debugger_stops ~= nil
+    if on_breakpoint then on_breakpoint() end
+    return on_breakpoint ~= nil
   end,
   debug = function(...)
-    if debugger_shows then debugger_shows(...) end
+    if on_debug then on_debug(...) end
   end,
 })
 globals.server = globals.redis
 globals.KEYS, globals.ARGV = {}, {}
 
-local strings = getmetatable('')
-strings.__metatable = closed({__index = globals.string})
+local string_metatable = getmetatable('')
+string_metatable.__metatable = read_only({__index = globals.string})
 
 local function compile(text, name)
   if text:byte(1) == 27 then return 'compiled code is not allowed' end
-  local body, problem = loadstring(text, name or '@user_script')
-  return body and setfenv(body, home) or problem
+  local body, err_value = loadstring(text, name or '@user_script')
+  return body and setfenv(body, env) or err_value
 end
 
--- From here on scripts run under a debugger. begin: `debugger.lua`; nil when that is over. functions: of Python.
-local function set_debugger(begin, functions)
-  hook, events, debugger_stops, debugger_shows = look_at_clock, '', nil, nil
-  if begin then
+-- Attach a debugger: `setup` is the compiled `debugger.lua` and `functions` its Python callbacks. A nil `setup` detaches it.
+local function set_debugger(setup, functions)
+  hook, events, on_breakpoint, on_debug = poll_hook, '', nil, nil
+  if setup then
     events = 'l'
-    hook, debugger_stops, debugger_shows = begin(real_globals, {
-      compile = compile, contents = contents, globals = globals, instructions = INSTRUCTIONS, source = OURS,
+    hook, on_breakpoint, on_debug = setup(real_globals, {
+      compile = compile, contents = contents, globals = globals, instructions = INSTRUCTIONS, source = SANDBOX_SOURCE,
     }, functions)
   end
   sethook(hook, events, INSTRUCTIONS)
 end
 
 local function write_reply(value, protocol)
-  if value == counted then host.count_once() end
-  return (write(contents[value] and {} or value, protocol, speaks))
+  if value == last_pcall_error then host.count_once() end
+  return (write(contents[value] and {} or value, protocol, script_protocol))
 end
 
--- One value as it is; with `true` behind it an encoded reply; an error as its text, its source and line (or false).
-local function outcome(protocol, done, value)
-  if not done then
-    if type(value) ~= 'table' then return 'ERR ' .. tostring(value), false, 0 end -- there was no room to explain it
+-- Return a plain value as it is, a table as its RESP encoding and `true`, or an error as message, source (or false), line.
+local function make_outcome(protocol, ok, value)
+  if not ok then
+    if type(value) ~= 'table' then return 'ERR ' .. tostring(value), false, 0 end -- describe_error ran out of memory
     return value[1], value[2] or false, value[3] or 0
   end
   if contents[value] or type(value) == 'table' then return write_reply(value, protocol), true end
@@ -474,28 +474,28 @@ local function outcome(protocol, done, value)
 end
 
 local function run(body, protocol, count, ...)
-  speaks, depth = 2, 0
+  script_protocol, depth = 2, 0
   if count == select('#', ...) then
     globals.KEYS, globals.ARGV = {...}, {}
   elseif count == 0 then
     globals.KEYS, globals.ARGV = {}, {...}
   else
-    local given = {...}
-    globals.KEYS, globals.ARGV = {unpack(given, 1, count)}, {unpack(given, count + 1)}
+    local args = {...}
+    globals.KEYS, globals.ARGV = {unpack(args, 1, count)}, {unpack(args, count + 1)}
   end
-  local done, value = xpcall(body, explain)
+  local ok, value = xpcall(body, describe_error)
   local kind = type(value)
-  if done and kind ~= 'table' and kind ~= 'userdata' then return value end
-  return outcome(protocol, done, value)
+  if ok and kind ~= 'table' and kind ~= 'userdata' then return value end
+  return make_outcome(protocol, ok, value)
 end
 
--- The same for a script that looks at its arguments by number alone, in RESP2: up to two keys and six arguments in all, for which
--- no tables have to be made. A table that it returns is for `write_reply`.
-local some_keys, some_arguments = {}, {}
+-- Like `run` in RESP2, but reuses the KEYS and ARGV tables. For scripts that only index them with constants, with up to
+-- two keys and six arguments in total. The caller must pass a returned table to `write_reply`.
+local reused_keys, reused_argv = {}, {}
 
-local function run_plain(body, count, a, b, c, d, e, f)
-  speaks, depth = 2, 0
-  local keys, arguments = some_keys, some_arguments
+local function run_with_reused_tables(body, count, a, b, c, d, e, f)
+  script_protocol, depth = 2, 0
+  local keys, arguments = reused_keys, reused_argv
   if count == 1 then
     keys[1], keys[2] = a, nil
     arguments[1], arguments[2], arguments[3], arguments[4], arguments[5], arguments[6] = b, c, d, e, f, nil
@@ -507,104 +507,104 @@ local function run_plain(body, count, a, b, c, d, e, f)
     arguments[1], arguments[2], arguments[3], arguments[4], arguments[5], arguments[6] = a, b, c, d, e, f
   end
   globals.KEYS, globals.ARGV = keys, arguments
-  local done, value = xpcall(body, explain)
-  if done then return value end
-  return outcome(2, done, value)
+  local ok, value = xpcall(body, describe_error)
+  if ok then return value end
+  return make_outcome(2, ok, value)
 end
 
--- For more arguments than fit on a stack.
+-- Like `run`, for more arguments than fit on the Lua stack.
 local function run_on_tables(body, protocol, keys, arguments)
-  speaks, depth = 2, 0
+  script_protocol, depth = 2, 0
   globals.KEYS, globals.ARGV = keys, arguments
-  return outcome(protocol, xpcall(body, explain))
+  return make_outcome(protocol, xpcall(body, describe_error))
 end
 
 -- Functions -------------------------------------------------------------------------------------------------------------
 
-local library_home, library_globals = new_home()
-library_globals.redis = api({})
+local library_env, library_globals = new_environment()
+library_globals.redis = make_api({})
 library_globals.server = library_globals.redis
 
-local registered -- the functions of the library that is being loaded: name, body, description or false, flags
+local registered -- four entries per function of the library being loaded: name, body, description or false, flags
 local known_flags = {}
 for flag in host.flags:gmatch('%S+') do known_flags[flag] = true end
 
-local function option(given, name, kind, text)
-  local value = given[name]
-  given[name] = nil
-  if value ~= nil and type(value) ~= kind and not (kind == 'string' and type(value) == 'number') then fail(text) end
+local function take_option(args, name, kind, text)
+  local value = args[name]
+  args[name] = nil
+  if value ~= nil and type(value) ~= kind and not (kind == 'string' and type(value) == 'number') then raise_api_error(text) end
   return value
 end
 
 local function register(name, callback, description, flags)
   name = tostring(name)
   if not name:find('^[%w_]+$') then
-    fail('Library names can only contain letters, numbers, or underscores(_) and must be at least one character long')
+    raise_api_error('Library names can only contain letters, numbers, or underscores(_) and must be at least one character long')
   end
-  for at = 1, #registered, 4 do
-    if registered[at] == name then fail('Function already exists in the library') end
+  for index = 1, #registered, 4 do
+    if registered[index] == name then raise_api_error('Function already exists in the library') end
   end
-  local words = {}
+  local parts = {}
   for _, flag in ipairs(flags or {}) do
-    if not known_flags[flag] then fail('unknown flag given') end
-    words[#words + 1] = flag
+    if not known_flags[flag] then raise_api_error('unknown flag given') end
+    parts[#parts + 1] = flag
   end
   local body = function() return callback(globals.KEYS, globals.ARGV) end
-  local at = #registered
-  registered[at + 1], registered[at + 2], registered[at + 3] = name, body, description and tostring(description) or false
-  registered[at + 4] = concat(words, ' ')
+  local index = #registered
+  registered[index + 1], registered[index + 2], registered[index + 3] = name, body, description and tostring(description) or false
+  registered[index + 4] = concat(parts, ' ')
 end
 
 local function register_function(...)
   local count, first, callback = select('#', ...), ...
-  if count == 0 or count > 2 then fail('wrong number of arguments to redis.register_function') end
+  if count == 0 or count > 2 then raise_api_error('wrong number of arguments to redis.register_function') end
   if count == 2 then
     if type(first) ~= 'string' and type(first) ~= 'number' then
-      fail('first argument to redis.register_function must be a string')
+      raise_api_error('first argument to redis.register_function must be a string')
     end
-    if type(callback) ~= 'function' then fail('second argument to redis.register_function must be a function') end
+    if type(callback) ~= 'function' then raise_api_error('second argument to redis.register_function must be a function') end
     return register(first, callback)
   end
   if type(first) ~= 'table' then
-    fail('calling redis.register_function with a single argument is only applicable to Lua table (representing named '
+    raise_api_error('calling redis.register_function with a single argument is only applicable to Lua table (representing named '
       .. 'arguments).')
   end
-  local given = together(first)
-  local name = option(given, 'function_name', 'string',
+  local args = merge_tables(first)
+  local name = take_option(args, 'function_name', 'string',
     'function_name argument given to redis.register_function must be a string')
-  local description = option(given, 'description', 'string',
+  local description = take_option(args, 'description', 'string',
     'description argument given to redis.register_function must be a string')
-  callback = option(given, 'callback', 'function',
+  callback = take_option(args, 'callback', 'function',
     'callback argument given to redis.register_function must be a function')
-  local flags = option(given, 'flags', 'table',
+  local flags = take_option(args, 'flags', 'table',
     'flags argument to redis.register_function must be a table representing function flags')
-  if next(given) ~= nil then fail('unknown argument given to redis.register_function') end
-  if name == nil then fail('redis.register_function must get a function name argument') end
-  if callback == nil then fail('redis.register_function must get a callback argument') end
+  if next(args) ~= nil then raise_api_error('unknown argument given to redis.register_function') end
+  if name == nil then raise_api_error('redis.register_function must get a function name argument') end
+  if callback == nil then raise_api_error('redis.register_function must get a callback argument') end
   register(name, callback, description, flags)
 end
 
--- What a library sees while it is loaded: as in Redis, hardly more than the function that registers its own.
-local while_loading = setmetatable(together(versions, {register_function = register_function, log = log}),
+-- The globals while a library is loading. As in Redis, there is little besides redis.register_function.
+local loading_globals = setmetatable(merge_tables(constants, {register_function = register_function, log = log}),
   {__index = missing_global})
-while_loading = setmetatable({redis = closed(while_loading)}, {__index = missing_global})
-while_loading.server = while_loading.redis
+loading_globals = setmetatable({redis = read_only(loading_globals)}, {__index = missing_global})
+loading_globals.server = loading_globals.redis
 
 local function end_loading()
-  getmetatable(library_home).__index = library_globals
+  getmetatable(library_env).__index = library_globals
 end
 
--- Its functions, four values each; or false and what is wrong, with `true` before that when it was no Lua at all.
+-- Run a library. Return true and four values per function, or false, whether it is a compile error, and the message.
 local function load_library(text)
   if text:byte(1) == 27 then return false, true, 'compiled code is not allowed' end
-  local body, problem = loadstring(text, '@user_function')
-  if not body then return false, true, problem end
+  local body, err_value = loadstring(text, '@user_function')
+  if not body then return false, true, err_value end
   registered = {}
-  getmetatable(library_home).__index = while_loading
-  local done, told = xpcall(setfenv(body, library_home), explain)
+  getmetatable(library_env).__index = loading_globals
+  local ok, result = xpcall(setfenv(body, library_env), describe_error)
   end_loading()
-  if not done then return false, false, type(told) == 'table' and told[1] or tostring(told) end
+  if not ok then return false, false, type(result) == 'table' and result[1] or tostring(result) end
   return true, unpack(registered)
 end
 
-return compile, run, run_on_tables, load_library, end_loading, run_plain, write_reply, set_debugger
+return compile, run, run_on_tables, load_library, end_loading, run_with_reused_tables, write_reply, set_debugger

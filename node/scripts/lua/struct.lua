@@ -1,14 +1,14 @@
--- struct: numbers and texts packed into bytes. Python does the work (`node/scripts/packing.py`); errors are raised here.
+-- The `struct` library. Python does the packing (`node/scripts/struct_library.py`), and errors are raised here.
 
-local host, blame = ...
+local host, raise_error = ...
 
-local function checked(done, ...)
-  if not done then blame((...)) end
+local function check_result(ok, ...)
+  if not ok then raise_error((...)) end
   return ...
 end
 
 return {
-  pack = function(...) return checked(host.pack(...)) end,
-  unpack = function(...) return checked(host.unpack(...)) end,
-  size = function(...) return checked(host.size(...)) end,
+  pack = function(...) return check_result(host.pack(...)) end,
+  unpack = function(...) return check_result(host.unpack(...)) end,
+  size = function(...) return check_result(host.size(...)) end,
 }
