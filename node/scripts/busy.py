@@ -109,6 +109,7 @@ class BusyScript:
         from greenlet import getcurrent, greenlet
 
         def serve(work: Callable[[], Reply]) -> None:
+            """Run `work`, pass its result to the parent greenlet, and repeat with the next script."""
             while True:
                 try:
                     result: tuple[Reply, Exception | None] = work(), None
@@ -189,7 +190,7 @@ class BusyScript:
             try:
                 getcurrent().parent.switch(_SUSPENDED)
             except GreenletExit:
-                self._kill_error = b"ERR the node ends"
+                self._kill_error = b"ERR Script aborted because the node is shutting down"
         return self._kill_error
 
     @contextmanager
@@ -223,7 +224,7 @@ class BusyScript:
     def abort_for_shutdown(self) -> None:
         """Make the busy script end because the node is shutting down, unless it has already written."""
         if not self.has_written:
-            self._kill_error = b"ERR the node ends"
+            self._kill_error = b"ERR Script aborted because the node is shutting down"
 
     @property
     def kind(self) -> ScriptKind:

@@ -46,7 +46,7 @@ REPLY: Final = 3
 NO_MEMORY: Final = (0, 4)
 """Tells Lua that the script has exceeded its memory limit. It has no text, because allocating one could fail too."""
 
-OUT_OF_MEMORY: Final = b"ERR not enough memory: a script may use 512 MB"
+OUT_OF_MEMORY: Final = b"ERR not enough memory: a script may use at most 512 MB"
 MEMORY_MAX: Final = 512 << 20
 """The memory limit of a script. `interpreter.py` explains how it is enforced."""
 
@@ -63,7 +63,7 @@ NON_LOCAL_KEY = "ERR Script attempted to access a non local key in a cluster nod
 CLUSTER_DOWN = "ERR Script attempted to execute a command while the cluster is down"
 SLOT_NOT_SERVED = "ERR Script attempted to access a slot not served"
 CROSS_SLOT = "ERR Script attempted to access keys that do not hash to the same slot"
-KEY_MIGRATING = "TRYAGAIN A key that the script did not declare is on its way to another node"
+KEY_MIGRATING = "TRYAGAIN A key that the script did not declare is being migrated to another node"
 
 REPL_REPLICA: Final = 2
 """The only flag of `redis.set_repl` that has an effect here: the AOF is written from the replication stream."""
@@ -98,7 +98,8 @@ class NativeCalls(Protocol):
     """The native engine's implementation of `redis.call`."""
 
     def __call__(self, *lua_args: Any) -> LuaValue: ...
-    def stop(self) -> None: ...
+    def stop(self) -> None:
+        """Send all further commands of the running script to the Python implementation."""
 
 
 class ScriptCalls:
@@ -199,6 +200,7 @@ class ScriptCalls:
         ticks_ns, record_duration = node.io.ticks_ns, self._executor.record_call
 
         def call(*lua_args: Any) -> LuaValue:
+            """Run one command for the script and return its reply for Lua. Never raises."""
             if self.is_out_of_memory():
                 return NO_MEMORY
             try:
@@ -236,6 +238,7 @@ class ScriptCalls:
         stats = self._node.stats
 
         def pcall(*lua_args: Any) -> LuaValue:
+            """Run one command like `call`, and count its error if it fails."""
             result = call(*lua_args)
             if result.__class__ is tuple and result[1] == FAILED:
                 self._last_pcall_error_code = result[0].partition(b" ")[0].decode("utf-8", "surrogateescape")
@@ -245,8 +248,9 @@ class ScriptCalls:
         return pcall
 
     def _uncount_pcall_error(self) -> None:
-        """Undo the count of the last `redis.pcall` error. The script is returning that error, so it will
-        be counted again.
+        """Undo the count of the last `redis.pcall` error.
+
+        The script is returning that error, so it will be counted again.
         """
         self._node.stats.undo_error(self._last_pcall_error_code)
 
@@ -406,7 +410,7 @@ class ScriptCalls:
         if kind is str:
             return reply.encode("utf-8", "surrogateescape"), STATUS
         if kind is Deferred:
-            return (b"ERR this command can not wait within a script", FAILED)
+            return (b"ERR this command would block, which is not allowed in a script", FAILED)
         if (
             (kind is list or kind is resp.BulkStrings)
             and len(reply) <= _SMALL_REPLY_MAX

@@ -51,7 +51,7 @@ class ScriptDebugMode:
         if mode not in (b"yes", b"sync", b"no"):
             raise CommandError("ERR Use SCRIPT DEBUG YES/SYNC/NO")
         if mode != b"no" and not hasattr(os, "fork"):
-            raise CommandError("ERR scripts can not be debugged on this system, which has no fork: use Linux or macOS")
+            raise CommandError("ERR Cannot debug scripts: this system has no fork(). Use Linux or macOS.")
         client.set_slow_path_flag(SlowPathFlags.DEBUGGED, mode != b"no")
         client.debugs_synchronously = mode == b"sync"
 
@@ -64,7 +64,7 @@ class ScriptDebugMode:
             is_sha = len(args[1]) == 40
             raise CommandError("ERR Please use EVAL instead of EVALSHA for debugging" if is_sha else NO_SCRIPT)
         if client.slow_path_flags & SlowPathFlags.QUEUEING:
-            raise CommandError("ERR a script can not be debugged within MULTI: send EVAL alone, or SCRIPT DEBUG NO first")
+            raise CommandError("ERR Cannot debug a script inside MULTI. Send EVAL on its own, or run SCRIPT DEBUG NO first.")
         apart, reply = not client.debugs_synchronously, Deferred(blocks_client=True)
         self.sessions.start_session(
             client, lambda connection: self._run_session(client, command, args, connection, apart), reply, forked=apart
@@ -93,7 +93,7 @@ class ScriptDebugMode:
                 node.stats.record_error(error.code)
                 reply = error
             except Exception:
-                log.exception("Internal error in a script that is debugged")
+                log.exception("Internal error while debugging a script")
                 reply = CommandError("ERR internal error, see the log of this node")
         node.dirty += node.context.dirty
         node.context.discard_effects()

@@ -38,27 +38,27 @@ _TIMEOUT_REASON: Final = b"timeout reached, infinite loop?"
 _ONE_LINE: Final = bytes.maketrans(b"\r\n", b"  ")
 _NUMBER: Final = re.compile(rb"\s*[+-]?\d+")
 
-HELP: Final = b"""The debugger of scripts knows these words, and their first letters:
-[h]elp               Shows these lines.
-[s]tep, [n]ext       Runs this line and stops at the next one.
-[c]ontinue           Runs to the next breakpoint, or to the end.
-[l]ist [line] [ctx]  Shows the lines around this one, or around [line]: [ctx] of
-                     them (5) before and behind it.
-[w]hole              Shows all lines.
-[p]rint [name]       Shows the local variables, or the one of this name wherever
-                     the script has it, or KEYS or ARGV.
-[b]reak              Shows the breakpoints.
-[b]reak <line> ...   Stops at <line> from now on; no more at -<line>; 0: at none.
-[t]race              Shows by which calls the script has come here.
-[e]val <code>        Runs some Lua, which does not see the local variables.
-[r]edis <command>    Runs a command.
-[m]axlen [bytes]     Cuts values and replies to this length; 0: not at all.
-[a]bort              Ends the script. What it has written stays after SCRIPT
-                     DEBUG SYNC alone.
+HELP: Final = b"""Lua debugger commands (the letter in brackets is an abbreviation):
+[h]elp               Show this help.
+[s]tep, [n]ext       Run the current line and stop at the next one.
+[c]ontinue           Run to the next breakpoint, or to the end.
+[l]ist [line] [ctx]  Show the source around the current line or [line], with
+                     [ctx] lines (default 5) before and after it.
+[w]hole              Show the whole source.
+[p]rint [name]       Show all local variables, or the variable [name] from any
+                     stack frame. KEYS and ARGV work too.
+[b]reak              List the breakpoints.
+[b]reak <line> ...   Add a breakpoint. -<line> removes one; 0 removes all.
+[t]race              Show a backtrace.
+[e]val <code>        Run Lua code. It cannot see the local variables.
+[r]edis <command>    Run a Redis command.
+[m]axlen [bytes]     Truncate values and replies to this length (0: no limit).
+[a]bort              Stop the script. Its writes are kept only with SCRIPT
+                     DEBUG SYNC.
 
-Scripts can call:
-redis.debug(...)     Shows these values here.
-redis.breakpoint()   Stops at the next line."""
+Functions that scripts can call:
+redis.debug(...)     Print values in the debugger.
+redis.breakpoint()   Stop at the next line."""
 
 
 class DebuggerConnection(Protocol):
@@ -67,7 +67,8 @@ class DebuggerConnection(Protocol):
     def receive(self) -> bytes:
         """Block until the client sends data and return it. Return b"" if the client has disconnected."""
 
-    def send(self, data: bytes) -> None: ...
+    def send(self, data: bytes) -> None:
+        """Send `data` to the client, blocking until it is written."""
 
 
 class Debugger:
@@ -116,7 +117,7 @@ class Debugger:
 
     # Called from Lua: see `lua/debugger.lua` --------------------------------------------------------------------------
 
-    def come(self, line: int) -> HookRequest:
+    def on_line(self, line: int) -> HookRequest:
         """Handle the script reaching `line`: stop there if required, and return the next request for the Lua hook."""
         self._line = line
         if self._is_out_of_memory():
@@ -131,11 +132,11 @@ class Debugger:
         self._command_loop = self._run_command_loop(timed_out=reason is _TIMEOUT_REASON)
         return self._resume_command_loop(None)
 
-    def found(self, *result: Any) -> HookRequest:
+    def on_result(self, *result: Any) -> HookRequest:
         """Accept the result of an inspection from the Lua hook, and return the next request for it."""
         return self._resume_command_loop(result)
 
-    def is_late(self) -> bool:
+    def has_timed_out(self) -> bool:
         """Return whether the script or evaluated code has run for the whole timeout since the client's last command."""
         return self._ticks_ns() - self._last_command_ns >= self._timeout_ns
 
@@ -167,7 +168,7 @@ class Debugger:
             return b"break point"
         if self._stepping:
             return b"step over"
-        return _TIMEOUT_REASON if self.is_late() else b""
+        return _TIMEOUT_REASON if self.has_timed_out() else b""
 
     # Called from `redis.call`: see `ScriptCalls` ----------------------------------------------------------------------
 

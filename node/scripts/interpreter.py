@@ -33,7 +33,7 @@ _LUA_MODULES = ("replies", "random", "bit", "cjson", "cmsgpack", "struct")
 
 def _deny_attribute_access(*_: object) -> None:
     """Reject every attempt by Lua code to read or write an attribute of a Python object."""
-    raise AttributeError("scripts have no objects")
+    raise AttributeError("scripts cannot access attributes of Python objects")
 
 
 def _read_lua_source(name: str) -> bytes:

@@ -136,8 +136,15 @@ class ScriptRunner:
         timeout_ns = (self._node.config.busy_reply_threshold or _DEBUG_TIMEOUT_MS) * 1_000_000
         debugger = Debugger(text, connection, calls.call, interpreter.is_out_of_memory, io.clock_ms, io.ticks_ns, timeout_ns)
         calls.debugger = debugger
-        functions = (debugger.come, debugger.found, debugger.is_late, debugger.breakpoint, debugger.debug)
-        interpreter.set_debugger({function.__name__: function for function in functions})
+        interpreter.set_debugger(
+            {
+                "come": debugger.on_line,
+                "found": debugger.on_result,
+                "is_late": debugger.has_timed_out,
+                "breakpoint": debugger.breakpoint,
+                "debug": debugger.debug,
+            }
+        )
         try:
             yield
         finally:

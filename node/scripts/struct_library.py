@@ -55,6 +55,7 @@ def _parse_format(format: object, name: str, offset: _Offset) -> Iterator[_Forma
     pos, little, alignment = 0, True, 1
 
     def read_size(default: int) -> int:
+        """Consume the digits at the current position and return their value, or `default` if there are none."""
         nonlocal pos
         start = pos
         while pos < len(format) and format[pos].isascii() and format[pos].isdigit():
@@ -233,6 +234,7 @@ def _wrap_for_lua(function: Callable[..., Any]) -> Callable[..., tuple[Any, ...]
     """Wrap `function` so that it returns (True, results ...) or (False, message) instead of raising."""
 
     def wrapper(*args: Any) -> tuple[Any, ...]:
+        """Call `function` and return its results or its error message for Lua."""
         try:
             result = function(*args)
         except _FormatError as error:

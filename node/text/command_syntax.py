@@ -115,7 +115,7 @@ class _SyntaxParser:
         Raises: ValueError if it is not `expected`.
         """
         if self._peek() != expected:
-            raise ValueError(f"{expected!r} expected at word {self._position} of {self._syntax!r}")
+            raise ValueError(f"expected {expected!r} at token {self._position} of {self._syntax!r}")
         self._position += 1
 
     def parse_sequence(self, ends: frozenset[str]) -> list[Argument]:
@@ -191,7 +191,7 @@ class _SyntaxParser:
         depth, pos = 1, self._position
         while depth:
             if pos >= len(self._tokens):
-                raise ValueError(f"a bracket is not closed in {self._syntax!r}")
+                raise ValueError(f"unclosed bracket in {self._syntax!r}")
             depth += (self._tokens[pos] == "[") - (self._tokens[pos] == "]")
             pos += 1
         inside = self._tokens[self._position : pos - 1]
@@ -236,7 +236,7 @@ def _make_block(arguments: list[Argument]) -> Argument:
     if len(arguments) == 1:
         return arguments[0]
     if not arguments:
-        raise ValueError("an empty group")
+        raise ValueError("empty group in a syntax line")
     name = "-".join(argument.name for argument in arguments[:2])
     first, *others = arguments
     if first.token and not first.optional and first.type != "pure-token" and not any(other.token for other in others):

@@ -93,7 +93,7 @@ class _RegexTranslator:
     def _translate_bound(self) -> bytes:
         """Translate the rest of a `{m,n}` bound. TRE's approximate-matching parameters are accepted and ignored."""
         match = _BOUND.match(self._pattern, self._position)
-        assert match is not None, "any text begins so"
+        assert match is not None, "_BOUND matches any text"
         low, comma, high, rest, end = match.groups()
         if (rest and rest[:1] not in b"~+-#") or (end and not (low or comma or rest)):
             raise RegexError("Invalid contents of {}")
@@ -220,6 +220,7 @@ def _translate_flags(on: bytes, off: bytes) -> bytes:
     """Translate the TRE group flags that are switched `on` and `off` to an RE2 flag string such as `i-s`."""
 
     def translate(letters: bytes) -> bytes:
+        """Return the RE2 equivalents of the TRE flags in `letters`."""
         return b"".join(_FLAGS[letters[index : index + 1]] for index in range(len(letters)))
 
     lines = b"s" if b"n" in on else b""  # A dot matches a newline, except in newline-sensitive mode.

@@ -37,8 +37,9 @@ def split_arguments(line: bytes) -> list[bytes] | None:
 
 
 def _read_argument(line: bytes, pos: int, argument: bytearray) -> int:
-    """Append the argument that starts at `pos` to `argument`. Return the position after it, or -1 if its quoting is
-    invalid.
+    """Append the argument that starts at `pos` to `argument`.
+
+    Return the position after it, or -1 if its quoting is invalid.
     """
     while pos < len(line) and line[pos] not in _SPACES:
         char = line[pos]

@@ -96,15 +96,15 @@ def _make_numeric_operator(function: Callable[[float, float], float]) -> Callabl
 
 
 _BINARY_OPERATORS: dict[str, tuple[int, Callable[[Scalar, Scalar], Scalar]]] = {
-    "or": (0, lambda one, other: float(_is_truthy(one) or _is_truthy(other))),
-    "and": (1, lambda one, other: float(_is_truthy(one) and _is_truthy(other))),
+    "or": (0, lambda left, right: float(_is_truthy(left) or _is_truthy(right))),
+    "and": (1, lambda left, right: float(_is_truthy(left) and _is_truthy(right))),
     ">": (2, _make_numeric_operator(operator.gt)),
     ">=": (2, _make_numeric_operator(operator.ge)),
     "<": (2, _make_numeric_operator(operator.lt)),
     "<=": (2, _make_numeric_operator(operator.le)),
-    "==": (2, lambda one, other: float(_is_equal(one, other))),
-    "!=": (2, lambda one, other: float(not _is_equal(one, other))),
-    "in": (2, lambda one, other: float(_is_in(one, other))),
+    "==": (2, lambda left, right: float(_is_equal(left, right))),
+    "!=": (2, lambda left, right: float(not _is_equal(left, right))),
+    "in": (2, lambda left, right: float(_is_in(left, right))),
     "+": (3, _make_numeric_operator(operator.add)),
     "-": (3, _make_numeric_operator(operator.sub)),
     "*": (4, _make_numeric_operator(operator.mul)),
@@ -302,6 +302,7 @@ def compile_filter(text: str) -> Callable[[bytes], bool]:
     term = _FilterParser(text).parse()
 
     def matches(data: bytes) -> bool:
+        """Return whether the JSON attributes in `data` satisfy the filter."""
         if not data:
             return False
         try:

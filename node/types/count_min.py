@@ -79,8 +79,9 @@ class CountMin:
         return minimum
 
     def query(self, item: bytes) -> int:
-        """Return the estimated count of `item`, which is never too low. `COUNTER_MAX` means that its counters are
-        saturated.
+        """Return the estimated count of `item`, which is never too low.
+
+        `COUNTER_MAX` means that its counters are saturated.
         """
         cells = self.cells
         return min([cells[index] for index in self._find_cells(item)])

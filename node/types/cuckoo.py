@@ -127,8 +127,9 @@ class Cuckoo:
         return True
 
     def _insert_if_free(self, layer: bytearray, item: bytes) -> bool:
-        """Store the fingerprint of `item` in a free entry of one of its buckets in `layer`. Return False
-        if both are full.
+        """Store the fingerprint of `item` in a free entry of one of its buckets in `layer`.
+
+        Return False if both are full.
         """
         fingerprint, first_bucket, second_bucket = self._find_buckets(layer, item)
         for start in (first_bucket, second_bucket):
@@ -139,8 +140,9 @@ class Cuckoo:
         return False
 
     def _insert_by_relocation(self, item: bytes) -> bool:
-        """Insert `item` in the newest layer by relocating other fingerprints. On failure, undo the moves
-        and return False.
+        """Insert `item` in the newest layer by relocating other fingerprints.
+
+        On failure, undo the moves and return False.
         """
         layer, size = self.layers[-1], self.bucket_size
         mask = len(layer) // size - 1

@@ -127,8 +127,9 @@ def decode(score: float) -> GeoPoint:
 
 
 def format_geohash(score: float) -> bytes:
-    """Return the standard 11-character geohash for GEOHASH, which spans latitudes -90..90. The last
-    character is always 0.
+    """Return the standard 11-character geohash for GEOHASH, which spans latitudes -90..90.
+
+    The last character is always 0.
     """
     point = decode(score)
     bits = _find_cell(point.longitude, point.latitude, STEP_MAX, 90.0).bits
@@ -243,8 +244,9 @@ class Polygon(Struct, frozen=True):
         return max(distance_m(self.center, corner) for corner in corners)
 
     def distance_m(self, point: GeoPoint) -> float | None:
-        """Return the distance of `point` from the center in metres, or None if it is outside the polygon. Takes
-        O(vertices).
+        """Return the distance of `point` from the center in metres, or None if it is outside the polygon.
+
+        Takes O(vertices).
         """
         longitude, latitude = point
         inside = False

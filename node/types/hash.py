@@ -231,8 +231,9 @@ class Hash(RandomSampling):
         return True
 
     def _put_packed(self, store: bytes, field: bytes, value: bytes, limits: HashLimits) -> bool:
-        """Set `field` in the packed `store`, and convert to a table if it grows too large. Return True
-        if the field is new.
+        """Set `field` in the packed `store`, and convert to a table if it grows too large.
+
+        Return True if the field is new.
         """
         needle = b"\xc1%b\xc0" % (field if field.isascii() else _escape(field))
         escaped = value if value.isascii() else _escape(value)

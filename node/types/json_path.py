@@ -100,8 +100,9 @@ class PathEvaluation:
         return results[0].value if len(results) == 1 else NOTHING
 
     def find_single_from_root(self, steps: tuple[Step, ...]) -> Any:
-        """Return `find_single` for the document's root. The result is cached, since the document does
-        not change meanwhile.
+        """Return `find_single` for the document's root.
+
+        The result is cached, since the document does not change meanwhile.
         """
         cache_key = id(steps)
         if cache_key not in self._root_results:
@@ -233,6 +234,7 @@ def make_keys_step(keys: tuple[str | int, ...]) -> Step:
     """Return the step for `.name`, `[2]` or `["a", "b"]`. Negative indexes count from the end."""
 
     def step(matches: list[JsonMatch], evaluation: PathEvaluation) -> list[JsonMatch]:
+        """Return the children of `matches` that have one of `keys`."""
         results = []
         for match in matches:
             value = match.value
@@ -259,6 +261,7 @@ def make_slice_step(start: int | None, stop: int | None, stride: int) -> Step:
     """Return the step for an array slice such as `[1:3]`, `[:-1]` or `[::2]`."""
 
     def step(matches: list[JsonMatch], evaluation: PathEvaluation) -> list[JsonMatch]:
+        """Return the elements in the slice of each array in `matches`."""
         results = []
         for match in matches:
             value = match.value
@@ -316,6 +319,7 @@ def make_filter_step(test: Predicate) -> Step:
     """Return the step for `[?(...)]`, which selects the children that pass `test`. A scalar is tested itself."""
 
     def step(matches: list[JsonMatch], evaluation: PathEvaluation) -> list[JsonMatch]:
+        """Return the children of `matches` that pass `test`, and the scalar matches that pass it."""
         results = []
         for match in matches:
             if type(match.value) in _CONTAINERS:
@@ -399,7 +403,9 @@ def _compile_regex(pattern: str) -> Any | None:
     try:
         import re2
     except ImportError:
-        raise MissingLibrary("=~ in a path needs RE2: pip install google-re2 where this node is installed") from None
+        raise MissingLibrary(
+            "the =~ operator requires RE2: run pip install google-re2 in the server's environment"
+        ) from None
 
     options = re2.Options()
     options.log_errors = False
@@ -422,14 +428,14 @@ def _matches_regex(left: Any, right: Any) -> bool:
 
 OPERATORS: dict[str, Callable[[Any, Any], bool]] = {
     "==": is_loosely_equal,
-    "!=": lambda one, other: not is_loosely_equal(one, other),
-    "<": lambda one, other: _compare(one, other) == -1,
-    "<=": lambda one, other: _compare(one, other) in (-1, 0),
-    ">": lambda one, other: _compare(one, other) == 1,
-    ">=": lambda one, other: _compare(one, other) in (0, 1),
+    "!=": lambda left, right: not is_loosely_equal(left, right),
+    "<": lambda left, right: _compare(left, right) == -1,
+    "<=": lambda left, right: _compare(left, right) in (-1, 0),
+    ">": lambda left, right: _compare(left, right) == 1,
+    ">=": lambda left, right: _compare(left, right) in (0, 1),
     "=~": _matches_regex,
     "in": _is_in,
-    "nin": lambda one, other: type(other) is list and not _is_in(one, other),
+    "nin": lambda left, right: type(right) is list and not _is_in(left, right),
 }
 """The comparison operators of filters. `NOTHING` is unequal to everything and has no order."""
 

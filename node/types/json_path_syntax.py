@@ -93,8 +93,9 @@ class JsonPathParser:
     # Steps ------------------------------------------------------------------------------------------------------------
 
     def _parse_steps(self) -> tuple[tuple[Step, ...], tuple[str | int, ...] | None]:
-        """Parse all following steps. Return them, and their keys if every step is a single name or index
-        (otherwise None).
+        """Parse all following steps.
+
+        Return them, and their keys if every step is a single name or index (otherwise None).
         """
         steps: list[Step] = []
         fixed: list[str | int] | None = []

@@ -67,8 +67,9 @@ class List:
 
     @staticmethod
     def from_nodes(nodes: list[ListBlock], *, stays_quicklist: bool = False) -> List:
-        """Build a list from the non-empty `nodes` of an RDB file. A single node becomes a listpack unless
-        `stays_quicklist`.
+        """Build a list from the non-empty `nodes` of an RDB file.
+
+        A single node becomes a listpack unless `stays_quicklist`.
         """
         result = List()
         result.count = sum(map(len, nodes))

@@ -122,8 +122,9 @@ class ListBlock:
         return items[::-1] if self.backwards else items
 
     def unseal(self) -> list[bytes]:
-        """Open the block and return its elements as a mutable list in forward order. The caller must keep `size` up to
-        date.
+        """Open the block and return its elements as a mutable list in forward order.
+
+        The caller must keep `size` up to date.
         """
         items = self.items
         if items is None:
@@ -170,8 +171,9 @@ class ListBlock:
 
 
 def slice_packed(packed: bytes, count: int, start: int, stop: int) -> list[bytes]:
-    """Return elements `start` up to but not including `stop` of `packed`, which has `count` elements. Requires start <
-    stop.
+    """Return elements `start` up to but not including `stop` of `packed`, which has `count` elements.
+
+    Requires start < stop.
     """
     if stop <= count >> 1:
         return packed.split(b"\0", stop + 1)[start + 1 : stop + 1]
@@ -188,8 +190,9 @@ def pack_elements(elements: list[bytes]) -> bytes | None:
 
 
 def remove_matches(block: list[bytes], value: bytes, count: int, from_tail: bool) -> int:
-    """Remove up to `count` occurrences of `value` from `block`, which must have at least one. Return how
-    many were removed.
+    """Remove up to `count` occurrences of `value` from `block`, which must have at least one.
+
+    Return how many were removed.
     """
     if count == 1 and not from_tail:
         del block[block.index(value)]

@@ -1,8 +1,8 @@
 """Converts small collections to and from the bytes that the native keyspace stores inline, without a Python object.
 
-`node/engine/native/store/packed.h` defines the formats. Each type has a `pack_*` function and an `unpack_*` function. Packing returns
-None if the value needs more than the inline format can hold, such as field expiry times, consumer groups or a large
-encoding. A value loaded from a file is first converted to the encoding that the settings require.
+`node/engine/native/store/packed.h` defines the formats. Each type has a `pack_*` function and an `unpack_*` function.
+Packing returns None if the value needs more than the inline format can hold, such as field expiry times, consumer
+groups or a large encoding. A value loaded from a file is first converted to the encoding that the settings require.
 """
 
 from __future__ import annotations

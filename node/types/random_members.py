@@ -37,8 +37,9 @@ class _SamplingIndex:
             self.names.append(name)
 
     def sample(self, random: RandomSource) -> bytes:
-        """Return a uniformly random key. At most half of the list is marked as removed, so this takes
-        two tries on average.
+        """Return a uniformly random key.
+
+        At most half of the list is marked as removed, so this takes two tries on average.
         """
         names, removed = self.names, self.removed
         while True:

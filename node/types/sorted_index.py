@@ -418,8 +418,9 @@ def _sort_members(scores: dict[bytes, float]) -> tuple[list[bytes], array[float]
 
 
 def _sort_ties(members: list[bytes], scores: array[float], score_of: Callable[[bytes], float]) -> None:
-    """Sort each run of `members` with equal `scores` bytewise, in place. This is faster than sorting by
-    both keys at once.
+    """Sort each run of `members` with equal `scores` bytewise, in place.
+
+    This is faster than sorting by both keys at once.
     """
     equal = list(compress(count(1), map(eq, scores, islice(scores, 1, None))))
     index = 0

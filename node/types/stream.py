@@ -126,8 +126,9 @@ class Stream:
         self._nodes.append(node)
 
     def _remove_front(self, count: int) -> None:
-        """Remove the first `count` nodes. The list is compacted once half of it is unused, so this takes amortized
-        O(count).
+        """Remove the first `count` nodes.
+
+        The list is compacted once half of it is unused, so this takes amortized O(count).
         """
         start = self._start
         if self._radix is not None:
@@ -157,8 +158,9 @@ class Stream:
         ]
 
     def count_radix_nodes(self) -> int:
-        """Return the number of nodes in Redis's radix tree for this stream (XINFO STREAM). Takes O(1)
-        after the first call.
+        """Return the number of nodes in Redis's radix tree for this stream (XINFO STREAM).
+
+        Takes O(1) after the first call.
         """
         if self._radix is None:
             self._radix = RadixNodeCounter([node.first for node in self.nodes()])
@@ -248,8 +250,9 @@ class Stream:
         return True
 
     def is_within_maxlen(self, max_length: int, whole_nodes: bool) -> bool:
-        """Return whether trimming to `max_length` would remove nothing, in O(1). `whole_nodes` means
-        approximate trimming.
+        """Return whether trimming to `max_length` would remove nothing, in O(1).
+
+        `whole_nodes` means approximate trimming.
         """
         length = self.length
         return length <= max_length or (whole_nodes and length - self._nodes[self._start].count < max_length)

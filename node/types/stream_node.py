@@ -65,7 +65,7 @@ def read_int(data: bytes | bytearray, pos: int) -> tuple[int, int]:
         return number - 8192 if number > 4095 else number, pos + 3
     size = {0xF1: 2, 0xF2: 3, 0xF3: 4, 0xF4: 8}.get(head)
     if size is None:
-        raise RdbError("stream: a number was expected")
+        raise RdbError("stream: expected an integer in a node")
     return int.from_bytes(data[pos + 1 : pos + 1 + size], "little", signed=True), pos + 2 + size
 
 
@@ -202,8 +202,9 @@ class StreamNode:
             self._skip_deleted()
 
     def _skip_deleted(self) -> None:
-        """Advance `start` past deleted entries. Each is passed only once, so trimming one entry at a time is amortized
-        O(1).
+        """Advance `start` past deleted entries.
+
+        Each is passed only once, so trimming one entry at a time is amortized O(1).
         """
         start = self.start
         while start < len(self.offsets) and self.is_deleted(start):
@@ -316,17 +317,17 @@ class StreamNode:
         head = pos
         size, pos = read_int(data, pos)
         if count < 0 or deleted < 0 or count + deleted < 1 or size < 1:
-            raise RdbError("stream: a node's counters make no sense")
+            raise RdbError("stream: invalid node counters")
         last = len(data) - 1
         fields = []
         for _ in range(size):
             if pos >= last:
-                raise RdbError("stream: a node ends within its fields")
+                raise RdbError("stream: node is truncated in its master entry")
             field, pos = read_text(data, pos)
             fields.append(field)
         end, pos = _read_int_checked(data, pos, last)
         if end != 0:
-            raise RdbError("stream: a node's fields do not end with 0")
+            raise RdbError("stream: master entry does not end with 0")
         node = cls(first, fields, data[head:pos])
         node.body = bytearray(data[pos:last])
         node._index_entries(count, deleted)
@@ -347,28 +348,28 @@ class StreamNode:
             ms, pos = _read_int_checked(data, pos, last)
             sequence, pos = _read_int_checked(data, pos, last)
             if not 0 <= flags <= 3 or data[start] != flags or len(self.offsets) >= count + deleted:
-                raise RdbError("stream: an entry's flags make no sense")
+                raise RdbError("stream: invalid entry flags")
             size, elements = len(self.fields), len(self.fields) + 3
             if not flags & SAME_FIELDS:
                 size, pos = _read_int_checked(data, pos, last)
                 size, elements = size * 2, size * 2 + 4
             if size < 1:
-                raise RdbError("stream: an entry without fields")
+                raise RdbError("stream: entry has no fields")
             for _ in range(size):
                 if pos >= last:
-                    raise RdbError("stream: an entry is cut off")
+                    raise RdbError("stream: entry is truncated")
                 _, pos = read_text(data, pos)
             announced, pos = _read_int_checked(data, pos, last)
             entry_id = self._resolve_id(ms, sequence)
             if announced != elements or entry_id <= previous_id or entry_id < self.first:
-                raise RdbError("stream: an entry's length or id is wrong")
+                raise RdbError("stream: invalid entry length or ID")
             previous_id = entry_id
             self.offsets.append(start)
             self.deleted += flags & DELETED
         self.count = len(self.offsets) - self.deleted
         self._skip_deleted()
         if self.count != count or self.deleted != deleted:
-            raise RdbError("stream: a node's counters are wrong")
+            raise RdbError("stream: node counters do not match its entries")
 
 
 def _read_int_checked(data: bytes, pos: int, last: int) -> tuple[int, int]:
@@ -376,5 +377,5 @@ def _read_int_checked(data: bytes, pos: int, last: int) -> tuple[int, int]:
     `last`.
     """
     if pos >= last:
-        raise RdbError("stream: an entry is cut off")
+        raise RdbError("stream: entry is truncated")
     return read_int(data, pos)

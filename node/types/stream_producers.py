@@ -37,8 +37,9 @@ def _rotate_left(value: int) -> int:
 
 
 class Producers:
-    """The recent messages of a stream's producers. `added` counts the messages ever recorded, and
-    `duplicates` the retries.
+    """The recent messages of a stream's producers.
+
+    `added` counts the messages ever recorded, and `duplicates` the retries.
     """
 
     __slots__ = ("added", "by_name", "duplicates", "duration_s", "messages_max")
@@ -48,8 +49,9 @@ class Producers:
         self.messages_max = messages_max
         self.added = self.duplicates = 0
         self.by_name: OrderedDict[bytes, OrderedDict[bytes, int]] = OrderedDict()
-        """For each producer, its message IDs and their entry IDs, oldest first. The most recently active
-        producer is last.
+        """For each producer, its message IDs and their entry IDs, oldest first.
+
+        The most recently active producer is last.
         """
 
     @property

@@ -31,6 +31,7 @@ class StringSnapshot:
             key = id(text)
 
             def unregister(reference: ref[StringSnapshot]) -> None:
+                """Remove a garbage-collected snapshot from the registry."""
                 _snapshots[key].remove(reference)
                 if not _snapshots[key]:
                     del _snapshots[key]

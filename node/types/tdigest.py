@@ -121,8 +121,9 @@ def _lerp(start: float, end: float, fraction: float) -> float:
 
 
 def merge_centroids(means: list[float], weights: list[int], compression: int) -> tuple[array[float], array[int]]:
-    """Merge adjacent centroids, given in ascending order, as far as `compression` allows. Return the new
-    means and weights.
+    """Merge adjacent centroids, given in ascending order, as far as `compression` allows.
+
+    Return the new means and weights.
     """
     total = sum(weights)
     scale = compression / (2 * math.pi)

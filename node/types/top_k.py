@@ -91,8 +91,9 @@ class TopK:
         return start >> 32, [row * width + (start + row * step) % width for row in range(self.depth)]
 
     def add(self, item: bytes, count: int = 1) -> bytes | None:
-        """Increase the count of `item` by `count` (at least 1). Return the item that it displaced from
-        the top k, or None.
+        """Increase the count of `item` by `count` (at least 1).
+
+        Return the item that it displaced from the top k, or None.
         """
         fingerprint, buckets = self._find_buckets(item)
         fingerprints, counts = self.fingerprints, self.counts

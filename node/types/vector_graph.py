@@ -114,8 +114,9 @@ def project_vector(matrix: bytes, raw: bytes) -> bytes:
 
 
 class HnswGraph:
-    """Vectors by ID, and the links between them. A vector has up to `max_links` links per layer, and
-    twice that in layer 0.
+    """Vectors by ID, and the links between them.
+
+    A vector has up to `max_links` links per layer, and twice that in layer 0.
     """
 
     __slots__ = ("_dimensions", "_links", "_max_links", "_quantization", "_vectors", "entry")

@@ -5,10 +5,10 @@ A small set is searched exhaustively, which is faster than the HNSW search (`vec
 
 from __future__ import annotations
 
+import itertools
 import math
 from array import array
 from collections.abc import Callable
-from itertools import count as counted
 from zlib import crc32
 
 from hashslot.gossip.ids import RandomSource
@@ -35,7 +35,7 @@ DEFAULT_EFFORT = 200
 _EXACT_SEARCH_BYTES = 1 << 20
 _ELEMENT_OVERHEAD = 100
 """A search is exhaustive while the vectors, plus this overhead per element, take at most `_EXACT_SEARCH_BYTES`."""
-_set_ids = counted()
+_set_ids = itertools.count()
 
 
 def _compute_layer_count(name: bytes) -> int:

@@ -180,7 +180,7 @@ def test_script_continues_after_its_client_disconnects(redis: FastClockHarness) 
 def test_shutdown_aborts_a_script_that_has_not_written(redis: FastClockHarness) -> None:
     reply = redis.start("EVAL", FOREVER, 0)
     redis.node.script_runner.busy.abort_for_shutdown()
-    assert "the node ends" in redis.finish(reply)
+    assert "Script aborted because the node is shutting down" in redis.finish(reply)
 
 
 def test_threshold_change_takes_effect_immediately(redis: FastClockHarness) -> None:

@@ -164,12 +164,12 @@ def test_redis_cli_ldb_can_debug_a_script(node: ServerProcess, tmp_path: Path) -
     file.write_bytes(SCRIPT)
     with start("redis", tmp_path) as real:
         for mode in ("--ldb", "--ldb-sync-mode"):
-            heard = [
+            outputs = [
                 subprocess.run(
                     [program, "-p", str(server.port), mode, "--eval", str(file), "k", ",", "v"],
                     input=DEBUGGER_INPUT, capture_output=True, text=True, check=True, timeout=60,
                 ).stdout
                 for server in (real, node)
             ]  # fmt: skip
-            assert heard[0] == heard[1]
-            assert "stop reason = break point" in heard[0]
+            assert outputs[0] == outputs[1]
+            assert "stop reason = break point" in outputs[0]

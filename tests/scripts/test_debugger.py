@@ -35,7 +35,7 @@ def test_evalsha_and_transactions_cannot_be_debugged(redis: Harness) -> None:
     assert redis.error("EVALSHA", "0" * 40, 0) == "ERR Please use EVAL instead of EVALSHA for debugging"
     assert redis.error("EVALSHA_RO", "0", 0) == "NOSCRIPT No matching script. Please use EVAL."
     redis.run("MULTI")
-    assert "can not be debugged within MULTI" in redis.error("EVAL", SCRIPT, 0)
+    assert "Cannot debug a script inside MULTI" in redis.error("EVAL", SCRIPT, 0)
     assert redis.error("EXEC").startswith("EXECABORT")
     redis.run("MULTI")
     redis.run("SCRIPT", "DEBUG", "NO")
@@ -105,7 +105,7 @@ def test_evaluated_code_has_a_time_limit() -> None:
     output = DebugClient(redis).run_session(
         [["e", "while true do pcall(function() while true do end end) end"]], "EVAL", SCRIPT, 0
     )
-    assert b"+<error> this takes too long\r\n" in output
+    assert b"+<error> evaluation timed out\r\n" in output
 
 
 def test_debugger_leaves_no_state_for_the_next_script(redis: Harness) -> None:

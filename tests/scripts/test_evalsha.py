@@ -107,7 +107,7 @@ def test_evalsha_writes_reach_watchers_and_blocked_clients(server: ServerProcess
     got: list[object] = []
     waiting = threading.Thread(target=lambda: got.append(server.connect().blpop("queue", 10)))
     waiting.start()
-    server.until(lambda: client.info("clients")["blocked_clients"] == 1, "somebody waits")
+    server.until(lambda: client.info("clients")["blocked_clients"] == 1, "with a blocked client")
     assert client.evalsha(push, 1, "queue", "x") == 1
     waiting.join(10)
     assert got == [(b"queue", b"x")]

@@ -45,7 +45,7 @@ def test_each_snapshot_reads_the_contents_at_its_creation() -> None:
     source = random.Random(FUZZ_SEED)
     for _ in range(300):
         read_and_change(source)
-        assert not string_snapshot._snapshots, "who has gone is told nothing"
+        assert not string_snapshot._snapshots, "collected snapshots are unregistered"
 
 
 def test_only_what_changes_is_copied_and_only_once() -> None:

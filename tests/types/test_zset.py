@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from hashslot.node.types import sorted_index as order_module
+from hashslot.node.types import sorted_index
 from hashslot.node.types.sorted_index import SortedIndex, SortedIndexBuilder
 from hashslot.node.types.zset import LexBound, LexRange, ScoreRange, ZSet
 
@@ -70,9 +70,9 @@ def test_sorted_set_behaves_like_a_sorted_list(
     entries_max: int, load: int, sequence: list[tuple[str, object, object]], ask_first: bool
 ) -> None:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(order_module, "BLOCK_SIZE", load)
-        patch.setattr(order_module, "_SPLIT_ABOVE", load * 2)
-        patch.setattr(order_module, "_JOIN_BELOW", load // 2)
+        patch.setattr(sorted_index, "BLOCK_SIZE", load)
+        patch.setattr(sorted_index, "_SPLIT_ABOVE", load * 2)
+        patch.setattr(sorted_index, "_JOIN_BELOW", load // 2)
         limits = ZSetSettings(zset_max_listpack_entries=entries_max)
         value = ZSet()
         model: dict[bytes, float] = {}
@@ -257,12 +257,12 @@ def test_set_that_is_stored_whole_is_indexed_immediately(arrangement: str) -> No
         entries = [(name, 1.0) for name in (names if arrangement == "equal" else names[::-1])]
     for zset in (ZSet.from_scores(dict(entries), ZSetSettings()), ZSet.from_loaded(dict(entries), listpack=False)):
         assert zset._index is not None
-        twin = zset.copy()
-        assert twin._index is not None
+        clone = zset.copy()
+        assert clone._index is not None
         assert zset.remove(b"00007")
         assert zset.list_ascending()[0] == [name for name in names if name != b"00007"]
-        assert [twin.rank(name) for name in names] == list(range(3000))
-        assert twin.list_ascending() == (names, [score for _, score in sorted(entries)])
+        assert [clone.rank(name) for name in names] == list(range(3000))
+        assert clone.list_ascending() == (names, [score for _, score in sorted(entries)])
 
 
 @settings(max_examples=200, deadline=None)

@@ -1,122 +1,122 @@
--- What a debugger sees of a script that has stopped: its variables, where it is, what a piece of code gives. What to look at is said
--- by `node/scripts/debugger.py`, whose functions are in `debugger`. lua: the standard library. world: of `sandbox.lua`.
+-- The Lua side of the debugger: reads the variables and stack of a stopped script, and evaluates code. `debugger` holds
+-- the callbacks of `node/scripts/debugger.py`, `lua` the standard library, and `sandbox` internals of `sandbox.lua`.
 
-local lua, world, debugger = ...
+local lua, sandbox, debugger = ...
 local getinfo, getlocal, sethook = lua.debug.getinfo, lua.debug.getlocal, lua.debug.sethook
 local create, resume = lua.coroutine.create, lua.coroutine.resume
 local error, next, tostring, type, unpack, concat, format = lua.error, lua.next, lua.tostring, lua.type, lua.unpack, lua.table.concat,
   lua.string.format
 
-local DEEPEST = 10
+local MAX_DEPTH = 10
 local TOO_DEEP = '<max recursion level reached! Nested table?>'
 
 local escapes = {['\\'] = '\\\\', ['"'] = '\\"', ['\n'] = '\\n', ['\r'] = '\\r', ['\t'] = '\\t', ['\a'] = '\\a', ['\b'] = '\\b'}
 
-local function escaped(character)
+local function escape_character(character)
   return escapes[character] or format('\\x%02x', character:byte())
 end
 
-local shown
+local format_value
 
--- A table is a list when its keys come as 1, 2, 3.
-local function shown_table(one, depth)
+-- Format a table, as a list if its keys come in the order 1, 2, 3 and as key-value pairs otherwise.
+local function format_table(tbl, depth)
   local items, pairs, is_list = {}, {}, true
-  for key, value in next, one do
-    local at, text = #items + 1, shown(value, depth)
-    is_list = is_list and key == at
-    items[at], pairs[at] = text, '[' .. shown(key, depth) .. ']=' .. text
+  for key, value in next, tbl do
+    local index, text = #items + 1, format_value(value, depth)
+    is_list = is_list and key == index
+    items[index], pairs[index] = text, '[' .. format_value(key, depth) .. ']=' .. text
   end
   return '{' .. concat(is_list and items or pairs, '; ') .. '}'
 end
 
-function shown(value, depth)
+function format_value(value, depth)
   local kind = type(value)
-  if depth == DEEPEST then return TOO_DEEP end
-  if kind == 'string' then return '"' .. value:gsub('[%c"\\\127-\255]', escaped) .. '"' end
+  if depth == MAX_DEPTH then return TOO_DEEP end
+  if kind == 'string' then return '"' .. value:gsub('[%c"\\\127-\255]', escape_character) .. '"' end
   if kind == 'number' then return format('%g', value) end
   if kind == 'nil' or kind == 'boolean' then return tostring(value) end
-  value = world.contents[value] or value
-  if type(value) == 'table' then return shown_table(value, depth + 1) end
+  value = sandbox.contents[value] or value
+  if type(value) == 'table' then return format_table(value, depth + 1) end
   if kind == 'userdata' then kind = 'light-userdata' end
   return '"' .. kind .. '@' .. tostring(value):match(': (.*)') .. '"'
 end
 
--- What can be looked at. These are called by `hook`, so that the script's own function is at level 3.
-local looks = {}
+-- The inspections that Python can request. `hook` calls them, so the script's own function is at stack level 3.
+local inspectors = {}
 
-function looks.variable(wanted)
+function inspectors.variable(wanted)
   local level, info = 3, getinfo(3, 'S')
   while info do
-    local at, name, value = 1, nil, nil
-    if info.what ~= 'C' and info.what ~= 'tail' and info.source ~= world.source then name, value = getlocal(level, 1) end
+    local index, name, value = 1, nil, nil
+    if info.what ~= 'C' and info.what ~= 'tail' and info.source ~= sandbox.source then name, value = getlocal(level, 1) end
     while name do
-      if name == wanted then return shown(value, 0) end
-      at = at + 1
-      name, value = getlocal(level, at)
+      if name == wanted then return format_value(value, 0) end
+      index = index + 1
+      name, value = getlocal(level, index)
     end
     level = level + 1
     info = getinfo(level, 'S')
   end
-  if wanted == 'KEYS' or wanted == 'ARGV' then return shown(world.globals[wanted], 0) end
+  if wanted == 'KEYS' or wanted == 'ARGV' then return format_value(sandbox.globals[wanted], 0) end
 end
 
-function looks.variables()
-  local found, at = {}, 1
+function inspectors.variables()
+  local results, index = {}, 1
   local name, value = getlocal(3, 1)
   while name do
-    if name ~= '(*temporary)' then found[#found + 1], found[#found + 2] = name, shown(value, 0) end
-    at = at + 1
-    name, value = getlocal(3, at)
+    if name ~= '(*temporary)' then results[#results + 1], results[#results + 2] = name, format_value(value, 0) end
+    index = index + 1
+    name, value = getlocal(3, index)
   end
-  return unpack(found)
+  return unpack(results)
 end
 
 local function is_script(info)
   return info.short_src:find('user_script', 1, true)
 end
 
-function looks.calls()
-  local found, level, info = {}, 3, getinfo(3, 'Snl')
+function inspectors.calls()
+  local results, level, info = {}, 3, getinfo(3, 'Snl')
   while info do
-    if is_script(info) then found[#found + 1], found[#found + 2] = info.name or false, info.currentline end
+    if is_script(info) then results[#results + 1], results[#results + 2] = info.name or false, info.currentline end
     level = level + 1
     info = getinfo(level, 'Snl')
   end
-  return unpack(found)
+  return unpack(results)
 end
 
--- It runs as a coroutine, since here no hook would end it.
-function looks.value(code)
-  local body = world.compile('return ' .. code, '@ldb_eval')
-  if type(body) == 'string' then body = world.compile(code, '@ldb_eval') end
+-- Evaluate `code`. It runs in a coroutine, because hooks are disabled inside a hook and could not stop it.
+function inspectors.value(code)
+  local body = sandbox.compile('return ' .. code, '@ldb_eval')
+  if type(body) == 'string' then body = sandbox.compile(code, '@ldb_eval') end
   if type(body) == 'string' then return false, body end
-  local made = create(body)
-  local function look_at_clock()
+  local thread = create(body)
+  local function check_timeout()
     if not debugger.is_late() then return end
-    sethook(look_at_clock, '', 1)
-    error('this takes too long', 0)
+    sethook(check_timeout, '', 1)
+    error('evaluation timed out', 0)
   end
-  sethook(made, look_at_clock, '', world.instructions)
-  local done, value = resume(made)
-  if done then return true, shown(value, 0) end
+  sethook(thread, check_timeout, '', sandbox.instructions)
+  local ok, value = resume(thread)
+  if ok then return true, format_value(value, 0) end
   return false, (type(value) == 'string' or type(value) == 'number') and tostring(value) or '(error object is not a string)'
 end
 
-local passes = 0 -- so many lines may go by before the debugger wants to know of one
+local lines_to_skip = 0 -- how many lines may run before the next one is reported to Python
 
 local function hook(_, line)
-  passes = passes - 1
-  if passes >= 0 or not is_script(getinfo(2, 'S')) then return end
-  local what, which = debugger.come(line)
-  while what ~= 'pass' do
-    if what == 'fail' then error(which, 0) end
-    what, which = debugger.found(looks[what](which))
+  lines_to_skip = lines_to_skip - 1
+  if lines_to_skip >= 0 or not is_script(getinfo(2, 'S')) then return end
+  local request, argument = debugger.come(line)
+  while request ~= 'pass' do
+    if request == 'fail' then error(argument, 0) end
+    request, argument = debugger.found(inspectors[request](argument))
   end
-  passes = which
+  lines_to_skip = argument
 end
 
 local function breakpoint()
-  passes = 0
+  lines_to_skip = 0
   debugger.breakpoint()
 end
 
@@ -126,7 +126,7 @@ local function debug(...)
     level = level + 1
     info = getinfo(level, 'Sl')
   end
-  for at = 1, lua.select('#', ...) do texts[at] = shown((lua.select(at, ...)), 0) end
+  for index = 1, lua.select('#', ...) do texts[index] = format_value((lua.select(index, ...)), 0) end
   debugger.debug(info and info.currentline or 0, concat(texts, ', '))
 end
 
