@@ -45,13 +45,13 @@ class RecordingIO:
         self.clock: Callable[[], int] = lambda: START_MS
 
     def apply_effects(self, effects: Sequence[Any]) -> None:
-        self.calls += [("carry_out", effect) for effect in effects]
+        self.calls += [("apply_effects", effect) for effect in effects]
 
     def connect_to_primary(self, host: str, port: int) -> None:
-        self.calls.append(("follow", host, port))
+        self.calls.append(("connect_to_primary", host, port))
 
     def disconnect_from_primary(self) -> None:
-        self.calls.append(("stop_following",))
+        self.calls.append(("disconnect_from_primary",))
 
     def free_later(self, dropped: list[Any]) -> None:
         self.calls.append(("free_later", sum(1 if isinstance(item, Json) else len(item) for item in dropped)))
@@ -60,10 +60,10 @@ class RecordingIO:
         return False
 
     def release_unused_memory(self) -> None:
-        self.calls.append(("settle",))
+        self.calls.append(("release_unused_memory",))
 
     def enforce_client_limits(self) -> None:
-        self.calls.append(("look_at_clients",))
+        self.calls.append(("enforce_client_limits",))
 
     def shut_down(self, restart: bool = False, exit_status: int = 0) -> None:
         self.calls.append(("shut_down", restart))
@@ -71,11 +71,11 @@ class RecordingIO:
     def resume_clients(self) -> None:
         self.calls.append(("resume_clients",))
 
-    def send_migrate_batch(self, shipment: MigrateBatch) -> None:
-        self.calls.append(("ship", shipment))
+    def send_migrate_batch(self, batch: MigrateBatch) -> None:
+        self.calls.append(("send_migrate_batch", batch))
 
     def apply_partition(self) -> None:
-        self.calls.append(("cut_off",))
+        self.calls.append(("apply_partition",))
 
     def list_bus_links(self) -> list[LinkView]:
         return []

@@ -14,7 +14,7 @@ def redis() -> Harness:
 
 
 @pytest.mark.parametrize(
-    ("request_", "told", "changes"),
+    ("request_", "expected_events", "changes"),
     [
         (("SETBIT", "k", 1, 1), [("setbit", b"k")], 1),
         (("SETBIT", "k", 7, 1), [], 0),
@@ -32,13 +32,13 @@ def redis() -> Harness:
     ],
 )
 def test_writes_emit_events_and_count_changes(
-    redis: Harness, request_: tuple[object, ...], told: list[tuple[str, bytes]], changes: int
+    redis: Harness, request_: tuple[object, ...], expected_events: list[tuple[str, bytes]], changes: int
 ) -> None:
     redis.run("SETBIT", "k", 7, 1)
     before = redis.node.dirty
     seen = record_events(redis)
     redis.run(*request_)
-    assert seen == told
+    assert seen == expected_events
     assert redis.node.dirty - before == changes
 
 

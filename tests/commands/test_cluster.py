@@ -112,7 +112,7 @@ def execute_as(redis: Harness, client: Client, *args: object) -> object:
 def was_saved_before_reply(redis: Harness) -> bool:
     """Return whether nodes.conf was written since the last call."""
     calls, redis.io.calls = redis.io.calls, []
-    return any(call in (("carry_out", Persist()), ("carry_out", Persist(durable=False))) for call in calls)
+    return any(call in (("apply_effects", Persist()), ("apply_effects", Persist(durable=False))) for call in calls)
 
 
 # Metadata and replies -------------------------------------------------------------------------------------------------
@@ -256,6 +256,18 @@ def test_flushslot_deletes_the_keys_of_a_slot() -> None:
     assert redis.run("KEYS", "*") == [HERE.encode()] and redis.run("CLUSTER", "FLUSHSLOT", slot) == "OK"
 
 
+def test_trimslots_deletes_the_keys_of_the_given_slots() -> None:
+    redis = Harness(clustered=True)
+    redis.run("SET", "a", "1")
+    redis.run("RPUSH", "{a}b", "1")
+    redis.run("SET", "b", "1")
+    slot = redis.run("CLUSTER", "KEYSLOT", "a")
+    assert redis.wire("TRIMSLOTS", "RANGES", 1, slot, slot) == b"-ERR the slot %d is served by this node\r\n" % slot
+    redis.client.is_primary = True
+    assert redis.wire("TRIMSLOTS", "RANGES", 2, slot, slot, 0, 1) == b"+OK\r\n"
+    assert (redis.run("DBSIZE"), redis.run("GET", "b")) == (1, b"1")
+
+
 def test_replicate_an_empty_node() -> None:
     redis = make_half_owner()
     assert redis.error("CLUSTER", "REPLICATE", OTHER) == (
@@ -392,8 +404,15 @@ def test_refused_requests_are_counted() -> None:
     assert (command.calls, command.rejected) == (before[0], before[1] + 1)
 
 
-@pytest.mark.parametrize("state", [SlowPathFlags.LOADING, SlowPathFlags.STALE | SlowPathFlags.REPLICA, SlowPathFlags.TOO_FEW_REPLICAS,
-                                   SlowPathFlags.SAVE_FAILED])  # fmt: skip
+@pytest.mark.parametrize(
+    "state",
+    [
+        SlowPathFlags.LOADING,
+        SlowPathFlags.STALE | SlowPathFlags.REPLICA,
+        SlowPathFlags.TOO_FEW_REPLICAS,
+        SlowPathFlags.SAVE_FAILED,
+    ],
+)
 @pytest.mark.parametrize("line", ["GET", "SET"])
 def test_redirect_takes_precedence_over_node_state_errors(state: SlowPathFlags, line: str) -> None:
     """A primary that was just replaced is loading its successor's data, and clients with a stale map need the redirect."""

@@ -46,7 +46,7 @@ def test_removing_the_password_admits_unauthenticated_clients() -> None:
     assert redis.node.executor.execute(waiting, [b"PING"]) == "PONG"
 
 
-def test_a_new_password_does_not_log_anybody_out() -> None:
+def test_a_new_password_keeps_existing_clients_logged_in() -> None:
     redis = Harness()
     redis.run("CONFIG", "SET", "requirepass", "secret")
     assert redis.run("PING") == "PONG"

@@ -180,7 +180,7 @@ def test_tenacity_limits_eviction_time_per_request() -> None:
     redis = Harness(settings={"maxmemory-policy": "allkeys-random", "maxmemory-eviction-tenacity": "0"})
     redis.run("MSET", *(f"{word}{number}" for number in range(100) for word in ("k", "v")))
     redis.run("CONFIG", "SET", "maxmemory", 1)
-    assert redis.run("SET", "new", 1) == "OK", "there is more to evict: nobody is refused for that"
+    assert redis.run("SET", "new", 1) == "OK", "writes are accepted while eviction is still in progress"
     assert len(redis.node.databases[0]) == 100 - 16 + 1
     assert ("call_later", 0) in redis.io.calls
     assert redis.node.memory.get_exceeded_times_ms()[0] >= 0

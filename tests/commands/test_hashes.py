@@ -30,7 +30,7 @@ def fill_hash(redis: Harness, size: int) -> Hash:
 
 
 @pytest.mark.parametrize(
-    ("request_", "told", "changes"),
+    ("request_", "expected_events", "changes"),
     [
         (("HSET", "h", "a", 1), [("hset", b"h")], 1),
         (("HSET", "h", "a", 1, "b", 2, "c", 3), [("hset", b"h")], 3),
@@ -46,13 +46,13 @@ def fill_hash(redis: Harness, size: int) -> Hash:
     ],
 )
 def test_writes_emit_events_and_count_changes(
-    redis: Harness, request_: tuple[object, ...], told: list[tuple[str, bytes]], changes: int
+    redis: Harness, request_: tuple[object, ...], expected_events: list[tuple[str, bytes]], changes: int
 ) -> None:
     redis.run("HSET", "h", "a", 1, "b", 2)
     before = redis.node.dirty
     seen = record_events(redis)
     redis.run(*request_)
-    assert seen == told
+    assert seen == expected_events
     assert redis.node.dirty - before == changes
 
 

@@ -15,7 +15,7 @@ def redis() -> Harness:
 
 
 @pytest.mark.parametrize(
-    ("request_", "told", "changes"),
+    ("request_", "expected_events", "changes"),
     [
         (("PFADD", "k", "a"), [], 0),
         (("PFADD", "k", "b", "c"), [("pfadd", b"k")], 2),
@@ -28,13 +28,13 @@ def redis() -> Harness:
     ],
 )
 def test_writes_emit_events_and_count_changes(
-    redis: Harness, request_: tuple[object, ...], told: list[tuple[str, bytes]], changes: int
+    redis: Harness, request_: tuple[object, ...], expected_events: list[tuple[str, bytes]], changes: int
 ) -> None:
     redis.run("PFADD", "k", "a")
     before = redis.node.dirty
     seen = record_events(redis)
     redis.run(*request_)
-    assert seen == told
+    assert seen == expected_events
     assert redis.node.dirty - before == changes
 
 

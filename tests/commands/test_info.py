@@ -75,8 +75,10 @@ def test_client_list_reports_a_connections_traffic(kind: str) -> None:
     answer = wire.execute("SET k 1", "GET k", "CONFIG GET port")
     (first,) = (line for line in other.execute("CLIENT LIST").decode().splitlines() if "cmd=config|get" in line)
     reported = dict(part.split("=", 1) for part in first.split())
-    asked = sum(len(b"*%d\r\n" % len(request_text.split())) + sum(len(b"$1\r\n\r\n") + len(word) for word in request_text.split())
-                for request_text in ("SET k 1", "GET k", "CONFIG GET port"))  # fmt: skip
+    asked = sum(
+        len(b"*%d\r\n" % len(request_text.split())) + sum(len(b"$1\r\n\r\n") + len(word) for word in request_text.split())
+        for request_text in ("SET k 1", "GET k", "CONFIG GET port")
+    )
     assert (reported["tot-net-in"], reported["tot-net-out"], reported["tot-cmds"]) == (str(asked), str(len(answer)), "3")
     stats = served.node.stats
     assert (stats.event_loop_cycles > 0) is (kind != "plain") and (stats.event_loop_ns > 0) is (kind != "plain")

@@ -415,7 +415,7 @@ def test_output_and_copy_sizes_are_limited(redis: Harness) -> None:
 
 
 @pytest.mark.parametrize(
-    ("request_", "told"),
+    ("request_", "event"),
     [
         ("SET d $.n 1", "set"),
         ("MSET d $.n 1", "mset"),
@@ -437,12 +437,12 @@ def test_output_and_copy_sizes_are_limited(redis: Harness) -> None:
         *[(request, "") for request in ("GET d", "TYPE d", "ARRINDEX d $.a 1", "OBJKEYS d", "RESP d")],
     ],
 )
-def test_writes_emit_events_and_are_propagated(redis: Harness, request_: str, told: str) -> None:
+def test_writes_emit_events_and_are_propagated(redis: Harness, request_: str, event: str) -> None:
     replicas = PropagationRecorder(redis)
     seen = record_events(redis)
     request = f"JSON.{request_}".encode().split(b" ")
-    assert replicas.capture(*request) == ([request] if told else [])
-    assert seen == ([(f"json.{told}", b"d")] if told else [])
+    assert replicas.capture(*request) == ([request] if event else [])
+    assert seen == ([(f"json.{event}", b"d")] if event else [])
 
 
 def test_format_option_is_not_propagated(redis: Harness) -> None:

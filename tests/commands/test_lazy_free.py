@@ -84,7 +84,7 @@ def test_a_table_of_the_native_engine_is_freed_in_slices() -> None:
     del value
     while queue:
         queue.free(1000)
-    assert len(held) == SIZE and held[b"5"] == b"", "somebody holds it"
+    assert len(held) == SIZE and held[b"5"] == b"", "it is still referenced"
     queue.add([Hash(held)])
     del held
     slices = 0

@@ -16,7 +16,7 @@ def redis() -> Harness:
 
 
 @pytest.mark.parametrize(
-    ("request_", "told", "changes"),
+    ("request_", "expected_events", "changes"),
     [
         (("LPUSH", "l", "x"), [("lpush", b"l")], 1),
         (("RPUSH", "l", "x", "y", "z"), [("rpush", b"l")], 3),
@@ -45,14 +45,14 @@ def redis() -> Harness:
     ],
 )
 def test_writes_emit_events_and_count_changes(
-    redis: Harness, request_: tuple[object, ...], told: list[tuple[str, bytes]], changes: int
+    redis: Harness, request_: tuple[object, ...], expected_events: list[tuple[str, bytes]], changes: int
 ) -> None:
     redis.run("RPUSH", "l", "a", "b", "a")
     redis.run("RPUSH", "one", 1)
     before = redis.node.dirty
     seen = record_events(redis)
     redis.run(*request_)
-    assert seen == told
+    assert seen == expected_events
     assert redis.node.dirty - before == changes
 
 

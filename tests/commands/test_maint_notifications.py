@@ -61,8 +61,11 @@ def test_many_moves_are_announced_once_per_second() -> None:
         left = 0b1111 >> min(now_ms // 100, 4) << min(now_ms // 100, 4)
         notices += [(now_ms, one) for one in slots.poll({A: left, C: 0b11111 & ~left}, left & -left, [A], now_ms)]
     assert notices == [
-        (0, SlotsMigrating(1)), (300, SlotsMigrated(((A, C, 1),))), (300, SlotsMigrating(0b1110)), (1300, SlotsMigrated(((A, C, 0b1110),))),
-    ]  # fmt: skip
+        (0, SlotsMigrating(1)),
+        (300, SlotsMigrated(((A, C, 1),))),
+        (300, SlotsMigrating(0b1110)),
+        (1300, SlotsMigrated(((A, C, 0b1110),))),
+    ]
 
 
 def test_cancelled_move_is_announced_as_moving_nothing() -> None:

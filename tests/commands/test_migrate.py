@@ -28,7 +28,7 @@ def migrate(redis: Harness, *args: object, key: object = "k", client: Client | N
     reply = redis.node.executor.execute(client or redis.client, request)
     assert isinstance(reply, Deferred) and not reply.ready
     what, batch = redis.io.calls[-1]
-    assert what == "ship"
+    assert what == "send_migrate_batch"
     return reply, cast(MigrateBatch, batch)
 
 
@@ -95,7 +95,7 @@ def test_large_value_is_written_in_chunks(redis: Harness) -> None:
     redis.run("SADD", "k", *names)
     _, batch = migrate(redis)
     chunks = list(batch.encode_requests(0))
-    assert chunks.count(b"") > 3, "the loop is not given back"
+    assert chunks.count(b"") > 3, "the writer must yield to the event loop"
     (restore,) = RequestParser().feed(b"".join(chunks))
     value: Any = payload.restore(restore[3])
     assert set(value.members()) == {name.encode() for name in names}
@@ -155,7 +155,7 @@ def test_rejected_payload_is_retried_in_an_older_version(redis: Harness) -> None
     _, following = migrate(redis, "KEYS", "next", "h", key="")
     assert batch.version == 10
     found = get_payload_versions(RequestParser().feed(b"".join(following.encode_requests(0, batch.version))))
-    assert found[b"next"] <= 10 and found[b"h"] == 80, "the deadlines must not be left out"
+    assert found[b"next"] <= 10 and found[b"h"] == 80, "the expiry times must not be dropped"
 
 
 @pytest.mark.parametrize("known", [80, 12])
@@ -482,7 +482,7 @@ def test_consecutive_setslot_commands_are_saved_once() -> None:
         redis.io.pending_callbacks.pop(0)()
     assert [reply.value for reply in replies if isinstance(reply, Deferred)] == ["OK"] * 3
     assert [effect for _, effect in redis.io.calls if isinstance(effect, Persist)] == [Persist(durable=True)]
-    assert isinstance(redis.io.calls[0][1], Persist), "before anybody is told"
+    assert isinstance(redis.io.calls[0][1], Persist), "saved before any message is sent"
 
 
 def test_setslot_reports_a_failure_to_save(monkeypatch: pytest.MonkeyPatch) -> None:

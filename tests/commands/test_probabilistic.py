@@ -232,7 +232,7 @@ def test_top_k_tie_is_won_by_the_latest_item(redis: Harness) -> None:
 
 
 @pytest.mark.parametrize(
-    ("request_", "told", "changes"),
+    ("request_", "expected_events", "changes"),
     [
         (("BF.ADD", "new", 1), [("bf.add", b"new")], 1),
         (("BF.MADD", "new", 1, 2, 2), [("bf.add", b"new")], 2),
@@ -245,12 +245,12 @@ def test_top_k_tie_is_won_by_the_latest_item(redis: Harness) -> None:
     ],
 )
 def test_writes_emit_events_and_count_changes(
-    redis: Harness, request_: Request, told: list[tuple[str, bytes]], changes: int
+    redis: Harness, request_: Request, expected_events: list[tuple[str, bytes]], changes: int
 ) -> None:
     before = redis.node.dirty
     seen = record_events(redis)
     redis.run(*request_)
-    assert seen == told
+    assert seen == expected_events
     assert redis.node.dirty - before == changes
 
 
@@ -410,15 +410,15 @@ def test_bloom_replies(redis: Harness) -> None:
 @pytest.mark.parametrize(("prefix", "kind"), [("BF", "MBbloom--"), ("CF", "MBbloomCF")])
 def test_filters_are_rebuilt_from_scandump_chunks(redis: Harness, prefix: str, kind: str) -> None:
     create_value(redis, kind)
-    redis.run(f"{prefix}.ADD", "twin", "what was here is overwritten")
+    redis.run(f"{prefix}.ADD", "clone", "what was here is overwritten")
     number = 0
     while True:
         number, chunk = redis.run(f"{prefix}.SCANDUMP", "k", number)
         if number == 0:
             break
-        assert redis.run(f"{prefix}.LOADCHUNK", "twin", number, chunk) == "OK"
+        assert redis.run(f"{prefix}.LOADCHUNK", "clone", number, chunk) == "OK"
     assert not chunk
-    assert redis.run("DUMP", "twin") == redis.run("DUMP", "k")
+    assert redis.run("DUMP", "clone") == redis.run("DUMP", "k")
 
 
 def test_cuckoo_replies(redis: Harness) -> None:

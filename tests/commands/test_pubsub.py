@@ -200,7 +200,7 @@ def test_cluster_node_publishes_over_the_bus() -> None:
     assert propagated.capture(b"PUBLISH", b"a", b"x") == []
     assert propagated.capture(b"SPUBLISH", b"a", b"x") == []
     assert published == [(b"a", b"x", False), (b"a", b"x", True)]
-    assert redis.io.calls == [("carry_out", "effect")] * 2
+    assert redis.io.calls == [("apply_effects", "effect")] * 2
 
 
 def test_messages_from_the_bus_are_delivered() -> None:

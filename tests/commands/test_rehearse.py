@@ -62,7 +62,7 @@ def test_injected_replies_are_returned_in_order(redis: Harness) -> None:
         "TRYAGAIN later", "TRYAGAIN later", "LOADING soon",
     ]  # fmt: skip
     assert redis.run("INCR", "k") == 1, "none of those was run"
-    assert not redis.node.slow_path_flags, "requests take the usual way again"
+    assert not redis.node.slow_path_flags, "requests take the fast path again"
 
 
 def test_injected_error_aborts_a_transaction(redis: Harness) -> None:
@@ -116,7 +116,7 @@ def test_disconnect_during_a_delay_leaves_no_state(redis: Harness) -> None:
 def test_partitioned_node_serves_only_the_client_that_partitioned_it() -> None:
     redis = make_node_with_peer()
     redis.run("REHEARSE", "CUT", "CLIENTS", OTHER)
-    assert ("cut_off",) in redis.io.calls
+    assert ("apply_partition",) in redis.io.calls
     rehearsal = redis.node.fault_injection
     assert rehearsal.is_partitioned_from("127.0.0.1", 7001) and rehearsal.is_partitioned_from("127.0.0.1", 17001)
     assert not rehearsal.is_partitioned_from("127.0.0.1", 7002)

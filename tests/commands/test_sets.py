@@ -20,7 +20,7 @@ def redis() -> Harness:
 
 
 @pytest.mark.parametrize(
-    ("request_", "told", "changes"),
+    ("request_", "expected_events", "changes"),
     [
         (("SADD", "s", "x"), [("sadd", b"s")], 1),
         (("SADD", "s", "a"), [], 0),
@@ -47,14 +47,14 @@ def redis() -> Harness:
     ],
 )
 def test_writes_emit_events_and_count_changes(
-    redis: Harness, request_: tuple[object, ...], told: list[tuple[str, bytes]], changes: int
+    redis: Harness, request_: tuple[object, ...], expected_events: list[tuple[str, bytes]], changes: int
 ) -> None:
     redis.run("SADD", "s", "a", "b", "c")
     redis.run("SADD", "one", "a")
     before = redis.node.dirty
     seen = record_events(redis)
     redis.run(*request_)
-    assert seen == told
+    assert seen == expected_events
     assert redis.node.dirty - before == changes
 
 

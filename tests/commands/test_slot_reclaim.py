@@ -68,13 +68,13 @@ class RestartedSource(Harness):
         for effect in effects:
             is_ping = isinstance(effect, SendMessage) and effect.link == self.link and isinstance(effect.message, Ping)
             if is_ping and self.answers:
-                heard = effect.message.header.current_epoch
+                received_epoch = effect.message.header.current_epoch
                 head = BusHeader(
                     OTHER,
                     7002,
                     17002,
                     NodeFlag.PRIMARY,
-                    current_epoch=max(3, heard),
+                    current_epoch=max(3, received_epoch),
                     config_epoch=3,
                     slots=ranges_to_bitmap([RANGES[OTHER]]),
                 )
@@ -105,7 +105,7 @@ def test_slots_granted_to_a_failed_node_are_reclaimed_with_a_higher_epoch() -> N
     redis.answers = True
     redis.run_for(4000)
     assert job.stage is Stage.FAILED and not redis.machine.slotmap.grants and not redis.node.migrations.paused_slots
-    assert redis.machine.myself.config_epoch > reach, "whatever the target may have taken without asking is less"
+    assert redis.machine.myself.config_epoch > reach, "any epoch that the target could have claimed is lower"
     assert redis.machine.slotmap.owner_of(0) == ME
     assert redis.machine.saved_state().grants == ()
     assert redis.run("SET", KEY, "v") == OK

@@ -74,7 +74,7 @@ def test_transaction_is_charged_per_command(redis: Harness) -> None:
     assert reported[b"network-bytes-in"] == sum(len(encode_request(words.split())) for words in asked)
     for words in ("MULTI", "PING", "EXEC"):
         redis.run(words)
-    assert get_slot_stats(redis, key_slot(b"k")) == reported, "without a key it is of no slot"
+    assert get_slot_stats(redis, key_slot(b"k")) == reported, "a command without keys has no slot"
 
 
 def test_disabled_stats_cost_nothing_and_report_only_key_counts() -> None:
@@ -153,7 +153,7 @@ def test_traffic_counters_match_valkey(tmp_path: Path) -> None:
             read_stats()
             with socket.create_connection(("127.0.0.1", server.port)) as wire:
                 wire.sendall(encode_request([b"BLPOP", b"foo", b"0"]))
-                until(lambda: client.info("clients")["blocked_clients"], "somebody waits")
+                until(lambda: client.info("clients")["blocked_clients"], "with a blocked client")
                 seen.append(read_stats())
                 client.rpush("foo", "x")
                 assert wire.recv(100).endswith(b"x\r\n")

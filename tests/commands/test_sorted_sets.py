@@ -27,7 +27,7 @@ def redis() -> Harness:
 
 
 @pytest.mark.parametrize(
-    ("request_", "told", "changes"),
+    ("request_", "expected_events", "changes"),
     [
         (("ZADD", "z", 9, "new"), [("zadd", b"z")], 1),
         (("ZADD", "z", 1, "a"), [], 0),
@@ -58,13 +58,13 @@ def redis() -> Harness:
     ],
 )
 def test_writes_emit_events_and_count_changes(
-    redis: Harness, request_: tuple[object, ...], told: list[tuple[str, bytes]], changes: int
+    redis: Harness, request_: tuple[object, ...], expected_events: list[tuple[str, bytes]], changes: int
 ) -> None:
     redis.run("ZADD", "z", 1, "a", 2, "b", 3, "c")
     before = redis.node.dirty
     seen = record_events(redis)
     redis.run(*request_)
-    assert seen == told
+    assert seen == expected_events
     assert redis.node.dirty - before == changes
 
 
@@ -254,13 +254,13 @@ def test_corrupted_payload_with_a_valid_checksum_is_rejected_or_usable(redis: Ha
 
 def test_copy_and_rename(redis: Harness) -> None:
     redis.run("ZADD", "z", *[text for at in range(300) for text in (at, f"m{at}")])
-    redis.run("COPY", "z", "twin")
+    redis.run("COPY", "z", "clone")
     redis.run("ZREM", "z", "m5")
     redis.run("RENAME", "z", "other")
-    assert redis.run("ZCARD", "twin") == 300
+    assert redis.run("ZCARD", "clone") == 300
     assert redis.run("ZRANK", "other", "m6") == 5
-    assert redis.run("TYPE", "twin") == "zset"
-    assert redis.run("OBJECT", "ENCODING", "twin") == b"skiplist"
+    assert redis.run("TYPE", "clone") == "zset"
+    assert redis.run("OBJECT", "ENCODING", "clone") == b"skiplist"
 
 
 # Scanning -------------------------------------------------------------------------------------------------------------

@@ -10,6 +10,7 @@ from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.resp import NULL_ARRAY, encode2
 from hashslot.node.types.stream import Stream
 from tests.commands.harness import START_MS, Harness, encode_argument
+from tests.commands.stream_helpers import run_resp3
 from tests.commands.test_blocking import BlockingClient
 from tests.commands.test_strings import record_events
 from tests.oracle.oracle import PropagationRecorder
@@ -47,11 +48,21 @@ def test_ids_follow_the_clock_and_never_go_back(redis: Harness) -> None:
     assert redis.run("XADD", "s", "*", "a", 1) == b"%d-0" % (START_MS + 7)
 
 
+def test_xread_plus_returns_the_last_entry(redis: Harness) -> None:
+    assert redis.run("XREAD", "STREAMS", "s", "+") is NULL_ARRAY
+    for number in 1, 2, 3:
+        redis.run("XADD", "s", f"{number}-1", "a", "b")
+    redis.run("XDEL", "s", "3-1")
+    assert run_resp3(redis, "XREAD", "COUNT", 5, "STREAMS", "s", "+") == {"s": [["2-1", ["a", "b"]]]}
+    redis.run("XGROUP", "CREATE", "s", "g", 0)
+    assert redis.error("XREADGROUP", "GROUP", "g", "c", "STREAMS", "s", "+").startswith("ERR The + ID is meaningless")
+
+
 # Observers ------------------------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
-    ("request_", "told", "changes"),
+    ("request_", "expected_events", "changes"),
     [
         (("XADD", "s", "9", "a", 1), [("xadd", b"s")], 1),
         (("XADD", "s", "MAXLEN", 2, "9", "a", 1), [("xadd", b"s"), ("xtrim", b"s")], 1),
@@ -79,7 +90,7 @@ def test_ids_follow_the_clock_and_never_go_back(redis: Harness) -> None:
     ],
 )
 def test_writes_emit_events_and_count_changes(
-    redis: Harness, request_: tuple[object, ...], told: list[tuple[str, bytes]], changes: int
+    redis: Harness, request_: tuple[object, ...], expected_events: list[tuple[str, bytes]], changes: int
 ) -> None:
     for number in (1, 2, 3, 4):
         redis.run("XADD", "s", number, "a", number)
@@ -88,7 +99,7 @@ def test_writes_emit_events_and_count_changes(
     before = redis.node.dirty
     seen = record_events(redis)
     redis.run(*request_)
-    assert seen == told
+    assert seen == expected_events
     assert redis.node.dirty - before == changes
 
 

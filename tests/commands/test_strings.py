@@ -133,7 +133,7 @@ def test_expired_value_of_another_type_does_not_cause_wrongtype(redis: Harness) 
 
 
 @pytest.mark.parametrize(
-    ("request_", "told"),
+    ("request_", "expected_events"),
     [
         (("SET", "k", "v"), [("set", b"k")]),
         (("SET", "k", "v", "EX", 5), [("set", b"k"), ("expire", b"k")]),
@@ -157,15 +157,15 @@ def test_expired_value_of_another_type_does_not_cause_wrongtype(redis: Harness) 
     ],
 )
 def test_writes_emit_events_and_count_changes(
-    redis: Harness, request_: tuple[object, ...], told: list[tuple[str, bytes]]
+    redis: Harness, request_: tuple[object, ...], expected_events: list[tuple[str, bytes]]
 ) -> None:
     redis.run("SET", "a", 10)
     redis.run("SET", "t", 10, "EX", 100)
     before = redis.node.dirty
     seen = record_events(redis)
     redis.run(*request_)
-    assert seen == told
-    changes = {"MSET": 2, "SETRANGE": len(told)}.get(str(request_[0]), min(len(told), 1))
+    assert seen == expected_events
+    changes = {"MSET": 2, "SETRANGE": len(expected_events)}.get(str(request_[0]), min(len(expected_events), 1))
     assert redis.node.dirty - before == changes
 
 

@@ -1,19 +1,23 @@
-"""Streams since Redis 8.2: XDELEX, XACKDEL, KEEPREF DELREF ACKED, XREADGROUP CLAIM. No server here knows them: what is
-expected is what Redis's pages say and its own tests ask for."""
+"""Deleting stream entries that groups refer to: XDELEX, XACKDEL, and the KEEPREF, DELREF and ACKED options.
+
+The expected results come from Redis's command reference and its own tests.
+"""
 
 from __future__ import annotations
-
-from typing import Any
 
 import pytest
 
 from hashslot.node.commands.streams import deletion
-from hashslot.node.engine.gate import Deferred
-from hashslot.node.engine.resp import NULL_ARRAY
-from hashslot.node.types.stream import Stream
 from tests.commands.harness import Harness
-from tests.oracle.command_metadata import get_declared_metadata, reply_to_python
-from tests.oracle.replies import parse_single_reply
+from tests.commands.stream_helpers import (
+    add_entries,
+    deliver_to_groups,
+    get_test_stream,
+    list_entry_ids,
+    list_pending_ids,
+    run_resp3,
+)
+from tests.oracle.command_metadata import get_declared_metadata
 from tests.oracle.streams import stream_to_python
 
 
@@ -22,44 +26,13 @@ def redis() -> Harness:
     return Harness()
 
 
-def add(redis: Harness, *ids: int) -> None:
-    for number in ids:
-        redis.run("XADD", "s", number, "f", f"v{number}")
-
-
-def deliver(redis: Harness, *groups: str) -> None:
-    """Create these `groups`, and deliver all entries to one consumer in each."""
-    for name in groups:
-        redis.run("XGROUP", "CREATE", "s", name, 0)
-        redis.run("XREADGROUP", "GROUP", name, f"of-{name}", "STREAMS", "s", ">")
-
-
-def pending(redis: Harness, name: str) -> list[bytes]:
-    return [row[0] for row in redis.run("XPENDING", "s", name, "-", "+", 100)]
-
-
-def ids(redis: Harness) -> list[bytes]:
-    return [b"%d-0" % (number >> 64) for number, _ in stream(redis).entries()]
-
-
-def stream(redis: Harness) -> Stream:
-    found = redis.node.databases[0].get_mapping(b"s")[b"s"]
-    assert isinstance(found, Stream)
-    return found
-
-
-def run_resp3(redis: Harness, *request: object) -> Any:
-    """Run a command and return its RESP3 reply as plain data."""
-    return reply_to_python(parse_single_reply(redis.wire(*request, protocol=3)))
-
-
 # XDELEX ---------------------------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("command", [("XDELEX", "s"), ("XACKDEL", "s", "g")])
 def test_bad_arguments(redis: Harness, command: tuple[str, ...]) -> None:
-    add(redis, 1)
-    deliver(redis, "g")
+    add_entries(redis, 1)
+    deliver_to_groups(redis, "g")
     for count in ("abc", 0, -5, 1 << 64):
         assert redis.error(*command, "IDS", count, "1-1") == "ERR Number of IDs must be a positive integer"
     wrong = "ERR The `numids` parameter must match the number of arguments"
@@ -74,32 +47,32 @@ def test_bad_arguments(redis: Harness, command: tuple[str, ...]) -> None:
     redis.run("SET", "text", "v")
     assert redis.error(command[0], "text", *command[2:], "IDS", 1, 1).startswith("WRONGTYPE")
     assert redis.error(command[0], "s", "IDS").startswith("ERR wrong number of arguments")
-    assert ids(redis) == [b"1-0"]
+    assert list_entry_ids(redis) == [b"1-0"]
 
 
 def test_missing_stream_or_group_reports_missing_entries(redis: Harness) -> None:
     assert redis.run("XDELEX", "s", "IDS", 2, 1, 2) == [-1, -1]
     assert redis.run("XACKDEL", "s", "g", "IDS", 2, 1, 2) == [-1, -1]
-    add(redis, 1)
+    add_entries(redis, 1)
     assert redis.run("XACKDEL", "s", "g", "IDS", 1, 1) == [-1]
     assert redis.run("EXISTS", "s") == 1
 
 
 def test_xdelex_keeps_or_removes_pending_references(redis: Harness) -> None:
-    add(redis, 1, 2, 3, 4)
-    deliver(redis, "a", "b")
+    add_entries(redis, 1, 2, 3, 4)
+    deliver_to_groups(redis, "a", "b")
     assert redis.run("XDELEX", "s", "IDS", 2, 1, 9) == [1, -1]
     assert redis.run("XDELEX", "s", "keepref", "ids", 1, 2) == [1]
-    assert pending(redis, "a") == [b"1-0", b"2-0", b"3-0", b"4-0"]
+    assert list_pending_ids(redis, "a") == [b"1-0", b"2-0", b"3-0", b"4-0"]
     assert redis.run("XDELEX", "s", "IDS", 2, 1, 3, "DELREF") == [-1, 1], "a reference outlived its entry"
-    assert pending(redis, "a") == pending(redis, "b") == [b"2-0", b"4-0"]
-    assert ids(redis) == [b"4-0"]
+    assert list_pending_ids(redis, "a") == list_pending_ids(redis, "b") == [b"2-0", b"4-0"]
+    assert list_entry_ids(redis) == [b"4-0"]
     assert run_resp3(redis, "XINFO", "STREAM", "s")["max-deleted-entry-id"] == "3-0"
 
 
 def test_xdelex_acked_waits_for_every_group(redis: Harness) -> None:
-    add(redis, 1, 2)
-    deliver(redis, "a", "b")
+    add_entries(redis, 1, 2)
+    deliver_to_groups(redis, "a", "b")
     redis.run("XGROUP", "CREATE", "s", "late", 0)
     redis.run("XACK", "s", "a", 1, 2)
     assert redis.run("XDELEX", "s", "ACKED", "IDS", 3, 1, 2, 7) == [2, 2, 2]
@@ -125,18 +98,8 @@ def test_xdelex_acked_checks_groups_even_for_missing_entries(redis: Harness) -> 
     assert redis.run("XACKDEL", "s", "g", "ACKED", "IDS", 2, "1-1", "3-1") == [1, 2]
 
 
-def test_xread_plus_returns_the_last_entry(redis: Harness) -> None:
-    assert redis.run("XREAD", "STREAMS", "s", "+") is NULL_ARRAY
-    for number in 1, 2, 3:
-        redis.run("XADD", "s", f"{number}-1", "a", "b")
-    redis.run("XDEL", "s", "3-1")
-    assert run_resp3(redis, "XREAD", "COUNT", 5, "STREAMS", "s", "+") == {"s": [["2-1", ["a", "b"]]]}
-    redis.run("XGROUP", "CREATE", "s", "g", 0)
-    assert redis.error("XREADGROUP", "GROUP", "g", "c", "STREAMS", "s", "+").startswith("ERR The + ID is meaningless")
-
-
 def test_group_does_not_reference_entries_before_its_start(redis: Harness) -> None:
-    add(redis, 1, 2, 3)
+    add_entries(redis, 1, 2, 3)
     redis.run("XGROUP", "CREATE", "s", "a", 1)
     redis.run("XGROUP", "CREATE", "s", "b", 3)
     assert redis.run("XDELEX", "s", "ACKED", "IDS", 2, 1, 2) == [1, 2]
@@ -148,32 +111,32 @@ def test_group_does_not_reference_entries_before_its_start(redis: Harness) -> No
 
 
 def test_xackdel(redis: Harness) -> None:
-    add(redis, 1, 2, 3, 4)
-    deliver(redis, "a", "b")
+    add_entries(redis, 1, 2, 3, 4)
+    deliver_to_groups(redis, "a", "b")
     assert redis.run("XACKDEL", "s", "a", "IDS", 1, 1) == [1]
-    assert pending(redis, "b") == [b"1-0", b"2-0", b"3-0", b"4-0"]
+    assert list_pending_ids(redis, "b") == [b"1-0", b"2-0", b"3-0", b"4-0"]
     assert redis.run("XACKDEL", "s", "b", "KEEPREF", "IDS", 1, 1) == [1], "it is acknowledged though the entry is gone"
     assert redis.run("XACKDEL", "s", "a", "DELREF", "IDS", 2, 2, 1) == [1, -1]
-    assert pending(redis, "a") == pending(redis, "b") == [b"3-0", b"4-0"]
+    assert list_pending_ids(redis, "a") == list_pending_ids(redis, "b") == [b"3-0", b"4-0"]
     assert redis.run("XACKDEL", "s", "b", "DELREF", "IDS", 1, 2) == [-1]
     assert redis.run("XACKDEL", "s", "a", "ACKED", "IDS", 2, 3, 4) == [2, 2]
-    assert ids(redis) == [b"3-0", b"4-0"]
+    assert list_entry_ids(redis) == [b"3-0", b"4-0"]
     assert redis.run("XACKDEL", "s", "b", "ACKED", "IDS", 2, 3, 4) == [1, 1]
-    assert ids(redis) == pending(redis, "a") == pending(redis, "b") == []
+    assert list_entry_ids(redis) == list_pending_ids(redis, "a") == list_pending_ids(redis, "b") == []
 
 
 # XADD and XTRIM -------------------------------------------------------------------------------------------------------
 
 
 def test_acked_trimming_keeps_unacknowledged_entries(redis: Harness) -> None:
-    add(redis, 1, 2, 3, 4, 5)
+    add_entries(redis, 1, 2, 3, 4, 5)
     redis.run("XGROUP", "CREATE", "s", "g", 0)
     redis.run("XADD", "s", "MAXLEN", "=", 1, "ACKED", 6, "f", "v")
     assert redis.run("XLEN", "s") == 6
     redis.run("XREADGROUP", "GROUP", "g", "c", "COUNT", 1, "STREAMS", "s", ">")
     redis.run("XACK", "s", "g", 1)
     redis.run("XADD", "s", "MAXLEN", "=", 1, "ACKED", 7, "f", "v")
-    assert ids(redis) == [b"2-0", b"3-0", b"4-0", b"5-0", b"6-0", b"7-0"]
+    assert list_entry_ids(redis) == [b"2-0", b"3-0", b"4-0", b"5-0", b"6-0", b"7-0"]
     redis.run("XREADGROUP", "GROUP", "g", "c", "STREAMS", "s", ">")
     redis.run("XACK", "s", "g", *range(2, 8))
     redis.run("XADD", "s", "ACKED", "MAXLEN", 1, "*", "f", "v")
@@ -182,24 +145,24 @@ def test_acked_trimming_keeps_unacknowledged_entries(redis: Harness) -> None:
 
 def test_acked_trimming_continues_past_a_node_that_is_kept() -> None:
     redis = Harness(settings={"stream-node-max-entries": "2"})
-    add(redis, 1, 2, 3, 4, 5)
-    deliver(redis, "g")
+    add_entries(redis, 1, 2, 3, 4, 5)
+    deliver_to_groups(redis, "g")
     redis.run("XACK", "s", "g", 1, 2, 4)
     assert redis.run("XTRIM", "s", "MINID", "~", 6, "ACKED") == 3
-    assert ids(redis) == [b"3-0", b"5-0"]
+    assert list_entry_ids(redis) == [b"3-0", b"5-0"]
     assert redis.run("XTRIM", "s", "MAXLEN", 1, "KEEPREF") == 1
-    assert pending(redis, "g") == [b"3-0", b"5-0"]
+    assert list_pending_ids(redis, "g") == [b"3-0", b"5-0"]
 
 
 def test_delref_trimming_removes_pending_references() -> None:
     redis = Harness(settings={"stream-node-max-entries": "2"})
-    add(redis, 1, 2, 3, 4, 5)
-    deliver(redis, "g")
+    add_entries(redis, 1, 2, 3, 4, 5)
+    deliver_to_groups(redis, "g")
     assert redis.run("XTRIM", "s", "MINID", "~", 5, "DELREF") == 4
-    assert pending(redis, "g") == ids(redis) == [b"5-0"]
+    assert list_pending_ids(redis, "g") == list_entry_ids(redis) == [b"5-0"]
     redis.run("XADD", "s", "DELREF", "MAXLEN", 1, 6, "f", "v")
-    assert pending(redis, "g") == []
-    assert ids(redis) == [b"6-0"]
+    assert list_pending_ids(redis, "g") == []
+    assert list_entry_ids(redis) == [b"6-0"]
 
 
 @pytest.mark.parametrize("policy", ["KEEPREF", "DELREF", "ACKED"])
@@ -210,142 +173,9 @@ def test_without_groups_no_policy_has_an_effect(redis: Harness, policy: str) -> 
             one.run("XADD", "s", *options, "MAXLEN", 5, number, "f", "v")
         assert one.run("XTRIM", "s", "MAXLEN", 3, *options) == 2
         assert one.run("XADD", "s", *options, 9, "f", "v") == b"9-0"
-    assert stream_to_python(stream(redis)) == stream_to_python(stream(other))
+    assert stream_to_python(get_test_stream(redis)) == stream_to_python(get_test_stream(other))
     assert redis.error("XADD", "s", policy, policy, 10, "f", "v").startswith("ERR Invalid stream ID")
     assert redis.error("XTRIM", "s", "MAXLEN", 1, policy, "ACKED") == "ERR syntax error"
-
-
-# XREADGROUP CLAIM -----------------------------------------------------------------------------------------------------
-
-
-def claim(redis: Harness, idle: object, *options: object, consumer: str = "c2") -> Any:
-    """Read `s` with CLAIM, and return the ID, value, idle time and delivery count of each entry, or None."""
-    reply = run_resp3(redis, "XREADGROUP", "GROUP", "g", consumer, "CLAIM", idle, *options, "STREAMS", "s", ">")
-    return None if reply is None else [(one[0], one[1][1], *one[2:]) for one in reply["s"]]
-
-
-def test_claimed_entries_come_first_ordered_by_idle_time(redis: Harness) -> None:
-    add(redis, 1, 2, 3, 4)
-    redis.run("XGROUP", "CREATE", "s", "g", 0)
-    redis.run("XREADGROUP", "GROUP", "g", "c1", "COUNT", 3, "STREAMS", "s", ">")
-    redis.run("XCLAIM", "s", "g", "c1", 0, 3, "IDLE", 500, "JUSTID")
-    redis.advance(100)
-    assert claim(redis, 101, "COUNT", 1) == [("3-0", "v3", 600, 1)]
-    assert claim(redis, 100) == [("1-0", "v1", 100, 1), ("2-0", "v2", 100, 1), ("4-0", "v4", 0, 0)]
-    assert claim(redis, 1) is None
-    assert {row[1] for row in redis.run("XPENDING", "s", "g", "-", "+", 9)} == {b"c2"}
-    redis.advance(5)
-    assert claim(redis, 5, consumer="c3") == [
-        ("1-0", "v1", 5, 2), ("2-0", "v2", 5, 2), ("3-0", "v3", 5, 2), ("4-0", "v4", 5, 1)
-    ]  # fmt: skip
-    redis.run("XACK", "s", "g", 1, 3)
-    redis.run("XDEL", "s", 2)
-    redis.advance(5)
-    assert claim(redis, 0) == [("4-0", "v4", 5, 2)], "what is deleted can not be claimed"
-    assert pending(redis, "g") == [b"2-0", b"4-0"]
-
-
-def test_count_limits_claimed_and_new_entries_together(redis: Harness) -> None:
-    add(redis, *range(1, 7))
-    redis.run("XGROUP", "CREATE", "s", "g", 0)
-    redis.run("XREADGROUP", "GROUP", "g", "c1", "COUNT", 2, "STREAMS", "s", ">")
-    redis.advance(50)
-    assert [one[0] for one in claim(redis, 50, "COUNT", 3)] == ["1-0", "2-0", "3-0"]
-    assert [one[0] for one in claim(redis, 50, "COUNT", 2)] == ["4-0", "5-0"]
-
-
-def test_noack_does_not_apply_to_claimed_entries(redis: Harness) -> None:
-    add(redis, 1, 2)
-    redis.run("XGROUP", "CREATE", "s", "g", 0)
-    redis.run("XREADGROUP", "GROUP", "g", "c1", "COUNT", 1, "STREAMS", "s", ">")
-    redis.advance(50)
-    assert len(claim(redis, 50, "NOACK")) == 2
-    assert pending(redis, "g") == [b"1-0"]
-
-
-def test_claim_is_ignored_when_reading_the_history(redis: Harness) -> None:
-    add(redis, 1)
-    deliver(redis, "g")
-    reply = run_resp3(redis, "XREADGROUP", "GROUP", "g", "of-g", "CLAIM", 0, "STREAMS", "s", 0)
-    assert reply == {"s": [["1-0", ["f", "v1"]]]}
-
-
-def test_invalid_claim_arguments_are_rejected(redis: Harness) -> None:
-    add(redis, 1)
-    deliver(redis, "g")
-    head = ("XREADGROUP", "GROUP", "g", "c")
-    for text in ("x", "5.5", "+10", "-0", "", "STREAMS"):
-        assert redis.error(*head, "CLAIM", text, "STREAMS", "s", ">").startswith("ERR min-idle-time is not an integer")
-    assert redis.error(*head, "CLAIM", -1, "STREAMS", "s", ">") == "ERR min-idle-time must be a positive integer"
-    assert redis.error("XREAD", "CLAIM", 1, "STREAMS", "s", 0).startswith("ERR The CLAIM option is only supported by")
-    assert redis.run(*head, "CLAIM", (1 << 63) - 1, "STREAMS", "s", ">") is NULL_ARRAY
-
-
-def start_blocking_claim(redis: Harness, consumer: str, idle: int, block: int) -> Deferred:
-    request = ("XREADGROUP", "GROUP", "g", consumer, "BLOCK", block, "CLAIM", idle, "STREAMS", "s", ">")
-    client = redis.connect()
-    reply = redis.node.executor.execute(client, [str(word).encode() for word in request])
-    assert isinstance(reply, Deferred)
-    return reply
-
-
-def test_blocked_consumer_claims_an_entry_when_it_becomes_idle(redis: Harness) -> None:
-    add(redis, 1)
-    deliver(redis, "g")
-    reply = start_blocking_claim(redis, "c2", 1000, 5000)
-    assert ("call_later", 1001) in redis.io.calls
-    redis.advance(999)
-    assert not reply.ready
-    redis.advance(1)
-    assert reply.ready
-    assert pending(redis, "g") == [b"1-0"]
-    assert redis.run("XPENDING", "s", "g", "-", "+", 9)[0][1:] == [b"c2", 0, 2]
-
-
-def test_second_blocked_consumer_claims_what_the_first_did_not_acknowledge(redis: Harness) -> None:
-    redis.run("XGROUP", "CREATE", "s", "g", 0, "MKSTREAM")
-    first, second = start_blocking_claim(redis, "c1", 100, 0), start_blocking_claim(redis, "c2", 100, 0)
-    redis.advance(70)
-    add(redis, 1)
-    assert first.ready
-    for _ in range(9):
-        redis.advance(10)
-        assert not second.ready
-    redis.advance(10)
-    redis.advance(10)
-    assert second.ready
-
-
-def test_blocked_claim_times_out(redis: Harness) -> None:
-    add(redis, 1)
-    deliver(redis, "g")
-    reply = start_blocking_claim(redis, "c2", 500, 100)
-    redis.advance(100)
-    assert reply.ready
-    assert pending(redis, "g") == [b"1-0"]
-    assert redis.run("XPENDING", "s", "g", "-", "+", 9)[0][1] == b"of-g"
-
-
-def test_claiming_a_few_entries_examines_only_a_few(redis: Harness) -> None:
-    """The work does not grow with the number of pending entries."""
-    redis.run("XGROUP", "CREATE", "s", "g", 0, "MKSTREAM")
-    for number in range(1, 20_001):
-        redis.run("XADD", "s", number, "f", "v")
-    redis.run("XREADGROUP", "GROUP", "g", "c1", "STREAMS", "s", ">")
-    redis.advance(10)
-    group = stream(redis).groups[b"g"]
-    looked: list[int] = []
-
-    def exists(number: int) -> bool:
-        looked.append(number)
-        return True
-
-    for turn in range(1, 50):
-        found = group.pop_longest_idle(redis.node.now_ms - 10, 3, exists)
-        assert [number >> 64 for number in found] == [3 * turn - 2, 3 * turn - 1, 3 * turn]
-        for number in found:
-            group.assign(number, group.consumers[b"c1"], redis.node.now_ms, 2)
-    assert len(looked) <= 49 * 4
 
 
 # Propagation ----------------------------------------------------------------------------------------------------------
@@ -370,7 +200,7 @@ def test_deletions_and_claims_are_propagated_as_redis_7_commands(monkeypatch: py
     """Redis 7 and Valkey know XDEL, XACK and XCLAIM, and applying those gives the same stream."""
     pair = ReplicatedPair(monkeypatch, **{"stream-node-max-entries": "3"})
     redis = pair.primary
-    add(redis, *range(1, 21))
+    add_entries(redis, *range(1, 21))
     for name in "gh":
         redis.run("XGROUP", "CREATE", "s", name, 0)
         redis.run("XREADGROUP", "GROUP", name, "c1", "COUNT", 15, "STREAMS", "s", ">")
@@ -383,7 +213,7 @@ def test_deletions_and_claims_are_propagated_as_redis_7_commands(monkeypatch: py
         "XTRIM s MAXLEN 3 DELREF", "XADD s KEEPREF 99999999999999 f v",
     ):  # fmt: skip
         redis.run(*request.split())
-        ours, theirs = stream_to_python(stream(redis)), stream_to_python(stream(pair.replica))
+        ours, theirs = stream_to_python(get_test_stream(redis)), stream_to_python(get_test_stream(pair.replica))
         for one in (*ours["groups"].values(), *theirs["groups"].values()):
             one[3].pop(b"c2", None)  # A consumer that received nothing is not propagated.
         assert ours == theirs, request
@@ -391,8 +221,8 @@ def test_deletions_and_claims_are_propagated_as_redis_7_commands(monkeypatch: py
 
 
 def test_command_that_changes_nothing_is_not_propagated(redis: Harness) -> None:
-    add(redis, 1)
-    deliver(redis, "g")
+    add_entries(redis, 1)
+    deliver_to_groups(redis, "g")
     before = redis.node.dirty
     redis.run("XDELEX", "s", "IDS", 1, 5)
     redis.run("XDELEX", "s", "ACKED", "IDS", 1, 1)
