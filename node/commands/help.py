@@ -32,7 +32,7 @@ def add_help(group: CommandGroup, container: str, *, since: str, acl: tuple[str,
         arity=2,
         flags=Flag.LOADING | Flag.STALE,
         since=since,
-        summary="Lists the subcommands, with a line on each.",
+        summary="Lists the subcommands with a summary of each.",
         acl=acl,
         of=container,
     )(container_help)

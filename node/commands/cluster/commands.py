@@ -35,7 +35,7 @@ NONDETERMINISTIC = ("nondeterministic_output",)
 
 _MODE_FLAGS = Flag.LOADING | Flag.STALE | Flag.FAST
 
-group.container("CLUSTER", since="3.0.0", summary="Commands about the cluster and this node's place in it.")
+group.container("CLUSTER", since="3.0.0", summary="Inspects and manages the cluster.")
 
 
 # Helpers shared by all CLUSTER subcommands ----------------------------------------------------------------------------
@@ -115,7 +115,7 @@ def subcommand_arity_error(args: Args) -> CommandError:
     arity=2,
     flags=STATUS_FLAGS,
     since="3.0.0",
-    summary="Reports whether the cluster is whole, and what goes over its bus.",
+    summary="Reports the cluster's state and bus statistics.",
     hints=NONDETERMINISTIC,
 )
 def info(ctx: Context, args: Args) -> Reply:
@@ -128,7 +128,7 @@ def info(ctx: Context, args: Args) -> Reply:
     arity=2,
     flags=STATUS_FLAGS,
     since="3.0.0",
-    summary="Describes every node that this one knows, one a line.",
+    summary="Describes every node that this node knows, one per line.",
     complexity="O(N) for N nodes.",
     hints=NONDETERMINISTIC,
 )
@@ -145,7 +145,7 @@ def nodes(ctx: Context, args: Args) -> Reply:
     summary="Lists ranges of slots, each with the nodes that serve it.",
     complexity="O(N) for N nodes.",
     hints=NONDETERMINISTIC,
-    history=(("4.0.0", "Tells the IDs of nodes."), ("7.0.0", "Tells other addresses of nodes as well.")),
+    history=(("4.0.0", "Reports the IDs of nodes."), ("7.0.0", "Reports other addresses of nodes as well.")),
     deprecated_since="7.0.0",
     replaced_by="`CLUSTER SHARDS`",
 )
@@ -222,7 +222,7 @@ def _list_replicas(ctx: Context, args: Args) -> Reply:
     return views.build_replicas_reply(cluster.view(), redirection.get_viewer(ctx.node, ctx.client), primary_id)
 
 
-@subcommand("CLUSTER MYID", arity=2, flags=STATUS_FLAGS, since="3.0.0", summary="Tells this node's ID.")
+@subcommand("CLUSTER MYID", arity=2, flags=STATUS_FLAGS, since="3.0.0", summary="Returns this node's ID.")
 def myid(ctx: Context, args: Args) -> Reply:
     return require_cluster(ctx).myself.id.encode()
 
@@ -232,7 +232,7 @@ def myid(ctx: Context, args: Args) -> Reply:
     arity=2,
     flags=STATUS_FLAGS,
     since="7.2.0",
-    summary="Tells the ID of this node's shard, which a primary shares with its replicas.",
+    summary="Returns the ID of this node's shard, which a primary shares with its replicas.",
     hints=NONDETERMINISTIC,
 )
 def myshardid(ctx: Context, args: Args) -> Reply:
@@ -244,7 +244,7 @@ def myshardid(ctx: Context, args: Args) -> Reply:
     arity=3,
     flags=Flag.ADMIN | Flag.STALE,
     since="3.0.0",
-    summary="Counts the nodes that say of another one that it does not answer.",
+    summary="Counts the nodes that currently report a given node as failing.",
     complexity="O(N) for N reports.",
     hints=NONDETERMINISTIC,
 )
@@ -264,7 +264,7 @@ def count_failure_reports(ctx: Context, args: Args) -> Reply:
     arity=-4,
     flags=ADMIN_FLAGS,
     since="3.0.0",
-    summary="Introduces this node to another one, which joins the two clusters.",
+    summary="Starts a handshake with another node, so that both join one cluster.",
     history=(("4.0.0", "Takes `cluster_bus_port`."),),
 )
 def meet(ctx: Context, args: Args) -> Reply:
@@ -293,7 +293,7 @@ def _decode_argument(text: bytes) -> str:
     arity=3,
     flags=ADMIN_FLAGS,
     since="3.0.0",
-    summary="Makes this node drop another one from its list.",
+    summary="Removes another node from this node's view of the cluster.",
 )
 def forget(ctx: Context, args: Args) -> Reply:
     cluster = require_cluster(ctx)
@@ -319,7 +319,7 @@ def replicate(ctx: Context, args: Args) -> Reply:
     arity=-2,
     flags=Flag.ADMIN | Flag.STALE | Flag.NOSCRIPT,
     since="3.0.0",
-    summary="Makes this node leave: it forgets all nodes and slots, and with HARD its own ID.",
+    summary="Makes this node forget all other nodes and its slots. HARD also gives it a new ID.",
     complexity="O(N) for N nodes. A replica deletes its data too, as FLUSHALL would.",
 )
 def reset(ctx: Context, args: Args) -> Reply:
@@ -339,7 +339,7 @@ def reset(ctx: Context, args: Args) -> Reply:
     arity=-2,
     flags=ADMIN_FLAGS,
     since="3.0.0",
-    summary="Makes this replica take over from its primary.",
+    summary="Starts a manual failover in which this replica replaces its primary.",
 )
 def failover(ctx: Context, args: Args) -> Reply:
     """Start a manual failover. OK means only that it has started; ROLE or INFO shows the outcome."""
@@ -360,7 +360,7 @@ def failover(ctx: Context, args: Args) -> Reply:
     arity=2,
     flags=ADMIN_FLAGS,
     since="3.0.0",
-    summary="Gives this node a configuration epoch above all others, unless it has the highest.",
+    summary="Gives this node a new, highest config epoch, unless it already has the highest.",
     hints=NONDETERMINISTIC,
 )
 def bumpepoch(ctx: Context, args: Args) -> Reply:
@@ -389,7 +389,7 @@ def set_config_epoch(ctx: Context, args: Args) -> Reply:
     arity=2,
     flags=ADMIN_FLAGS,
     since="3.0.0",
-    summary="Writes nodes.conf at once.",
+    summary="Writes nodes.conf immediately.",
 )
 def saveconfig(ctx: Context, args: Args) -> Reply:
     cluster = require_cluster(ctx)
@@ -404,7 +404,7 @@ def saveconfig(ctx: Context, args: Args) -> Reply:
     arity=1,
     flags=Flag.FAST,
     since="3.0.0",
-    summary="Lets the next request reach a slot that is being imported. Clients send it after an ASK.",
+    summary="Lets the next command use a slot that is being imported. Clients send it after an ASK redirect.",
     acl=("connection",),
 )
 def asking(ctx: Context, args: Args) -> Reply:
@@ -434,7 +434,7 @@ def readonly(ctx: Context, args: Args) -> Reply:
     arity=1,
     flags=_MODE_FLAGS,
     since="3.0.0",
-    summary="Ends READONLY: a replica sends this client to its primary again.",
+    summary="Ends READONLY mode, so that a replica redirects this client to its primary again.",
     acl=("connection",),
 )
 def readwrite(ctx: Context, args: Args) -> Reply:
@@ -452,7 +452,7 @@ def readwrite(ctx: Context, args: Args) -> Reply:
     arity=2,
     flags=Flag.LOADING | Flag.STALE,
     since="5.0.0",
-    summary="Lists the subcommands, with a line on each.",
+    summary="Lists the subcommands with a summary of each.",
 )
 def help(ctx: Context, args: Args) -> Reply:
     require_cluster(ctx)

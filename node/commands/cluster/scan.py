@@ -75,7 +75,7 @@ def _format_cursor(layout: bytes, slot: int, position: int) -> bytes:
     arity=-2,
     flags=Flag.READONLY,
     since="9.1.0",
-    summary="Walks through all keys of the cluster in small steps: each cursor leads to the node that is next.",
+    summary="Iterates over the keys of the whole cluster. Each cursor routes the client to the next node.",
     complexity="O(N) for N keys in the reply.",
     keys=(KeySpec("not_key"),),
     acl=("keyspace",),

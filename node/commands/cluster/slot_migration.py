@@ -30,6 +30,7 @@ _SYNCSLOTS_VERBS = {word.encode(): word for word in SyncSlotsMessage}
 
 
 def _parse_slot_argument(text: bytes) -> int:
+    """Parse a slot number, raising CommandError if it is invalid."""
     try:
         return parse_slot(text)
     except SlotError as error:
@@ -102,7 +103,7 @@ def check_no_atomic_migration(ctx: Context, slot: int) -> None:
     arity=-4,
     flags=_ADMIN_FLAGS,
     since="9.0.0",
-    summary="Moves whole slots with their keys to other nodes.",
+    summary="Migrates slots and their keys to other nodes atomically.",
     complexity="O(N) for N slots.",
 )
 def migrateslots(ctx: Context, args: Args) -> Reply:
@@ -155,7 +156,7 @@ def _parse_target_node(cluster: ClusterMachine, text: bytes) -> NodeId:
     arity=2,
     flags=_ADMIN_FLAGS,
     since="9.0.0",
-    summary="Lists the moves of whole slots that go on, and the latest that have ended.",
+    summary="Lists running and recently finished atomic slot migrations.",
     complexity="O(N) for N moves to and from this node.",
 )
 def getslotmigrations(ctx: Context, args: Args) -> Reply:
@@ -188,7 +189,7 @@ def _describe_job(ctx: Context, job: MigrationJob) -> dict[bytes, Reply]:
     arity=2,
     flags=_ADMIN_FLAGS,
     since="9.0.0",
-    summary="Stops every move of whole slots away from this node.",
+    summary="Cancels all atomic slot migrations of which this node is the source.",
     complexity="O(N) for N moves from this node.",
 )
 def cancelslotmigrations(ctx: Context, args: Args) -> Reply:
@@ -210,7 +211,7 @@ def cancelslotmigrations(ctx: Context, args: Args) -> Reply:
     arity=-4,
     flags=_ADMIN_FLAGS,
     since="8.4.0",
-    summary="Fetches whole slots from other nodes; also shows such moves and cancels them.",
+    summary="Imports slots from other nodes atomically, or reports on or cancels such imports.",
     complexity="O(N) for N slots.",
 )
 def migration(ctx: Context, args: Args) -> Reply:
@@ -275,7 +276,7 @@ def _start_import_task(ctx: Context, cluster: ClusterMachine, args: Args) -> Rep
     arity=-3,
     flags=_ADMIN_FLAGS,
     since="9.0.0",
-    summary="The two nodes of a move of whole slots talk to each other with it.",
+    summary="Internal: the protocol between the source and the target of an atomic slot migration.",
     complexity="O(1)",
 )
 def syncslots(ctx: Context, args: Args) -> Reply:

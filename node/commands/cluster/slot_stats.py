@@ -30,7 +30,7 @@ _BAD_LIMIT = f"ERR Limit has to lie in between 1 and {SLOT_COUNT} (maximum numbe
     arity=-4,
     flags=Flag.LOADING | Flag.STALE,
     since="8.0.0",
-    summary="Reports the keys, the processor time and the traffic of this node's slots.",
+    summary="Reports the key count, CPU time and network traffic of this node's slots.",
     complexity="O(N) for N slots, O(N*log(N)) if ORDERBY sorts them.",
     hints=("nondeterministic_output", "request_policy:all_shards"),
 )
@@ -66,6 +66,7 @@ def _slot_stats_by_range(ctx: Context, cluster: ClusterMachine, args: Args) -> R
 
 
 def _parse_slot_argument(text: bytes) -> int:
+    """Parse a slot number, raising CommandError if it is invalid."""
     slot = parse_int(text)
     if slot is None or not 0 <= slot < SLOT_COUNT:
         raise CommandError(_BAD_SLOT)

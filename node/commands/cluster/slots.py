@@ -51,7 +51,7 @@ _BAD_SETSLOT = "ERR Invalid CLUSTER SETSLOT action or number of arguments. Try C
     arity=-3,
     flags=ADMIN_FLAGS,
     since="3.0.0",
-    summary="Makes this node the owner of slots that have none.",
+    summary="Makes this node the owner of unassigned slots.",
     complexity="O(N) for N slots.",
 )
 def addslots(ctx: Context, args: Args) -> Reply:
@@ -63,7 +63,7 @@ def addslots(ctx: Context, args: Args) -> Reply:
     arity=-3,
     flags=ADMIN_FLAGS,
     since="3.0.0",
-    summary="Makes this node forget who owns the slots.",
+    summary="Marks slots as unassigned in this node's slot map.",
     complexity="O(N) for N slots.",
 )
 def delslots(ctx: Context, args: Args) -> Reply:
@@ -75,7 +75,7 @@ def delslots(ctx: Context, args: Args) -> Reply:
     arity=-4,
     flags=ADMIN_FLAGS,
     since="7.0.0",
-    summary="Makes this node the owner of ranges of slots that have none.",
+    summary="Makes this node the owner of ranges of unassigned slots.",
     complexity="O(N) for N slots in all ranges.",
 )
 def addslotsrange(ctx: Context, args: Args) -> Reply:
@@ -87,7 +87,7 @@ def addslotsrange(ctx: Context, args: Args) -> Reply:
     arity=-4,
     flags=ADMIN_FLAGS,
     since="7.0.0",
-    summary="Makes this node forget who owns ranges of slots.",
+    summary="Marks ranges of slots as unassigned in this node's slot map.",
     complexity="O(N) for N slots in all ranges.",
 )
 def delslotsrange(ctx: Context, args: Args) -> Reply:
@@ -129,7 +129,7 @@ def flushslots(ctx: Context, args: Args) -> Reply:
     arity=-4,
     flags=ADMIN_FLAGS,
     since="3.0.0",
-    summary="Marks a slot as on the move, takes the mark away, or names the slot's owner.",
+    summary="Marks a slot as importing, migrating or stable, or sets its owner.",
     history=(("8.0.0", "Takes `TIMEOUT`."),),
 )
 def setslot(ctx: Context, args: Args) -> Reply:
@@ -262,7 +262,7 @@ def _apply_setslot_after_replicas(ctx: Context, order: SetSlotRequest, replicas:
     arity=3,
     flags=QUERY_FLAGS,
     since="3.0.0",
-    summary="Computes to which slot a key belongs.",
+    summary="Computes the hash slot of a key.",
     complexity="O(N) for a key of N bytes.",
 )
 def keyslot(ctx: Context, args: Args) -> Reply:
@@ -290,7 +290,7 @@ def countkeysinslot(ctx: Context, args: Args) -> Reply:
     arity=4,
     flags=QUERY_FLAGS,
     since="3.0.0",
-    summary="Lists up to so many of the keys that this node has in a slot.",
+    summary="Lists up to `count` of the keys that this node has in a slot.",
     complexity="O(N) for a count of N.",
     hints=NONDETERMINISTIC,
 )

@@ -90,7 +90,7 @@ def _parse_on_off(text: bytes, first: bytes = b"on", second: bytes = b"off") -> 
     return text.lower() == first
 
 
-group.container("CLIENT", since="2.4.0", summary="Commands about the connections of clients.", acl=())
+group.container("CLIENT", since="2.4.0", summary="Inspects and manages client connections.", acl=())
 
 # The calling connection -----------------------------------------------------------------------------------------------
 
@@ -100,7 +100,7 @@ group.container("CLIENT", since="2.4.0", summary="Commands about the connections
     arity=2,
     flags=Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.ALLOW_BUSY,
     since="5.0.0",
-    summary="Tells this connection's number, which no other gets.",
+    summary="Returns this connection's unique ID.",
     of="CLIENT",
 )
 def client_id(ctx: Context, args: Args) -> Reply:
@@ -112,7 +112,7 @@ def client_id(ctx: Context, args: Args) -> Reply:
     arity=2,
     flags=Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.ALLOW_BUSY,
     since="2.6.9",
-    summary="Tells this connection's name.",
+    summary="Returns this connection's name.",
     of="CLIENT",
 )
 def client_getname(ctx: Context, args: Args) -> Reply:
@@ -141,7 +141,7 @@ def client_setname(ctx: Context, args: Args) -> Reply:
     arity=4,
     flags=Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.ALLOW_BUSY,
     since="7.2.0",
-    summary="Notes which client library this is, or its version.",
+    summary="Records the name or version of the client library.",
     hints=(
         "request_policy:all_nodes",
         "response_policy:all_succeeded",
@@ -167,7 +167,7 @@ def client_setinfo(ctx: Context, args: Args) -> Reply:
     arity=-3,
     flags=Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.ALLOW_BUSY,
     since="8.0.0",
-    summary="Says what this client can do. REDIRECT: go from a replica to its primary, where there is no cluster.",
+    summary="Declares client capabilities. With REDIRECT, a standalone replica redirects the client to its primary.",
     of="CLIENT",
 )
 def client_capa(ctx: Context, args: Args) -> Reply:
@@ -204,7 +204,7 @@ def _format_client_list(clients: list[Client], ctx: Context) -> bytes:
     arity=3,
     flags=Flag.ADMIN | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.ALLOW_BUSY,
     since="7.0.0",
-    summary="Spares this connection when others are closed to save memory.",
+    summary="Exempts this connection from client eviction (`maxmemory-clients`).",
     of="CLIENT",
 )
 def client_no_evict(ctx: Context, args: Args) -> Reply:
@@ -217,7 +217,7 @@ def client_no_evict(ctx: Context, args: Args) -> Reply:
     arity=3,
     flags=Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.ALLOW_BUSY,
     since="7.2.0",
-    summary="Keys that this connection uses do not count as just used.",
+    summary="Stops this connection's commands from updating the LRU and LFU data of keys.",
     of="CLIENT",
 )
 def client_no_touch(ctx: Context, args: Args) -> Reply:
@@ -233,7 +233,7 @@ def client_no_touch(ctx: Context, args: Args) -> Reply:
     arity=3,
     flags=Flag.NOSCRIPT | Flag.LOADING | Flag.STALE,
     since="8.1.0",
-    summary="Lets this connection see keys whose time is over, while `import-mode` is on.",
+    summary="Lets this connection see expired keys while `import-mode` is on.",
     of="CLIENT",
 )
 def client_import_source(ctx: Context, args: Args) -> Reply:
@@ -248,7 +248,7 @@ def client_import_source(ctx: Context, args: Args) -> Reply:
     arity=3,
     flags=Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.ALLOW_BUSY,
     since="3.2.0",
-    summary="Turns this connection's replies on or off, or leaves out the next one.",
+    summary="Turns this connection's replies on or off, or skips the next one.",
     of="CLIENT",
 )
 def client_reply(ctx: Context, args: Args) -> Reply:
@@ -267,16 +267,16 @@ def client_reply(ctx: Context, args: Args) -> Reply:
     arity=-2,
     flags=Flag.ADMIN | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE,
     since="2.4.0",
-    summary="Describes the open connections, one a line.",
+    summary="Describes the open connections, one per line.",
     complexity="O(N) for N connections.",
     hints=("nondeterministic_output",),
     history=(
-        ("2.8.12", "Tells `id`."),
+        ("2.8.12", "Reports `id`."),
         ("5.0.0", "Takes `TYPE`."),
-        ("6.0.0", "Tells `user`."),
-        ("6.2.0", "Tells `argv-mem`, `tot-mem`, `laddr` and `redir`, and takes `ID`."),
-        ("7.0.0", "Tells `resp`, `multi-mem`, `rbs` and `rbp`."),
-        ("7.0.3", "Tells `ssub`."),
+        ("6.0.0", "Reports `user`."),
+        ("6.2.0", "Reports `argv-mem`, `tot-mem`, `laddr` and `redir`, and takes `ID`."),
+        ("7.0.0", "Reports `resp`, `multi-mem`, `rbs` and `rbp`."),
+        ("7.0.3", "Reports `ssub`."),
     ),
     of="CLIENT",
 )
@@ -299,7 +299,7 @@ def client_list(ctx: Context, args: Args) -> Reply:
     arity=-3,
     flags=Flag.ADMIN | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE,
     since="2.4.0",
-    summary="Closes connections: the one at an address, or all that pass the filters.",
+    summary="Closes the connection at an address, or all connections that match the filters.",
     complexity="O(N) for N connections.",
     history=(
         ("2.8.12", "Takes filters in place of an address."),
@@ -338,7 +338,7 @@ def _disconnect_clients(ctx: Context, victims: list[Client]) -> None:
     arity=-3,
     flags=Flag.ADMIN | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE,
     since="3.0.0",
-    summary="Makes clients wait for so many milliseconds, all of them or only those that write.",
+    summary="Suspends all client commands, or only writes, for a number of milliseconds.",
     history=(("6.2.0", "Takes a `mode`: see `CLIENT PAUSE WRITE`."),),
     of="CLIENT",
 )
@@ -362,7 +362,7 @@ def client_pause(ctx: Context, args: Args) -> Reply:
     arity=2,
     flags=Flag.ADMIN | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE,
     since="6.2.0",
-    summary="Ends a CLIENT PAUSE before its time.",
+    summary="Ends a CLIENT PAUSE early.",
     complexity="O(N) for N clients that wait.",
     of="CLIENT",
 )
@@ -376,7 +376,7 @@ def client_unpause(ctx: Context, args: Args) -> Reply:
     arity=-3,
     flags=Flag.ADMIN | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE,
     since="5.0.0",
-    summary="Ends another client's wait in a blocking command, as if its time were up or with an error.",
+    summary="Ends another client's blocking command, with a timeout reply or an error.",
     complexity="O(log N) for N connections.",
     of="CLIENT",
 )

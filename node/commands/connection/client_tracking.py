@@ -29,7 +29,7 @@ _OTHER_MODE: Final = "before disabling tracking for this client, and then re-ena
     arity=2,
     flags=Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.ALLOW_BUSY,
     since="6.0.0",
-    summary="Tells which client hears of changes to the keys that this one caches.",
+    summary="Returns the ID of the client that receives this connection's invalidation messages.",
     of="CLIENT",
 )
 def client_getredir(ctx: Context, args: Args) -> Reply:
@@ -42,7 +42,7 @@ def client_getredir(ctx: Context, args: Args) -> Reply:
     arity=2,
     flags=Flag.NOSCRIPT | Flag.LOADING | Flag.STALE,
     since="6.2.0",
-    summary="Tells whether the server keeps track of the keys that this client caches, and how.",
+    summary="Returns this connection's client-side caching state.",
     of="CLIENT",
 )
 def client_trackinginfo(ctx: Context, args: Args) -> Reply:
@@ -70,7 +70,7 @@ def client_trackinginfo(ctx: Context, args: Args) -> Reply:
     arity=3,
     flags=Flag.NOSCRIPT | Flag.LOADING | Flag.STALE,
     since="6.0.0",
-    summary="Says whether this client caches what the next request, or transaction, reads.",
+    summary="Turns key tracking on or off for the next command or transaction.",
     of="CLIENT",
 )
 def client_caching(ctx: Context, args: Args) -> Reply:
@@ -99,7 +99,7 @@ def client_caching(ctx: Context, args: Args) -> Reply:
     arity=-3,
     flags=Flag.NOSCRIPT | Flag.LOADING | Flag.STALE,
     since="6.0.0",
-    summary="Lets the server tell this client which of the keys that it caches have changed, or ends that.",
+    summary="Turns invalidation messages for client-side caching on or off.",
     complexity="O(N) for N prefixes.",
     of="CLIENT",
 )
@@ -128,9 +128,7 @@ def client_tracking(ctx: Context, args: Args) -> Reply:
 
 
 def _parse_tracking_options(ctx: Context, args: Args) -> tuple[int, list[bytes], set[bytes]]:
-    """Parse the options of CLIENT TRACKING into the REDIRECT client ID (0 for none), the prefixes and
-    the lower-case flags.
-    """
+    """Parse CLIENT TRACKING's options into the REDIRECT client ID (0 for none), prefixes and lower-case flags."""
     redirect, prefixes, flags = 0, [], set()
     index = 3
     while index < len(args):
@@ -173,14 +171,15 @@ def _check_tracking_options(current: TrackingOptions | None, prefixes: list[byte
     rule = "Prefixes for a single client must not overlap."
     if current is not None and (conflict := find_overlap(prefixes, sorted(current.prefixes or ()))):
         raise CommandError(
-            f"ERR Prefix '{_decode_prefix(conflict[0])}' overlaps with an existing prefix '{_decode_prefix(conflict[1])}'. {rule}"
+            f"ERR Prefix '{_decode(conflict[0])}' overlaps with an existing prefix '{_decode(conflict[1])}'. {rule}"
         )
     for index, prefix in enumerate(prefixes):
         if conflict := find_overlap([prefix], prefixes[index + 1 :]):
             raise CommandError(
-                f"ERR Prefix '{_decode_prefix(conflict[0])}' overlaps with another provided prefix '{_decode_prefix(conflict[1])}'. {rule}"
+                f"ERR Prefix '{_decode(conflict[0])}' overlaps with another provided prefix '{_decode(conflict[1])}'. {rule}"
             )
 
 
-def _decode_prefix(prefix: bytes) -> str:
+def _decode(prefix: bytes) -> str:
+    """Decode a key prefix for an error message."""
     return prefix.decode("utf-8", "surrogateescape")

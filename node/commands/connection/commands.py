@@ -47,7 +47,7 @@ def validate_client_name(name: bytes, error: str = BAD_NAME) -> bytes:
     arity=-2,
     flags=Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.FAST | Flag.NO_AUTH | Flag.ALLOW_BUSY,
     since="1.0.0",
-    summary="Logs a client in.",
+    summary="Authenticates this connection with a password and an optional username.",
     complexity="O(N) for a user with N passwords.",
     history=(("6.0.0", "Takes a user's name before the password."),),
 )
@@ -66,7 +66,7 @@ def auth(ctx: Context, args: Args) -> Reply:
     arity=-1,
     flags=Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.FAST | Flag.NO_AUTH | Flag.ALLOW_BUSY,
     since="6.0.0",
-    summary="Chooses the protocol's version; options log the client in and name it.",
+    summary="Selects the RESP version, and optionally authenticates and names the connection.",
     history=(("6.2.0", "Without `protover` it changes nothing and describes the connection."),),
 )
 def hello(ctx: Context, args: Args) -> Reply:
@@ -157,7 +157,7 @@ def ping(ctx: Context, args: Args) -> Reply:
     arity=-1,
     flags=Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.FAST | Flag.NO_AUTH | Flag.ALLOW_BUSY,
     since="1.0.0",
-    summary="Replies OK and hangs up.",
+    summary="Replies OK and closes the connection.",
 )
 def quit_command(ctx: Context, args: Args) -> Reply:
     ctx.client.closing = True
@@ -169,7 +169,7 @@ def quit_command(ctx: Context, args: Args) -> Reply:
     arity=1,
     flags=Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.FAST | Flag.NO_AUTH | Flag.ALLOW_BUSY,
     since="6.2.0",
-    summary="Makes this connection as it was when it began.",
+    summary="Returns this connection to its initial state.",
 )
 def reset(ctx: Context, args: Args) -> Reply:
     node, client = ctx.node, ctx.client
@@ -195,7 +195,7 @@ def reset(ctx: Context, args: Args) -> Reply:
     arity=2,
     flags=Flag.LOADING | Flag.STALE | Flag.FAST | Flag.ALLOW_BUSY,
     since="1.0.0",
-    summary="Chooses the database for this connection.",
+    summary="Selects the database for this connection.",
 )
 def select(ctx: Context, args: Args) -> Reply:
     index = parse_int32(args[1])

@@ -25,7 +25,7 @@ group = client_group
     arity=-3,
     flags=Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.ALLOW_BUSY | Flag.NO_AUTH,  # Client libraries send it by default.
     since="0.1.0",
-    summary="Lets the server tell this client what is about to move, or ends that.",
+    summary="Turns push notifications about slot migrations and failovers on or off.",
     of="CLIENT",
 )
 def client_maint_notifications(ctx: Context, args: Args) -> Reply:

@@ -37,8 +37,8 @@ _RANDOM_TRIES = 100
     arity=-2,
     flags=Flag.WRITE,
     since="1.0.0",
-    summary="Deletes keys and counts those that were there.",
-    complexity="O(N) for N keys, O(1) for a single string; O(M) to free a collection of M elements, in pieces if it is big.",
+    summary="Deletes keys and returns how many of them existed.",
+    complexity="O(N) for N keys, O(1) for a single string; O(M) to free a collection of M elements, incrementally if large.",
     keys=(KeySpec("RM delete", last=-1),),
     hints=(
         "request_policy:multi_shard",
@@ -59,7 +59,7 @@ def delete(ctx: Context, args: Args) -> Reply:
     arity=-2,
     flags=Flag.WRITE | Flag.FAST,
     since="4.0.0",
-    summary="Deletes keys like DEL. In both, big values are freed in pieces after the reply.",
+    summary="Deletes keys like DEL. Both free large values incrementally after replying.",
     complexity="O(1) per key before the reply, then O(N) to free a value of N elements.",
     keys=(KeySpec("RM delete", last=-1),),
     hints=(
@@ -79,7 +79,7 @@ def unlink(ctx: Context, args: Args) -> Reply:
     arity=-2,
     flags=Flag.READONLY | Flag.FAST,
     since="1.0.0",
-    summary="Counts how many of these keys there are; one named twice counts twice.",
+    summary="Counts how many of the given keys exist. A repeated key is counted each time.",
     complexity="O(N) for N keys.",
     keys=(KeySpec("RO", last=-1),),
     hints=(
@@ -97,7 +97,7 @@ def exists(ctx: Context, args: Args) -> Reply:
     arity=-2,
     flags=Flag.READONLY | Flag.FAST,
     since="3.2.1",
-    summary="Marks keys as just used and counts those that are there.",
+    summary="Updates the last access time of keys and returns how many of them exist.",
     complexity="O(N) for N keys.",
     keys=(KeySpec("RO", last=-1),),
     hints=(
@@ -114,7 +114,7 @@ def touch(ctx: Context, args: Args) -> Reply:
     arity=2,
     flags=Flag.READONLY | Flag.FAST,
     since="1.0.0",
-    summary="Tells which type of value a key holds.",
+    summary="Returns the data type of a key's value.",
     keys=KEY_METADATA,
 )
 def type_command(ctx: Context, args: Args) -> Reply:
@@ -150,8 +150,8 @@ def keys(ctx: Context, args: Args) -> Reply:
     arity=-2,
     flags=Flag.READONLY,
     since="2.8.0",
-    summary="Walks through all keys in small steps, led by a cursor.",
-    complexity="O(1) for each step, O(N) for a whole walk through N elements.",
+    summary="Iterates over the keys incrementally with a cursor.",
+    complexity="O(1) for each call, O(N) for a full iteration over N keys.",
     hints=(
         "nondeterministic_output",
         "request_policy:special",
@@ -222,7 +222,7 @@ def _is_live_key(ctx: Context, key: bytes) -> bool:
     arity=1,
     flags=Flag.READONLY,
     since="1.0.0",
-    summary="Picks any key at random.",
+    summary="Returns a randomly chosen key.",
     hints=(
         "request_policy:all_shards",
         "response_policy:special",
@@ -246,7 +246,7 @@ def randomkey(ctx: Context, args: Args) -> Reply:
     arity=3,
     flags=Flag.WRITE,
     since="1.0.0",
-    summary="Gives a key a new name. A key that had this name is replaced.",
+    summary="Renames a key, replacing any key that has the new name.",
     keys=(
         KeySpec("RW access delete"),
         KeySpec("OW update", begin=2),
@@ -262,7 +262,7 @@ def rename(ctx: Context, args: Args) -> Reply:
     arity=3,
     flags=Flag.WRITE | Flag.FAST,
     since="1.0.0",
-    summary="Gives a key a new name, if no other key has it.",
+    summary="Renames a key, unless the new name is taken.",
     keys=(
         KeySpec("RW access delete"),
         KeySpec("OW insert", begin=2),

@@ -24,7 +24,7 @@ _CONDITIONS = frozenset((b"NX", b"XX", b"GT", b"LT"))
     arity=-3,
     flags=Flag.WRITE | Flag.FAST,
     since="1.0.0",
-    summary="Lets a key expire after so many seconds.",
+    summary="Sets a key's TTL in seconds.",
     keys=KEY_UPDATE,
     history=(("7.0.0", "Takes `NX`, `XX`, `GT` and `LT`."),),
 )
@@ -37,7 +37,7 @@ def expire(ctx: Context, args: Args) -> Reply:
     arity=-3,
     flags=Flag.WRITE | Flag.FAST,
     since="2.6.0",
-    summary="Lets a key expire after so many milliseconds.",
+    summary="Sets a key's TTL in milliseconds.",
     keys=KEY_UPDATE,
     history=(("7.0.0", "Takes `NX`, `XX`, `GT` and `LT`."),),
 )
@@ -50,7 +50,7 @@ def pexpire(ctx: Context, args: Args) -> Reply:
     arity=-3,
     flags=Flag.WRITE | Flag.FAST,
     since="1.2.0",
-    summary="Lets a key expire at a Unix time in seconds.",
+    summary="Makes a key expire at a Unix time in seconds.",
     keys=KEY_UPDATE,
     history=(("7.0.0", "Takes `NX`, `XX`, `GT` and `LT`."),),
 )
@@ -63,7 +63,7 @@ def expireat(ctx: Context, args: Args) -> Reply:
     arity=-3,
     flags=Flag.WRITE | Flag.FAST,
     since="2.6.0",
-    summary="Lets a key expire at a Unix time in milliseconds.",
+    summary="Makes a key expire at a Unix time in milliseconds.",
     keys=KEY_UPDATE,
     history=(("7.0.0", "Takes `NX`, `XX`, `GT` and `LT`."),),
 )
@@ -135,7 +135,7 @@ def _meets_conditions(conditions: frozenset[bytes], current_ms: int | None, new_
     arity=2,
     flags=Flag.WRITE | Flag.FAST,
     since="2.2.0",
-    summary="Lifts the expiry of a key: it stays until it is deleted.",
+    summary="Removes a key's TTL, so that it does not expire.",
     keys=KEY_UPDATE,
 )
 def persist(ctx: Context, args: Args) -> Reply:
@@ -152,7 +152,7 @@ def persist(ctx: Context, args: Args) -> Reply:
     arity=2,
     flags=Flag.READONLY | Flag.FAST,
     since="1.0.0",
-    summary="Tells how many seconds a key has left.",
+    summary="Returns a key's remaining TTL in seconds.",
     keys=KEY_READ,
     hints=("nondeterministic_output",),
     history=(("2.8.0", "Replies -2 for a key that is not there."),),
@@ -166,7 +166,7 @@ def ttl(ctx: Context, args: Args) -> Reply:
     arity=2,
     flags=Flag.READONLY | Flag.FAST,
     since="2.6.0",
-    summary="Tells how many milliseconds a key has left.",
+    summary="Returns a key's remaining TTL in milliseconds.",
     keys=KEY_READ,
     hints=("nondeterministic_output",),
     history=(("2.8.0", "Replies -2 for a key that is not there."),),
@@ -180,7 +180,7 @@ def pttl(ctx: Context, args: Args) -> Reply:
     arity=2,
     flags=Flag.READONLY | Flag.FAST,
     since="7.0.0",
-    summary="Tells the Unix time in seconds at which a key expires.",
+    summary="Returns the Unix time in seconds at which a key expires.",
     keys=KEY_READ,
 )
 def expiretime(ctx: Context, args: Args) -> Reply:
@@ -192,7 +192,7 @@ def expiretime(ctx: Context, args: Args) -> Reply:
     arity=2,
     flags=Flag.READONLY | Flag.FAST,
     since="7.0.0",
-    summary="Tells the Unix time in milliseconds at which a key expires.",
+    summary="Returns the Unix time in milliseconds at which a key expires.",
     keys=KEY_READ,
 )
 def pexpiretime(ctx: Context, args: Args) -> Reply:

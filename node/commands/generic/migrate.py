@@ -1,7 +1,7 @@
 """The MIGRATE command (https://redis.io/commands/migrate/).
 
-Unlike Redis, the node serves other clients while the keys are transferred; `node/migration/key_migration.py` decides which of
-them must wait. MIGRATE is therefore not allowed in a transaction, which must be atomic.
+Unlike Redis, the node serves other clients while the keys are transferred; `node/migration/key_migration.py` decides
+which of them must wait. MIGRATE is therefore not allowed in a transaction, which must be atomic.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ group = CommandGroup("generic")
 
 NO_KEY = "NOKEY"
 KEY_AND_KEYS = "ERR When using MIGRATE KEYS option, the key argument must be set to the empty string"
-IN_TRANSACTION = "ERR MIGRATE inside MULTI is not allowed: others are served while its keys travel"
+IN_TRANSACTION = "ERR MIGRATE inside MULTI is not allowed: other clients are served during the transfer"
 
 _FIRST_OPTION = 6
 _OPTION_ARITY = {b"auth": 1, b"auth2": 2}
@@ -57,7 +57,7 @@ def _iter_options(args: Args) -> Iterator[tuple[int, bytes]]:
     arity=-6,
     flags=Flag.WRITE,
     since="2.6.0",
-    summary="Moves keys to another server, or copies them there. Clients that want to change one wait until it is done.",
+    summary="Moves or copies keys to another server. Writes to those keys wait until it is done.",
     complexity="A DUMP and a DEL here, a RESTORE there, and O(N) to send N bytes from one to the other.",
     keys=(
         KeySpec("RW access delete", begin=3),

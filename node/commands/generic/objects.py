@@ -28,7 +28,7 @@ NO_IDLE_TIME = (
 SHARED_REFCOUNT = INT_MAX
 _SHARED_BELOW = 10_000
 
-group.container("OBJECT", since="2.2.3", summary="Commands that show how a value is kept.", acl=())
+group.container("OBJECT", since="2.2.3", summary="Inspects how a value is stored and used.", acl=())
 
 
 @group.command(
@@ -36,7 +36,7 @@ group.container("OBJECT", since="2.2.3", summary="Commands that show how a value
     arity=3,
     flags=Flag.READONLY,
     since="2.2.3",
-    summary="Names the form in which a value is kept.",
+    summary="Returns the name of a value's encoding.",
     keys=(KeySpec("RO", begin=2),),
     hints=("nondeterministic_output",),
     of="OBJECT",
@@ -51,7 +51,7 @@ def object_encoding(ctx: Context, args: Args) -> Reply:
     arity=3,
     flags=Flag.READONLY,
     since="4.0.0",
-    summary="Tells how often a key is used, on a logarithmic scale.",
+    summary="Returns a key's access frequency on a logarithmic scale.",
     keys=(KeySpec("RO", begin=2),),
     hints=("nondeterministic_output",),
     of="OBJECT",
@@ -70,7 +70,7 @@ def object_freq(ctx: Context, args: Args) -> Reply:
     arity=3,
     flags=Flag.READONLY,
     since="2.2.3",
-    summary="Tells for how many seconds nobody has used a key.",
+    summary="Returns the seconds since a key was last accessed.",
     keys=(KeySpec("RO", begin=2),),
     hints=("nondeterministic_output",),
     of="OBJECT",

@@ -241,12 +241,12 @@ _KEY_SORTED = KeySpec("RO access")
 _KEYS_BY_PATTERN = KeySpec(
     "RO access",
     unknown=True,
-    notes="Keys that BY and GET read. They follow from the elements, so the request does not show them: 'unknown'",
+    notes="The keys that BY and GET read depend on the elements, so they cannot be derived from the request.",
 )
 _KEY_STORED = KeySpec(
     "OW update",
     unknown=True,
-    notes="The key that STORE writes. The word may stand anywhere among the options: 'unknown'",
+    notes="The key that STORE writes has no fixed position, because STORE may appear anywhere among the options.",
 )
 
 
@@ -257,7 +257,7 @@ _KEY_STORED = KeySpec(
     keys=(_KEY_SORTED, _KEYS_BY_PATTERN, _KEY_STORED),
     acl=("list", "set", "sortedset", "dangerous"),
     since="1.0.0",
-    summary="Puts the elements of a list, a set or a sorted set in order; STORE keeps the result in a key.",
+    summary="Sorts the elements of a list, set or sorted set, and returns or stores the result.",
     complexity=_COMPLEXITY,
     find_keys=_find_sort_keys,
 )
@@ -285,7 +285,7 @@ def sort(ctx: Context, args: Args) -> Reply:
     keys=(_KEY_SORTED, _KEYS_BY_PATTERN),
     acl=("list", "set", "sortedset", "dangerous"),
     since="7.0.0",
-    summary="Does what SORT does, but can not store the result.",
+    summary="Sorts like SORT, but cannot store the result.",
     complexity=_COMPLEXITY,
     find_keys=lambda args: [1],
 )

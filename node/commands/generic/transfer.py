@@ -36,7 +36,7 @@ _FIELDS_PER_HPEXPIREAT = 256
     arity=3,
     flags=Flag.WRITE | Flag.FAST,
     since="1.0.0",
-    summary="Takes a key to another database, unless that has one of the same name.",
+    summary="Moves a key to another database, unless it already exists there.",
     keys=KEY_ACCESS_UPDATE,
 )
 def move(ctx: Context, args: Args) -> Reply:
@@ -124,7 +124,7 @@ def copy(ctx: Context, args: Args) -> Reply:
     arity=2,
     flags=Flag.READONLY,
     since="2.6.0",
-    summary="Gives a value as bytes that RESTORE can read.",
+    summary="Serializes a value into a payload that RESTORE can read.",
     complexity="O(1) to find the key, O(N*M) to write N items of M bytes each: for a short string O(1)+O(1*M), so O(1).",
     keys=KEY_READ,
     hints=("nondeterministic_output",),
@@ -139,7 +139,7 @@ def dump(ctx: Context, args: Args) -> Reply:
     arity=-4,
     flags=Flag.WRITE | Flag.DENYOOM,
     since="2.6.0",
-    summary="Makes a key from the bytes that DUMP gave.",
+    summary="Creates a key from a DUMP payload.",
     complexity=(
         "O(1) to make the key, O(N*M) to read N items of M bytes each: for a short string O(1)+O(1*M), so O(1). "
         "O(N*M*log(N)) for a sorted set, where each insertion is O(log(N))."
@@ -232,7 +232,7 @@ def _parse_restore_options(args: Args) -> dict[str, Any]:
     arity=-4,
     flags=Flag.WRITE | Flag.DENYOOM | Flag.ASKING,
     since="3.0.0",
-    summary="Does what RESTORE does, in a slot that is being imported too. MIGRATE sends it.",
+    summary="Works like RESTORE, but also in a slot that is being imported. MIGRATE sends it.",
     complexity=(
         "O(1) to make the key, O(N*M) to read N items of M bytes each: for a short string O(1)+O(1*M), so O(1). "
         "O(N*M*log(N)) for a sorted set, where each insertion is O(log(N))."

@@ -29,7 +29,7 @@ _SHARD_CHANNELS = (KeySpec("not_key", last=-1),)
     arity=-2,
     flags=_SUBSCRIBE_FLAGS,
     since="2.0.0",
-    summary="Delivers to this client what is published to the channels.",
+    summary="Subscribes this client to channels.",
     complexity="O(N) for N channels.",
 )
 def subscribe(ctx: Context, args: Args) -> Reply:
@@ -53,7 +53,7 @@ def unsubscribe(ctx: Context, args: Args) -> Reply:
     arity=-2,
     flags=_SUBSCRIBE_FLAGS,
     since="2.0.0",
-    summary="Delivers to this client what is published to channels whose names match a pattern.",
+    summary="Subscribes this client to all channels whose names match a pattern.",
     complexity="O(N) for N patterns.",
 )
 def psubscribe(ctx: Context, args: Args) -> Reply:
@@ -78,7 +78,7 @@ def punsubscribe(ctx: Context, args: Args) -> Reply:
     flags=_SUBSCRIBE_FLAGS,
     keys=_SHARD_CHANNELS,
     since="7.0.0",
-    summary="Delivers to this client what is published to shard channels, which belong to a slot as keys do.",
+    summary="Subscribes this client to shard channels, which hash to slots like keys.",
     complexity="O(N) for N shard channels.",
 )
 def ssubscribe(ctx: Context, args: Args) -> Reply:
@@ -120,7 +120,7 @@ def _publish_message(ctx: Context, args: Args, sharded: bool) -> int:
     arity=3,
     flags=_PUBLISH_FLAGS,
     since="2.0.0",
-    summary="Sends a message to a channel's subscribers and counts them.",
+    summary="Sends a message to a channel's subscribers and returns their number on this node.",
     complexity="O(N+M) for N subscribers of the channel and M patterns that any client is subscribed to.",
 )
 def publish(ctx: Context, args: Args) -> Reply:
@@ -133,7 +133,7 @@ def publish(ctx: Context, args: Args) -> Reply:
     flags=_PUBLISH_FLAGS,
     keys=(KeySpec("not_key"),),
     since="7.0.0",
-    summary="Sends a message to a shard channel's subscribers and counts them.",
+    summary="Sends a message to a shard channel's subscribers and returns their number on this node.",
     complexity="O(N) for N subscribers of the shard channel.",
 )
 def spublish(ctx: Context, args: Args) -> Reply:
@@ -142,7 +142,7 @@ def spublish(ctx: Context, args: Args) -> Reply:
 
 # Introspection --------------------------------------------------------------------------------------------------------
 
-group.container("PUBSUB", since="2.8.0", summary="Commands that show subscriptions.")
+group.container("PUBSUB", since="2.8.0", summary="Inspects channels and subscriptions.")
 
 
 def _list_matching_channels(channels: dict[bytes, Subscribers], args: Args) -> list[bytes]:
@@ -168,7 +168,7 @@ def _count_subscribers(channels: dict[bytes, Subscribers], names: list[bytes]) -
     arity=-2,
     flags=_QUERY_FLAGS,
     since="2.8.0",
-    summary="Lists the channels that have subscribers, on request only those that match a pattern.",
+    summary="Lists the channels that have subscribers, optionally filtered by a pattern.",
     complexity="O(N) for N channels with subscribers, as long as names and pattern are short.",
     of="PUBSUB",
 )
@@ -206,7 +206,7 @@ def pubsub_numsub(ctx: Context, args: Args) -> Reply:
     arity=-2,
     flags=_QUERY_FLAGS,
     since="7.0.0",
-    summary="Lists the shard channels that have subscribers, on request only those that match a pattern.",
+    summary="Lists the shard channels that have subscribers, optionally filtered by a pattern.",
     complexity="O(N) for N shard channels with subscribers, as long as names and pattern are short.",
     of="PUBSUB",
 )

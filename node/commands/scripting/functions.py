@@ -46,14 +46,14 @@ def fcall(ctx: Context, args: Args) -> Reply:
     keys=build_script_key_specs("RO access", UNKNOWN_KEY_USE_NOTE),
     acl=_ACL,
     since="7.0.0",
-    summary="Calls a function that only reads.",
+    summary="Calls a read-only function of a library.",
     complexity="Depends on the function.",
 )
 def fcall_ro(ctx: Context, args: Args) -> Reply:
     return ctx.node.libraries.run(ctx.client, args, read_only=True)
 
 
-group.container("FUNCTION", since="7.0.0", summary="Commands for libraries of functions.", acl=())
+group.container("FUNCTION", since="7.0.0", summary="Manages libraries of Lua functions.", acl=())
 
 
 @group.command(
@@ -64,7 +64,7 @@ group.container("FUNCTION", since="7.0.0", summary="Commands for libraries of fu
     acl=_ACL,
     hints=_ON_ALL_SHARDS,
     since="7.0.0",
-    summary="Adds a library. Returns its name.",
+    summary="Loads a library and returns its name.",
     complexity="O(1), not counting that it is compiled.",
 )
 def function_load(ctx: Context, args: Args) -> Reply:
@@ -165,7 +165,7 @@ def function_list(ctx: Context, args: Args) -> Reply:
     acl=_ACL,
     hints=("nondeterministic_output", "request_policy:all_shards", "response_policy:special"),
     since="7.0.0",
-    summary="Tells which function runs, and how many there are.",
+    summary="Reports the running function and the numbers of libraries and functions.",
 )
 def function_stats(ctx: Context, args: Args) -> Reply:
     libraries, busy = ctx.node.libraries, ctx.node.script_runner.busy
@@ -198,7 +198,7 @@ def function_dump(ctx: Context, args: Args) -> Reply:
     acl=_ACL,
     hints=_ON_ALL_SHARDS,
     since="7.0.0",
-    summary="Adds the libraries of a payload.",
+    summary="Loads the libraries in a FUNCTION DUMP payload.",
     complexity="O(N) for N functions in the payload.",
 )
 def function_restore(ctx: Context, args: Args) -> Reply:
@@ -224,7 +224,7 @@ def function_restore(ctx: Context, args: Args) -> Reply:
     acl=_ACL,
     hints=("request_policy:all_shards", "response_policy:one_succeeded"),
     since="7.0.0",
-    summary="Ends the function that runs, if it has written nothing.",
+    summary="Stops the running function, unless it has already written data.",
 )
 def function_kill(ctx: Context, args: Args) -> Reply:
     ctx.node.script_runner.kill(ScriptKind.FUNCTION)

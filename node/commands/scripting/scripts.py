@@ -21,7 +21,7 @@ def build_script_key_specs(flags: str, notes: str = "") -> tuple[KeySpec, ...]:
     return (KeySpec(flags, begin=2, count_at=0, first_at=1, notes=notes),)
 
 
-UNKNOWN_KEY_USE_NOTE = "What a script does with its keys is its own affair."
+UNKNOWN_KEY_USE_NOTE = "The server cannot know how a script will use its keys."
 
 
 @group.command(
@@ -31,7 +31,7 @@ UNKNOWN_KEY_USE_NOTE = "What a script does with its keys is its own affair."
     keys=build_script_key_specs("RW access update", UNKNOWN_KEY_USE_NOTE),
     acl=_ACL,
     since="2.6.0",
-    summary="Runs a script.",
+    summary="Runs a Lua script.",
     complexity=_COMPLEXITY,
 )
 def eval_(ctx: Context, args: Args) -> Reply:
@@ -46,7 +46,7 @@ def eval_(ctx: Context, args: Args) -> Reply:
     keys=build_script_key_specs("RW access update"),
     acl=_ACL,
     since="2.6.0",
-    summary="Runs a script that the node knows, by its SHA-1.",
+    summary="Runs a cached Lua script by its SHA-1.",
     complexity=_COMPLEXITY,
 )
 def evalsha(ctx: Context, args: Args) -> Reply:
@@ -61,7 +61,7 @@ def evalsha(ctx: Context, args: Args) -> Reply:
     keys=build_script_key_specs("RO access", UNKNOWN_KEY_USE_NOTE),
     acl=_ACL,
     since="7.0.0",
-    summary="Runs a script that only reads.",
+    summary="Runs a Lua script that is not allowed to write.",
     complexity=_COMPLEXITY,
 )
 def eval_ro(ctx: Context, args: Args) -> Reply:
@@ -76,7 +76,7 @@ def eval_ro(ctx: Context, args: Args) -> Reply:
     keys=build_script_key_specs("RO access"),
     acl=_ACL,
     since="7.0.0",
-    summary="Runs a script that only reads and that the node knows, by its SHA-1.",
+    summary="Runs a cached Lua script by its SHA-1, without allowing it to write.",
     complexity=_COMPLEXITY,
 )
 def evalsha_ro(ctx: Context, args: Args) -> Reply:
@@ -84,7 +84,7 @@ def evalsha_ro(ctx: Context, args: Args) -> Reply:
     return scripts.run(ctx.client, scripts.find_by_sha(args[1]), args, read_only=True)
 
 
-group.container("SCRIPT", since="2.6.0", summary="Commands for the scripts that a node knows.", acl=())
+group.container("SCRIPT", since="2.6.0", summary="Manages the cache of Lua scripts.", acl=())
 
 
 @group.command(
@@ -111,7 +111,7 @@ def script_debug(ctx: Context, args: Args) -> Reply:
     acl=_ACL,
     hints=("request_policy:all_nodes", "response_policy:all_succeeded"),
     since="2.6.0",
-    summary="Keeps a script for EVALSHA. Returns its SHA-1.",
+    summary="Caches a script for EVALSHA and returns its SHA-1.",
     complexity="O(N) for N bytes of the script.",
 )
 def script_load(ctx: Context, args: Args) -> Reply:
@@ -126,7 +126,7 @@ def script_load(ctx: Context, args: Args) -> Reply:
     acl=_ACL,
     hints=("request_policy:all_shards", "response_policy:agg_logical_and"),
     since="2.6.0",
-    summary="Tells which of these scripts the node knows.",
+    summary="Checks which of the given SHA-1 digests are in the script cache.",
     complexity="O(N) for N scripts, so O(1) for one.",
 )
 def script_exists(ctx: Context, args: Args) -> Reply:
@@ -142,7 +142,7 @@ def script_exists(ctx: Context, args: Args) -> Reply:
     acl=_ACL,
     hints=("request_policy:all_nodes", "response_policy:all_succeeded"),
     since="2.6.0",
-    summary="Forgets all scripts.",
+    summary="Empties the script cache.",
     complexity="O(N) for N scripts.",
     history=(("6.2.0", "Takes `ASYNC` and `SYNC`."),),
 )
@@ -161,7 +161,7 @@ def script_flush(ctx: Context, args: Args) -> Reply:
     acl=_ACL,
     hints=("request_policy:all_shards", "response_policy:one_succeeded"),
     since="2.6.0",
-    summary="Ends the script that runs, if it has written nothing.",
+    summary="Stops the running script, unless it has already written data.",
 )
 def script_kill(ctx: Context, args: Args) -> Reply:
     ctx.node.script_runner.kill(ScriptKind.SCRIPT)
@@ -175,7 +175,7 @@ def script_kill(ctx: Context, args: Args) -> Reply:
     flags=Flag.NOSCRIPT,
     acl=_ACL,
     since="8.0.0",
-    summary="Shows the text of a script that the node knows.",
+    summary="Returns the source of a cached script.",
 )
 def script_show(ctx: Context, args: Args) -> Reply:
     return ctx.node.scripts.find_by_sha(args[2]).text

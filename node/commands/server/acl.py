@@ -37,7 +37,7 @@ _NO_ACL_FILE = (
 _PASSWORD_BITS_MAX = 4096
 _DEFAULT_LOG_COUNT = 10
 
-group.container("ACL", since="6.0.0", summary="Commands about users and what they may do.")
+group.container("ACL", since="6.0.0", summary="Manages users and their permissions.")
 
 
 # Users ----------------------------------------------------------------------------------------------------------------
@@ -48,7 +48,7 @@ group.container("ACL", since="6.0.0", summary="Commands about users and what the
     arity=-3,
     flags=_ADMIN_FLAGS,
     since="6.0.0",
-    summary="Makes a user, or changes one, by rules.",
+    summary="Creates a user or changes one by applying ACL rules.",
     complexity="O(N) for N rules.",
     hints=("request_policy:all_nodes", "response_policy:all_succeeded"),
     history=(
@@ -83,7 +83,7 @@ def acl_deluser(ctx: Context, args: Args) -> Reply:
     arity=3,
     flags=_ADMIN_FLAGS,
     since="6.0.0",
-    summary="Shows the rules of a user.",
+    summary="Returns a user's flags, password hashes and permissions.",
     complexity="O(N) for N rules.",
     history=(
         ("6.2.0", "Shows patterns of channels."),
@@ -120,7 +120,7 @@ def _describe_selector(selector: Selector) -> dict[bytes, object]:
     arity=2,
     flags=_ADMIN_FLAGS,
     since="6.0.0",
-    summary="Shows all users with their rules, as a file has them.",
+    summary="Returns every user with its rules, in the format of an ACL file.",
     complexity="O(N) for N users.",
     of="ACL",
 )
@@ -146,7 +146,7 @@ def acl_users(ctx: Context, args: Args) -> Reply:
     arity=2,
     flags=_QUERY_FLAGS,
     since="6.0.0",
-    summary="Tells this connection's user.",
+    summary="Returns the name of this connection's user.",
     of="ACL",
 )
 def acl_whoami(ctx: Context, args: Args) -> Reply:
@@ -182,7 +182,7 @@ def acl_cat(ctx: Context, args: Args) -> Reply:
     arity=-4,
     flags=_ADMIN_FLAGS,
     since="7.0.0",
-    summary="Tells whether a user may make a request, without making it.",
+    summary="Checks whether a user is allowed to run a command, without running it.",
     of="ACL",
 )
 def acl_dryrun(ctx: Context, args: Args) -> Reply:
@@ -205,7 +205,7 @@ def acl_dryrun(ctx: Context, args: Args) -> Reply:
     arity=-2,
     flags=_QUERY_FLAGS,
     since="6.0.0",
-    summary="Draws a password that nobody guesses.",
+    summary="Returns a cryptographically random password in hexadecimal.",
     of="ACL",
 )
 def acl_genpass(ctx: Context, args: Args) -> Reply:
@@ -226,9 +226,9 @@ def acl_genpass(ctx: Context, args: Args) -> Reply:
     arity=-2,
     flags=_ADMIN_FLAGS,
     since="6.0.0",
-    summary="Shows what was refused to whom, the newest first, or forgets it.",
+    summary="Returns recent permission and authentication failures, newest first, or clears them.",
     complexity="O(N) for N entries.",
-    history=(("7.2.0", "Numbers the entries, and tells when each was made and last changed."),),
+    history=(("7.2.0", "Reports each entry's ID, and when it was created and last updated."),),
     of="ACL",
 )
 def acl_log(ctx: Context, args: Args) -> Reply:
@@ -255,7 +255,7 @@ def _subcommand_arity_error(args: Args) -> CommandError:
     arity=2,
     flags=_ADMIN_FLAGS,
     since="6.0.0",
-    summary="Replaces all users by those of the file that `aclfile` names.",
+    summary="Replaces all users with those in the file that `aclfile` names.",
     complexity="O(N) for N users.",
     of="ACL",
 )
@@ -278,7 +278,7 @@ def acl_load(ctx: Context, args: Args) -> Reply:
     arity=2,
     flags=_ADMIN_FLAGS,
     since="6.0.0",
-    summary="Writes all users into the file that `aclfile` names.",
+    summary="Writes all users to the file that `aclfile` names.",
     complexity="O(N) for N users.",
     hints=("request_policy:all_nodes", "response_policy:all_succeeded"),
     of="ACL",

@@ -118,7 +118,7 @@ def _finish_flush(ctx: Context, args: Args, removed: int) -> Reply:
     arity=3,
     flags=Flag.WRITE | Flag.FAST,
     since="4.0.0",
-    summary="Exchanges what two databases hold.",
+    summary="Exchanges the contents of two databases.",
     complexity="O(N) for N clients that watch keys of the two, or wait for some.",
     acl=(
         "dangerous",
@@ -157,7 +157,7 @@ def _parse_db_index(text: bytes, which: str) -> int:
     arity=-1,
     flags=Flag.LOADING | Flag.STALE,
     since="1.0.0",
-    summary="Reports how the server, its clients, its data and its replication are doing.",
+    summary="Reports statistics about the server, its clients, its data and its replication.",
     acl=("dangerous",),
     hints=(
         "nondeterministic_output",
@@ -176,7 +176,7 @@ def info_command(ctx: Context, args: Args) -> Reply:
     arity=1,
     flags=Flag.LOADING | Flag.STALE | Flag.FAST,
     since="2.6.0",
-    summary="Tells what the server's clock says: seconds, then microseconds.",
+    summary="Returns the server's Unix time as seconds and microseconds.",
     hints=("nondeterministic_output",),
 )
 def time_command(ctx: Context, args: Args) -> Reply:
@@ -189,7 +189,7 @@ def time_command(ctx: Context, args: Args) -> Reply:
     arity=1,
     flags=Flag.ADMIN | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE,
     since="1.0.0",
-    summary="Shows this client every request as it comes in.",
+    summary="Streams every command that the server processes to this client.",
 )
 def monitor(ctx: Context, args: Args) -> Reply:
     node, client = ctx.node, ctx.client
@@ -206,7 +206,7 @@ def monitor(ctx: Context, args: Args) -> Reply:
     arity=-1,
     flags=Flag.READONLY | Flag.FAST,
     since="5.0.0",
-    summary="Draws a picture and signs it with the server's version.",
+    summary="Draws a picture, followed by the server's version.",
 )
 def lolwut(ctx: Context, args: Args) -> Reply:
     version, sizes = 0, args[1:]
@@ -238,7 +238,7 @@ def _clamp_size(number: int, maximum: int) -> int:
     arity=-1,
     flags=Flag.ADMIN | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.NO_MULTI | Flag.ALLOW_BUSY,
     since="1.0.0",
-    summary="Stops the server, and saves the data first if it is set to.",
+    summary="Stops the server, saving the data first if it is configured to.",
     complexity="O(N) to save N keys in all databases, O(1) if nothing is saved.",
     history=(("7.0.0", "Takes `NOW`, `FORCE` and `ABORT`."), ("9.0.0", "Takes `SAFE` and `FAILOVER`.")),
 )

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 group = CommandGroup("server")
 
-group.container("CONFIG", since="2.0.0", summary="Commands about the settings of the running server.")
+group.container("CONFIG", since="2.0.0", summary="Reads and changes the settings of the running server.")
 
 
 @group.command(
@@ -39,7 +39,7 @@ def config_get(ctx: Context, args: Args) -> Reply:
     arity=-4,
     flags=Flag.ADMIN | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE,
     since="2.0.0",
-    summary="Changes settings while the server runs. If one is refused, none changes.",
+    summary="Changes settings at run time. If any value is rejected, nothing changes.",
     complexity="O(N) for N settings.",
     hints=(
         "request_policy:all_nodes",
@@ -63,7 +63,7 @@ def config_set(ctx: Context, args: Args) -> Reply:
     arity=2,
     flags=Flag.ADMIN | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE,
     since="2.8.0",
-    summary="Writes the present settings into the configuration file.",
+    summary="Writes the current settings to the configuration file.",
     hints=(
         "request_policy:all_nodes",
         "response_policy:all_succeeded",
@@ -87,7 +87,7 @@ def config_rewrite(ctx: Context, args: Args) -> Reply:
     arity=2,
     flags=Flag.ADMIN | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE,
     since="2.0.0",
-    summary="Sets the server's counters back to 0.",
+    summary="Sets the counters that INFO reports back to 0.",
     hints=(
         "request_policy:all_nodes",
         "response_policy:all_succeeded",

@@ -139,10 +139,12 @@ def compute_dataset_digest(databases: list[Database]) -> bytes:
 
 
 def _debug_digest(ctx: Context, args: Args) -> Reply:
+    """Handle DEBUG DIGEST: return the digest of all data in hexadecimal."""
     return compute_dataset_digest(ctx.node.databases).hex()
 
 
 def _debug_digest_value(ctx: Context, args: Args) -> Reply:
+    """Handle DEBUG DIGEST-VALUE: return the digest of each key's value, or zeros for a missing key."""
     digests = []
     for key in args[2:]:
         value = ctx.database.get_mapping(key).get(key)
@@ -243,6 +245,7 @@ def _debug_protocol(ctx: Context, args: Args) -> Reply:
 
 
 def _debug_set_active_expire(ctx: Context, args: Args) -> Reply:
+    """Handle DEBUG SET-ACTIVE-EXPIRE: turn the background deletion of expired keys on or off."""
     ctx.node.debug.active_expire = _atoi(args[2]) != 0
     return OK
 
@@ -271,16 +274,19 @@ def _debug_reload(ctx: Context, args: Args) -> Reply:
 
 
 def _debug_log(ctx: Context, args: Args) -> Reply:
+    """Handle DEBUG LOG: write the message to the log."""
     log.warning("DEBUG LOG: %s", args[2].decode("utf-8", "backslashreplace"))
     return OK
 
 
 def _debug_pause_cron(ctx: Context, args: Args) -> Reply:
+    """Handle DEBUG PAUSE-CRON: pause or resume the node's periodic tasks."""
     ctx.node.debug.pause_cron = _atoi(args[2]) != 0
     return OK
 
 
 def _debug_set_disable_deny_scripts(ctx: Context, args: Args) -> Reply:
+    """Handle DEBUG SET-DISABLE-DENY-SCRIPTS: allow or forbid `noscript` commands in scripts."""
     ctx.node.debug.disable_deny_scripts = _atoi(args[2]) != 0
     return OK
 
@@ -296,10 +302,12 @@ def _debug_replybuffer(ctx: Context, args: Args) -> Reply:
 
 
 def _debug_stringmatch_len(ctx: Context, args: Args) -> Reply:
+    """Handle DEBUG STRINGMATCH-LEN: return 1 if the glob pattern matches the string, else 0."""
     return int(match(args[2], args[3]))
 
 
 def _debug_quicklist_packed_threshold(ctx: Context, args: Args) -> Reply:
+    """Handle DEBUG QUICKLIST-PACKED-THRESHOLD: validate and store the size. hashslot has no quicklists."""
     size = parse_memory(args[2])
     if size is None or size > _PACKED_MAX:
         raise CommandError("ERR argument must be a memory value bigger than 1 and smaller than 4gb")
@@ -313,6 +321,7 @@ def _debug_no_op(ctx: Context, args: Args) -> Reply:
 
 
 def _debug_change_repl_id(ctx: Context, args: Args) -> Reply:
+    """Handle DEBUG CHANGE-REPL-ID: choose a new replication ID, so that replicas cannot resume with PSYNC."""
     ctx.node.replication.change_id()
     return OK
 
@@ -324,11 +333,13 @@ def _debug_replicate(ctx: Context, args: Args) -> Reply:
 
 
 def _debug_drop_cluster_packet_filter(ctx: Context, args: Args) -> Reply:
+    """Handle DEBUG DROP-CLUSTER-PACKET-FILTER: drop incoming bus packets of one type, or none for -1."""
     ctx.node.debug.drop_packet_filter = parse_integer(args[2])
     return OK
 
 
 def _debug_close_link_on_packet_drop(ctx: Context, args: Args) -> Reply:
+    """Handle DEBUG CLOSE-CLUSTER-LINK-ON-PACKET-DROP: choose whether dropping a packet also closes its link."""
     ctx.node.debug.close_link_on_drop = _atoi(args[2]) != 0
     return OK
 
@@ -358,6 +369,7 @@ def _shut_down_to_restart(node: Node) -> None:
 
 
 def _debug_panic(ctx: Context, args: Args) -> Reply:
+    """Handle DEBUG PANIC: abort the process."""
     os.abort()
 
 
@@ -374,18 +386,18 @@ _SUBCOMMANDS: dict[bytes, tuple[int, int, SubcommandHandler, str, str]] = {
         2,
         _debug_change_repl_id,
         "",
-        "Give the replication history a new id, so that replicas sync anew.",
+        "Change the replication ID, which forces replicas into a full sync.",
     ),
     b"CLOSE-CLUSTER-LINK-ON-PACKET-DROP": (
         3,
         3,
         _debug_close_link_on_packet_drop,
         "<0|1>",
-        "Close a bus link whose packet is dropped.",
+        "Also close the bus link when the packet filter drops a packet.",
     ),
-    b"DICT-RESIZING": (3, 3, _debug_no_op, "<0|1>", "Accepted; tables that grow are no matter of settings here."),
-    b"DIGEST": (2, 2, _debug_digest, "", "A hex digest of all data, equal on servers with equal data."),
-    b"DIGEST-VALUE": (2, 1 << 30, _debug_digest_value, "<key> [<key> ...]", "A hex digest of each of these values."),
+    b"DICT-RESIZING": (3, 3, _debug_no_op, "<0|1>", "Accepted without effect."),
+    b"DIGEST": (2, 2, _debug_digest, "", "Return a digest of all data. Servers with equal data have equal digests."),
+    b"DIGEST-VALUE": (2, 1 << 30, _debug_digest_value, "<key> [<key> ...]", "Return a digest of each key's value."),
     b"DROP-CLUSTER-PACKET-FILTER": (
         3,
         3,
@@ -394,35 +406,53 @@ _SUBCOMMANDS: dict[bytes, tuple[int, int, SubcommandHandler, str, str]] = {
         "Drop bus packets of this type; -1 for none.",
     ),
     b"ERROR": (3, 3, _debug_error, "<string>", "Reply with this error."),
-    b"JMAP": (2, 1 << 30, _debug_no_op, "", "Accepted; there is no such heap here."),
+    b"JMAP": (2, 1 << 30, _debug_no_op, "", "Accepted without effect."),
     b"LISTPACK": (3, 3, _debug_listpack, "<key>", "Print the serialized form of a small hash to standard output."),
-    b"LOG": (3, 3, _debug_log, "<message>", "Write this to the log."),
-    b"OBJECT": (3, 4, _debug_object, "<key>", "How a value is kept, and its size when dumped."),
-    b"PANIC": (2, 2, _debug_panic, "", "Kill this process on the spot."),
-    b"PAUSE-CRON": (3, 3, _debug_pause_cron, "<0|1>", "Whether what time alone brings about stands still."),
-    b"POPULATE": (3, 5, _debug_populate, "<count> [<prefix>] [<size>]", "Create strings; replicas are not told."),
+    b"LOG": (3, 3, _debug_log, "<message>", "Write the message to the log."),
+    b"OBJECT": (3, 4, _debug_object, "<key>", "Show a value's encoding and serialized size."),
+    b"PANIC": (2, 2, _debug_panic, "", "Abort the process immediately."),
+    b"PAUSE-CRON": (3, 3, _debug_pause_cron, "<0|1>", "Pause (1) or resume (0) periodic tasks."),
+    b"POPULATE": (3, 5, _debug_populate, "<count> [<prefix>] [<size>]", "Create string keys without propagating them."),
     b"PROTOCOL": (3, 3, _debug_protocol, "<type>", "Reply with a value of this type."),
     b"QUICKLIST-PACKED-THRESHOLD": (
         3,
         3,
         _debug_quicklist_packed_threshold,
         "<size>",
-        "Accepted; there are no quicklists here.",
+        "Accepted without effect.",
     ),
     b"RELOAD": (2, 5, _debug_reload, "[NOSAVE] [NOFLUSH] [MERGE]", "Save all data, drop it, and load it from the file."),
-    b"REPLICATE": (3, 1 << 30, _debug_replicate, "<command> [<arg> ...]", "Send this to replicas without running it here."),
+    b"REPLICATE": (
+        3,
+        1 << 30,
+        _debug_replicate,
+        "<command> [<arg> ...]",
+        "Propagate a command to replicas without running it.",
+    ),
     b"REPLYBUFFER": (
         4,
         4,
         _debug_replybuffer,
         "PEAK-RESET-TIME <milliseconds|NEVER|RESET> | RESIZING <0|1>",
-        "Accepted; buffers for replies have no size of their own here.",
+        "Accepted without effect.",
     ),
-    b"RESTART": (2, 3, _debug_restart, "[<milliseconds>]", "Write the settings to the file and start again."),
-    b"SET-ACTIVE-EXPIRE": (3, 3, _debug_set_active_expire, "<0|1>", "Whether keys expire that nobody reads."),
-    b"SET-DISABLE-DENY-SCRIPTS": (3, 3, _debug_set_disable_deny_scripts, "<0|1>", "Let scripts call what only clients may."),
-    b"SLEEP": (3, 3, _debug_sleep, "<seconds>", "Hold the whole server. Decimals allowed."),
-    b"STRINGMATCH-LEN": (4, 4, _debug_stringmatch_len, "<pattern> <string>", "Whether a glob pattern matches a string."),
+    b"RESTART": (2, 3, _debug_restart, "[<milliseconds>]", "Rewrite the configuration file and restart."),
+    b"SET-ACTIVE-EXPIRE": (3, 3, _debug_set_active_expire, "<0|1>", "Enable (1) or disable (0) active expiry."),
+    b"SET-DISABLE-DENY-SCRIPTS": (
+        3,
+        3,
+        _debug_set_disable_deny_scripts,
+        "<0|1>",
+        "Let scripts call commands flagged noscript.",
+    ),
+    b"SLEEP": (3, 3, _debug_sleep, "<seconds>", "Block the whole server. Fractions of a second are allowed."),
+    b"STRINGMATCH-LEN": (
+        4,
+        4,
+        _debug_stringmatch_len,
+        "<pattern> <string>",
+        "Return whether a glob pattern matches a string.",
+    ),
 }
 """Subcommand name -> minimum and maximum of `len(args)`, handler, syntax and HELP text."""
 
@@ -451,7 +481,7 @@ def _is_debug_allowed(ctx: Context) -> bool:
     arity=-2,
     flags=Flag.ADMIN | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE,
     since="1.0.0",
-    summary="Commands for tests and for the search for faults.",
+    summary="Provides subcommands for testing and debugging.",
     complexity="Depends on the subcommand.",
 )
 def debug(ctx: Context, args: Args) -> Reply:

@@ -25,7 +25,7 @@ _SECONDS_MAX = 1_000_000
 _BAD_METRICS = "ERR METRICS count must be > 0 and <= 2"
 _BAD_SLOTS = f"ERR SLOTS count must be between 1 and {SLOT_COUNT}"
 
-group.container("HOTKEYS", since="8.6.0", summary="Commands about the keys that cost most.")
+group.container("HOTKEYS", since="8.6.0", summary="Finds the keys that use the most CPU time or network traffic.")
 
 
 @group.command(
@@ -33,7 +33,7 @@ group.container("HOTKEYS", since="8.6.0", summary="Commands about the keys that 
     arity=-2,
     flags=Flag.ADMIN | Flag.NOSCRIPT,
     since="8.6.0",
-    summary="Begins to count what each key takes, of the processor's time, of the traffic or of both.",
+    summary="Starts tracking CPU time, network traffic or both for each key.",
     hints=("request_policy:special",),
     of="HOTKEYS",
 )
@@ -111,7 +111,7 @@ def _parse_bounded(text: bytes, low: int, high: int, error_text: str) -> int:
     arity=2,
     flags=Flag.ADMIN | Flag.NOSCRIPT,
     since="8.6.0",
-    summary="Tells the keys that have taken most since START, and what all together took.",
+    summary="Returns the most expensive keys since HOTKEYS START, and the totals.",
     complexity="O(K) for K keys.",
     hints=("nondeterministic_output", "request_policy:special", "response_policy:special"),
     of="HOTKEYS",
@@ -126,7 +126,7 @@ def hotkeys_get(ctx: Context, args: Args) -> Reply:
     arity=2,
     flags=Flag.ADMIN | Flag.NOSCRIPT,
     since="8.6.0",
-    summary="Ends the count. GET still tells it.",
+    summary="Stops tracking. HOTKEYS GET still returns the results.",
     hints=("request_policy:special",),
     of="HOTKEYS",
 )
@@ -139,7 +139,7 @@ def hotkeys_stop(ctx: Context, args: Args) -> Reply:
     arity=2,
     flags=Flag.ADMIN | Flag.NOSCRIPT,
     since="8.6.0",
-    summary="Forgets what was counted.",
+    summary="Discards the tracking results.",
     hints=("request_policy:special",),
     of="HOTKEYS",
 )

@@ -22,7 +22,7 @@ def _decode_event_name(name: bytes) -> str:
     return name.decode("utf-8", "surrogateescape")
 
 
-group.container("LATENCY", since="2.8.13", summary="Commands about what takes long.")
+group.container("LATENCY", since="2.8.13", summary="Reports latency spikes and per-command latency.")
 
 
 @group.command(
@@ -30,7 +30,7 @@ group.container("LATENCY", since="2.8.13", summary="Commands about what takes lo
     arity=2,
     flags=_ADMIN_FLAGS,
     since="2.8.13",
-    summary="Tells of each event when it happened last, for how many milliseconds, and the most that it ever took.",
+    summary="Returns the time and duration of each event's latest spike, and its longest duration.",
     hints=_PER_NODE_HINTS,
     of="LATENCY",
 )
@@ -46,7 +46,7 @@ def latency_latest(ctx: Context, args: Args) -> Reply:
     arity=3,
     flags=_ADMIN_FLAGS,
     since="2.8.13",
-    summary="Tells the last 160 times at which an event happened, each with its milliseconds.",
+    summary="Returns the time and duration of an event's last 160 spikes.",
     hints=_PER_NODE_HINTS,
     of="LATENCY",
 )
@@ -60,7 +60,7 @@ def latency_history(ctx: Context, args: Args) -> Reply:
     arity=3,
     flags=_ADMIN_FLAGS,
     since="2.8.13",
-    summary="Draws the same, the newest on the right.",
+    summary="Draws an event's spikes as a text graph, newest on the right.",
     hints=_PER_NODE_HINTS,
     of="LATENCY",
 )
@@ -76,7 +76,7 @@ def latency_graph(ctx: Context, args: Args) -> Reply:
     arity=2,
     flags=_ADMIN_FLAGS,
     since="2.8.13",
-    summary="Says in sentences what has happened, and what can be done about it.",
+    summary="Explains the recorded latency spikes and suggests remedies.",
     hints=_PER_NODE_HINTS,
     of="LATENCY",
 )
@@ -89,7 +89,7 @@ def latency_doctor(ctx: Context, args: Args) -> Reply:
     arity=-2,
     flags=_ADMIN_FLAGS,
     since="2.8.13",
-    summary="Forgets the events of these names, or all.",
+    summary="Clears the samples of the named events, or of all.",
     hints=("request_policy:all_nodes", "response_policy:agg_sum"),
     of="LATENCY",
 )
@@ -102,8 +102,8 @@ def latency_reset(ctx: Context, args: Args) -> Reply:
     arity=-2,
     flags=_ADMIN_FLAGS,
     since="7.0.0",
-    summary="Tells for each command how many calls were done within 1, 2, 4 ... microseconds.",
-    complexity="O(N) for N commands that are told of.",
+    summary="Returns, per command, how many calls finished within 1, 2, 4 ... microseconds.",
+    complexity="O(N) for N reported commands.",
     hints=_PER_NODE_HINTS,
     of="LATENCY",
 )

@@ -49,8 +49,9 @@ class Canvas:
 
 
 def draw_schotter(columns: int, per_row: int, rows: int, random: RandomSource) -> str:
-    """Draw "Schotter" with `rows` rows of `per_row` squares, `columns` characters wide. The first two
-    rows are undisturbed.
+    """Draw "Schotter" with `rows` rows of `per_row` squares, `columns` characters wide.
+
+    The first two rows are undisturbed.
     """
     width = columns * 2
     padding = 2 if width > 4 else 0

@@ -27,14 +27,14 @@ _IDLE_GROWTH_BYTES = 5 << 20
 _SIGNIFICANT_BYTES = 10 << 20
 _PER_SHARD_HINTS = ("nondeterministic_output", "request_policy:all_shards", "response_policy:special")
 
-group.container("MEMORY", since="4.0.0", summary="Commands about the memory that the server takes.")
+group.container("MEMORY", since="4.0.0", summary="Reports the server's memory usage.")
 
 
 @group.command(
     "MEMORY DOCTOR",
     arity=2,
     since="4.0.0",
-    summary="Says in words whether anything about the memory looks wrong.",
+    summary="Describes any memory problems and suggests remedies.",
     hints=_PER_SHARD_HINTS,
     of="MEMORY",
 )
@@ -42,7 +42,7 @@ def memory_doctor(ctx: Context, args: Args) -> Reply:
     usage = build_memory_report(ctx.node)
     problems = list(_diagnose_memory(ctx.node, usage))
     if not problems and usage.used - usage.startup < _IDLE_GROWTH_BYTES:
-        return Verbatim(b"This node has hardly grown since it started: there is nothing to look for.\n")
+        return Verbatim(b"This node has used very little memory since startup, so there is nothing to diagnose.\n")
     if not problems:
         return Verbatim(b"No memory problem found.\n")
     return Verbatim("".join(f" * {problem}\n" for problem in problems).encode())
@@ -53,19 +53,19 @@ def _diagnose_memory(node: Node, usage: MemoryReport) -> Iterator[str]:
     config = node.config
     if config.maxmemory and usage.used - usage.uncounted > config.maxmemory:
         yield (
-            "Full: more is used than maxmemory allows. Raise it, or choose a maxmemory-policy that finds keys to evict "
+            "Full: memory use exceeds maxmemory. Raise it, or choose a maxmemory-policy that can evict keys "
             f"({config.maxmemory_policy} is set)."
         )
     if config.maxmemory and usage.startup > config.maxmemory // 2:
-        yield f"Little room: the program itself takes {usage.startup} bytes, which maxmemory includes. Raise maxmemory."
+        yield f"Low limit: the empty server uses {usage.startup} bytes, which count towards maxmemory. Raise maxmemory."
     if usage.peak > 1.5 * usage.used and usage.peak - usage.used > _SIGNIFICANT_BYTES:
-        yield "Peak: half as much again as now was once in use. That may come again, so leave room for it."
+        yield "Peak: memory use was once more than 1.5 times the current use. Leave headroom in case that recurs."
     if usage.idle > max(_SIGNIFICANT_BYTES, usage.used // 4):
-        yield "Free memory: much of what the process holds waits for new data. MEMORY PURGE returns what it can."
+        yield "Free memory: the process holds much memory that is not in use. MEMORY PURGE releases what it can."
     if usage.replicas > _SIGNIFICANT_BYTES:
-        yield "Replicas: one of them does not read the stream as fast as it is written. Look at its machine and its network."
+        yield "Replicas: a replica is not keeping up with the replication stream. Check its machine and network."
     if usage.clients > max(_SIGNIFICANT_BYTES, get_client_memory_limit(node) // 2):
-        yield "Clients: much that was asked for is not read. CLIENT LIST tells by whom (omem); maxmemory-clients bounds it."
+        yield "Clients: client buffers are large. Check omem in CLIENT LIST, and limit them with maxmemory-clients."
 
 
 @group.command(
@@ -73,7 +73,7 @@ def _diagnose_memory(node: Node, usage: MemoryReport) -> Iterator[str]:
     arity=2,
     flags=Flag.LOADING,
     since="4.0.0",
-    summary="Asks for figures of the allocator, which has none here.",
+    summary="Replies that allocator statistics are not available.",
     complexity="Depends on how much memory is in use, and can take long.",
     hints=_PER_SHARD_HINTS,
     of="MEMORY",
@@ -87,7 +87,7 @@ def memory_malloc_stats(ctx: Context, args: Args) -> Reply:
     arity=2,
     flags=Flag.LOADING,
     since="4.0.0",
-    summary="Returns memory that nothing uses any more to the system.",
+    summary="Returns unused memory to the operating system.",
     complexity="Depends on how much memory is in use, and can take long.",
     hints=(
         "request_policy:all_shards",
@@ -155,7 +155,7 @@ def memory_stats(ctx: Context, args: Args) -> Reply:
     arity=-3,
     flags=Flag.READONLY,
     since="4.0.0",
-    summary="Estimates how many bytes a key takes with its value.",
+    summary="Estimates how many bytes a key and its value use.",
     complexity="O(N) for N elements that are sampled.",
     keys=(KeySpec("RO", begin=2),),
     of="MEMORY",

@@ -16,11 +16,11 @@ if TYPE_CHECKING:
 group = CommandGroup("server")
 
 _MODULES_UNSUPPORTED = (
-    "ERR No module can be loaded: JSON and the probabilistic types are built in, and MODULE LIST shows them"
+    "ERR Loadable modules are not supported; JSON and the probabilistic types are built in (see MODULE LIST)"
 )
 _LOAD_FLAGS = Flag.ADMIN | Flag.NOSCRIPT | Flag.NO_ASYNC_LOADING
 
-group.container("MODULE", since="4.0.0", summary="Commands about modules.")
+group.container("MODULE", since="4.0.0", summary="Lists the built-in modules. Loading modules is not supported.")
 
 
 @group.command(
@@ -28,7 +28,7 @@ group.container("MODULE", since="4.0.0", summary="Commands about modules.")
     arity=2,
     flags=Flag.ADMIN | Flag.NOSCRIPT,
     since="4.0.0",
-    summary="Lists the modules whose commands are here: JSON and the probabilistic types.",
+    summary="Lists the modules whose commands are built in: JSON and the probabilistic types.",
     complexity="O(N) for N modules.",
     hints=("nondeterministic_output_order",),
     of="MODULE",
@@ -42,7 +42,7 @@ def module_list(ctx: Context, args: Args) -> Reply:
     arity=-3,
     flags=_LOAD_FLAGS,
     since="4.0.0",
-    summary="Is refused: there is nothing to load.",
+    summary="Always fails, because loadable modules are not supported.",
     of="MODULE",
 )
 def module_load(ctx: Context, args: Args) -> Reply:
@@ -54,7 +54,7 @@ def module_load(ctx: Context, args: Args) -> Reply:
     arity=-3,
     flags=_LOAD_FLAGS,
     since="7.0.0",
-    summary="Is refused likewise.",
+    summary="Always fails, because loadable modules are not supported.",
     of="MODULE",
 )
 def module_loadex(ctx: Context, args: Args) -> Reply:
@@ -66,7 +66,7 @@ def module_loadex(ctx: Context, args: Args) -> Reply:
     arity=3,
     flags=_LOAD_FLAGS,
     since="4.0.0",
-    summary="Is refused: what is built in stays.",
+    summary="Always fails, because built-in modules cannot be unloaded.",
     of="MODULE",
 )
 def module_unload(ctx: Context, args: Args) -> Reply:

@@ -24,7 +24,7 @@ _IN_PROGRESS = "ERR Background save already in progress"
     arity=1,
     flags=Flag.ADMIN | Flag.NOSCRIPT | Flag.NO_ASYNC_LOADING | Flag.NO_MULTI,
     since="1.0.0",
-    summary="Writes all data to a file. Every client waits for it.",
+    summary="Writes all data to the RDB file, blocking all clients meanwhile.",
     complexity="O(N) for N keys in all databases.",
 )
 def save(ctx: Context, args: Args) -> Reply:
@@ -44,7 +44,7 @@ def save(ctx: Context, args: Args) -> Reply:
     arity=-1,
     flags=Flag.ADMIN | Flag.NOSCRIPT | Flag.NO_ASYNC_LOADING,
     since="1.0.0",
-    summary="Writes all data to a file while clients are served.",
+    summary="Writes all data to the RDB file while clients are served.",
     history=(("3.2.2", "Takes `SCHEDULE`."), ("8.1.0", "Takes `CANCEL`, as in Valkey.")),
 )
 def bgsave(ctx: Context, args: Args) -> Reply:
@@ -71,7 +71,7 @@ def bgsave(ctx: Context, args: Args) -> Reply:
     arity=1,
     flags=Flag.ADMIN | Flag.NOSCRIPT | Flag.NO_ASYNC_LOADING,
     since="1.0.0",
-    summary="Writes the append-only file anew, as short as the data allows, while clients are served.",
+    summary="Compacts the append-only file while clients are served.",
 )
 def bgrewriteaof(ctx: Context, args: Args) -> Reply:
     return ctx.node.aof.request_rewrite()
@@ -82,7 +82,7 @@ def bgrewriteaof(ctx: Context, args: Args) -> Reply:
     arity=1,
     flags=Flag.LOADING | Flag.STALE | Flag.FAST,
     since="1.0.0",
-    summary="Tells the Unix time of the last save that went well.",
+    summary="Returns the Unix time of the last successful RDB save.",
     acl=(
         "admin",
         "dangerous",

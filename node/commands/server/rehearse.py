@@ -71,9 +71,7 @@ def _rehearse_cut(ctx: Context, args: Args) -> Reply:
 
 
 def _rehearse_failed(ctx: Context, args: Args) -> Reply:
-    """Handle `REHEARSE FAILED [node-id ...]`: mark exactly the listed nodes as failed, without waiting for the node
-    timeout.
-    """
+    """Handle `REHEARSE FAILED [node-id ...]`: mark exactly the listed nodes as failed, skipping the node timeout."""
     node = ctx.node
     try:
         failed = {node_id.decode("latin-1") for node_id in args[2:]}
@@ -251,7 +249,7 @@ _SUBCOMMANDS: dict[bytes, tuple[int, int, Callable[[Context, Args], Reply]]] = {
     arity=-2,
     flags=Flag.ADMIN | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE,
     since="0.1.0",
-    summary="Lets a test of an application have a failure on request.",
+    summary="Injects faults and resets state for tests of applications.",
     complexity="Depends on the subcommand.",
 )
 def rehearse(ctx: Context, args: Args) -> Reply:

@@ -39,7 +39,7 @@ def _parse_integer(text: bytes) -> int:
     arity=3,
     flags=_ROLE_FLAGS,
     since="5.0.0",
-    summary="Makes this server follow another one; NO ONE makes it a primary.",
+    summary="Makes this server a replica of another one, or a primary with NO ONE.",
 )
 def replicaof(ctx: Context, args: Args) -> Reply:
     return _change_primary(ctx, args)
@@ -87,7 +87,7 @@ def _change_primary(ctx: Context, args: Args) -> Reply:
     arity=1,
     flags=Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.FAST,
     since="2.8.12",
-    summary="Tells whether this server is a primary or a replica, and of whom.",
+    summary="Returns this server's replication role, with its primary or its replicas.",
     acl=("admin", "dangerous"),
 )
 def role(ctx: Context, args: Args) -> Reply:
@@ -102,7 +102,7 @@ def role(ctx: Context, args: Args) -> Reply:
     arity=-3,
     flags=_SYNC_FLAGS,
     since="2.8.0",
-    summary="A replica asks its primary for the stream with it, from where it left off if possible.",
+    summary="Internal: a replica requests the replication stream, resuming from its offset if possible.",
 )
 def psync(ctx: Context, args: Args) -> Reply:
     if len(args) > 3 and args[3].lower() == b"failover" and not ctx.client.is_replica:
@@ -121,7 +121,7 @@ def psync(ctx: Context, args: Args) -> Reply:
     arity=1,
     flags=_SYNC_FLAGS,
     since="1.0.0",
-    summary="A replica that does not know PSYNC asks for all data with it.",
+    summary="Internal: a replica that does not support PSYNC requests a full sync.",
 )
 def sync(ctx: Context, args: Args) -> Reply:
     _check_sync_allowed(ctx)
@@ -160,7 +160,7 @@ def _check_sync_allowed(ctx: Context) -> None:
     arity=-1,
     flags=Flag.ADMIN | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.ALLOW_BUSY,
     since="3.0.0",
-    summary="Primary and replica tell each other with it what they can do and how far they are.",
+    summary="Internal: a primary and a replica exchange capabilities and offsets.",
 )
 def replconf(ctx: Context, args: Args) -> Reply:
     """Handle REPLCONF: a replica's handshake options before PSYNC, and ACK and GETACK after it, which get no reply."""
@@ -226,7 +226,7 @@ def _apply_replconf_option(ctx: Context, option: bytes, value: bytes) -> None:
     arity=-1,
     flags=Flag.ADMIN | Flag.NOSCRIPT | Flag.STALE,
     since="6.2.0",
-    summary="Makes one of this primary's replicas the primary, once it has every write.",
+    summary="Promotes one of this primary's replicas once it has received every write.",
 )
 def failover_command(ctx: Context, args: Args) -> Reply:
     replication = ctx.node.replication
@@ -288,7 +288,7 @@ wait_group = CommandGroup("generic")
     arity=3,
     flags=Flag.BLOCKING,
     since="3.0.0",
-    summary="Waits until so many replicas have this client's writes, and counts them.",
+    summary="Waits until enough replicas have acknowledged this client's writes, and returns how many have.",
     acl=("connection",),
     hints=("request_policy:all_shards", "response_policy:agg_min"),
 )
@@ -331,7 +331,7 @@ def _parse_wait_timeout(text: bytes) -> int:
     arity=4,
     flags=Flag.BLOCKING,
     since="7.2.0",
-    summary="Waits until this client's writes are on the disks of this server and of so many replicas, and counts them.",
+    summary="Waits until this client's writes are fsynced to the AOF on this server and on enough replicas.",
     acl=("connection",),
     hints=("request_policy:all_shards", "response_policy:agg_min"),
 )

@@ -47,7 +47,7 @@ def _select_log(ctx: Context, kind: bytes) -> ThresholdLog:
     return logs[kind.lower()]
 
 
-group.container("SLOWLOG", since="2.2.12", summary="Commands about the log of slow requests.")
+group.container("SLOWLOG", since="2.2.12", summary="Reads and clears the log of slow commands.")
 
 
 @group.command(
@@ -55,10 +55,10 @@ group.container("SLOWLOG", since="2.2.12", summary="Commands about the log of sl
     arity=-2,
     flags=_ADMIN_FLAGS,
     since="2.2.12",
-    summary="Shows the last slow requests: number, time, microseconds, the request, address and name of its client.",
+    summary="Returns recent slow commands: ID, time, microseconds, arguments, client address and client name.",
     complexity="O(N) for N entries.",
     hints=("request_policy:all_nodes", "nondeterministic_output"),
-    history=(("4.0.0", "Tells the client's address and name."),),
+    history=(("4.0.0", "Reports the client's address and name."),),
     of="SLOWLOG",
 )
 def slowlog_get(ctx: Context, args: Args) -> Reply:
@@ -72,7 +72,7 @@ def slowlog_get(ctx: Context, args: Args) -> Reply:
     arity=2,
     flags=_ADMIN_FLAGS,
     since="2.2.12",
-    summary="Counts the slow requests that are kept.",
+    summary="Counts the entries of the slow log.",
     hints=("request_policy:all_nodes", "response_policy:agg_sum", "nondeterministic_output"),
     of="SLOWLOG",
 )
@@ -85,7 +85,7 @@ def slowlog_len(ctx: Context, args: Args) -> Reply:
     arity=2,
     flags=_ADMIN_FLAGS,
     since="2.2.12",
-    summary="Forgets them.",
+    summary="Empties the slow log.",
     complexity="O(N) for N entries.",
     hints=("request_policy:all_nodes", "response_policy:all_succeeded"),
     of="SLOWLOG",
@@ -98,7 +98,9 @@ def slowlog_reset(ctx: Context, args: Args) -> Reply:
 add_help(group, "SLOWLOG", since="6.2.0")
 
 
-group.container("COMMANDLOG", since="8.1.0", summary="Commands about logs of slow and large requests, and large replies.")
+group.container(
+    "COMMANDLOG", since="8.1.0", summary="Reads and clears the logs of slow commands, large requests and large replies."
+)
 
 
 @group.command(
@@ -106,7 +108,7 @@ group.container("COMMANDLOG", since="8.1.0", summary="Commands about logs of slo
     arity=4,
     flags=_ADMIN_FLAGS,
     since="8.1.0",
-    summary="Shows the last entries of a log, as SLOWLOG GET does; for sizes, bytes stand in place of microseconds.",
+    summary="Returns recent entries of a log as SLOWLOG GET does. The size logs give bytes instead of microseconds.",
     complexity="O(N) for N entries.",
     hints=("request_policy:all_nodes", "nondeterministic_output"),
     of="COMMANDLOG",

@@ -35,7 +35,7 @@ def multi(ctx: Context, args: Args) -> Reply:
     flags=Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.SKIP_SLOWLOG,
     acl=_ACL,
     since="1.2.0",
-    summary="Runs the queued commands in one go, unless a watched key has changed.",
+    summary="Runs the queued commands atomically, unless a watched key has changed.",
     complexity="Depends on the commands in the queue.",
 )
 def exec_(ctx: Context, args: Args) -> Reply:
@@ -85,7 +85,7 @@ def discard(ctx: Context, args: Args) -> Reply:
     keys=(KeySpec("RO", last=-1),),
     acl=_ACL,
     since="2.2.0",
-    summary="Lets the next EXEC run only if none of these keys changes before it.",
+    summary="Makes the next EXEC fail if any of these keys changes before it.",
     complexity="O(1) per key.",
 )
 def watch(ctx: Context, args: Args) -> Reply:
