@@ -18,8 +18,9 @@ MAX_BIND_ADDRESSES = 16
 
 
 class SaveSchedule(Setting[SavePoints]):
-    """The `save` setting: pairs of seconds and changes. Lines of one file accumulate, and an empty
-    string clears the list.
+    """The `save` setting: pairs of seconds and changes.
+
+    Lines of one file accumulate, and an empty string clears the list.
     """
 
     type_description = "pairs of seconds and changes"
@@ -47,8 +48,9 @@ class SaveSchedule(Setting[SavePoints]):
 
 
 class BufferLimit(NamedTuple):
-    """The output buffer limits of one client class, in bytes. `soft` may be exceeded for `soft_seconds`.
-    0 means no limit.
+    """The output buffer limits of one client class, in bytes.
+
+    `soft` may be exceeded for `soft_seconds`. 0 means no limit.
     """
 
     hard: int
@@ -216,8 +218,9 @@ def format_trimmed_float(number: float) -> str:
 
 
 class WorkingDirectory(Setting[str]):
-    """The `dir` setting, stored as an absolute path. It must exist; a relative path is resolved against
-    the current value.
+    """The `dir` setting, stored as an absolute path.
+
+    It must exist; a relative path is resolved against the current value.
     """
 
     type_description = "directory"

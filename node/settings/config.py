@@ -117,23 +117,24 @@ class Config(
         Raises: ConfigError for a setting that is unknown, immutable, protected from this client, or repeated.
         """
         resolved: list[tuple[str, AnySetting, str]] = []
-        for given, value in pairs:
-            name = given.lower()
+        for given_name, value in pairs:
+            name = given_name.lower()
             setting = BY_NAME.get(name)
             if setting is None:
-                raise ConfigError(f"ERR Unknown option or number of arguments for CONFIG SET - '{given}'")
+                raise ConfigError(f"ERR Unknown option or number of arguments for CONFIG SET - '{given_name}'")
             if setting.immutable:
-                raise _config_set_error(given, "can't set immutable config")
+                raise _config_set_error(given_name, "can't set immutable config")
             if setting.protected and not self._can_set_protected(local):
-                raise _config_set_error(given, "can't set protected config")
+                raise _config_set_error(given_name, "can't set protected config")
             if any(name == other for other, _, _ in resolved):
-                raise _config_set_error(given, "duplicate parameter")
+                raise _config_set_error(given_name, "duplicate parameter")
             resolved.append((name, setting, value))
         return resolved
 
     def _can_set_protected(self, local: bool) -> bool:
-        """Return whether `enable-protected-configs` lets a client change protected settings. `local`: it is on this
-        machine.
+        """Return whether `enable-protected-configs` lets a client change protected settings.
+
+        `local` says whether the client is on this machine.
         """
         allowed = self.enable_protected_configs
         return allowed == "yes" or (allowed == "local" and local)

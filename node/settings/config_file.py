@@ -39,9 +39,7 @@ def split_config_line(line: str) -> list[str] | None:
 
 
 def _split_user_arguments(args: list[str]) -> list[str]:
-    """Return the name and rules of a `user` directive, splitting them if they came as one argument: `--user 'ann on
-    nopass'`.
-    """
+    """Return the name and rules of a `user` line, splitting a single argument such as `--user 'ann on nopass'`."""
     return (split_config_line(args[0]) or args) if len(args) == 1 else args
 
 
@@ -235,7 +233,7 @@ class ConfigLoader:
             paths = [os.path.join(directory, pattern)]
         for path in paths:
             if path in self._including:
-                raise SettingError(f"include of '{pattern}' leads back to itself")
+                raise SettingError(f"include of '{pattern}' forms a cycle: the file includes itself")
             self._including.append(path)
             self.load_file(path)
             self._including.pop()
@@ -261,4 +259,7 @@ def load_command_line(
         args.pop(0 if args[0] == "-" else -1)
         source = stdin if stdin is not None else sys.stdin.buffer
     config.file = path
-    (loader or ConfigLoader(config)).load_file(path, format_options_as_config(args), source)
+    options = format_options_as_config(args)
+    if any(line.partition(" ")[0].lower() == "sentinel" for line in options.split("\n")):
+        raise ConfigFileError("Sentinel is not supported. For automatic failover, run a cluster: hashslot up")
+    (loader or ConfigLoader(config)).load_file(path, options, source)

@@ -13,301 +13,325 @@ tables.
 from __future__ import annotations
 
 SUPPORTED = {
-    "acl-pubsub-default": "Whether a new user may use all channels, or none before a rule says so.",
-    "aclfile": "File with all users, one a line, in place of `user` lines. ACL LOAD reads it again, ACL SAVE writes it.",
-    "acllog-max-len": "How many entries ACL LOG keeps.",
+    "acl-pubsub-default": "Whether new users may use all pub/sub channels, or none until a rule allows them.",
+    "aclfile": (
+        "File that defines all users, one per line, instead of `user` lines. ACL LOAD reloads it and ACL SAVE writes it."
+    ),
+    "acllog-max-len": "Maximum number of entries in ACL LOG.",
     "aof-load-truncated": (
-        "When the append-only file ends in the middle of a request, cut that off and start. `no`: do not start."
+        "If the AOF ends in the middle of a command, truncate it there and start. With `no`, startup fails."
     ),
-    "aof-timestamp-enabled": "Note the time in the append-only file, each second in which there are writes.",
-    "appenddirname": "Folder in `dir` for the append-only file.",
-    "appendfilename": "With what the names of its files begin.",
+    "aof-timestamp-enabled": "Add a timestamp to the AOF for each second in which there are writes.",
+    "appenddirname": "Directory for the AOF's files, inside `dir`.",
+    "appendfilename": "Prefix of the names of the AOF's files.",
     "appendfsync": (
-        "When the disk has what was written. always: before it is acknowledged. everysec: within two seconds. no: when the "
-        "system sees fit."
+        "When the AOF is fsynced. `always`: before a write is acknowledged. `everysec`: within two seconds. `no`: when "
+        "the operating system decides."
     ),
-    "appendonly": "Keep each write in the append-only file, so that none is lost when the process ends, however it ends.",
-    "auto-aof-rewrite-min-size": "An append-only file that is smaller is not rewritten by itself.",
-    "auto-aof-rewrite-percentage": "Rewrite it when it has grown by so much since the last time. 0: never.",
-    "availability-zone": "Where this node runs: INFO tells clients, which may choose a replica nearby.",
-    "bind": "Addresses to listen on. A `-` in front: never mind if this machine does not have it.",
-    "bind-source-addr": "Address from which this node connects to others.",
-    "busy-reply-threshold": "Milliseconds after which others are told that a script runs, and may end it.",
+    "appendonly": "Log every write to the append-only file (AOF), which is loaded at the next start.",
+    "auto-aof-rewrite-min-size": "Minimum size of the AOF for an automatic rewrite.",
+    "auto-aof-rewrite-percentage": "Rewrite the AOF when it has grown by this percentage since the last rewrite. 0: never.",
+    "availability-zone": "This node's availability zone. INFO reports it, so that clients can prefer a nearby replica.",
+    "bind": "Addresses to listen on. An address with a leading `-` is skipped if the machine does not have it.",
+    "bind-source-addr": "Source address for connections to other nodes.",
+    "busy-reply-threshold": "Milliseconds that a script may run before other clients get BUSY and can kill it.",
     "client-gather-us": (
-        "Microseconds for which the native engine on Linux waits for more requests while many clients take turns. 0: never."
+        "Microseconds that the native engine on Linux waits to batch requests when many clients are active. 0: no waiting."
     ),
     "client-output-buffer-limit": (
-        "A client is closed when more bytes than the hard limit wait for it, or more than the soft limit for so many "
+        "Disconnect a client whose pending output exceeds the hard limit, or exceeds the soft limit for the given "
         "seconds. Classes: normal, replica, pubsub. 0: no limit."
     ),
-    "client-query-buffer-limit": "A client is closed when so many bytes of its requests wait here.",
+    "client-query-buffer-limit": "Disconnect a client whose unprocessed input reaches this many bytes.",
     "cluster-allow-pubsubshard-when-down": "Serve shard channels while the cluster is down.",
     "cluster-allow-reads-when-down": "Serve reads while the cluster is down.",
     "cluster-allow-replica-migration": (
-        "A replica may move to a primary that has none left, and a primary that has lost its last slot becomes a replica "
-        "of the one that got it."
+        "Let a replica migrate to a primary that has no replicas, and make a primary that loses its last slot a replica "
+        "of the slot's new owner."
     ),
-    "cluster-announce-bus-port": "Bus port that other nodes are told. 0: the real one.",
-    "cluster-announce-client-ipv4": "IPv4 address that clients are told, if it is not the one that nodes use.",
-    "cluster-announce-client-ipv6": "IPv6 address that clients are told, if it is not the one that nodes use.",
-    "cluster-announce-client-port": "Port that clients are told, if it is not the one that nodes use.",
-    "cluster-announce-client-tls-port": "TLS port that clients are told, if it is not the one that nodes use.",
-    "cluster-announce-hostname": "Hostname that clients and other nodes are told.",
+    "cluster-announce-bus-port": "Bus port announced to other nodes. 0: the actual port.",
+    "cluster-announce-client-ipv4": "IPv4 address announced to clients, if it differs from the one that nodes use.",
+    "cluster-announce-client-ipv6": "IPv6 address announced to clients, if it differs from the one that nodes use.",
+    "cluster-announce-client-port": "Port announced to clients, if it differs from the one that nodes use.",
+    "cluster-announce-client-tls-port": "TLS port announced to clients, if it differs from the one that nodes use.",
+    "cluster-announce-hostname": "Hostname announced to clients and other nodes.",
     "cluster-announce-human-nodename": "Name of this node in log lines and tools.",
-    "cluster-announce-ip": "Address that other nodes and clients are told. Empty: the one to which other nodes connect.",
-    "cluster-announce-port": "Client port that is told. 0: the real one.",
-    "cluster-announce-tls-port": "TLS port that is told. 0: the real one.",
-    "cluster-blacklist-ttl": "Seconds for which a node stays out after CLUSTER FORGET.",
-    "cluster-bus-port-protected-mode": ("Run as a node of a cluster only if `tls-cluster` lets nobody else on its bus."),
-    "cluster-config-file": "File in `dir` in which this node keeps the cluster's state. It writes it itself.",
-    "cluster-enabled": "Be a node of a cluster.",
+    "cluster-announce-ip": (
+        "Address announced to other nodes and clients, for example behind NAT. Empty: the address that other nodes "
+        "connect to."
+    ),
+    "cluster-announce-port": "Client port announced to other nodes and clients. 0: the actual port.",
+    "cluster-announce-tls-port": "TLS port announced to other nodes and clients. 0: the actual port.",
+    "cluster-blacklist-ttl": "Seconds during which a node cannot rejoin after CLUSTER FORGET.",
+    "cluster-bus-port-protected-mode": "Refuse to run in cluster mode unless `tls-cluster` protects the bus.",
+    "cluster-config-file": "File in `dir` where the node stores the cluster's state. The node maintains it; do not edit it.",
+    "cluster-enabled": "Run in cluster mode.",
     "cluster-internal-networks": (
-        "Clients from these networks are told the nodes' own addresses and ports, not those announced for clients. `!` "
-        "takes one out."
+        "Clients in these networks get the nodes' internal addresses and ports instead of those announced for clients. A "
+        "leading `!` excludes a network."
     ),
-    "cluster-link-sendbuf-limit": "A bus connection is closed when more bytes wait on it. 0: no limit.",
+    "cluster-link-sendbuf-limit": "Close a bus connection whose send buffer exceeds this size. 0: no limit.",
     "cluster-manual-failover-timeout": (
-        "Milliseconds that a CLUSTER FAILOVER may take. Writes wait for twice as long at most."
+        "Time limit of CLUSTER FAILOVER in milliseconds. Writes are paused for at most twice as long."
     ),
-    "cluster-migration-barrier": "A replica leaves for another primary only if so many working ones stay with its own.",
+    "cluster-migration-barrier": (
+        "Number of healthy replicas that must remain with a primary for another one to migrate away."
+    ),
     "cluster-node-timeout": (
-        "Milliseconds without an answer after which a node is taken for dead. Failovers take a little longer than this."
+        "Milliseconds without a response after which a node is considered failing. A failover takes slightly longer than "
+        "this."
     ),
     "cluster-port": "Port of the cluster bus. 0: the client port plus 10000.",
     "cluster-preferred-endpoint-type": (
-        "How redirects name a node: by address, by hostname, or not at all, which means the host that the client is "
-        "connected to."
+        "How redirects identify a node: by IP address, by hostname, or with no host, which means the host that the client "
+        "is connected to."
     ),
-    "cluster-replica-no-failover": "This replica never takes over by itself. CLUSTER FAILOVER still works.",
+    "cluster-replica-no-failover": "Disable automatic failover for this replica. CLUSTER FAILOVER still works.",
     "cluster-replica-validity-factor": (
-        "A replica that has not heard from its primary for so many node timeouts does not take over. 0: it may, however "
-        "old its data is; without any data of its shard it never does."
+        "A replica that has had no contact with its primary for this many node timeouts does not fail over. 0: the age of "
+        "its data does not matter. A replica without data of its shard never fails over."
     ),
-    "cluster-require-full-coverage": "Serve no slot while any slot has no working owner.",
-    "cluster-slot-migration-log-max-len": (
-        "How many moves of whole slots that have ended CLUSTER GETSLOTMIGRATIONS remembers."
-    ),
-    "cluster-slot-stats-enabled": "Count processor time and traffic for each slot.",
-    "commandlog-large-reply-max-len": "How many large replies COMMANDLOG remembers.",
-    "commandlog-large-request-max-len": "How many large requests COMMANDLOG remembers.",
-    "commandlog-reply-larger-than": "COMMANDLOG remembers requests with a reply of so many bytes. -1: none.",
-    "commandlog-request-larger-than": "COMMANDLOG remembers requests of so many bytes. -1: none.",
-    "crash-log-enabled": "When the process crashes, the log gets what each of its threads was doing.",
+    "cluster-require-full-coverage": "Stop serving all slots while any slot has no healthy owner.",
+    "cluster-slot-migration-log-max-len": "Maximum number of finished migrations that CLUSTER GETSLOTMIGRATIONS lists.",
+    "cluster-slot-stats-enabled": "Count CPU time and network traffic per slot, for CLUSTER SLOT-STATS.",
+    "commandlog-large-reply-max-len": "Maximum number of entries in COMMANDLOG's log of large replies.",
+    "commandlog-large-request-max-len": "Maximum number of entries in COMMANDLOG's log of large requests.",
+    "commandlog-reply-larger-than": "Reply size in bytes from which COMMANDLOG records a command. -1: disabled.",
+    "commandlog-request-larger-than": "Request size in bytes from which COMMANDLOG records a command. -1: disabled.",
+    "crash-log-enabled": "Log a traceback of every thread if the process crashes.",
     "daemonize": "Run in the background.",
-    "databases": "Number of databases. A cluster has one.",
+    "databases": "Number of databases. Cluster mode has only one.",
     "dbfilename": "Name of the RDB file in `dir`.",
-    "dir": "Working directory: data, nodes.conf and relative names of log files.",
-    "dump-payload-format": "For whom DUMP writes a hash with fields that expire: Valkey 9, or Redis from 7.4 on.",
-    "enable-debug-command": "Who may use DEBUG: nobody, everybody, or clients of this machine.",
+    "dir": "Working directory for data files, nodes.conf and relative log file paths.",
+    "dump-payload-format": (
+        "Format in which DUMP writes hashes with field TTLs: that of Valkey 9, or of Redis 7.4 and later."
+    ),
+    "enable-debug-command": (
+        "Who may use DEBUG: no client (`no`), every client (`yes`), or clients on this machine (`local`)."
+    ),
     "enable-protected-configs": (
-        "Who may change protected settings by CONFIG SET: nobody, everybody, or clients of this machine."
+        "Who may change protected settings with CONFIG SET: no client (`no`), every client (`yes`), or clients on this "
+        "machine (`local`)."
     ),
-    "enable-rehearse-command": "Tests of applications may have failures of this node on request (docs/testing.md).",
+    "enable-rehearse-command": "Enable REHEARSE, which injects faults for tests of applications (docs/testing.md).",
     "foreign-replicas-have-modules": (
-        "Real servers that follow this node know JSON, arrays, vector sets and the probabilistic types."
+        "Assume that this node's Redis and Valkey replicas support JSON, arrays, vector sets and the probabilistic types."
     ),
-    "hash-max-listpack-entries": "A hash with more fields is kept as a table, which is faster and larger.",
-    "hash-max-listpack-value": "A hash with a longer name or value is kept as a table.",
-    "hll-sparse-max-bytes": "A HyperLogLog that would be longer in its sparse form takes the dense one.",
+    "hash-max-listpack-entries": "A hash with more fields is stored as a hash table, which is faster but larger.",
+    "hash-max-listpack-value": "A hash with a longer field name or value is stored as a hash table.",
+    "hll-sparse-max-bytes": "A HyperLogLog whose sparse encoding would be larger is converted to the dense encoding.",
     "import-mode": (
-        "While keys come from another server: none expires or is evicted here, and connections that have said CLIENT "
-        "IMPORT-SOURCE ON see those whose time is over."
+        "Suspend expiry and eviction while data is imported from another server. Connections that send CLIENT "
+        "IMPORT-SOURCE ON can see expired keys."
     ),
-    "latency-monitor-threshold": "LATENCY tells what has held the node up for so many milliseconds. 0: nothing is noted.",
-    "latency-tracking": "Count how long the calls of each command take, for LATENCY HISTOGRAM and INFO latencystats.",
-    "latency-tracking-info-percentiles": "Which percentiles INFO latencystats tells.",
-    "lazyfree-lazy-expire": "Replicas are told UNLINK, not DEL, of keys that expire.",
-    "lazyfree-lazy-server-del": "Replicas are told UNLINK, not DEL, of keys that a command removes besides its work.",
-    "lazyfree-lazy-user-del": "Replicas are told UNLINK, not DEL, of keys that GETDEL and its like remove.",
-    "lfu-decay-time": "Minutes after which an unused key's frequency drops by one. 0: it does not.",
-    "lfu-log-factor": "The greater, the more uses a key needs for its frequency to grow.",
-    "list-max-listpack-size": "Size of a list's nodes: so many elements, or with -1 to -5 4, 8, 16, 32 or 64 KB.",
-    "log-format": "How log lines are written: as in Redis (legacy), as logfmt, or as JSON.",
-    "log-timestamp-format": "How they tell the time: as in Redis (legacy), by ISO 8601, or in milliseconds since 1970.",
-    "logfile": "File for the log. Empty: standard output.",
-    "loglevel": "The least important lines that are logged.",
-    "masterauth": "Password for this node's primary.",
-    "masteruser": "User as which this node logs in to its primary, and to nodes that slots move to. Empty: the default one.",
-    "maxclients": "More connections than this are refused.",
-    "lazyfree-lazy-eviction": "Replicas are told UNLINK, not DEL, of keys that are evicted.",
+    "latency-monitor-threshold": (
+        "LATENCY records events that block the node for at least this many milliseconds. 0: disabled."
+    ),
+    "latency-tracking": "Record per-command latency for LATENCY HISTOGRAM and INFO latencystats.",
+    "latency-tracking-info-percentiles": "Percentiles that INFO latencystats reports.",
+    "lazyfree-lazy-eviction": "Propagate evictions as UNLINK instead of DEL.",
+    "lazyfree-lazy-expire": "Propagate expired keys as UNLINK instead of DEL.",
+    "lazyfree-lazy-server-del": "Propagate keys that a command deletes as a side effect as UNLINK instead of DEL.",
+    "lazyfree-lazy-user-del": "Propagate deletions by GETDEL and similar commands as UNLINK instead of DEL.",
+    "lfu-decay-time": "Minutes after which an idle key's LFU counter drops by one. 0: no decay.",
+    "lfu-log-factor": "The higher the value, the more accesses it takes to increase a key's LFU counter.",
+    "list-max-listpack-size": "Size of a list's nodes: a number of elements, or -1 to -5 for 4, 8, 16, 32 or 64 KB.",
+    "log-format": "Format of log lines: Redis's (`legacy`), logfmt or JSON.",
+    "log-timestamp-format": "Format of log timestamps: Redis's (`legacy`), ISO 8601, or Unix time in milliseconds.",
+    "logfile": "Path of the log file. Empty: standard output.",
+    "loglevel": "Minimum severity of the lines that are logged.",
+    "masterauth": "Password for authenticating to this node's primary.",
+    "masteruser": (
+        "User for authenticating to this node's primary and to the targets of slot migrations. Empty: the default user."
+    ),
+    "maxclients": "Maximum number of client connections.",
     "maxmemory": (
-        "Bytes that the process may take, all of it: docs/memory.md tells what is counted. Above it keys are evicted, or "
-        "writes refused, as `maxmemory-policy` says. 0: no limit."
+        "Memory limit for the whole process; docs/memory.md explains what counts. Above it, keys are evicted or writes "
+        "are rejected, according to `maxmemory-policy`. 0: no limit."
     ),
     "maxmemory-clients": (
-        "Bytes that all clients may take together, or a share of `maxmemory` (`5%`). Above it the largest are closed. 0: no "
-        "limit."
+        "Memory limit for all clients together, in bytes or as a percentage of `maxmemory` (`5%`). Above it, the largest "
+        "clients are disconnected. 0: no limit."
     ),
     "maxmemory-eviction-tenacity": (
-        "How long one request may be busy evicting: half a millisecond at 10, more above it, without a bound at 100."
+        "How long one command may spend on eviction: half a millisecond at 10, longer above that, and without limit at 100."
     ),
     "maxmemory-policy": (
-        "Which keys go when memory is full: the ones used longest ago (lru), changed longest ago (lrm), used least often "
-        "(lfu), any (random), or those that expire first (ttl); among all, or those with a deadline (volatile). noeviction: "
-        "none, and writes are refused."
+        "Which keys are evicted at the memory limit: least recently used (`lru`), least recently modified (`lrm`), least "
+        "frequently used (`lfu`), `random`, or shortest TTL (`ttl`); among all keys (`allkeys`) or those with a TTL "
+        "(`volatile`). `noeviction` rejects writes instead."
     ),
-    "maxmemory-samples": "Of so many keys, and the worst met before, the one that goes first is evicted.",
-    "min-replicas-max-lag": "A replica counts for `min-replicas-to-write` if it was heard from in the last so many seconds.",
-    "min-replicas-to-write": "Refuse writes while fewer replicas are well. 0: never.",
-    "no-appendfsync-on-rewrite": "While data is saved or the append-only file rewritten, sync as with `appendfsync no`.",
+    "maxmemory-samples": (
+        "Number of keys sampled per eviction. The best candidate among them and earlier samples is evicted."
+    ),
+    "min-replicas-max-lag": "A replica counts for `min-replicas-to-write` if it has responded within this many seconds.",
+    "min-replicas-to-write": "Reject writes while fewer replicas than this are healthy. 0: disabled.",
+    "no-appendfsync-on-rewrite": "Behave as with `appendfsync no` during an RDB save or an AOF rewrite.",
     "notify-keyspace-events": (
-        "Events that are published: `K` and `E` for the two kinds of channels, then classes such as `g`, `$` and `l`, or "
-        "`A` for nearly all."
+        "Keyspace notifications to publish: `K` and `E` select the channel types, followed by event classes such as `g`, "
+        "`$` and `l`, or `A` for nearly all."
     ),
-    "pidfile": "File that holds the process's number while it runs.",
-    "port": "Port for clients. 0: none.",
-    "protected-mode": "While the default user needs no password, serve only clients of this machine.",
-    "proto-max-bulk-len": "Longest argument of a request, and longest string.",
+    "pidfile": "File that holds the process ID while the node runs.",
+    "port": "TCP port for clients. 0: disabled.",
+    "protected-mode": "Accept only clients on this machine while the default user has no password.",
+    "proto-max-bulk-len": "Maximum size of a request argument and of a string value.",
+    "rdb-version-check": (
+        "What to do with payloads in an unknown, newer RDB version: reject them (`strict`) or read the known encodings "
+        "(`relaxed`)."
+    ),
     "rdbcompression": "Compress strings in RDB files and full syncs.",
-    "repl-backlog-size": "Bytes of the stream that are kept, so that a replica that was away needs no full sync.",
-    "repl-backlog-ttl": "Seconds after which a primary without replicas drops what it keeps for them. 0: never.",
-    "repl-disable-tcp-nodelay": "Let the system gather small packets to replicas: fewer packets, more delay.",
+    "repl-backlog-size": "Size of the replication backlog, which lets a reconnecting replica avoid a full sync.",
+    "repl-backlog-ttl": "Seconds after which a primary without replicas frees its backlog. 0: never.",
+    "repl-disable-tcp-nodelay": "Disable TCP_NODELAY on replica connections, for fewer packets but more latency.",
     "repl-diskless-load": (
-        "How a replica that has data takes a full sync: through a file, straight into memory beside the old data "
-        "(swapdb), or in place of it (flush-before-load)."
+        "How a replica that has data loads a full sync: through a file, directly into memory beside the old data "
+        "(`swapdb`), or after flushing the old data (`flush-before-load`)."
     ),
-    "repl-diskless-sync": "Send a full sync straight to replicas, not through a file.",
-    "repl-diskless-sync-delay": "Seconds for which a full sync waits for more replicas to share it.",
+    "repl-diskless-sync": "Stream a full sync directly to replicas instead of through a file.",
+    "repl-diskless-sync-delay": "Seconds that a full sync waits for more replicas to share it.",
     "repl-diskless-sync-max-replicas": (
-        "A full sync waits no longer once so many replicas share it. 0: it waits all the time."
+        "Start a delayed full sync as soon as this many replicas are waiting. 0: always wait for the whole delay."
     ),
     "repl-ping-replica-period": "Seconds between a primary's pings to its replicas.",
-    "repl-timeout": "Seconds of silence after which primary and replica give up their connection.",
-    "replica-announce-ip": "Address that a replica tells its primary. Empty: the one it connects from.",
-    "replica-announce-port": "Port that a replica tells its primary. 0: the real one.",
-    "replica-announced": "Shown by INFO, for Sentinel.",
-    "replica-ignore-maxmemory": "A replica evicts no keys of its own, but those of which its primary says so.",
-    "replica-priority": "Shown by INFO, for Sentinel.",
-    "replica-read-only": "Refuse clients' writes on a replica.",
-    "replica-serve-stale-data": "A replica without its primary goes on serving what it has.",
-    "rdb-version-check": (
-        "Payloads of servers whose format is newer than all that are known: refuse them (strict), or read what is known "
-        "in them (relaxed)."
+    "repl-timeout": "Seconds of silence after which a primary or replica closes the replication link.",
+    "replica-announce-ip": "Address that a replica reports to its primary. Empty: the address that it connects from.",
+    "replica-announce-port": "Port that a replica reports to its primary. 0: the actual port.",
+    "replica-announced": "Reported by INFO for Redis Sentinel; hashslot itself does not use it.",
+    "replica-ignore-maxmemory": "A replica does not evict keys itself, and applies only its primary's evictions.",
+    "replica-priority": "Reported by INFO for Redis Sentinel; hashslot itself does not use it.",
+    "replica-read-only": "Reject writes from clients on a replica.",
+    "replica-serve-stale-data": "Keep serving possibly stale data while a replica is disconnected from its primary.",
+    "replicaof": "The primary to replicate. Not allowed in cluster mode.",
+    "requirepass": (
+        "Password of the default user, which clients use unless they authenticate as another user. Empty: no password."
     ),
-    "replicaof": "The primary to follow. Not in a cluster.",
-    "requirepass": "Password of the default user, which clients are that name no other. Empty: none.",
-    "save": "Save after so many seconds if there were so many changes. Empty: never.",
-    "server_cpulist": "Processors that the node may use, as taskset takes them: `0,2-7:2`.",
-    "set-max-intset-entries": "A set of integers with more members is kept in another form.",
-    "set-max-listpack-entries": "A set with more members is kept as a table.",
-    "set-max-listpack-value": "A set with a longer member is kept as a table.",
-    "shutdown-on-sigint": "What SIGINT does, in the words of SHUTDOWN.",
-    "shutdown-on-sigterm": "What SIGTERM does, in the words of SHUTDOWN.",
-    "shutdown-timeout": "Seconds for which a shutdown waits until replicas have everything.",
+    "save": "Save an RDB snapshot after the given seconds if at least the given number of changes were made. Empty: never.",
+    "server_cpulist": "CPUs that the node may use, in the syntax of taskset: `0,2-7:2`.",
+    "set-max-intset-entries": "A set of integers with more members does not use the intset encoding.",
+    "set-max-listpack-entries": "A set with more members is stored as a hash table.",
+    "set-max-listpack-value": "A set with a longer member is stored as a hash table.",
+    "shutdown-on-sigint": "SHUTDOWN options to use on SIGINT.",
+    "shutdown-on-sigterm": "SHUTDOWN options to use on SIGTERM.",
+    "shutdown-timeout": "Maximum seconds that a shutdown waits for replicas to catch up.",
     "slot-migration-max-failover-repl-bytes": (
-        "Whole slots are handed over once no more bytes than this wait to be sent. -1: at once."
+        "An atomic slot migration starts its handover once at most this many bytes remain to be sent. -1: immediately."
     ),
-    "slowlog-log-slower-than": "SLOWLOG remembers requests that took so many microseconds. 0: all, -1: none.",
-    "slowlog-max-len": "How many of them.",
-    "stop-writes-on-bgsave-error": "Refuse writes after a save has failed, until one succeeds.",
-    "stream-idmp-duration": "Seconds for which a stream remembers a message whose producer gives its name (XADD IDMP).",
-    "stream-idmp-maxsize": "Messages of each such producer that a stream remembers.",
-    "stream-node-max-bytes": "Size of a stream's nodes in bytes. 0: as large as they can be.",
-    "stream-node-max-entries": "Entries in a stream's node. 0: no limit.",
-    "supervised": "Tell systemd when the node is ready and when it ends. `auto`: if systemd has started it.",
-    "syslog-enabled": "Log to the system's log, too.",
-    "syslog-facility": "As what.",
-    "syslog-ident": "Under which name.",
-    "tcp-backlog": "Connections that may wait to be accepted.",
-    "tcp-keepalive": "Seconds after which a silent connection is probed. 0: never.",
-    "timeout": "Seconds after which an idle client is closed. 0: never.",
+    "slowlog-log-slower-than": (
+        "Execution time in microseconds from which SLOWLOG records a command. 0: all commands. -1: disabled."
+    ),
+    "slowlog-max-len": "Maximum number of entries in SLOWLOG.",
+    "stop-writes-on-bgsave-error": "Reject writes after a failed RDB save, until a save succeeds.",
+    "stream-idmp-duration": "Seconds for which a stream remembers an idempotent producer's message (XADD IDMP).",
+    "stream-idmp-maxsize": "Maximum number of messages that a stream remembers per idempotent producer.",
+    "stream-node-max-bytes": "Maximum size of a stream node in bytes. 0: the largest possible size.",
+    "stream-node-max-entries": "Maximum number of entries in a stream node. 0: no limit.",
+    "supervised": "Notify systemd when the node is ready and when it stops. `auto`: only if systemd has started it.",
+    "syslog-enabled": "Also log to syslog.",
+    "syslog-facility": "Facility of the syslog messages.",
+    "syslog-ident": "Program name in the syslog messages.",
+    "tcp-backlog": "Maximum number of connections that wait to be accepted.",
+    "tcp-keepalive": "Seconds of silence after which TCP keepalive probes a connection. 0: disabled.",
+    "timeout": "Seconds after which an idle client is disconnected. 0: never.",
     "tls-auth-clients": (
-        "Whether clients need a certificate of their own. optional: they may have one. Nodes always need one on the bus."
+        "Whether clients must present a certificate (mTLS). `optional`: they may present one. Nodes on the cluster bus "
+        "always must."
     ),
     "tls-auth-clients-user": (
-        "A client is the user whom its certificate names, in its common name (CN) or a URI (URI), if there is such a user."
+        "Authenticate a client as the ACL user named by its certificate's common name (`CN`) or URI (`URI`), if that user "
+        "exists."
     ),
-    "tls-auto-reload-interval": "Seconds after which to look for new files of TLS, and take them. 0: never.",
-    "tls-ca-cert-dir": "Folder of such certificates, under their hashes (`openssl rehash`).",
-    "tls-ca-cert-file": "Certificates of those whose signature this node trusts.",
+    "tls-auto-reload-interval": "Seconds between checks for changed TLS files, which are then reloaded. 0: disabled.",
+    "tls-ca-cert-dir": "Directory of trusted CA certificates, named by their hashes (`openssl rehash`).",
+    "tls-ca-cert-file": "File of trusted CA certificates.",
     "tls-cert-file": (
-        "This node's certificate, with those between it and the authority behind it. Setting the same name again reads the "
-        "file again."
+        "This node's certificate, followed by any intermediate certificates. Setting the same path again reloads the file."
     ),
-    "tls-ciphers": "Ciphers up to TLS 1.2, as OpenSSL lists them. Empty: OpenSSL's choice.",
-    "tls-ciphersuites": "Ciphers of TLS 1.3, where Python is 3.15 or later. Empty: OpenSSL's choice.",
-    "tls-client-cert-file": "Certificate to show to other nodes, if it is not that of `tls-cert-file`.",
-    "tls-client-key-file": "Its key.",
-    "tls-client-key-file-pass": "What opens that key.",
-    "tls-cluster": "Talk TLS on the bus, and where MIGRATE sends keys. All nodes of a cluster have to say the same.",
-    "tls-dh-params-file": "Parameters of Diffie-Hellman, for old clients.",
-    "tls-key-file": "The key of `tls-cert-file`.",
-    "tls-key-file-pass": "What opens that key, if it is encrypted.",
-    "tls-port": "Port for clients that talk TLS. 0: none. `port 0` leaves it as the only one.",
-    "tls-prefer-server-ciphers": "Of the ciphers that both sides know, take the first in this node's order.",
-    "tls-protocols": "Versions of TLS: `TLSv1.2 TLSv1.3` unless set.",
-    "tls-replication": "Talk TLS to the primary, and to the target of slots that move as a whole.",
-    "tls-session-caching": "Whether clients may resume a session, which spares them half of the next handshake.",
-    "tracking-table-max-keys": "For so many keys it is remembered which clients cache them (CLIENT TRACKING). 0: no limit.",
-    "unixsocket": "Path of a Unix socket to listen on as well.",
-    "unixsocketgroup": "Group of that socket.",
-    "unixsocketperm": "Permissions of that socket. 0: the system's.",
-    "zset-max-listpack-entries": "A sorted set with more members is kept in an index.",
-    "zset-max-listpack-value": "A sorted set with a longer member is kept in an index.",
+    "tls-ciphers": "Ciphers for TLS 1.2 and earlier, in OpenSSL's syntax. Empty: OpenSSL's default.",
+    "tls-ciphersuites": "Cipher suites for TLS 1.3. Requires Python 3.15 or later. Empty: OpenSSL's default.",
+    "tls-client-cert-file": "Certificate for outgoing connections to other nodes, if it differs from `tls-cert-file`.",
+    "tls-client-key-file": "Private key of `tls-client-cert-file`.",
+    "tls-client-key-file-pass": "Passphrase of `tls-client-key-file`, if it is encrypted.",
+    "tls-cluster": "Use TLS for the cluster bus and for MIGRATE. All nodes of a cluster must have the same value.",
+    "tls-dh-params-file": "File of Diffie-Hellman parameters, for old clients.",
+    "tls-key-file": "Private key of `tls-cert-file`.",
+    "tls-key-file-pass": "Passphrase of `tls-key-file`, if it is encrypted.",
+    "tls-port": "Port for TLS clients. 0: disabled. Add `port 0` to accept only TLS.",
+    "tls-prefer-server-ciphers": "Choose the cipher by the server's order of preference instead of the client's.",
+    "tls-protocols": "Enabled TLS versions. Empty: `TLSv1.2 TLSv1.3`.",
+    "tls-replication": "Use TLS for connections to the primary and to the targets of atomic slot migrations.",
+    "tls-session-caching": "Let clients resume TLS sessions, which shortens later handshakes.",
+    "tracking-table-max-keys": (
+        "Maximum number of keys that are tracked for client-side caching (CLIENT TRACKING). 0: no limit."
+    ),
+    "unixsocket": "Path of a Unix socket to listen on in addition to TCP.",
+    "unixsocketgroup": "Group that owns the Unix socket.",
+    "unixsocketperm": "Permissions of the Unix socket. 0: the system's default.",
+    "zset-max-listpack-entries": "A sorted set with more members is stored in an ordered index.",
+    "zset-max-listpack-value": "A sorted set with a longer member is stored in an ordered index.",
 }
 """Setting name -> what it does."""
 
 _NO_EFFECT_BY_REASON = {
-    "A cluster has one database.": "cluster-databases",
-    "A full sync takes one connection.": (
+    "Cluster mode has only one database.": "cluster-databases",
+    "A full sync always uses a single connection.": (
         "dual-channel-replication-enabled repl-rdb-channel replica-full-sync-buffer-limit"
     ),
-    "A node always gives Redis's name and version.": "extended-redis-compatibility",
-    "A node that can not save what it knows of the cluster ends.": "cluster-config-save-behavior",
-    "A replica goes on when it can not save, and logs it.": "replica-ignore-disk-write-errors",
-    "A replica's old data is always freed little by little.": "replica-lazy-flush",
-    "Commands that a cluster could not run are not counted.": "cluster-compatibility-sample-ratio",
-    "An array has one form, whatever is in it.": "array-slice-size array-sparse-kmax array-sparse-kmin",
-    "Connections are not marked.": "socket-mark-id",
-    "Connections take one path.": "mptcp repl-mptcp",
-    "Errors in the replication stream are logged.": "propagation-error-behavior",
-    "Files that the append-only file no longer needs are always removed.": "aof-disable-auto-gc",
-    "Files always have a checksum, and it is checked.": "rdbchecksum",
-    "FLUSHALL and FLUSHDB always free memory little by little, behind the reply.": "lazyfree-lazy-user-flush",
-    "Files are saved without a process of their own.": "aof_rewrite_cpulist bgsave_cpulist",
-    "Files are written little by little, and synced at the end.": "aof-rewrite-incremental-fsync",
-    "Files of a full sync are always removed.": "rdb-del-sync-files",
-    "How many members a ping names follows from the size of the cluster.": "cluster-message-gossip-perc",
-    "How often nodes are pinged follows from `cluster-node-timeout`.": "cluster-ping-interval",
-    "It is a mark for crash reports, of which there are none.": "debug-context",
-    "It is for Redis's own tests.": "key-load-delay rdb-key-save-delay use-exit-on-panic watchdog-period",
+    "A node always reports Redis's name and version.": "extended-redis-compatibility",
+    "A node always exits if it cannot save nodes.conf.": "cluster-config-save-behavior",
+    "A replica that cannot save always logs the error and continues.": "replica-ignore-disk-write-errors",
+    "A replica's old data is always freed incrementally.": "replica-lazy-flush",
+    "Commands that would fail in cluster mode are not counted.": "cluster-compatibility-sample-ratio",
+    "Arrays have only one encoding.": "array-slice-size array-sparse-kmax array-sparse-kmin",
+    "Sockets are not marked.": "socket-mark-id",
+    "Multipath TCP is not used.": "mptcp repl-mptcp",
+    "Errors in the replication stream are always logged.": "propagation-error-behavior",
+    "Obsolete AOF files are always deleted.": "aof-disable-auto-gc",
+    "RDB checksums are always written and verified.": "rdbchecksum",
+    "FLUSHALL and FLUSHDB always free memory incrementally after replying.": "lazyfree-lazy-user-flush",
+    "Saves and AOF rewrites do not fork a child process.": "aof_rewrite_cpulist bgsave_cpulist",
+    "Files are always written incrementally and fsynced at the end.": "aof-rewrite-incremental-fsync",
+    "The files of a full sync are always deleted.": "rdb-del-sync-files",
+    "The number of gossip entries per ping depends on the cluster's size.": "cluster-message-gossip-perc",
+    "The ping interval is derived from `cluster-node-timeout`.": "cluster-ping-interval",
+    "It labels Redis's crash reports, which hashslot does not write.": "debug-context",
+    "It exists for Redis's own tests.": "key-load-delay rdb-key-save-delay use-exit-on-panic watchdog-period",
     "Lists are not compressed in memory.": "list-compress-depth",
-    "Loading lets others in every few milliseconds.": "loading-process-events-interval-bytes",
-    "No memory comes from jemalloc.": "jemalloc-bg-thread",
-    "Memory is fetched ahead for up to 32 requests.": "prefetch-batch-max-size",
-    "No process is forked to save, which is what huge pages would slow down.": "disable-thp",
-    "Payloads are always checked in full.": "sanitize-dump-payload",
-    "A crash is not searched for bad memory.": "crash-memcheck-enabled",
-    "Requests are read as they come.": "lookahead",
-    "Replies are written one way.": "min-string-size-avoid-copy-reply",
-    "Seeds are drawn.": "hash-seed",
-    "Snapshots are always synced little by little.": "rdb-save-incremental-fsync",
-    "Strings are compared by their bytes.": "locale-collate",
-    "Tables have other ways to grow.": "activerehashing",
-    "The process keeps its command line.": "proc-title-template set-proc-title",
-    "The score is the system's: set it where the node is started.": "oom-score-adj oom-score-adj-values",
-    "The search for expired keys goes on while it finds many, within a bound.": "active-expire-effort",
-    "The append-only file always begins with an RDB file.": "aof-use-rdb-preamble",
-    "There are no modules to load.": "enable-module-command",
-    "Scripts have the functions that are documented.": "lua-enable-deprecated-api lua-enable-insecure-api",
-    "There are no such warnings.": "ignore-warnings",
-    "There are no threads.": (
+    "Loading always yields to clients every few milliseconds.": "loading-process-events-interval-bytes",
+    "jemalloc is not used.": "jemalloc-bg-thread",
+    "Memory is always prefetched for up to 32 requests.": "prefetch-batch-max-size",
+    "Saves do not fork, so transparent huge pages do not slow them down.": "disable-thp",
+    "Payloads are always validated in full.": "sanitize-dump-payload",
+    "No memory test is run after a crash.": "crash-memcheck-enabled",
+    "Requests are parsed as they arrive.": "lookahead",
+    "Replies of all sizes are written in the same way.": "min-string-size-avoid-copy-reply",
+    "Hash seeds are always random.": "hash-seed",
+    "RDB files are always fsynced incrementally.": "rdb-save-incremental-fsync",
+    "Strings are always compared bytewise.": "locale-collate",
+    "Hash tables are resized differently than in Redis.": "activerehashing",
+    "The process title is not changed.": "proc-title-template set-proc-title",
+    "The OOM score is not changed; set it where the node is started.": "oom-score-adj oom-score-adj-values",
+    "Active expiry continues, within a limit, for as long as it finds many expired keys.": "active-expire-effort",
+    "The AOF's base file always has the RDB format.": "aof-use-rdb-preamble",
+    "Loadable modules are not supported.": "enable-module-command",
+    "Scripts get only the documented Lua API.": "lua-enable-deprecated-api lua-enable-insecure-api",
+    "hashslot does not issue these warnings.": "ignore-warnings",
+    "hashslot has no I/O or background threads to configure.": (
         "bio_cpulist events-per-io-thread io-threads-always-active io-threads-do-reads min-io-threads-avoid-copy-reply "
         "min-string-size-avoid-copy-reply-threaded"
     ),
-    "Searches in vector sets run one after the other.": "vset-force-single-threaded-execution",
-    "There are no threads: more nodes use more processors.": "io-threads",
-    "It is OpenSSL's own.": "tls-session-cache-size tls-session-cache-timeout",
-    "There is no RDMA.": "rdma-completion-vector rdma-rx-size",
-    "There is no RDMA; any value but 0 is refused.": "rdma-port",
-    "There is no RDMA; any value is refused.": "rdma-bind",
-    "There is no logo.": "always-show-logo",
-    "There is no such command.": "enable-debug-assert",
-    "Timers run ten times a second.": "dynamic-hz",
-    "Timers run ten times a second. INFO shows it.": "hz",
-    "Up to 32 connections are accepted at a time.": "max-new-connections-per-cycle max-new-tls-connections-per-cycle",
-    "Values are not logged.": "hide-user-data-from-log",
-    "Keys are moved together in memory whenever that frees much of it.": (
+    "Vector set searches always run one at a time.": "vset-force-single-threaded-execution",
+    "hashslot has no I/O threads; run more nodes to use more CPUs.": "io-threads",
+    "OpenSSL's defaults are used.": "tls-session-cache-size tls-session-cache-timeout",
+    "RDMA is not supported.": "rdma-completion-vector rdma-rx-size",
+    "RDMA is not supported; any value but 0 is rejected.": "rdma-port",
+    "RDMA is not supported; any value is rejected.": "rdma-bind",
+    "No logo is printed.": "always-show-logo",
+    "DEBUG ASSERT is not implemented.": "enable-debug-assert",
+    "Timers always run ten times a second.": "dynamic-hz",
+    "Timers always run ten times a second. INFO reports the value.": "hz",
+    "Up to 32 connections are always accepted at a time.": "max-new-connections-per-cycle max-new-tls-connections-per-cycle",
+    "Values are never logged.": "hide-user-data-from-log",
+    "Keys are defragmented automatically whenever that frees much memory.": (
         "active-defrag-cycle-max active-defrag-cycle-min active-defrag-cycle-us active-defrag-ignore-bytes "
         "active-defrag-max-scan-fields active-defrag-threshold-lower active-defrag-threshold-upper activedefrag"
     ),
@@ -316,9 +340,9 @@ NO_EFFECT = {name: why for why, names in _NO_EFFECT_BY_REASON.items() for name i
 """Setting name -> why it has no effect."""
 
 UNSUPPORTED = {
-    "aof-load-corrupt-tail-max-size": "A damaged append-only file is not cut off but where a request is incomplete",
-    "key-memory-histograms": "INFO does not tell how much memory keys take; MEMORY USAGE does, of each",
-    "slowlog-entry-max-argc": "SLOWLOG keeps up to 32 arguments of a request",
-    "slowlog-entry-max-string-len": "SLOWLOG keeps up to 128 bytes of an argument",
+    "aof-load-corrupt-tail-max-size": "A corrupt AOF is not truncated; only an incomplete last command is",
+    "key-memory-histograms": "INFO does not report the memory used by keys; use MEMORY USAGE for single keys",
+    "slowlog-entry-max-argc": "The limit of 32 arguments per SLOWLOG entry is fixed",
+    "slowlog-entry-max-string-len": "The limit of 128 bytes per SLOWLOG argument is fixed",
 }
 """Setting name -> what is unsupported, and any alternative."""

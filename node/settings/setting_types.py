@@ -301,7 +301,7 @@ class Choice(Setting[str]):
 class MultiChoice(Choice):
     """Any subset of `choices`. The first choice stands for the empty set."""
 
-    type_description = "some of"
+    type_description = "any of"
     multi_argument = True
 
     def parse(self, args: Sequence[str], current: str, accumulate: bool = False) -> str:

@@ -42,7 +42,11 @@ def check_line_supported(config: Config, tokens: Sequence[str]) -> str | None:
     name = name.lower()
     if name == "loadmodule":
         built_in = any(part in PurePath(args[0]).name.lower() for part in _BUILT_IN_MODULES)
-        return None if built_in else "There are no modules: JSON and the probabilistic types are built in"
+        return (
+            None
+            if built_in
+            else "Loadable modules are not supported; JSON and the probabilistic types are built in. Remove this line."
+        )
     setting = BY_NAME.get(name)
     return (
         None

@@ -153,7 +153,7 @@ def test_includes_are_relative_to_dir_and_accept_globs(tmp_path: Path) -> None:
 def test_include_cycle_is_rejected(tmp_path: Path) -> None:
     (tmp_path / "a").write_text("include b\n")
     (tmp_path / "b").write_text("include a\n")
-    with pytest.raises(ConfigFileError, match="leads back to itself"):
+    with pytest.raises(ConfigFileError, match="forms a cycle"):
         ConfigLoader(Config(str(tmp_path))).load_text("include a\n")
 
 
@@ -171,6 +171,11 @@ def test_config_is_read_from_standard_input(tmp_path: Path) -> None:
     config = Config(str(tmp_path))
     load_command_line(["--timeout", "4", "-"], config, stdin=io.BytesIO(b"port 1\n"))
     assert (config.port, config.timeout) == (1, 4)
+
+
+@pytest.mark.parametrize("args", [["--sentinel"], ["sentinel.conf", "--port", "26379", "--sentinel"]])
+def test_sentinel_option_says_that_sentinel_is_not_supported(args: list[str]) -> None:
+    assert our_error(args).startswith("Sentinel is not supported.")
 
 
 def test_a_zero_byte_ends_a_line() -> None:
