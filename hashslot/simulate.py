@@ -1,13 +1,15 @@
-"""The simulator for programs and notebooks:
+"""The cluster simulator, for programs and notebooks. docs/simulation.md describes its scenarios and metrics.
 
-from hashslot import simulate
+Example:
+    from hashslot import simulate
 
-simulate.run("failover", node_timeout=["1s", "2s", "5s"], seeds=10)     # a notebook shows the chart
+    report = simulate.run("failover", node_timeout=["1s", "2s", "5s"], seeds=10)  # a notebook displays the chart
+    report.rows()
 
-cluster = simulate.Cluster(seed=1, nodes=6)                             # or step by step
-cluster.kill("p1")
-cluster.run("5s")
-cluster.figures()
+    cluster = simulate.Cluster(seed=1, nodes=6)  # or step by step
+    cluster.kill("p1")
+    cluster.run("5s")
+    cluster.figures()
 """
 
 from __future__ import annotations
@@ -22,26 +24,30 @@ from hashslot.simulation.scenario import READY, load_scenario
 from hashslot.simulation.sweep import run_sweep
 from hashslot.simulation.values import ScenarioError
 
+Cluster = SimulatedCluster
+
 
 def run(
     scenario: str | Path | Callable[..., Any], *, seed: int = 1, seeds: int = 1, jobs: int = 0, **parameters: Any
 ) -> Report:
-    """Run a scenario on the simulator and return its report.
+    """Run a scenario for every combination of parameter values and seeds, and return the results.
 
     Args:
-        scenario: The name of a built-in scenario (see `READY`), the path of a scenario file, or a function that
-            receives a simulated `Cluster`.
-        seed: The first random seed. The same seed always gives the same result.
-        seeds: The number of runs per parameter combination, with consecutive seeds starting at `seed`.
-        jobs: The number of worker processes. 0 uses one per CPU.
-        **parameters: The scenario's parameters. A list of values runs the scenario once for each value.
+        scenario: The name of a built-in scenario (one of `READY`), the path of a .toml or .py file, or a function. A
+            function whose first parameter is called `cluster` receives a `Cluster`, and may return metrics as a dict.
+        seed: The first random seed. The same seed gives the same results.
+        seeds: The number of consecutive seeds to run for each combination.
+        jobs: The number of worker processes, or 0 for one per CPU. Functions always run in the calling process.
+        **parameters: Values for the scenario's parameters, such as `nodes=12`. A list is swept value by value.
 
-    Raises: ScenarioError if the scenario is unknown or a parameter is invalid.
+    Raises: ScenarioError if the scenario or a parameter is invalid.
 
     Example:
-        report = simulate.run("failover", node_timeout=["1s", "2s", "5s"], seeds=10)
+        report = simulate.run("failover", node_timeout=["1s", "2s"], seeds=10)
+        worst_ms = max(row["without_owner_ms"] for row in report.rows())
     """
-    return Report(found := load_scenario(scenario), run_sweep(found, parameters, range(seed, seed + seeds), jobs))
+    loaded = load_scenario(scenario)
+    return Report(loaded, run_sweep(loaded, parameters, range(seed, seed + seeds), jobs))
 
 
-__all__ = ["READY", "SimulatedCluster", "Report", "ScenarioError", "run"]
+__all__ = ["READY", "Cluster", "Report", "ScenarioError", "SimulatedCluster", "run"]

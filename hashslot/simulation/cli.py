@@ -23,8 +23,10 @@ _MAX_RUNS_WITH_TEXT = 10
 @click.command()
 @click.argument("scenario", required=False, metavar="[NAME|FILE]")
 @click.argument("settings", nargs=-1, metavar="[PARAMETER=VALUE[,VALUE]...]...")
-@click.option("--seed", type=click.IntRange(0), default=1, show_default=True, help="The same seed gives the same bytes.")
-@click.option("--seeds", type=click.IntRange(1), default=1, show_default=True, help="So many runs of each, from --seed on.")
+@click.option("--seed", type=click.IntRange(0), default=1, show_default=True, help="Random seed. Runs are reproducible.")
+@click.option(
+    "--seeds", type=click.IntRange(1), default=1, show_default=True, help="Number of seeds to run, from --seed up."
+)
 @click.option(
     "--out",
     "-o",
@@ -32,11 +34,11 @@ _MAX_RUNS_WITH_TEXT = 10
     multiple=True,
     type=click.Path(dir_okay=False, path_type=Path),
     metavar="FILE",
-    help="Write a chart (.svg), one line a run (.csv) or an object a run (.jsonl). May be given again.",
+    help="Write a chart (.svg), or one record per run (.csv, .jsonl). Repeatable.",
 )
-@click.option("--figure", default="", help="Draw this figure in place of the scenario's own.")
-@click.option("--jobs", type=click.IntRange(1), help="Processes at a time.  [default: one a processor]")
-@click.option("--show", is_flag=True, help="Print the scenario's file, to read or to begin your own with.")
+@click.option("--figure", default="", help="Metric to plot instead of the scenario's default.")
+@click.option("--jobs", type=click.IntRange(1), help="Number of worker processes.  [default: one per CPU]")
+@click.option("--show", is_flag=True, help="Print the scenario's source instead of running it.")
 def simulate(
     scenario: str | None,
     settings: tuple[str, ...],
@@ -47,15 +49,18 @@ def simulate(
     jobs: int | None,
     show: bool,
 ) -> None:
-    """Play a scenario with the decisions of real nodes, on a simulated clock and network.
+    """Simulate failures and rebalancing.
+
+    Runs hashslot's own cluster logic on a simulated clock and network. Failover times and lost writes describe
+    hashslot, not Redis or Valkey.
 
     \b
-      hashslot simulate                                      the ready scenarios, each a question
-      hashslot simulate failover -o failover.svg             one run, its time line and a picture of it
+      hashslot simulate                                      list the built-in scenarios
+      hashslot simulate failover -o failover.svg             print and draw one run's timeline
       hashslot simulate failover node-timeout=1s,2s,5s loss=0,1% --seeds 10 -o failover.svg
-      hashslot simulate mine.toml                            your own: docs/simulation.md says how
+      hashslot simulate mine.toml                            run your own (docs/simulation.md)
 
-    Several values of a parameter are tried one by one, with every seed. Times are in ms or have a unit.
+    Every combination of parameter values is run with every seed. Durations are in ms unless they have a unit.
     """
     from hashslot.simulation.values import ScenarioError
 
@@ -77,7 +82,7 @@ def _list_scenarios() -> None:
 
     for name in READY:
         click.echo(f"{name:<12} {load_scenario(name).question}")
-    click.echo("\nhashslot simulate NAME plays one, --show prints its file, and --help has the rest.")
+    click.echo("\nRun one with `hashslot simulate NAME`. Add --show to print its source, or see --help.")
 
 
 def _read_scenario_source(name: str) -> str:
@@ -105,12 +110,12 @@ def _run_and_report(
 
     for path in files:
         if path.suffix.lower() not in (".svg", ".csv", ".jsonl"):
-            raise ScenarioError(f"{path} can not be written: give a name that ends in .svg, .csv or .jsonl")
+            raise ScenarioError(f"Cannot write {path}: the name must end in .svg, .csv or .jsonl.")
     parameters: dict[str, list[str]] = {}
     for setting in settings:
         parameter, equals, value = setting.partition("=")
         if not equals:
-            raise ScenarioError(f"{setting!r} says nothing: write PARAMETER=VALUE")
+            raise ScenarioError(f"Invalid argument {setting!r}. Use PARAMETER=VALUE.")
         parameters.setdefault(parameter, []).extend(split_values(value))
     scenario = load_scenario(name)
     with _create_progress_bar() as on_progress:
@@ -122,8 +127,8 @@ def _run_and_report(
         try:
             path.write_text(text, encoding="utf-8", newline="\n")
         except OSError as error:
-            raise ScenarioError(f"{path} can not be written: {error.strerror}") from None
-        click.echo(f"{path} is written.")
+            raise ScenarioError(f"Cannot write {path}: {error.strerror}") from None
+        click.echo(f"Wrote {path}")
 
 
 def _create_progress_bar() -> Any:
@@ -164,10 +169,10 @@ def _print_report(report: Report) -> None:
     for time, host, text in events[:_MAX_EVENTS]:
         print_line(f"{time:>10}  {host:<4} {text}")
     if len(events) > _MAX_EVENTS:
-        print_line(f"... and {len(events) - _MAX_EVENTS} more: -o FILE.jsonl has all")
+        print_line(f"... and {len(events) - _MAX_EVENTS} more events (-o FILE.jsonl writes all)")
     for run in report.runs[:_MAX_RUNS_WITH_TEXT]:
         for line in (line for text in run.figures.values() if isinstance(text, str) for line in text.splitlines()):
             excess = len(line) - _MAX_LINE_LENGTH
             print_line(
-                line if excess <= 0 else f"{line[:_MAX_LINE_LENGTH]} ... {excess:,} letters more: -o FILE.jsonl has all"
+                line if excess <= 0 else f"{line[:_MAX_LINE_LENGTH]} ... {excess:,} more characters (-o FILE.jsonl has all)"
             )

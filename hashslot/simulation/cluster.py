@@ -15,8 +15,9 @@ from hashslot.cluster.manual_failover import FailoverMode
 from hashslot.cluster.settings import MachineSettings
 from hashslot.cluster.topology import TopologyError
 from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.simulation.compat import with_old_names
 from hashslot.simulation.hosts import SimulatedHost
-from hashslot.simulation.network import NetworkFaults, random_below
+from hashslot.simulation.network import NetworkFaults, SimClock, SimNetwork, random_below
 from hashslot.simulation.timeline import TimelineRecorder
 from hashslot.simulation.values import ScenarioError, parse_duration_ms, parse_value, resolve_name, split_values
 from hashslot.simulation.world import World
@@ -38,7 +39,12 @@ DEFAULTS: dict[str, Any] = {
 }
 """The parameters of every simulated cluster, with their defaults. `SimulatedCluster` explains them."""
 
+# Not applied as decorators, because the fault simulation compiles network.py with mypyc.
+with_old_names(SimClock)
+with_old_names(SimNetwork)
 
+
+@with_old_names
 class SimulatedCluster(World):
     """A converged cluster on a simulated clock and network, with clients that write continuously.
 
@@ -83,14 +89,14 @@ class SimulatedCluster(World):
         wait: int = 0,
         tells: bool = True,
     ) -> None:
-        super().__init__(seed, timeout_ms=parse_duration_ms(node_timeout, "a node timeout"))
+        super().__init__(seed, timeout_ms=parse_duration_ms(node_timeout, "node timeout"))
         if self.timeout_ms < 100:
-            raise ScenarioError(f"a node timeout of {self.timeout_ms} ms is too short: give 100ms or more")
+            raise ScenarioError(f"A node timeout of {self.timeout_ms} ms is too short. Use 100ms or more.")
         limits = {"nodes": (nodes, MAX_NODES), "replicas": (replicas, nodes), "writes": (writes, MAX_WRITE_RATE)}
         for name, (value, maximum) in limits.items():
             if not 0 <= value <= maximum:
-                raise ScenarioError(f"{name}={value} can not be played: give {name} from 0 to {maximum}")
-        self.disk_ms = parse_duration_ms(disk, "a time for the disk")
+                raise ScenarioError(f"{name}={value} is out of range. Set {name} from 0 to {maximum}.")
+        self.disk_ms = parse_duration_ms(disk, "disk time")
         self.primary_count = max(1, nodes // (replicas + 1))
         self._first_slots = [round(index * SLOT_COUNT / self.primary_count) for index in range(self.primary_count)]
         """The first slot of each shard in the initial layout."""
@@ -102,7 +108,7 @@ class SimulatedCluster(World):
             self.start_planned_cluster(nodes, replicas)
         except TopologyError as error:
             raise ScenarioError(str(error)) from None
-        self.run_until(self.has_converged, 20 * self.timeout_ms + 60_000, "agreement of all nodes")
+        self.run_until(self.has_converged, 20 * self.timeout_ms + 60_000, "cluster convergence")
         self.run(max(1000, self.timeout_ms))
         self._started_ms = self.now_ms
         self.recorder: TimelineRecorder | None = TimelineRecorder(self) if tells else None
@@ -119,6 +125,7 @@ class SimulatedCluster(World):
             self._send_client_write()
 
     def new_host(self, name: str, ip: str, settings: MachineSettings) -> SimulatedHost:
+        """Create the next host, named p1, p2, ... or r1, r2, ... by its initial role instead of `name`."""
         index = len(self.hosts)
         name = f"p{index + 1}" if index < self.primary_count else f"r{index + 1 - self.primary_count}"
         host = SimulatedHost(self, name, ip, settings)
@@ -178,7 +185,7 @@ class SimulatedCluster(World):
     def power_off(self, who: str | Iterable[str], lasts: Any = None) -> None:
         """Cut the power of `who`. Peers see no connection close, and data still in flight is lost."""
         hosts = [host for host in self.find_hosts(who) if host.running]
-        self._inject_fault("has no power", hosts, SimulatedHost.power_off, lasts, "is started", _start_if_down)
+        self._inject_fault("loses power", hosts, SimulatedHost.power_off, lasts, "is started", _start_if_down)
 
     def start(self, who: str | Iterable[str]) -> None:
         """Restart the stopped processes on `who` from their nodes.conf, without data."""
@@ -187,7 +194,7 @@ class SimulatedCluster(World):
     def pause(self, who: str | Iterable[str], lasts: Any = None) -> None:
         """Freeze the processes on `who`, like SIGSTOP or a suspended machine. Their input is queued."""
         hosts = [host for host in self.find_hosts(who) if host.running and host.paused_events is None]
-        self._inject_fault("stands still", hosts, SimulatedHost.pause, lasts, "goes on", _resume_if_paused)
+        self._inject_fault("is paused", hosts, SimulatedHost.pause, lasts, "is resumed", _resume_if_paused)
 
     def cut(self, who: str | Iterable[str], lasts: Any = None) -> None:
         """Partition `who` from all other hosts. Clients can still reach both sides."""
@@ -200,26 +207,26 @@ class SimulatedCluster(World):
         def heal_partition(_: SimulatedHost) -> None:
             self.network.partitioned_pairs -= added_pairs
 
-        self._inject_fault("is cut off", hosts, None, lasts, "is connected again", heal_partition)
+        self._inject_fault("is partitioned", hosts, None, lasts, "is reconnected", heal_partition)
 
     def slow(self, who: str | Iterable[str], by: Any = SLOW_MS, lasts: Any = None) -> None:
         """Delay all messages to and from `who` by the additional duration `by`."""
         hosts, by_ms = self.find_hosts(who), parse_duration_ms(by)
         pairs = {(host.name, other.name) for host in hosts for other in self.hosts if host is not other}
-        pairs |= {(other, host) for host, other in pairs}
+        pairs |= {(receiver, sender) for sender, receiver in pairs}
 
         def remove_delay(_: SimulatedHost) -> None:
             for pair in pairs:
                 self.network.extra_delay_ms.pop(pair, None)
 
         self.network.extra_delay_ms.update(dict.fromkeys(pairs, by_ms))
-        self._inject_fault(f"is slower by {by_ms} ms", hosts, None, lasts, "is as fast as before", remove_delay)
+        self._inject_fault(f"has {by_ms} ms of extra latency", hosts, None, lasts, "has normal latency", remove_delay)
 
     def lose(self, share: Any, lasts: Any = None) -> None:
         """Make the network lose the packets of the fraction `share` of all messages, given as "1%" or 0.01."""
         faults = NetworkFaults(loss=_parse_loss_rate(share), delay_ms=self._baseline_faults.delay_ms)
         self.set_network_faults(faults)
-        self._record_event("", f"{faults.loss:.1%} of the messages are lost")
+        self._record_event("", f"packet loss is {faults.loss:.1%}")
         if lasts is not None:
             self.clock.call_later(parse_duration_ms(lasts), lambda: self.set_network_faults(self._baseline_faults))
 
@@ -232,8 +239,8 @@ class SimulatedCluster(World):
             try:
                 host.apply_effects(host.cluster.operations.failover(FailoverMode.DEFAULT, host.now_ms))
             except ClusterError as error:
-                raise ScenarioError(f"{host.name} can not take over: {error}") from None
-            self._record_event(host.name, "is told to take over")
+                raise ScenarioError(f"Cannot fail over to {host.name}: {error}") from None
+            self._record_event(host.name, "starts a manual failover")
 
     def heal(self) -> None:
         """End all network faults, resume all paused hosts and restart all stopped ones."""
@@ -245,7 +252,7 @@ class SimulatedCluster(World):
             elif not host.running:
                 host.start()
             self._record_state(host)
-        self._record_event("", "all faults have ended")
+        self._record_event("", "all faults are healed")
 
     def _inject_fault(
         self,
@@ -371,13 +378,13 @@ def _parse_loss_rate(given: Any) -> float:
     """
     share = parse_value(given)
     if isinstance(share, str) or not 0 <= share < 1:
-        raise ScenarioError(f"{given!r} is no share that can be lost: write 1% or 0.01")
+        raise ScenarioError(f"Invalid packet loss {given!r}. Use a value below 100%, such as 1% or 0.01.")
     return float(share)
 
 
 def _build_network_faults(latency: Any, loss: Any) -> NetworkFaults:
     """Return the network faults for a mean one-way `latency` and a packet `loss` rate."""
-    mean_ms = parse_duration_ms(latency, "a latency")
+    mean_ms = parse_duration_ms(latency, "latency")
     return NetworkFaults(loss=_parse_loss_rate(loss), delay_ms=(mean_ms // 2, mean_ms + (mean_ms + 1) // 2))
 
 

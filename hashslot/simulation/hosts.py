@@ -12,6 +12,7 @@ from hashslot.cluster import events
 from hashslot.cluster.saved_state import SavedState
 from hashslot.cluster.settings import MachineSettings
 from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.simulation.compat import with_old_names
 from hashslot.simulation.network import ConnectionEnd, SimConnection
 from hashslot.simulation.serving import ServingNode
 
@@ -82,6 +83,7 @@ class SimReplicationLink:
             replica.writes += self.log[len(replica.writes) : until]
 
 
+@with_old_names
 class SimulatedHost(ServingNode):
     """One host of a `SimulatedCluster`.
 
@@ -101,10 +103,12 @@ class SimulatedHost(ServingNode):
     # Lifecycle --------------------------------------------------------------------------------------------------------
 
     def start(self, saved: SavedState | None = None) -> None:
+        """Start the process, which is initially not blocked on its disk."""
         self._busy_until_ms = 0
         super().start(saved)
 
     def step(self, event: events.Event) -> None:
+        """Feed `event` to the state machine, after any fsync that blocks the process."""
         if not self._defer_if_disk_busy(lambda: self.step(event)):
             super().step(event)
 
@@ -125,6 +129,7 @@ class SimulatedHost(ServingNode):
         return True
 
     def _persist(self, lasting: bool) -> None:
+        """Save nodes.conf. An fsync blocks the process and its outgoing messages for the cluster's `disk` time."""
         super()._persist(lasting)
         if self.world.disk_ms and lasting:
             self._busy_until_ms = max(self._busy_until_ms, self.world.now_ms) + self.world.disk_ms
@@ -147,6 +152,7 @@ class SimulatedHost(ServingNode):
         self.kill()
 
     def resume(self) -> None:
+        """Unfreeze the process, and handle its queued bus events, replication data and client writes."""
         super().resume()
         deferred, self._deferred_actions = self._deferred_actions, []
         for action in deferred:
@@ -160,14 +166,17 @@ class SimulatedHost(ServingNode):
         return value % SLOT_COUNT
 
     def handle_client_write(self, value: int) -> bool:
+        """Handle the client write `value`, after any fsync that blocks the process. Return False if it is refused."""
         return self._defer_if_disk_busy(lambda: self.retry_writes([value])) or super().handle_client_write(value)
 
     def on_write_logged(self, slot: int, value: int) -> None:
+        """Send the newly logged write to all connected replicas."""
         for link in self._get_live_links():
             link.send()
 
-    def reply_to_client(self, value: int, kept: bool) -> None:
-        self.world.on_write_reply(self, value, kept)
+    def reply_to_client(self, value: int, confirmed: bool) -> None:
+        """Report the outcome of the write `value` to the cluster's simulated clients."""
+        self.world.on_write_reply(self, value, confirmed)
 
     def wait_for_replicas(self, replicas: int, done: Callable[[], None]) -> None:
         """Simulate WAIT: call `done` once `replicas` replicas have acknowledged everything written so far."""
@@ -186,9 +195,7 @@ class SimulatedHost(ServingNode):
             link.request_ack(make_ack_handler(link.replica.name))
 
     def receive(self, action: Callable[[], None]) -> None:
-        """Run `action`, which has arrived over a replication link, now or once the process is no longer
-        paused or blocked.
-        """
+        """Run `action`, received over a replication link, as soon as the process is neither paused nor blocked."""
         if self._defer_if_disk_busy(lambda: self.receive(action)):
             return
         if self.paused_events is not None:
@@ -221,6 +228,7 @@ class SimulatedHost(ServingNode):
         return self.followers
 
     def _request_replica_acks(self) -> None:
+        """Send REPLCONF GETACK over every replication link, and pass each ACK to the state machine."""
         incarnation = self.incarnation
         self.cluster.stream_end = len(self.writes)
         self.cluster.on_getack_sent()

@@ -5,13 +5,13 @@ Each key has a weight. A key that occurs twice in the input is requested twice a
 
 from __future__ import annotations
 
-import importlib.util
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from random import Random
 from typing import Any
 
+from hashslot.simulation.compat import execute_user_file
 from hashslot.simulation.values import ScenarioError
 
 MAX_FILE_BYTES = 1 << 28
@@ -53,11 +53,9 @@ def load_key_weights(source: str | Callable[[], Iterable[str | bytes]], count: i
     path = Path(source)
     if not path.is_file():
         choices = ", ".join(GENERATED_KEY_SETS)
-        raise ScenarioError(f"there are no keys {source!r}: give {choices}, a file with a key a line, or FILE.py:FUNCTION")
+        raise ScenarioError(f"Unknown keys {source!r}. Use {choices}, a file with one key per line, or FILE.py:FUNCTION.")
     if path.stat().st_size > MAX_FILE_BYTES:
-        raise ScenarioError(
-            f"{source} is larger than {MAX_FILE_BYTES >> 20} MB: a part of it says as much (head -n 1000000)"
-        )
+        raise ScenarioError(f"{source} is larger than {MAX_FILE_BYTES >> 20} MB. Use a sample of it (head -n 1000000).")
     return count_keys(split_key_lines(path.read_bytes()), source)
 
 
@@ -78,7 +76,7 @@ def count_keys(keys: Iterable[str | bytes], source_name: str) -> Mapping[bytes, 
     """
     counts = Counter(key if isinstance(key, bytes) else str(key).encode() for key in keys)
     if not counts:
-        raise ScenarioError(f"{source_name} has no keys: one a line is wanted")
+        raise ScenarioError(f"No keys found in {source_name}. A key file has one key per line.")
     return {key: float(number) for key, number in counts.items()}
 
 
@@ -90,12 +88,8 @@ def load_function(reference: str) -> Callable[..., Any]:
     name, _, function = reference.rpartition(":")
     path = Path(name)
     if not path.is_file():
-        raise ScenarioError(f"there is no file {name}")
-    spec = importlib.util.spec_from_file_location(path.stem, path)
-    assert spec is not None and spec.loader is not None
-    module = importlib.util.module_from_spec(spec)
-    spec.loader.exec_module(module)
-    found = getattr(module, function, None)
+        raise ScenarioError(f"File not found: {name}")
+    found = getattr(execute_user_file(path, path.stem), function, None)
     if not callable(found):
         raise ScenarioError(f"{name} has no function {function!r}")
     return found  # type: ignore[no-any-return]

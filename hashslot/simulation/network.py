@@ -159,10 +159,9 @@ class SimNetwork:
         return min_ms + random_below(self.random, max_ms + 1 - min_ms)
 
     def draw_retransmit_delay_ms(self, timeout_ms: int) -> int:
-        """Return a random extra delay from TCP retransmissions, whose timeout starts at `timeout_ms` and doubles with
-        each loss.
+        """Return a random extra delay from TCP retransmissions, or 0 unless `tcp` is set.
 
-        The result is 0 unless `tcp` is set.
+        The retransmission timeout starts at `timeout_ms` and doubles with each loss.
         """
         if not self.faults.loss:
             return 0

@@ -37,14 +37,14 @@ class HeldWriteReplies:
         self.values: list[int] = []
         self._answer = answer
 
-    def on_released(self, kept: bool) -> None:
+    def on_released(self, confirmed: bool) -> None:
         """Release all withheld replies.
 
-        `kept` is False if the writes could not be confirmed, so the connection closes instead.
+        If `confirmed` is False, the connection is closed instead.
         """
         values, self.values = self.values, []
         for value in values:
-            self._answer(value, kept)
+            self._answer(value, confirmed)
 
 
 class SimNode:
@@ -231,8 +231,9 @@ class SimNode:
         return on_arrival
 
     def replicate(self) -> bool:
-        """Copy new writes from the primary, or advance a full sync if the histories differ. Return
-        whether the link is up.
+        """Copy new writes from the primary, or advance a full sync if the histories differ.
+
+        Return whether the link is up.
         """
         if self.cluster.loading:
             return False
@@ -260,9 +261,7 @@ class SimNode:
         return True
 
     def _report_replication_state(self) -> None:
-        """Replicate, then report the loading state, offset and link status to the state machine, as a real node does at
-        each tick.
-        """
+        """Replicate, then report the loading state, offset and link status to the state machine. Runs at each tick."""
         self.cluster.loading = self.now_ms < self.loaded_ms
         self.cluster.gossip.wall_ahead_ms = self.wall_offset_ms - self.clock_offset_ms
         if self.behaves_like_redis:
@@ -290,8 +289,9 @@ class SimNode:
     # Steps --------------------------------------------------------------------------------------------------------
 
     def step(self, event: events.Event) -> None:
-        """Feed `event` to the state machine and apply its effects. A paused node queues the event; a
-        stopped one drops it.
+        """Feed `event` to the state machine and apply its effects.
+
+        A paused node queues the event; a stopped one drops it.
         """
         if not self.running:
             return

@@ -81,10 +81,12 @@ class HashSlotScheme(PlacementScheme):
         return [self._owner[slot] for slot in keys.slots]
 
     def add(self, node: str) -> None:
+        """Add `node` and rebalance the slots, as `hashslot cluster rebalance` does."""
         super().add(node)
         self._apply_moves(moves.plan_rebalance(self._group_slots_by_node(), {}, use_empty=True))
 
     def remove(self, node: str) -> None:
+        """Move the slots of `node` to the other nodes and remove it."""
         self._apply_moves(moves.plan_evacuation(self._group_slots_by_node(), NodeId(node)))
         super().remove(node)
 
@@ -95,6 +97,7 @@ class HashSlotScheme(PlacementScheme):
         return slots
 
     def _apply_moves(self, planned: Sequence[moves.Move]) -> None:
+        """Assign the slots of each planned move to the move's target."""
         for move in planned:
             for slot in move.slots:
                 self._owner[slot] = move.target

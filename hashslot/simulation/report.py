@@ -12,6 +12,7 @@ from typing import Any
 
 from hashslot.simulation import timeline
 from hashslot.simulation.charts import ChartLine, draw_bar_chart, draw_line_chart, draw_timeline_chart
+from hashslot.simulation.compat import with_old_names
 from hashslot.simulation.scenario import Scenario, ScenarioRun
 from hashslot.simulation.values import ScenarioError, format_heading, format_label, format_name, format_value, resolve_name
 
@@ -23,12 +24,22 @@ STATE_COLOURS = {
     timeline.DOWN: "#d55e00",
     timeline.EMPTY: "#bbbbbb",
 }
-_MARKED_EVENTS = ("is killed", "has no power", "stands still", "is cut off", "Failover election won", "is told to take over")
+_MARKED_EVENTS = (
+    "is killed",
+    "loses power",
+    "is paused",
+    "is partitioned",
+    "Failover election won",
+    "starts a manual failover",
+)
 
 
+@with_old_names
 @dataclass(frozen=True)
 class Report:
-    """The results of all `runs` of a `scenario`, in order. A notebook displays a report as its chart.
+    """The results of all `runs` of a `scenario`, in order.
+
+    A notebook displays a report as its chart. Reports can be pickled.
 
     Example:
         report = simulate.run("failover", node_timeout=["1s", "2s"], seeds=10)
@@ -82,7 +93,7 @@ class Report:
         """Return the column headings and rows of the results table. Cells show the median, and the range if seeds differ."""
         names = self.figures
         if len(self.runs) == 1:
-            return ["figure", "value"], [[format_label(name), format_value(self.runs[0].figures[name])] for name in names]
+            return ["metric", "value"], [[format_label(name), format_value(self.runs[0].figures[name])] for name in names]
         rows = []
         for values, runs in self.group_runs().items():
             cells = []
@@ -138,8 +149,8 @@ class Report:
             return self._draw_timeline()
         metric = figure or self.scenario.chart.y or (self.figures[0] if self.figures else "")
         if not metric:
-            raise ScenarioError("there is no figure to draw: let the scenario return one, as {'gap_ms': 12}")
-        metric = resolve_name(metric, self.figures, "figure")
+            raise ScenarioError("There is no metric to plot. Return one from the scenario, such as {'gap_ms': 12}.")
+        metric = resolve_name(metric, self.figures, "metric")
         x = self._choose_x_parameter()
         others = [name for name in self.swept if name != x]
         by = self.scenario.chart.by
@@ -165,9 +176,7 @@ class Report:
         )
 
     def _choose_x_parameter(self) -> str:
-        """Return the parameter for the x-axis: the scenario's choice, else the first numeric swept one, else the first
-        swept one.
-        """
+        """Return the swept parameter for the x-axis: the scenario's choice, else the first numeric one, else the first."""
         if self.scenario.chart.x in self.swept:
             return self.scenario.chart.x
         numbers = [name for name in self.swept if isinstance(self.runs[0].parameters[name], int | float)]
@@ -191,6 +200,7 @@ class Report:
         )
 
     def _repr_svg_(self) -> str:
+        """Return the chart that Jupyter displays for this report."""
         return self.svg()
 
 

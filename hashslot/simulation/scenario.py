@@ -9,33 +9,46 @@ and adds that class's parameters to the scenario.
 from __future__ import annotations
 
 import importlib
-import importlib.util
 import inspect
 import tomllib
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import Any, NoReturn
 
 from hashslot.simulation.cluster import DEFAULTS, SimulatedCluster
+from hashslot.simulation.compat import execute_user_file, with_old_names
 from hashslot.simulation.timeline import Timeline
-from hashslot.simulation.values import ScenarioError, coerce_parameter, parse_duration_ms, resolve_name
+from hashslot.simulation.values import ScenarioError, coerce_parameter, format_name, parse_duration_ms, resolve_name
 
 READY = ("failover", "gossip", "hot-key", "placement", "lost-writes", "what-if")
 _EXAMPLE = 'def scenario(cluster):\n    cluster.kill("p1")\n    cluster.run("5s")'
 _FAULT_ACTIONS = ("kill", "power_off", "start", "pause", "cut", "slow", "lose", "failover")
+_FAULT_SYNONYMS = {
+    "partition": "cut",
+    "isolate": "cut",
+    "crash": "kill",
+    "restart": "start",
+    "loss": "lose",
+    "delay": "slow",
+}
+"""Likely guesses for a fault's key, with the key to suggest instead."""
 _TOP_LEVEL_KEYS = ("question", "lasts", "faults", "chart")
 
 
 @dataclass(frozen=True, slots=True)
 class ChartSpec:
-    """What a chart shows: the metric `y` over the parameter `x`, with one series per value of `by`. "" picks a default."""
+    """The contents of a chart: the metric `y` over the parameter `x`, with one series per value of `by`.
+
+    An empty string picks a default.
+    """
 
     y: str = ""
     x: str = ""
     by: str = ""
 
 
+@with_old_names
 @dataclass(frozen=True, slots=True)
 class ScenarioRun:
     """The parameters, seed and metrics (`figures`) of one run, and its cluster's `timeline` if one was recorded."""
@@ -61,6 +74,18 @@ class Scenario:
     in_process: bool = False
     """Whether all runs must be done in the calling process."""
 
+    def __reduce__(self) -> tuple[type[Scenario], tuple[Any, ...]]:
+        """Pickle the scenario's description without a user's functions, which the loading process could not import.
+
+        An unpickled report therefore has all its results, but can be run again only if its scenario is built in.
+        """
+        function = self.function if self.source in READY else _raise_not_pickled
+        defaults = {
+            name: tuple(map(_name_if_callable, value)) if isinstance(value, tuple) else _name_if_callable(value)
+            for name, value in self.defaults.items()
+        }
+        return Scenario, (self.source, self.question, function, defaults, self.chart, self.in_process)
+
     @property
     def has_cluster(self) -> bool:
         """Whether the scenario's function takes a simulated cluster."""
@@ -78,7 +103,7 @@ class Scenario:
             example = default[0] if isinstance(default, tuple) else default
             given_values = list(values) if isinstance(values, list | tuple | range) else [values]
             if not given_values:
-                raise ScenarioError(f"{given_name} has no value: write {given_name}={example}")
+                raise ScenarioError(f"{given_name} has no value. Example: {given_name}={example}")
             resolved[name] = [coerce_parameter(name, value, example) for value in given_values]
         return resolved
 
@@ -86,7 +111,7 @@ class Scenario:
         """Run the scenario once with one value for each parameter, and return the result."""
         accepted = inspect.signature(self.function).parameters
         arguments = {name: value for name, value in parameters.items() if name in accepted}
-        parameters = {name: value.__name__ if callable(value) else value for name, value in parameters.items()}
+        parameters = {name: _name_if_callable(value) for name, value in parameters.items()}
         if "seed" in accepted:
             arguments["seed"] = seed
         if not self.has_cluster:
@@ -97,6 +122,16 @@ class Scenario:
         return ScenarioRun(parameters, seed, {**cluster.figures(), **metrics}, timeline)
 
 
+def _name_if_callable(value: Any) -> Any:
+    """Return the name of `value` if it is a function, which is how results show it, and otherwise `value` itself."""
+    return getattr(value, "__name__", type(value).__name__) if callable(value) else value
+
+
+def _raise_not_pickled() -> NoReturn:
+    """Stand in for the function of a user's scenario after unpickling."""
+    raise ScenarioError("A pickled report does not include its scenario's code. Pass the scenario to simulate.run again.")
+
+
 def _check_metrics(result: Any) -> dict[str, Any]:
     """Return a scenario function's `result` as a dict of metrics; None gives an empty dict.
 
@@ -105,7 +140,7 @@ def _check_metrics(result: Any) -> dict[str, Any]:
     if result is None:
         return {}
     if not isinstance(result, Mapping) or not all(isinstance(name, str) for name in result):
-        raise ScenarioError(f"a scenario returns figures by name, as {{'gap_ms': 12}}, or nothing: this one {result!r:.60}")
+        raise ScenarioError(f"A scenario must return None or a dict such as {{'gap_ms': 12}}, not {result!r:.60}")
     return dict(result)
 
 
@@ -122,11 +157,11 @@ def load_scenario(source: str | Path | Callable[..., Any]) -> Scenario:
     path = Path(name)
     if not path.is_file():
         resolve_name(name, [ready_name.replace("-", "_") for ready_name in READY], "scenario or file")
-        raise ScenarioError(f"there is no file {name}")
+        raise ScenarioError(f"File not found: {name}")
     if path.suffix.lower() == ".toml":
         return _load_toml_scenario(path)
     if path.suffix.lower() != ".py":
-        raise ScenarioError(f"{name} is neither .toml nor .py: its name must say what it is")
+        raise ScenarioError(f"Cannot load {name}: a scenario file's name must end in .toml or .py.")
     return _load_python_scenario(path)
 
 
@@ -149,17 +184,14 @@ def _scenario_from_module(module: Any, source: str) -> Scenario:
     """
     function = getattr(module, "scenario", None)
     if not callable(function):
-        raise ScenarioError(f"{source} has no function `scenario`; the shortest is:\n{_EXAMPLE}")
+        raise ScenarioError(f"{source} has no function `scenario`. Example:\n{_EXAMPLE}")
     return scenario_from_function(function, module, source)
 
 
 def _load_python_scenario(path: Path) -> Scenario:
     """Execute the Python file at `path` and return the scenario that it defines."""
-    spec = importlib.util.spec_from_file_location("scenario", path)
-    assert spec is not None and spec.loader is not None
-    module = importlib.util.module_from_spec(spec)
     try:
-        spec.loader.exec_module(module)
+        module = execute_user_file(path, "scenario")
     except SyntaxError as error:
         raise ScenarioError(f"{path}, line {error.lineno}: {error.msg}") from None
     return _scenario_from_module(module, str(path))
@@ -176,17 +208,17 @@ def _load_toml_scenario(path: Path) -> Scenario:
     try:
         document = tomllib.loads(path.read_bytes().decode("utf-8-sig"))
     except UnicodeDecodeError:
-        raise ScenarioError(f"{path} is not UTF-8: save it as that") from None
+        raise ScenarioError(f"Cannot read {path}: it is not UTF-8. Save it as UTF-8.") from None
     except tomllib.TOMLDecodeError as error:
         raise ScenarioError(f"{path}: {error}") from None
     defaults = dict(DEFAULTS)
     for key, value in document.items():
-        name = resolve_name(key, [*DEFAULTS, *_TOP_LEVEL_KEYS], "setting")
+        name = resolve_name(key, [*DEFAULTS, *_TOP_LEVEL_KEYS], "key")
         if name in defaults:
             values = value if isinstance(value, list) else [value]
             fitted = tuple(coerce_parameter(name, item, DEFAULTS[name]) for item in values)
             if not fitted:
-                raise ScenarioError(f"{key} has no value: write {key} = {DEFAULTS[name]}")
+                raise ScenarioError(f"{key} has no value. Example: {key} = {DEFAULTS[name]}")
             defaults[name] = fitted if len(fitted) > 1 else fitted[0]
     fault_tables = document.get("faults", [])
     faults = [
@@ -196,7 +228,7 @@ def _load_toml_scenario(path: Path) -> Scenario:
     lasts_ms = (
         parse_duration_ms(document["lasts"])
         if "lasts" in document
-        else max((index for index, _ in faults), default=0) + 10_000
+        else max((at_ms for at_ms, _ in faults), default=0) + 10_000
     )
 
     def scenario(cluster: SimulatedCluster) -> None:
@@ -211,7 +243,7 @@ def _load_toml_scenario(path: Path) -> Scenario:
 def _parse_chart_spec(table: Any) -> ChartSpec:
     """Parse the `chart` table of a TOML scenario."""
     if not isinstance(table, dict) or not set(table) <= {"x", "y", "by"} or not _are_strings(list(table.values())):
-        raise ScenarioError('a chart is written so: chart = { y = "lost", x = "node-timeout", by = "nodes" }')
+        raise ScenarioError('Invalid chart. Example: chart = { y = "lost", x = "node-timeout", by = "nodes" }')
     return ChartSpec(**{axis: name.replace("-", "_") for axis, name in table.items()})
 
 
@@ -225,23 +257,27 @@ def _parse_fault(table: Any, number: int) -> tuple[int, Callable[[SimulatedClust
     `number` is the fault's position in the file, counted from 1, for error messages.
     """
     if not isinstance(table, dict):
-        raise ScenarioError(f'fault {number} is {table!r}: write [[faults]], and below it at = "2s" and kill = "p1"')
-    fields = {
-        resolve_name(name, [*_FAULT_ACTIONS, "at", "lasts", "by"], f"word of fault {number}"): value
-        for name, value in table.items()
-    }
+        raise ScenarioError(f'Fault {number} is {table!r}, not a table. Write [[faults]], then at = "2s" and kill = "p1".')
+    keys = [*_FAULT_ACTIONS, "at", "lasts", "by"]
+    try:
+        fields = {resolve_name(key, keys, "key", _FAULT_SYNONYMS): value for key, value in table.items()}
+    except ScenarioError as error:
+        raise ScenarioError(f"Fault {number}: {error}") from None
     actions = [name for name in fields if name in _FAULT_ACTIONS]
     if len(actions) != 1:
-        raise ScenarioError(f"fault {number} does {len(actions) or 'no'} things: give it one of {', '.join(_FAULT_ACTIONS)}")
+        choices = ", ".join(map(format_name, _FAULT_ACTIONS))
+        raise ScenarioError(f"Fault {number} has {len(actions) or 'no'} actions. Give it exactly one of: {choices}.")
     options = {name: fields[name] for name in ("lasts", "by") if name in fields}
     who = fields[actions[0]]
     if actions[0] != "lose" and not _are_strings(who if isinstance(who, list) else [who]):
-        raise ScenarioError(f'fault {number}: {actions[0]} = {who!r} names no host: write "p1" or "p1, r1"')
+        raise ScenarioError(f'Fault {number}: {actions[0]} = {who!r} is not a host name. Use "p1" or "p1, r1".')
 
     def begin(cluster: SimulatedCluster) -> None:
         try:
             getattr(cluster, actions[0])(who, **options)
         except TypeError:
-            raise ScenarioError(f"fault {number}: {actions[0]} takes no {' and no '.join(options)}") from None
+            raise ScenarioError(
+                f"Fault {number}: {actions[0]} does not accept {' with '.join(map(repr, options))}."
+            ) from None
 
     return parse_duration_ms(fields.get("at", 0)), begin

@@ -110,9 +110,7 @@ class ScriptedCluster:
             )
 
     def _build_gossip_section(self) -> tuple[GossipEntry, ...]:
-        """Return gossip entries about a few random members, each as old as the real node's knowledge of another random
-        member.
-        """
+        """Return gossip entries about a few random members, about as old as what the real node knows itself."""
         everyone = self.cluster.gossip.members.all_members
         entries = []
         for member in self._random.sample(everyone, self._gossip_count):

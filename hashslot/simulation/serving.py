@@ -1,4 +1,4 @@
-"""Simulated hosts that serve client writes through the same `Guard` as real connections (`node/engine/gate.py`).
+"""Simulated hosts that serve client writes through the same `LeaseGuard` as real connections (`node/engine/gate.py`).
 
 A client's write is an integer that encodes its slot. Executing it appends it to the replication log.
 """
@@ -43,10 +43,8 @@ class ServingNode(SimNode, ABC):
         """Handle the write `value` to `slot`, which has been appended to the log but not yet answered."""
 
     @abstractmethod
-    def reply_to_client(self, value: int, kept: bool) -> None:
-        """Acknowledge the write `value` to its client or, if `kept` is False (it was not confirmed),
-        close the connection.
-        """
+    def reply_to_client(self, value: int, confirmed: bool) -> None:
+        """Acknowledge the write `value` to its client or, if `confirmed` is False, close the connection."""
 
     def accepts_writes(self, slot: int) -> bool:
         """Return whether writes to `slot`, which this node serves, are currently accepted."""
@@ -92,11 +90,13 @@ class ServingNode(SimNode, ABC):
         )
 
     def start(self, saved: SavedState | None = None) -> None:
+        """Start the process with a new write guard."""
         super().start(saved)
         self._guard = self._create_guard()
         self._is_guard_stale = False
 
     def apply_effects(self, effects: Sequence[events.Effect], cause: events.Event | None = None) -> None:
+        """Apply the state machine's `effects`, then refresh the write guard."""
         super().apply_effects(effects, cause)
         self.refresh_guard()
 
@@ -149,7 +149,7 @@ class ServingNode(SimNode, ABC):
         for value in values:
             self.handle_client_write(value)
 
-    def on_released(self, kept: bool) -> None:
+    def on_released(self, confirmed: bool) -> None:
         """Retry the held writes, once the guard has decided whether this node may serve."""
         held, self.held = self.held, []
         self.retry_writes(held)

@@ -18,11 +18,13 @@ from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.cluster.slots import slots_to_ranges
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.simulation.compat import with_old_names
 from hashslot.simulation.values import ScenarioError
 
 KEY_COUNT_METRIC, CPU_METRIC = "key-count", "cpu-usec"
 
 
+@with_old_names
 @dataclass(slots=True)
 class SlotLoads:
     """The slots and load of a cluster.
@@ -48,7 +50,7 @@ def save_slot_loads(path: Path, loads: SlotLoads) -> None:
     try:
         path.write_text(json.dumps({"slots": slots, "costs": costs}) + "\n", encoding="utf-8")
     except OSError as error:
-        raise ScenarioError(f"{path} can not be written: {error.strerror}") from None
+        raise ScenarioError(f"Cannot write {path}: {error.strerror}") from None
 
 
 def read_slot_loads(path: Path) -> SlotLoads:
@@ -64,7 +66,7 @@ def read_slot_loads(path: Path) -> SlotLoads:
         }
         costs = {name: [int(row.get(str(slot), 0)) for slot in range(SLOT_COUNT)] for name, row in document["costs"].items()}
     except (ValueError, KeyError, TypeError, AttributeError):
-        raise ScenarioError(f"{path} has no slot statistics: `save={path}` writes those of a running cluster") from None
+        raise ScenarioError(f"{path} has no slot statistics. Save those of a running cluster with save=FILE.") from None
     return SlotLoads(slots, costs)
 
 
@@ -77,7 +79,7 @@ def fetch_slot_loads(entry: str) -> SlotLoads:
     if "://" in entry:
         url = urlsplit(entry)
         if url.scheme not in ("redis", "rediss"):
-            raise ScenarioError(f"{entry} is no address of a cluster: give HOST:PORT or redis://HOST:PORT")
+            raise ScenarioError(f"Invalid cluster address {entry}. Use HOST:PORT, redis://HOST:PORT or rediss://HOST:PORT.")
         access = ConnectOptions(
             unquote(url.username or ""),
             unquote(url.password or "") or access.password,
@@ -96,9 +98,7 @@ def fetch_slot_loads(entry: str) -> SlotLoads:
 
 
 def _collect_slot_loads(cluster: RemoteCluster) -> SlotLoads:
-    """Query every primary of `cluster` with CLUSTER SLOT-STATS, falling back to key counts if a server
-    lacks that command.
-    """
+    """Query every primary of `cluster` with CLUSTER SLOT-STATS, or count keys if a server lacks that command."""
     names = {primary.id: NodeId(str(primary.host)) for primary in cluster.observed.primaries}
     loads = SlotLoads({names[node]: list(owned) for node, owned in cluster.observed.slots.items()})
     answers = cluster.execute_on_each(list(names), [("CLUSTER", "SLOT-STATS", "SLOTSRANGE", 0, SLOT_COUNT - 1)])

@@ -76,10 +76,10 @@ def _run_in_workers(scenario: Scenario, planned: list[tuple[dict[str, Any], int]
     for worker in workers:
         idle.put(worker)
 
-    def run_on_idle_worker(one: tuple[dict[str, Any], int]) -> ScenarioRun:
+    def run_on_idle_worker(planned_run: tuple[dict[str, Any], int]) -> ScenarioRun:
         worker = idle.get()
         try:
-            return worker.run_once(scenario.source, *one)
+            return worker.run_once(scenario.source, *planned_run)
         finally:
             idle.put(worker)
 
@@ -118,7 +118,7 @@ class SweepWorker:
         try:
             answer = pickle.load(answers)
         except EOFError:
-            raise ScenarioError("a process has ended in the middle of a run: is there enough memory? Try --jobs 1") from None
+            raise ScenarioError("A worker process died during a run, perhaps for lack of memory. Try --jobs 1.") from None
         if isinstance(answer, BaseException):
             raise answer
         assert isinstance(answer, ScenarioRun)
@@ -131,9 +131,7 @@ class SweepWorker:
 
 
 def serve_requests() -> None:
-    """Run a `SweepWorker`'s main loop: read run requests from standard input and write results to standard output,
-    until EOF.
-    """
+    """Run a worker's main loop: read run requests from standard input and write the results to standard output."""
     gc.set_threshold(200_000, 20, 100)  # A run creates little garbage before it ends, so collect rarely.
     requests, answers = sys.stdin.buffer, sys.stdout.buffer
     sys.stdout = sys.stderr  # Keep a scenario's prints out of the result stream.

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from hashslot.cluster import events
 from hashslot.gossip.events import Level
+from hashslot.simulation.compat import with_old_names
 from hashslot.simulation.nodes import SimNode
 
 if TYPE_CHECKING:
@@ -17,8 +18,8 @@ if TYPE_CHECKING:
 _NODE_ID = re.compile(r"\b([0-9a-f]{40})\b(?: \(\w*\))?")
 _RECORDED_LEVELS = (Level.NOTICE, Level.WARNING)
 
-SERVES, STOPPED, EMPTY = "serves slots", "serves nobody", "no slots"
-REPLICA, PAUSED, DOWN = "replica", "stands still", "down"
+SERVES, STOPPED, EMPTY = "serves slots", "cluster down", "no slots"
+REPLICA, PAUSED, DOWN = "replica", "paused", "down"
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,10 +31,12 @@ class TimelineEvent:
     text: str
 
 
+@with_old_names
 @dataclass(slots=True)
 class Timeline:
-    """The recorded history of a run, independent of its cluster. `lanes` maps each host to its (time in
-    ms, state) changes.
+    """The recorded history of a run, independent of its cluster.
+
+    `lanes` maps each host to its (time in ms, state) changes.
     """
 
     events: list[TimelineEvent] = field(default_factory=list)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from difflib import get_close_matches
 from math import isfinite
 from typing import Any
@@ -32,14 +32,14 @@ def parse_value(given: Any) -> ParameterValue:
     return int(number) if number.is_integer() and "." not in match[1] and match[2] != "%" else round(number, 9)
 
 
-def parse_duration_ms(given: Any, what: str = "a time") -> int:
-    """Parse a duration such as "2s" into milliseconds, the default unit. `what` names the value in the error message.
+def parse_duration_ms(given: Any, kind: str = "duration") -> int:
+    """Parse a duration such as "2s" into milliseconds, the default unit. `kind` names the value in the error message.
 
     Raises: ScenarioError if `given` is not a non-negative duration.
     """
     value = parse_value(given)
     if isinstance(value, str) or value < 0:
-        raise ScenarioError(f"{given!r} is not {what}: write 500ms, 2s or 1min")
+        raise ScenarioError(f"Invalid {kind} {given!r}. Use a value such as 500ms, 2s or 1min.")
     return round(value)
 
 
@@ -56,9 +56,9 @@ def coerce_parameter(name: str, given: Any, default: Any) -> Any:
     if default is None:
         return value
     if isinstance(value, str):
-        raise ScenarioError(f"{format_name(name)} is a number, as {default}: {given!r} is none")
+        raise ScenarioError(f"{format_name(name)} must be a number such as {default}, not {given!r}.")
     if isinstance(default, int) and value != int(value):
-        raise ScenarioError(f"{format_name(name)} is a whole number: {given!r} is none")
+        raise ScenarioError(f"{format_name(name)} must be an integer, not {given!r}.")
     return int(value) if isinstance(default, int) else float(value)
 
 
@@ -72,38 +72,39 @@ def format_name(name: str) -> str:
     return name.replace("_", "-")
 
 
-def resolve_name(name: str, names: Sequence[str], what: str) -> str:
+def resolve_name(name: str, names: Sequence[str], kind: str, synonyms: Mapping[str, str] | None = None) -> str:
     """Return the entry of `names` that `name` matches, ignoring case and treating hyphens and spaces as underscores.
 
-    Raises: ScenarioError with a suggestion if none matches. `what` says what kind of name it is, such as "parameter".
+    Raises: ScenarioError if none matches. The message calls the name a `kind`, such as "parameter", and suggests its
+        entry in `synonyms` or the most similar of `names`.
     """
     normalized = name.strip().lower().replace("-", "_").replace(" ", "_")
     if normalized in names:
         return normalized
-    close_matches = get_close_matches(normalized, names, 1)
-    hint = (
-        f"did you mean {format_name(close_matches[0])}?"
-        if close_matches
-        else f"there are {', '.join(map(format_name, names))}"
-    )
-    raise ScenarioError(f"there is no {what} {name!r}: {hint}")
+    suggestions = [synonyms[normalized]] if synonyms and normalized in synonyms else get_close_matches(normalized, names, 1)
+    if suggestions:
+        raise ScenarioError(f"Unknown {kind} {name!r}. Did you mean {format_name(suggestions[0])!r}?")
+    raise ScenarioError(f"Unknown {kind} {name!r}. Choose from: {', '.join(map(format_name, names))}.")
 
 
 LABELS = {
     "node_timeout": "node timeout, ms",
-    "latency": "latency one way, ms",
-    "loss": "packets lost, share",
-    "disk": "until nodes.conf is safe, ms",
+    "latency": "one-way latency, ms",
+    "loss": "packet loss rate",
+    "disk": "fsync time of nodes.conf, ms",
     "nodes": "nodes",
-    "replicas": "replicas of each primary",
-    "writes": "writes a second and primary",
-    "wait": "replicas that WAIT asks for",
-    "skew": "skew of the requests (Zipf's exponent)",
-    "sent_kb": "sent by a node, kB a second",
-    "messages": "messages of a node a second",
-    "largest_over_mean": "load of the fullest node, times the mean",
-    "busiest_percent": "load of the busiest node, % of all",
-    "lost": "acknowledged writes that are lost",
+    "replicas": "replicas per primary",
+    "writes": "writes per second and shard",
+    "wait": "replicas required by WAIT",
+    "skew": "request skew (Zipf exponent)",
+    "sent_kb": "bus traffic per node, kB/s",
+    "messages": "bus messages per node and second",
+    "largest_over_mean": "load of the busiest node / mean load",
+    "busiest_percent": "load of the busiest node, % of total",
+    "lost": "acknowledged writes lost",
+    "without_owner_ms": "longest write outage, ms",
+    "moved_by_new_node_percent": "keys moved by adding a node, %",
+    "moved_by_lost_node_percent": "keys moved by removing a node, %",
 }
 _COLUMN_HEADINGS = {
     "wait": "WAIT",
@@ -112,10 +113,11 @@ _COLUMN_HEADINGS = {
     "writes": "writes",
     "loss": "loss",
     "lost": "lost",
-    "largest_over_mean": "fullest / mean",
+    "largest_over_mean": "busiest / mean",
     "busiest_percent": "busiest node, %",
-    "sent_kb": "kB a second",
-    "messages": "messages a second",
+    "sent_kb": "kB/s",
+    "messages": "messages/s",
+    "without_owner_ms": "write outage, ms",
 }
 _SUFFIXES = {"ms": "ms", "s": "s", "kb": "kB", "percent": "%"}
 

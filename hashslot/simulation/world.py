@@ -236,9 +236,7 @@ class World:
         return tuple(sorted((owner, slotmap.bitmap(owner)) for owner in slotmap.owners()))
 
     def has_converged(self, nodes: Iterable[SimNode] | None = None) -> bool:
-        """Return whether `nodes` (default: all running) agree on slot owners, roles and epochs, and report the cluster
-        as ok.
-        """
+        """Return whether `nodes` (default: all running) agree on slots, roles and epochs, and see the cluster as ok."""
         views = {
             (
                 self.get_slot_owners(node),

@@ -80,8 +80,9 @@ class RunTotals:
 def _iter_outcomes(
     pool: ProcessPoolExecutor, seeds: range, shape: str, kinds: tuple[str, ...], rule: str | None
 ) -> Iterator[FaultRunOutcome]:
-    """Yield the outcomes of `seeds` in order. Only a few runs are submitted ahead, so that the caller
-    can stop at any time.
+    """Yield the outcomes of `seeds` in order.
+
+    Only a few runs are submitted ahead, so that the caller can stop at any time.
     """
     waiting = []
     ahead = 4 * (os.cpu_count() or 1)
@@ -95,10 +96,10 @@ def _iter_outcomes(
 
 def _build_table(sums: dict[str, RunTotals]) -> Table:
     """Return the summary table, with one row for each entry of `sums`."""
-    table = Table(title="Storms")
+    table = Table(title="Fault runs")
     heads = (
         "faults",
-        "storms",
+        "runs",
         "failed",
         "simulated",
         "acked",
@@ -141,15 +142,19 @@ def _build_table(sums: dict[str, RunTotals]) -> Table:
 
 
 @click.command(help=__doc__)
-@click.option("--seeds", default=100, show_default=True, help="How many storms (with --by-kind: of each kind).")
+@click.option("--seeds", default=100, show_default=True, help="Number of fault runs (per kind with --by-kind).")
 @click.option("--from", "first", default=0, show_default=True, help="The first seed.")
-@click.option("--faults", default="", help=f"Only these kinds, by commas; all are {', '.join(KINDS)}.")
+@click.option("--faults", default="", help=f"Comma-separated kinds of fault, from: {', '.join(KINDS)}.")
 @click.option("--shape", type=click.Choice(list(SHAPES)), help="Primaries x copies; by default each seed has its own.")
-@click.option("--by-kind", is_flag=True, help="Each kind of fault by itself.")
-@click.option("--break", "rule", type=click.Choice(list(broken_rules.RULES)), help="With this rule broken, which must fail.")
-@click.option("--minutes", type=float, help="Stop after so long.")
-@click.option("--jobs", type=click.IntRange(1), default=os.cpu_count(), show_default=True, help="Processes at a time.")
-@click.option("--compiled", "is_compiled", is_flag=True, help="Four times as fast, after some minutes of compiling.")
+@click.option("--by-kind", is_flag=True, help="Run each kind of fault separately.")
+@click.option(
+    "--break", "rule", type=click.Choice(list(broken_rules.RULES)), help="Break this safety rule; runs should then fail."
+)
+@click.option("--minutes", type=float, help="Time limit in minutes.")
+@click.option(
+    "--jobs", type=click.IntRange(1), default=os.cpu_count(), show_default=True, help="Number of worker processes."
+)
+@click.option("--compiled", "is_compiled", is_flag=True, help="Compile with mypyc first: four times as fast.")
 def main(
     seeds: int,
     first: int,
@@ -162,7 +167,7 @@ def main(
     is_compiled: bool,
 ) -> None:
     if is_compiled and rule:
-        raise click.UsageError("A compiled rule can not be broken: leave out --compiled or --break.")
+        raise click.UsageError("--break cannot patch compiled code. Omit --compiled or --break.")
     kinds = tuple(faults.split(",")) if faults else DEFAULT_KINDS
     unknown = set(kinds) - set(KINDS)
     if unknown:
@@ -184,18 +189,18 @@ def main(
     # A run creates little garbage before it ends, so collect rarely.
     workers = ProcessPoolExecutor(jobs, multiprocessing.get_context("spawn"), gc.set_threshold, (200_000, 20, 100))
     with workers as pool, Progress(*bars, console=console) as progress:
-        task = progress.add_task("storms", total=seeds * len(series))
+        task = progress.add_task("runs", total=seeds * len(series))
         for name, chosen in series.items():
             for outcome in _iter_outcomes(pool, range(first, first + seeds), shape or "", chosen, rule):
                 is_compared = is_compiled and (outcome.seed - first) % COMPARED_EVERY == 0
                 if is_compared and outcome != broken_rules.run(outcome.seed, outcome.shape, chosen, None):
-                    outcome.error = f"has another outcome when it is compiled. {outcome.error}"
+                    outcome.error = f"has a different outcome when compiled. {outcome.error}"
                 sums[name].add(outcome)
                 if outcome.error:
                     text = f"[red]seed {outcome.seed}[/] {outcome.error}\n  {outcome.rerun_command}"
                     progress.console.print(text, highlight=False)
                 failed = sum(one.failed for one in sums.values())
-                progress.update(task, advance=1, description=f"storms, seed {outcome.seed}, {failed} failed")
+                progress.update(task, advance=1, description=f"runs, seed {outcome.seed}, {failed} failed")
                 if ends is not None and time.monotonic() > ends:
                     pool.shutdown(wait=False, cancel_futures=True)
                     break

@@ -134,14 +134,14 @@ RULES: dict[str, BrokenRule] = {
         "3x2",
         first_seed=300,
     ),
-    "give a slot back to who had it": BrokenRule(
+    "give a slot back to its previous owner": BrokenRule(
         _make_patcher((claims, "_slots_imported_from", lambda *_: 0), (claims, "_slots_migrating_to", lambda *_: 0)),
         ("reshard",),
         "agreement|owners",
         "5x1",
         first_seed=301,
     ),
-    "tell that a node has what it has ceased to claim": BrokenRule(
+    "advertise slots that a node no longer claims": BrokenRule(
         _make_patcher((SlotMap, "claimed_bits", SlotMap.bits)),
         ("reshard", "pause"),
         "agreement|owners",

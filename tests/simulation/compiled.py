@@ -14,14 +14,15 @@ import sys
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
-COPIED = ("gossip", "cluster", "node", "tests/simulation")
+COPIED = ("hashslot/gossip", "hashslot/cluster", "hashslot/node", "hashslot/simulation", "tests/simulation")
 COMPILED = {
-    "gossip": "detector events hearsay ids machine members messages outbox pings proof watch",
-    "cluster": "claims contact core elections epochs events failover health lease machine manual_failover "
-    "left_behind replica_migration restarts roles settings slotmap state voting",
-    "node/engine": "gate",
-    "node/simulation": "network nodes serving world",
-    "tests/simulation": "storm storm_nodes world",
+    "hashslot/gossip": "cron detector events gossip_section ids machine members messages outbox pings verification",
+    "hashslot/cluster": "claims core elections epochs events failover_state health lease machine manual_failover "
+    "replica_migration restarts roles saved_state settings slotmap unowned_slots voting "
+    "write_confirmation",
+    "hashslot/node/engine": "gate",
+    "hashslot/simulation": "network nodes serving world",
+    "tests/simulation": "fault_nodes fault_run world",
 }
 """By directory, the modules in which a fault run spends its time."""
 
@@ -96,16 +97,17 @@ def build() -> Path:
     }
     names = [f"{directory}/{module}.py" for directory, modules in COMPILED.items() for module in modules.split()]
     compiled = {name: _prepare_for_mypyc(sources[name]) for name in names}
-    copy = ROOT / "build/storms" / sys.implementation.cache_tag
+    copy = ROOT / "build/fault_runs" / sys.implementation.cache_tag
     stamp = copy / hashlib.sha256(repr(compiled).encode()).hexdigest()
     if not stamp.exists():
         shutil.rmtree(copy, ignore_errors=True)
-    for name, text in (sources | compiled | {"structs.py": _REPLACE, "mypy.ini": "[mypy]"}).items():
+    generated = {"hashslot/__init__.py": "", "structs.py": _REPLACE, "mypy.ini": "[mypy]"}
+    for name, text in (sources | compiled | generated).items():
         (copy / name).parent.mkdir(parents=True, exist_ok=True)
         (copy / name).write_text(text)
     if not stamp.exists():
         done = subprocess.run([sys.executable, "-c", _SETUP, *names], cwd=copy, capture_output=True, text=True)
         if done.returncode:
-            sys.exit(f"{done.stdout}{done.stderr}\nThe storms can not be compiled; they run without --compiled, too.")
+            sys.exit(f"{done.stdout}{done.stderr}\nCompilation failed. Fault runs also work without --compiled.")
         stamp.touch()
     return copy

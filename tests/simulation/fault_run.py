@@ -164,7 +164,7 @@ class FaultRun(CheckedWorld):
         if is_late and not self._has_moved_with_slot(slot, epoch, value):
             self.late.add(value)
             assert self.lenient, (
-                f"{node.name} acknowledges a write to slot {slot} in epoch {epoch}, {successors or 'somebody'} has served "
+                f"{node.name} acknowledges a write to slot {slot} in epoch {epoch}, {successors or 'a peer'} has served "
                 f"it in a greater one, {self}"
             )
         self._ack_epochs[slot] = max(epoch, self._ack_epochs.get(slot, 0))
@@ -233,9 +233,9 @@ class FaultRun(CheckedWorld):
             for host in self.list_running_nodes()
             if former in host.cluster.members and host.cluster.members[former].is_failed
         ]
-        in_patience = failures and self.now_ms - min(failures) < grace_period_ms(timeout_ms)
+        in_grace_period = failures and self.now_ms - min(failures) < grace_period_ms(timeout_ms)
         calm = all(name in self.active_faults and self.is_calm(name, CALM_MS) for name in voters)
-        if self.lenient or not in_patience or not calm:
+        if self.lenient or not in_grace_period or not calm:
             return
         for rival in self.hosts:
             if rival is winner or not self._is_eligible_rival(rival, former):
@@ -316,8 +316,9 @@ class FaultRun(CheckedWorld):
         return len(views) == 1 and all(host.cluster.ok for host in self.hosts)
 
     def _open_slots_have_one_owner(self) -> bool:
-        """Return whether each importing or migrating slot has one claimant. It has two for a round trip
-        after SETSLOT NODE.
+        """Return whether each importing or migrating slot has one claimant.
+
+        It has two for a round trip after SETSLOT NODE.
         """
         opened = {slot for host in self.hosts for slot in (*host.cluster.slotmap.importing, *host.cluster.slotmap.migrating)}
         return all(len(self._find_claimants(slot)) == 1 for slot in opened)
@@ -427,7 +428,7 @@ class FaultRun(CheckedWorld):
             assert not own or host.cluster.ok, f"{host.name} is not ok, {self}"
         assert bits == ALL_SLOTS, f"slots without an owner, {self}"
         assert not self._find_out_of_sync_replicas(), (
-            f"{self._find_out_of_sync_replicas()} have not their primaries' data, {self}"
+            f"{self._find_out_of_sync_replicas()} lack their primaries' data, {self}"
         )
         held = {slot: contents(self.owner_of(slot).writes)[slot] for slot in SLOTS}
         lost = [value for _, _, value in self.acks if value not in held[slot_of(value)]]

@@ -309,18 +309,18 @@ def stranger(fault_run: FaultRun, random: Random) -> None:
     if not members:
         return
     name = random.choice(members)
-    told = next((host for host in fault_run.hosts if host.id == name.id), target).cluster.build_header()
-    header = type(told)(
+    genuine = next((host for host in fault_run.hosts if host.id == name.id), target).cluster.build_header()
+    header = type(genuine)(
         sender=name.id,
-        port=told.port,
-        bus_port=told.bus_port,
-        flags=told.flags,
+        port=genuine.port,
+        bus_port=genuine.bus_port,
+        flags=genuine.flags,
         current_epoch=FORGED_EPOCH,
         config_epoch=FORGED_EPOCH,
-        offset=told.offset,
+        offset=genuine.offset,
         slots=b"\xff" * 2048,
         ip="",
-        primary=told.primary,
+        primary=genuine.primary,
         message_flags=MessageFlag.EXTENSIONS | MessageFlag.FORCE_VOTE,
     )
     live = random.choice(members).id

@@ -60,13 +60,13 @@ def measure_failover_ms(cluster: UpProcess) -> float:
     first, last = (int(slot) for slot in victim["slots"][0])
     key = next(name for name in map(str, range(10**6)) if first <= key_slot(name.encode()) <= last)
     pid = cluster.pid_of(cluster.port)
-    with cluster.connect(port) as heir:
-        heir.ping()
+    with cluster.connect(port) as promoted:
+        promoted.ping()
         began = time.monotonic()
         os.kill(pid, signal.SIGKILL)
         while True:
             try:
-                heir.set(key, "1")
+                promoted.set(key, "1")
                 return (time.monotonic() - began) * 1000
             except redis.RedisError:
                 time.sleep(POLL_S)

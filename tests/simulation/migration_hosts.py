@@ -290,7 +290,7 @@ class MigrationHost:
             self.step(job, migration.BacklogDrained())
 
     def _confirm(self, job: ExportJob | ImportJob, since_ms: int, incarnation: int) -> None:
-        """Send `Confirmed` to `job` once the replicas have the data or the wait for them has timed out."""
+        """Notify `job` once the replicas have the data, or the wait for them has timed out."""
         if not self.node.running or self.node.incarnation != incarnation:
             return
         if self.is_replicated() or self.node.now_ms - since_ms >= migration.REPLICA_SYNC_TIMEOUT_MS:

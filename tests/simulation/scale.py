@@ -114,7 +114,7 @@ def build_connected_cluster(count: int, *, timeout_ms: int, seed: int) -> tuple[
     some = nodes[:: max(1, count // SAMPLES)]
     assert world.has_converged(some), "the cluster is not of one mind"
     assert all(link.opened for node in some for link in node.cluster.gossip.links.values())
-    assert all(len(node.cluster.gossip.links) == 2 * count - 2 for node in some), "somebody is not connected"
+    assert all(len(node.cluster.gossip.links) == 2 * count - 2 for node in some), "a node is not connected"
     return world, nodes
 
 

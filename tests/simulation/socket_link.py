@@ -32,7 +32,7 @@ class SocketReplicationLink:
     is_paused = False
 
     def __init__(self, replica: FaultRunNode, primary: FaultRunNode) -> None:
-        self.replica, self.primary, self.life = replica, primary, primary.incarnation
+        self.replica, self.primary, self.incarnation = replica, primary, primary.incarnation
         self.reads = False
         self.over = False
         self.arrived = len(replica.writes)
@@ -51,10 +51,8 @@ class SocketReplicationLink:
         self._protocol.connection_made(self)  # type: ignore[arg-type]
 
     def advance(self) -> bool:
-        """Send the primary's new writes into the socket, and read them if reading is enabled. Return whether the link
-        is up.
-        """
-        if not self.primary.running or self.primary.incarnation != self.life:
+        """Write the primary's new entries to the socket, and read them if enabled. Return whether the link is up."""
+        if not self.primary.running or self.primary.incarnation != self.incarnation:
             self.end(ConnectionResetError("an acknowledgement could not be sent"))
             return False
         new = self.primary.writes[self.arrived :]

@@ -147,7 +147,7 @@ def test_stale_or_no_failover_replica_is_not_promoted() -> None:
         replica = replicas_of(nodes, victim)[0]
         world.network.partition([replica.name], [victim.name])
         world.run(4 * T)
-        assert world.get_perceived_state(nodes[1], victim) == "ok", "only the replica can not reach it"
+        assert world.get_perceived_state(nodes[1], victim) == "ok", "only the replica cannot reach it"
         victim.kill()
         world.run(4 * T)
         assert replica.cluster.myself.is_primary is wins, settings
@@ -297,11 +297,11 @@ def test_importing_state_survives_a_failover_and_a_failback() -> None:
     opened = SetSlotRequest(slot, SlotAction.IMPORTING, source.id)
     replica.apply_effects(replica.cluster.operations.set_slot(opened, False, world.now_ms, from_primary=True))
     target.apply_effects(target.cluster.operations.set_slot(opened, False, world.now_ms))
-    for heir in (replica, target):
-        heir.apply_effects(heir.cluster.operations.failover(FailoverMode.DEFAULT, world.now_ms))
-        world.run_until(lambda heir=heir: heir.cluster.myself.is_primary and world.has_converged(), 2 * T)
+    for promoted in (replica, target):
+        promoted.apply_effects(promoted.cluster.operations.failover(FailoverMode.DEFAULT, world.now_ms))
+        world.run_until(lambda promoted=promoted: promoted.cluster.myself.is_primary and world.has_converged(), 2 * T)
         world.run(500)
-        assert heir.cluster.slotmap.importing == {slot: source.id}
+        assert promoted.cluster.slotmap.importing == {slot: source.id}
 
 
 def test_writes_resume_when_a_manual_failover_times_out() -> None:
@@ -332,19 +332,19 @@ def test_force_works_without_the_primary_and_takeover_without_a_majority() -> No
     assert took_ms <= 200, "nobody has called it failed yet"
     world.run(2000)
     other = next(node for node in primaries if node is not dead and replicas_of(nodes, node))
-    heir, slot = replicas_of(nodes, other)[0], own_slot(other)
+    promoted, slot = replicas_of(nodes, other)[0], own_slot(other)
     for node in nodes:
-        if node is not heir:
+        if node is not promoted:
             node.kill()
     world.run(3 * T)
-    heir.apply_effects(heir.cluster.operations.failover(FailoverMode.TAKEOVER, world.now_ms))
-    assert heir.cluster.myself.is_primary and heir.cluster.slot_owner(slot) is heir.cluster.myself
+    promoted.apply_effects(promoted.cluster.operations.failover(FailoverMode.TAKEOVER, world.now_ms))
+    assert promoted.cluster.myself.is_primary and promoted.cluster.slot_owner(slot) is promoted.cluster.myself
     for node in nodes:
-        if node is not heir:
+        if node is not promoted:
             node.start()
     world.run_until(world.has_converged, 10 * T)
-    assert {world.get_slot_owners(node) for node in nodes} == {world.get_slot_owners(heir)}
-    assert all(node.cluster.slot_owner(slot) is node.cluster.members[heir.id] for node in nodes)
+    assert {world.get_slot_owners(node) for node in nodes} == {world.get_slot_owners(promoted)}
+    assert all(node.cluster.slot_owner(slot) is node.cluster.members[promoted.id] for node in nodes)
 
 
 # Replica migration ----------------------------------------------------------------------------------------------------

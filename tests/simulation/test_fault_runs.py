@@ -48,18 +48,14 @@ def test_invariants_hold_under_one_kind_of_fault(kind: str) -> None:
     [
         pytest.param(6, "3x2", ("cut",), id="reports-add-up-against-a-primary-that-a-voter-still-answers"),
         pytest.param(22, "3x3", ORIGINAL_KINDS, id="a-primary-without-its-disk-is-never-failed"),
-        pytest.param(31, "3x3", ORIGINAL_KINDS, id="nor-are-its-replicas-told-by-anybody"),
+        pytest.param(31, "3x3", ORIGINAL_KINDS, id="replicas-never-learn-that-a-primary-lost-its-disk"),
         pytest.param(301, "5x1", ("reshard",), id="a-slot-goes-back-to-a-source-whose-epoch-has-grown"),
-        pytest.param(
-            210_219, "3x2", ORIGINAL_KINDS, id="who-contests-a-primary-that-is-back-and-serves-waits-for-its-lease-to-end"
-        ),
-        pytest.param(
-            310_125, "3x2", ORIGINAL_KINDS, id="the-successor-of-a-voter-does-not-know-whom-that-has-just-answered"
-        ),
-        pytest.param(300, "5x1", ("reshard", "pause"), id="an-update-tells-what-nobody-claims"),
-        pytest.param(300, "5x1", ("reshard", "crash"), id="a-slot-that-nobody-claims-has-no-owner-after-a-restart"),
+        pytest.param(210_219, "3x2", ORIGINAL_KINDS, id="challenger-of-a-serving-primary-waits-for-its-lease"),
+        pytest.param(310_125, "3x2", ORIGINAL_KINDS, id="voters-successor-does-not-know-the-leases-it-renewed"),
+        pytest.param(300, "5x1", ("reshard", "pause"), id="update-advertises-unclaimed-slots"),
+        pytest.param(300, "5x1", ("reshard", "crash"), id="unclaimed-slot-has-no-owner-after-a-restart"),
         pytest.param(100, "3x2", ("reshard", "cut"), id="a-successor-goes-on-importing-what-its-former-primary-has"),
-        pytest.param(50_002, "3x3", ("reshard", "move"), id="who-has-taken-a-slot-and-grants-it-back-does-not-outbid"),
+        pytest.param(50_002, "3x3", ("reshard", "move"), id="node-that-grants-a-slot-back-does-not-bump-its-epoch"),
         pytest.param(
             210_244, "3x3", ORIGINAL_KINDS, id="replicas-that-noted-a-move-give-in-to-a-primary-that-died-before-it-did"
         ),
@@ -68,35 +64,40 @@ def test_invariants_hold_under_one_kind_of_fault(kind: str) -> None:
             500_187, "3x2", DEFAULT_KINDS, id="a-replica-comes-along-to-another-shard-with-data-that-is-none-there"
         ),
         pytest.param(801_004, "3x3", DEFAULT_KINDS, id="a-manual-failover-waits-for-the-primarys-stream-after-a-restart"),
-        pytest.param(830_543, "5x1", DEFAULT_KINDS, id="word-of-a-claim-that-was-given-up-comes-late"),
+        pytest.param(830_543, "5x1", DEFAULT_KINDS, id="message-about-an-abandoned-claim-arrives-late"),
         pytest.param(5131, "3x3", DEFAULT_KINDS, id="a-vote-is-about-the-primary-that-the-request-names"),
-        pytest.param(9475, "3x3", DEFAULT_KINDS, id="a-storm-ends-while-a-slot-changes-hands"),
+        pytest.param(9475, "3x3", DEFAULT_KINDS, id="a-run-ends-while-a-slot-changes-hands"),
         pytest.param(990_496, "3x3", DEFAULT_KINDS, id="a-slot-comes-back-when-its-target-is-replaced-unawares"),
-        pytest.param(970_915, "3x3", DEFAULT_KINDS, id="who-may-have-been-replaced-is-given-no-slot"),
+        pytest.param(970_915, "3x3", DEFAULT_KINDS, id="possibly-replaced-primary-is-given-no-slot"),
         pytest.param(
             960_241, "3x3", DEFAULT_KINDS, id="a-primary-that-died-before-it-agreed-to-a-failover-may-have-a-lease"
         ),
-        pytest.param(950_533, "3x3", DEFAULT_KINDS, id="who-was-replaced-keeps-no-slot-that-only-it-believes-to-have"),
+        pytest.param(950_533, "3x3", DEFAULT_KINDS, id="replaced-primary-keeps-no-slot-that-only-it-assigns-to-itself"),
         pytest.param(
             940_761, "3x2", DEFAULT_KINDS, id="a-slot-that-has-just-come-leaves-again-whatever-becomes-of-the-disk"
         ),
-        pytest.param(930_013, "3x3", DEFAULT_KINDS, id="who-may-have-been-replaced-has-no-vote"),
-        pytest.param(921_595, "3x3", DEFAULT_KINDS, id="a-slot-that-nobody-owns-can-be-claimed-while-it-is-imported"),
+        pytest.param(930_013, "3x3", DEFAULT_KINDS, id="possibly-replaced-primary-has-no-vote"),
+        pytest.param(921_595, "3x3", DEFAULT_KINDS, id="an-unowned-slot-can-be-claimed-while-it-is-imported"),
         pytest.param(900_879, "3x2", DEFAULT_KINDS, id="a-source-takes-no-other-slots-while-its-permission-is-open"),
         pytest.param(901_195, "3x3", DEFAULT_KINDS, id="data-from-a-file-is-of-the-shard-in-which-it-was-written"),
         pytest.param(
-            881_826, "3x2", DEFAULT_KINDS, id="old-slots-of-a-primary-are-not-claimed-in-the-epoch-that-its-replica-tells"
+            881_826,
+            "3x2",
+            DEFAULT_KINDS,
+            id="old-slots-of-a-primary-are-not-claimed-in-the-epoch-that-its-replica-advertises",
         ),
-        pytest.param(860_050, "3x3", DEFAULT_KINDS, id="who-has-paused-for-a-replica-has-not-voted-for-it-yet"),
-        pytest.param(851_206, "3x3", DEFAULT_KINDS, id="a-primary-leads-another-shard-when-its-replica-hears-of-it"),
-        pytest.param(851_367, "3x2", DEFAULT_KINDS, id="who-has-agreed-to-be-replaced-takes-no-epoch"),
-        pytest.param(851_644, "3x3", DEFAULT_KINDS, id="nor-does-who-was-stopped-before-a-majority-has-confirmed-it"),
+        pytest.param(860_050, "3x3", DEFAULT_KINDS, id="primary-paused-for-a-replica-has-not-voted-for-it-yet"),
+        pytest.param(851_206, "3x3", DEFAULT_KINDS, id="a-primary-leads-another-shard-when-its-replica-learns-of-it"),
+        pytest.param(851_367, "3x2", DEFAULT_KINDS, id="primary-that-agreed-to-a-failover-takes-no-epoch"),
+        pytest.param(851_644, "3x3", DEFAULT_KINDS, id="paused-primary-takes-no-epoch-before-a-majority-confirms-it"),
         pytest.param(
             851_736, "3x2", DEFAULT_KINDS, id="slots-of-a-former-primary-are-not-claimed-in-the-epoch-of-its-new-one"
         ),
-        pytest.param(840_027, "3x2", DEFAULT_KINDS, id="who-takes-a-voters-place-is-bound-by-its-votes"),
-        pytest.param(830_734, "3x3", DEFAULT_KINDS, id="a-source-is-told-that-its-target-is-a-replica-by-now"),
-        pytest.param(820_302, "3x2", DEFAULT_KINDS, id="who-comes-to-a-failed-primary-from-another-shard-is-no-candidate"),
+        pytest.param(840_027, "3x2", DEFAULT_KINDS, id="a-voters-successor-is-bound-by-its-votes"),
+        pytest.param(830_734, "3x3", DEFAULT_KINDS, id="a-source-learns-that-its-target-is-a-replica-by-now"),
+        pytest.param(
+            820_302, "3x2", DEFAULT_KINDS, id="replica-that-joins-a-failed-primary-from-another-shard-is-no-candidate"
+        ),
         pytest.param(810_289, "3x3", DEFAULT_KINDS, id="a-reply-that-waited-leaves-when-its-slot-has-moved-and-is-down"),
     ],
 )
@@ -158,4 +159,4 @@ def test_broken_rule_is_detected(name: str) -> None:
                 print(f"noticed by seed {seed}: {outcome.error}")
                 assert re.search(rule.expected_error, outcome.error), outcome.error
                 return
-    pytest.fail(f"nobody has noticed in {MAX_RUNS_TO_DETECT} storms that nodes {name}")
+    pytest.fail(f"{MAX_RUNS_TO_DETECT} fault runs did not detect the broken rule {name!r}")

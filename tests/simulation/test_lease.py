@@ -235,11 +235,11 @@ def test_high_latency_does_not_delay_every_write() -> None:
 @pytest.mark.parametrize("seed", range(4))
 def test_primary_paused_past_its_failover_acknowledges_nothing(seed: int, clients_first: bool) -> None:
     world, nodes, client = start_cluster_with_writer(5100 + seed)
-    primary, (heir,) = nodes[0], replicas_of(nodes, nodes[0])
+    primary, (promoted,) = nodes[0], replicas_of(nodes, nodes[0])
     client.write(1)
     world.run(500)
     primary.pause()
-    world.run_until(lambda: heir.cluster.served_slots[client.slot] == 1, 3 * T)
+    world.run_until(lambda: promoted.cluster.served_slots[client.slot] == 1, 3 * T)
     world.run(100 * seed)
     for value in range(5000):
         client.write(value + 10)

@@ -48,15 +48,15 @@ def test_unanswered_meet_times_out() -> None:
     assert list(node.cluster.members) == [node.id]
 
 
-@pytest.mark.parametrize("whose", ["both", "who was told to meet", "who was met"])
+@pytest.mark.parametrize("whose", ["both", "sender of MEET", "receiver of MEET"])
 def test_node_that_answers_meet_late_still_joins(whose: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The node is busy for longer than the node timeout.
 
     Each side must recover alone, since the other may be Redis or Valkey.
     """
-    if whose == "who was told to meet":
+    if whose == "sender of MEET":
         monkeypatch.setattr(cron, "_resend_meet_if_needed", lambda *_: None)
-    if whose == "who was met":
+    if whose == "receiver of MEET":
         monkeypatch.setattr(handshake, "on_ping_from_unknown", lambda *_: None)
     world = CheckedWorld(5)
     one, busy = world.start_new_nodes(2)

@@ -12,8 +12,9 @@ RUNS_MS, STANDS_MS = 400, 1700
 
 
 def run_in_bursts(world: CheckedWorld, host: SimNode, *, runs_ms: int = RUNS_MS, stands_ms: int = STANDS_MS) -> None:
-    """Make `host` alternate between being frozen for `stands_ms` and running for `runs_ms`. Its input is
-    queued meanwhile.
+    """Make `host` alternate between being frozen for `stands_ms` and running for `runs_ms`.
+
+    Its input is queued meanwhile.
     """
     if host.running:
         host.pause()
@@ -34,17 +35,17 @@ def test_dead_primary_is_replaced_when_processes_run_one_tick_in_five(who: str, 
     world.run_until(world.has_converged, 1000)
     world.run(3000)
     victim = next(node for node in nodes if node.cluster.myself.is_primary)
-    heir = next(node for node in nodes if node.following[0] == victim.id)
+    promoted = next(node for node in nodes if node.following[0] == victim.id)
     assert victim.write(victim.cluster.slotmap.ranges_of(victim.id)[0][0], 1)
     world.run(500)
     slow = {
-        "replica": [heir],
+        "replica": [promoted],
         "voters": [node for node in nodes if node.cluster.myself.is_primary and node is not victim],
         "everybody": [node for node in nodes if node is not victim],
     }[who]
     victim.kill()
     for node in slow:
         world.clock.call_later(world.random.randrange(RUNS_MS + STANDS_MS), lambda node=node: run_in_bursts(world, node))
-    took_ms = world.run_until(lambda: heir.cluster.myself.is_primary, 5 * T, "a successor")
-    print(who, seed, took_ms, heir.cluster.current_epoch)
-    assert heir.writes == [1]
+    took_ms = world.run_until(lambda: promoted.cluster.myself.is_primary, 5 * T, "a successor")
+    print(who, seed, took_ms, promoted.cluster.current_epoch)
+    assert promoted.writes == [1]

@@ -97,14 +97,14 @@ def test_unreplicated_writes_of_a_former_primary_do_not_count_in_elections() -> 
     world.run_until(world.has_converged, 1000)
     world.run(3000)
     former = next(node for node in nodes if node.cluster.myself.is_primary)
-    heirs = [node for node in nodes if node.following[0] == former.id]
+    candidates = [node for node in nodes if node.following[0] == former.id]
     slot = slot_of(former)
     assert former.write(slot, 1)
     world.run(200)
     world.network.partition([former.name], [node.name for node in nodes if node is not former])
     former.writes += range(1000, 1000 + MANY)
-    world.run_until(lambda: any(heir.cluster.myself.is_primary for heir in heirs), 4 * T)
-    successor, other = sorted(heirs, key=lambda heir: heir.cluster.myself.is_replica)
+    world.run_until(lambda: any(candidate.cluster.myself.is_primary for candidate in candidates), 4 * T)
+    successor, other = sorted(candidates, key=lambda candidate: candidate.cluster.myself.is_replica)
     world.run(500)
     assert successor.write(slot, 2)
     world.run(500)

@@ -65,7 +65,7 @@ def test_the_pings_of_a_large_cluster_are_few_and_spread_over_the_timeout() -> N
         assert len(scripted.pings) <= 400 // 4, "but they are not due at once"
         assert all(len(ping.gossip) == MAX_GOSSIP_ENTRIES for ping in scripted.pings if ping.gossip)
         sent += len(scripted.pings)
-    assert 400 <= sent <= 1.2 * 400, "others tell of them"
+    assert 400 <= sent <= 1.2 * 400, "gossip from others spares the remaining pings"
     assert scripted.cluster.ok
 
 
@@ -83,8 +83,8 @@ def test_simultaneous_failures_are_reported_once() -> None:
         assert before * 100 <= 2 * T
     while any(not member.flags & PFAIL for member in primaries[1::2]):
         scripted.tick()
-        told = [ping for ping in scripted.pings if len(ping.gossip) > MAX_GOSSIP_ENTRIES]
-        assert len(told) <= 2 * 300 * 100 // T + MAX_VOTERS_NOTIFIED + 2 * len(primaries), "each voter and replica once"
+        oversized = [ping for ping in scripted.pings if len(ping.gossip) > MAX_GOSSIP_ENTRIES]
+        assert len(oversized) <= 2 * 300 * 100 // T + MAX_VOTERS_NOTIFIED + 2 * len(primaries), "each voter and replica once"
         before += 1
         assert before * 100 <= 3 * T
 

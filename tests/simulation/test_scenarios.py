@@ -84,7 +84,7 @@ def test_values_have_units(text: Any, value: Any) -> None:
 def test_durations_are_parsed_and_invalid_ones_rejected() -> None:
     assert parse_duration_ms("2s") == 2000
     for wrong in ("soon", "-1s"):
-        with pytest.raises(ScenarioError, match="write 500ms, 2s or 1min"):
+        with pytest.raises(ScenarioError, match="such as 500ms, 2s or 1min"):
             parse_duration_ms(wrong)
 
 
@@ -184,24 +184,24 @@ def test_every_toml_fault_starts_and_ends(tmp_path: Path) -> None:
         "pause = 'r3'\nlasts = '1s'",
         "kill = 'r1'\nlasts = '500ms'",
     ]
-    told = "\n".join(f"[[faults]]\nat = '{at + 1}500ms'\n{fault}" for at, fault in enumerate(faults))
-    path.write_text(f"node-timeout = '500ms'\nlasts = '14s'\n{told}")
+    tables = "\n".join(f"[[faults]]\nat = '{at + 1}500ms'\n{fault}" for at, fault in enumerate(faults))
+    path.write_text(f"node-timeout = '500ms'\nlasts = '14s'\n{tables}")
     report = run_report(path)
     assert report.scenario.question == "What happens in all.toml?" and report.runs[0].figures["lost"] <= 1
     tale = report.runs[0].timeline
     assert tale is not None and tale.lanes["p2"][-1][1] == "replica", "r2 has taken over"
-    assert not {"down", "stands still", "serves nobody"} & {lane[-1][1] for lane in tale.lanes.values()}
+    assert not {"down", "paused", "cluster down"} & {lane[-1][1] for lane in tale.lanes.values()}
     expected = {(one.host, one.text) for one in tale.events}
     assert {
-        ("p1", "is slower by 300 ms"),
-        ("p1", "is as fast as before"),
-        ("", "5.0% of the messages are lost"),
-        ("r2", "is told to take over"),
-        ("p3", "has no power"),
+        ("p1", "has 300 ms of extra latency"),
+        ("p1", "has normal latency"),
+        ("", "packet loss is 5.0%"),
+        ("r2", "starts a manual failover"),
+        ("p3", "loses power"),
         ("p3", "is started"),
-        ("r1", "is connected again"),
-        ("r3", "stands still"),
-        ("r3", "goes on"),
+        ("r1", "is reconnected"),
+        ("r3", "is paused"),
+        ("r3", "is resumed"),
         ("r1", "is killed"),
         ("r1", "is started"),
     } <= expected, sorted(expected)
@@ -221,25 +221,25 @@ def test_python_file_and_function_scenarios_run(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("words", "says"),
     [
-        (["failovr"], "did you mean failover?"),
-        (["nothing.toml"], "there are failover"),
-        (["failover", "node-timeot=1s"], "did you mean node-timeout?"),
-        (["failover", "nodes=many"], "nodes is a number"),
-        (["failover", "nodes"], "write PARAMETER=VALUE"),
+        (["failovr"], "Did you mean 'failover'?"),
+        (["nothing.toml"], "Choose from: failover"),
+        (["failover", "node-timeot=1s"], "Did you mean 'node-timeout'?"),
+        (["failover", "nodes=many"], "nodes must be a number"),
+        (["failover", "nodes"], "Use PARAMETER=VALUE"),
         (["failover", "nodes="], "has no value"),
         (["failover", "nodes=1"], "ask for at least 2 nodes"),
         (["failover", "node-timeout=5"], "too short"),
-        (["failover", "loss=100%"], "write 1% or 0.01"),
-        (["failover", "nodes=5000"], "give nodes from 0 to 1000"),
-        (["failover", "writes=-1"], "give writes from 0"),
-        (["failover", "replicas=-1"], "give replicas from 0"),
-        (["failover", "nodes=1e999"], "nodes is a number"),
-        (["failover", "-o", "a.png"], "ends in .svg, .csv or .jsonl"),
-        (["failover", "--figure", "gap", "-o", "a.svg", "node-timeout=300ms"], "there is no figure 'gap'"),
-        (["lost-writes", "fault=fire"], "there are kill, power-off"),
-        (["placement", "keys=none.txt"], "a file with a key a line"),
-        (["placement", "scheme=best"], "there is no scheme"),
-        (["hot-key", "cure=tea"], "there are none, client caching"),
+        (["failover", "loss=100%"], "such as 1% or 0.01"),
+        (["failover", "nodes=5000"], "Set nodes from 0 to 1000"),
+        (["failover", "writes=-1"], "Set writes from 0"),
+        (["failover", "replicas=-1"], "Set replicas from 0"),
+        (["failover", "nodes=1e999"], "nodes must be a number"),
+        (["failover", "-o", "a.png"], "must end in .svg, .csv or .jsonl"),
+        (["failover", "--figure", "gap", "-o", "a.svg", "node-timeout=300ms"], "Unknown metric 'gap'"),
+        (["lost-writes", "fault=fire"], "Choose from: kill, power-off"),
+        (["placement", "keys=none.txt"], "a file with one key per line"),
+        (["placement", "scheme=best"], "Unknown scheme"),
+        (["hot-key", "cure=tea"], "Choose from: none, client caching"),
         (["what-if", "of=nobody"], "is not HOST:PORT"),
         (["what-if", "of=127.0.0.1:1"], "does a node run there?"),
     ],
@@ -254,16 +254,17 @@ def test_invalid_arguments_give_a_helpful_error(words: list[str], says: str) -> 
     ("text", "says"),
     [
         ("nodes = ?", "line 1"),
-        ("nodez = 3", "did you mean nodes?"),
-        ("[[faults]]\nat = 1", "fault 1 does no things"),
-        ("[[faults]]\nkill = 'p9'", "there is no host 'p9'"),
-        ("[[faults]]\nkill = 'p1'\nby = 3", "takes no by"),
-        ("[[faults]]\nkill = 'p1'\nat = 'soon'", "write 500ms"),
+        ("[[faults]]\npartition = 'p1'", "Fault 1: Unknown key 'partition'. Did you mean 'cut'?"),
+        ("nodez = 3", "Did you mean 'nodes'?"),
+        ("[[faults]]\nat = 1", "Fault 1 has no actions"),
+        ("[[faults]]\nkill = 'p9'", "Unknown host 'p9'"),
+        ("[[faults]]\nkill = 'p1'\nby = 3", "does not accept 'by'"),
+        ("[[faults]]\nkill = 'p1'\nat = 'soon'", "such as 500ms"),
         ("nodes = []", "nodes has no value"),
-        ("[[faults]]\nkill = 1", "names no host"),
-        ("faults = ['kill']", "write [[faults]]"),
-        ("chart = { z = 'lost' }", "a chart is written so"),
-        ("chart = 'lost'", "a chart is written so"),
+        ("[[faults]]\nkill = 1", "is not a host name"),
+        ("faults = ['kill']", "Write [[faults]]"),
+        ("chart = { z = 'lost' }", "Invalid chart. Example"),
+        ("chart = 'lost'", "Invalid chart. Example"),
     ],
 )
 def test_invalid_toml_gives_a_helpful_error(tmp_path: Path, text: str, says: str) -> None:
@@ -279,7 +280,11 @@ def test_repeated_parameters_and_shorthand_toml_are_accepted(tmp_path: Path) -> 
     path.write_text("chart = { y = 'without-owner-ms', x = 'node-timeout' }\nlasts = '2s'\n[faults]\nkill = ['p1', 'p2']\n")
     result = invoke_cli(path, "node-timeout=300ms", "node-timeout=400ms", "-o", tmp_path / "a.svg")
     assert result.exit_code == 0, result.output
-    assert "│ 300 " in result.output and "│ 400 " in result.output and "without owner" in (tmp_path / "a.svg").read_text()
+    assert (
+        "│ 300 " in result.output
+        and "│ 400 " in result.output
+        and "longest write outage" in (tmp_path / "a.svg").read_text()
+    )
 
 
 def test_built_in_scenarios_are_listed_and_shown() -> None:

@@ -229,18 +229,18 @@ def test_node_that_missed_an_ownership_change_steps_down() -> None:
     world = CheckedWorld(11, checks_owners=False)
     nodes = world.start_planned_cluster(4, 0)
     world.run(4000)
-    sleeper, heir = nodes[0], nodes[1]
+    sleeper, promoted = nodes[0], nodes[1]
     sleeper.kill()
-    slots = [slot for first, last in heir.cluster.slotmap.ranges_of(sleeper.id) for slot in range(first, last + 1)]
-    heir.apply_effects(heir.cluster.operations.del_slots(slots, world.now_ms))
-    heir.apply_effects(heir.cluster.operations.bump_epoch(world.now_ms)[2])
-    heir.apply_effects(heir.cluster.operations.add_slots(slots, world.now_ms))
+    slots = [slot for first, last in promoted.cluster.slotmap.ranges_of(sleeper.id) for slot in range(first, last + 1)]
+    promoted.apply_effects(promoted.cluster.operations.del_slots(slots, world.now_ms))
+    promoted.apply_effects(promoted.cluster.operations.bump_epoch(world.now_ms)[2])
+    promoted.apply_effects(promoted.cluster.operations.add_slots(slots, world.now_ms))
     world.run(3000)
     sleeper.start()
     while not sleeper.cluster.myself.is_replica:
         assert not any(sleeper.cluster.served_slots), "it serves nothing that is not its any longer"
         world.run(20)
-    assert sleeper.following == (heir.id, heir.ip)
+    assert sleeper.following == (promoted.id, promoted.ip)
     world.run_until(world.has_converged, 8000)
 
 

@@ -14,6 +14,7 @@ CHART = {"y": "without_owner_ms", "x": "node_timeout"}
 
 
 def scenario(cluster: SimulatedCluster, fault: str = "kill") -> None:
+    """Kill p1 (or cut its power) at a random moment, and run until all slots are served again."""
     cluster.run(1000 + random_below(cluster.random, cluster.timeout_ms))
     cluster.power_off("p1") if fault == "power-off" else cluster.kill("p1")
     cluster.run_until_served()

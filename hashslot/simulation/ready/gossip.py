@@ -36,10 +36,11 @@ class TrafficMeter:
 
 def scenario(
     seed: int,
-    nodes: int = (6, 12, 30, 60, 100, 300, 1000),
+    nodes: int = (6, 12, 30, 60, 100, 300, 1000),  # type: ignore[assignment]
     node_timeout: int = 15_000,
-    replicas: int = 1,  # type: ignore[assignment]
+    replicas: int = 1,
 ) -> dict[str, Any]:
+    """Return the bus traffic of one healthy node, in kB and messages per second."""
     timeout_ms = parse_duration_ms(node_timeout)
     measured_ms = MEASURED_TIMEOUTS * timeout_ms
     if nodes > MAX_FULLY_SIMULATED_NODES:

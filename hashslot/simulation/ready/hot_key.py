@@ -24,18 +24,19 @@ CURES = ("none", "client caching", "replica reads", "split key")
 
 def scenario(
     seed: int,
-    skew: float = (0.0, 0.5, 0.8, 1.0, 1.2, 1.5, 2.0),
-    cure: str = CURES,
-    nodes: int = 6,  # type: ignore[assignment]
+    skew: float = (0.0, 0.5, 0.8, 1.0, 1.2, 1.5, 2.0),  # type: ignore[assignment]
+    cure: str = CURES,  # type: ignore[assignment]
+    nodes: int = 6,
     keys: int = 10_000,
     written: float = 0.01,
     clients: int = 20,
     parts: int = 8,
 ) -> dict[str, Any]:
+    """Return the busiest node's share of all requests. `written` is the fraction of requests that are writes."""
     if cure not in CURES:
-        raise ScenarioError(f"there is no cure {cure!r}: there are {', '.join(CURES)}")
+        raise ScenarioError(f"Unknown cure {cure!r}. Choose from: {', '.join(CURES)}.")
     if not 0 <= written <= 1 or min(nodes, keys, clients, parts) < 1:
-        raise ScenarioError("written is a share from 0 to 1, and of nodes, keys, clients and parts there is at least one")
+        raise ScenarioError("written must be between 0 and 1, and nodes, keys, clients and parts must be at least 1.")
     reads = 1 - written
     uncached_reads = reads
     if cure == "client caching":

@@ -17,10 +17,11 @@ FAULTS = ("kill", "power-off", "pause", "cut", "cut with replica")
 
 def scenario(
     cluster: SimulatedCluster,
-    fault: str = FAULTS,
-    wait: int = (0, 1),
-    writes: int = 200,  # type: ignore[assignment]
+    fault: str = FAULTS,  # type: ignore[assignment]
+    wait: int = (0, 1),  # type: ignore[assignment]
+    writes: int = 200,
 ) -> None:
+    """Inject `fault` on p1 while clients write, then heal the cluster. `wait` and `writes` configure the clients."""
     timeout_ms = cluster.timeout_ms
     cluster.run(1000 + random_below(cluster.random, timeout_ms))
     if fault == "kill":
@@ -36,7 +37,7 @@ def scenario(
     elif fault == "all killed":
         cluster.kill("p1, r1")
     else:
-        raise ScenarioError(f"there is no fault {fault!r}: there are {', '.join(FAULTS)}, all killed")
+        raise ScenarioError(f"Unknown fault {fault!r}. Choose from: {', '.join(FAULTS)}, all killed.")
     cluster.run(4 * timeout_ms)
     cluster.heal()
     cluster.run(2 * timeout_ms)

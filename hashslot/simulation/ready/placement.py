@@ -10,8 +10,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from hashslot.simulation.keys import load_function
-from hashslot.simulation.keys import load_key_weights as keys_of
+from hashslot.simulation.keys import load_function, load_key_weights
 from hashslot.simulation.placement import SCHEMES, CustomScheme, HashedKeys, PlacementScheme
 from hashslot.simulation.values import ScenarioError, resolve_name
 
@@ -21,9 +20,10 @@ CHART = {"y": "largest_over_mean", "x": "keys", "by": "scheme"}
 def scenario(
     seed: int, keys: Any = ("uniform", "zipf", "tagged"), scheme: Any = tuple(SCHEMES), nodes: int = 10, count: int = 50_000
 ) -> dict[str, Any]:
+    """Return how unevenly `scheme` spreads the load of `keys`, and how many move when a node is added or removed."""
     if nodes < 2:
-        raise ScenarioError("one node has everything: give nodes=2 or more")
-    weights = keys_of(keys, count, seed)
+        raise ScenarioError("Placement needs at least two nodes. Use nodes=2 or more.")
+    weights = load_key_weights(keys, count, seed)
     names = [f"node{index + 1}" for index in range(nodes)]
     hashed_keys = HashedKeys(list(weights))
     before = _create_scheme(scheme, names).place(hashed_keys)

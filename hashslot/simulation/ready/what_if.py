@@ -35,8 +35,9 @@ NEW = NodeId("new")
 
 
 def scenario(of: str = "127.0.0.1:7000", by: str = "", plan: str = PLANS, save: str = "") -> dict[str, Any]:  # type: ignore[assignment]
+    """Return the busiest node's load after `plan`, the slots and keys that it moves, and the commands for it."""
     if plan not in PLANS:
-        raise ScenarioError(f"there is no plan {plan!r}: there are {'; '.join(PLANS)}")
+        raise ScenarioError(f"Unknown plan {plan!r}. Choose from: {', '.join(PLANS)}.")
     loads = _get_slot_loads(of)
     if save:
         save_slot_loads(Path(save), loads)

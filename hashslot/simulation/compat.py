@@ -1,0 +1,179 @@
+"""Keep scenario files and notebooks that were written for commit 988fe00 working.
+
+In that commit the packages `node`, `cluster` and `gossip` were top-level, and many names were different. Users copy the
+built-in scenarios with `--show`, so their files import those modules. `execute_user_file` gives such a file its own
+`__import__`, which resolves the old names without touching `sys.path` or `sys.modules`. `with_old_names` keeps the old
+names of renamed methods and attributes. New code must not use any of these names.
+
+Performs I/O: executes files.
+"""
+
+from __future__ import annotations
+
+import builtins
+import importlib
+import importlib.util
+import inspect
+from collections.abc import Mapping, Sequence
+from functools import cache
+from pathlib import Path
+from types import ModuleType
+from typing import TypeVar
+
+T = TypeVar("T")
+
+_OLD_MODULES: dict[str, tuple[str, dict[str, str]]] = {
+    "cluster.admin.moves": ("hashslot.cluster.admin.moves", {"rebalance": "plan_rebalance"}),
+    "cluster.slots": ("hashslot.cluster.slots", {}),
+    "gossip.codec": ("hashslot.gossip.codec", {}),
+    "gossip.ids": ("hashslot.gossip.ids", {}),
+    "gossip.messages": ("hashslot.gossip.messages", {}),
+    "node.simulation.cluster": ("hashslot.simulation.cluster", {"Cluster": "SimulatedCluster"}),
+    "node.simulation.crowd": ("hashslot.simulation.scripted_cluster", {"Crowd": "ScriptedCluster"}),
+    "node.simulation.keys": (
+        "hashslot.simulation.keys",
+        {"function_in": "load_function", "keys": "load_key_weights", "zipf": "zipf_weights"},
+    ),
+    "node.simulation.loads": (
+        "hashslot.simulation.slot_loads",
+        {
+            "KEYS": "KEY_COUNT_METRIC",
+            "Loads": "SlotLoads",
+            "ask": "fetch_slot_loads",
+            "read": "read_slot_loads",
+            "write": "save_slot_loads",
+        },
+    ),
+    "node.simulation.network": ("hashslot.simulation.network", {"below": "random_below"}),
+    "node.simulation.nodes": ("hashslot.simulation.nodes", {}),
+    "node.simulation.placement": (
+        "hashslot.simulation.placement",
+        {"Keys": "HashedKeys", "Own": "CustomScheme", "Scheme": "PlacementScheme"},
+    ),
+    "node.simulation.values": ("hashslot.simulation.values", {"known": "resolve_name", "milliseconds": "parse_duration_ms"}),
+}
+"""Each module that the built-in scenarios imported -> the current module, and {old: current} for renamed imports."""
+
+_OLD_PACKAGES = frozenset(name.rsplit(".", depth)[0] for name in _OLD_MODULES for depth in (1, 2))
+
+_OLD_MEMBERS = {
+    "SimulatedCluster": {
+        "add": "add_node",
+        "agreed": "has_converged",
+        "all_know": "are_fully_meshed",
+        "all_see": "is_seen_by_all_as",
+        "answered": "on_write_reply",
+        "bring_back": "revive_nodes",
+        "created": "create_cluster_by_meet",
+        "disturb": "set_network_faults",
+        "host_at": "find_host",
+        "longest_ms": "longest_outage_ms",
+        "lost": "count_lost_writes",
+        "named": "find_hosts",
+        "new_nodes": "start_new_nodes",
+        "owners_seen": "get_slot_owners",
+        "planned": "start_planned_cluster",
+        "running": "list_running_nodes",
+        "see": "get_perceived_state",
+        "story": "recorder",
+        "waiting": "unsent_messages",
+    },
+    "Report": {"groups": "group_runs", "spread": "summarize", "time_line": "timeline"},
+    "ScenarioRun": {"tale": "timeline"},
+    "Timeline": {"moments": "events"},
+    "SimulatedHost": {
+        "answer": "reply_to_client",
+        "carry_out": "apply_effects",
+        "client_writes": "handle_client_write",
+        "disconnected": "on_disconnected",
+        "life": "incarnation",
+        "plain": "behaves_like_redis",
+        "released": "on_released",
+        "serve": "retry_writes",
+        "slot_of": "get_slot",
+        "sync": "current_full_sync",
+        "sync_ms": "full_sync_ms",
+        "takes": "accepts_writes",
+        "unwilling": "reports_stale_data",
+        "wait": "wait_for_replicas",
+        "written": "on_write_logged",
+        "wrote": "notify_writes",
+    },
+    "SimClock": {"after": "call_later", "at": "call_at"},
+    "SimNetwork": {
+        "busy": "busy_until_ms",
+        "carried": "messages_sent",
+        "carry": "transmit",
+        "clogged": "extra_delay_ms",
+        "connects": "can_connect",
+        "cut": "partitioned_pairs",
+        "deaf": "one_way_blocks",
+        "delay_ms": "draw_delay_ms",
+        "queue": "transmit_reliably",
+        "reaches": "can_reach",
+        "resent_ms": "draw_retransmit_delay_ms",
+    },
+    "SlotLoads": {"best": "choose_default_metric"},
+}
+"""Class name -> {old: current} for its renamed methods and attributes."""
+
+
+def execute_user_file(path: Path, module_name: str) -> ModuleType:
+    """Execute the Python file at `path` as a module that can import hashslot's old module names, and return it."""
+    spec = importlib.util.spec_from_file_location(module_name, path)
+    assert spec is not None and spec.loader is not None
+    module = importlib.util.module_from_spec(spec)
+    vars(module)["__builtins__"] = {**vars(builtins), "__import__": _import_with_old_names}
+    spec.loader.exec_module(module)
+    return module
+
+
+def _import_with_old_names(
+    name: str,
+    globals: Mapping[str, object] | None = None,
+    locals: Mapping[str, object] | None = None,
+    fromlist: Sequence[str] | None = (),
+    level: int = 0,
+) -> ModuleType:
+    """Replace `__import__`: return stand-ins for the modules in `_OLD_MODULES`, and import all others normally.
+
+    A user's own module called `cluster`, for example, can therefore still be imported.
+    """
+    if level == 0 and name in _OLD_MODULES:
+        return _create_stand_in(name if fromlist else name.partition(".")[0])
+    if level == 0 and fromlist and any(f"{name}.{member}" in _OLD_MODULES for member in fromlist):
+        return _create_stand_in(name)
+    return builtins.__import__(name, globals, locals, fromlist or (), level)
+
+
+@cache
+def _create_stand_in(old_name: str) -> ModuleType:
+    """Return a module object with the members that the old module or package `old_name` had."""
+    stand_in = ModuleType(old_name)
+    if old_name in _OLD_MODULES:
+        current_name, renamed = _OLD_MODULES[old_name]
+        current = vars(importlib.import_module(current_name))
+        vars(stand_in).update({name: value for name, value in current.items() if not name.startswith("_")})
+        vars(stand_in).update({old: current[new] for old, new in renamed.items()})
+
+    def get_submodule(name: str) -> ModuleType:
+        submodule = f"{old_name}.{name}"
+        if submodule not in _OLD_MODULES and submodule not in _OLD_PACKAGES:
+            raise AttributeError(f"module {old_name!r} has no attribute {name!r}")
+        return _create_stand_in(submodule)
+
+    vars(stand_in)["__getattr__"] = get_submodule
+    return stand_in
+
+
+def with_old_names(cls: type[T]) -> type[T]:
+    """Add the aliases that `_OLD_MEMBERS` lists for `cls`, and return it. Usable as a class decorator."""
+    for old_name, current_name in _OLD_MEMBERS[cls.__name__].items():
+        member = getattr(cls, current_name, None)
+        setattr(cls, old_name, member if inspect.isfunction(member) else _forward_attribute(current_name))
+    return cls
+
+
+def _forward_attribute(name: str) -> property:
+    """Return a property that reads and writes the instance's attribute `name`."""
+    return property(lambda self: getattr(self, name), lambda self, value: setattr(self, name, value))
