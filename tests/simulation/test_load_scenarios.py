@@ -42,7 +42,7 @@ def test_keys_can_be_binary_or_come_from_a_function(tmp_path: Path) -> None:
     metrics = placement.scenario(1, keys=lambda: map(str, range(1000)), scheme=f"{tmp_path}/own.py:last", nodes=4)
     assert metrics == {"largest_over_mean": 4, "moved_by_new_node_percent": 100, "moved_by_lost_node_percent": 0}
     (tmp_path / "empty.txt").write_text("\n \n")
-    with pytest.raises(ScenarioError, match="has no keys"):
+    with pytest.raises(ScenarioError, match="No keys found"):
         load_key_weights(str(tmp_path / "empty.txt"), 0, 1)
 
 
@@ -116,7 +116,7 @@ def test_what_if_commands_cover_all_planned_slots(tmp_path: Path) -> None:
     assert added == "hashslot cluster add-node NEW 127.0.0.1:7000" and metrics["busiest_percent"] == 50
     assert len(moved.rpartition(" ")[2].split(",")) == metrics["slots_moved"] == SLOT_COUNT // 4
     result = CliRunner().invoke(simulate, ["what-if", f"of={file}", "plan=new node with even load"])
-    assert "letters more: -o FILE.jsonl has all" in result.output and len(result.output) < 3000
+    assert "more characters (-o FILE.jsonl has all)" in result.output and len(result.output) < 3000
 
 
 @pytest.mark.real

@@ -241,7 +241,7 @@ def test_python_file_and_function_scenarios_run(tmp_path: Path) -> None:
         (["placement", "scheme=best"], "Unknown scheme"),
         (["hot-key", "cure=tea"], "Choose from: none, client caching"),
         (["what-if", "of=nobody"], "is not HOST:PORT"),
-        (["what-if", "of=127.0.0.1:1"], "does a node run there?"),
+        (["what-if", "of=127.0.0.1:1"], "is a node running there?"),
     ],
 )
 def test_invalid_arguments_give_a_helpful_error(words: list[str], says: str) -> None:
