@@ -1,30 +1,34 @@
-"""The floors' source files, read and parsed once."""
+"""The source files of the package, read and parsed once."""
 
 from __future__ import annotations
 
 import ast
+import os
 import re
 from dataclasses import dataclass
 from functools import cached_property, lru_cache
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-FLOORS = ("gossip", "cluster", "node")
+LAYERS = ("gossip", "cluster", "node")
 
 
 @dataclass(frozen=True)
 class Source:
-    """One module of a floor. name: dotted, "node.commands.strings"."""
+    """One Python module of the package."""
 
     path: Path
 
     @property
     def name(self) -> str:
-        return ".".join(self.path.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__")
+        """The import name, such as "hashslot.node.engine.executor"."""
+        parts = self.path.relative_to(ROOT).with_suffix("").parts
+        return ".".join(parts if parts[0] == "hashslot" else ("hashslot", *parts)).removesuffix(".__init__")
 
     @property
-    def floor(self) -> str:
-        return self.name.partition(".")[0]
+    def layer(self) -> str:
+        """The top-level directory: one of `LAYERS`, or "hashslot"."""
+        return self.path.relative_to(ROOT).parts[0]
 
     @cached_property
     def text(self) -> str:
@@ -40,7 +44,7 @@ class Source:
 
     @property
     def does_io(self) -> bool:
-        """Whether the docstring says so: "... I/O." or "I/O, and hot"."""
+        """Whether the module's docstring declares I/O."""
         return says_io(self.docstring)
 
     def functions(self) -> list[ast.FunctionDef | ast.AsyncFunctionDef]:
@@ -48,16 +52,17 @@ class Source:
 
 
 def says_io(docstring: str) -> bool:
-    """Whether a module's docstring owns up to I/O."""
+    """Return whether a docstring mentions I/O other than to deny it."""
     return re.search(r"(?<!no )(?<!without )\bI/O\b", docstring, re.IGNORECASE) is not None
 
 
 @lru_cache(maxsize=1)
 def sources() -> tuple[Source, ...]:
-    """Every module of the three floors."""
-    found = [path for floor in FLOORS for path in sorted((ROOT / floor).rglob("*.py"))]
-    return tuple(Source(path) for path in found)
+    """Return every module of the package. `os.walk` does not follow the links in `hashslot/`, so each appears once."""
+    directories = [entry for top in (*LAYERS, "hashslot") for entry in os.walk(ROOT / top)]
+    paths = [Path(directory, name) for directory, _, names in directories for name in names if name.endswith(".py")]
+    return tuple(Source(path) for path in sorted(paths))
 
 
-def floor(name: str) -> list[Source]:
-    return [one for one in sources() if one.floor == name]
+def sources_in(layer: str) -> list[Source]:
+    return [source for source in sources() if source.layer == layer]

@@ -1,4 +1,4 @@
-"""Commands as declared: each fact that COMMAND tells is there, and a handler that does something is behind it."""
+"""Every command declaration has complete, consistent metadata and a real handler."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import pytest
 
 from hashslot.node.commands import GROUPS, TEST_ONLY_GROUPS
 from hashslot.node.engine.registry import Command, CommandGroup, Flag
-from tests.conventions.sources import floor
+from tests.conventions.sources import sources_in
 from tests.conventions.test_style import is_stub
 
 REDIS_GROUPS = {
@@ -32,13 +32,13 @@ def commands() -> Iterator[Command]:
 ALL = list(commands())
 
 
-def test_every_file_of_commands_is_in_the_list() -> None:
+def test_every_command_module_is_registered() -> None:
     declaring = {
         source.name
-        for source in floor("node")
+        for source in sources_in("node")
         if source.name.startswith("hashslot.node.commands.")
         for one in source.tree.body
-        if isinstance(one, ast.Assign) and isinstance(one.value, ast.Call) and ast.unparse(one.value.func) == "Group"
+        if isinstance(one, ast.Assign) and isinstance(one.value, ast.Call) and ast.unparse(one.value.func) == "CommandGroup"
     }
     owners = {command.handler.__module__ for command in ALL}
     assert declaring <= owners, f"no command of these is in hashslot.node.commands.GROUPS: {sorted(declaring - owners)}"
@@ -46,7 +46,7 @@ def test_every_file_of_commands_is_in_the_list() -> None:
 
 
 @pytest.mark.parametrize("command", ALL, ids=[one.name for one in ALL])
-def test_the_facts_are_there(command: Command) -> None:
+def test_command_metadata_is_complete(command: Command) -> None:
     assert command.group in REDIS_GROUPS
     assert VERSION.fullmatch(command.since)
     assert command.complexity.startswith(("O(", "Depends", "Unspecified", "N/A")) or "O(" in command.complexity
@@ -67,7 +67,7 @@ def test_flags_and_keys_agree(command: Command) -> None:
     for spec in command.keys:
         assert spec.flags.split()[0] in ("RO", "RW", "OW", "RM", "not_key"), spec.flags
         if spec.flags.startswith(("RW", "OW", "RM")) and "variable_flags" not in spec.flags:
-            # PFCOUNT reads, but keeps what it counted in the value. What a script does is known when it has done it.
+            # PFCOUNT is a read that caches its result in the value. Whether a script writes is known only after it ran.
             writes = command.flags & (Flag.WRITE | Flag.MAY_REPLICATE) or command.name == "pfcount"
             assert writes, f"{spec.flags} without WRITE"
     if command.flags & Flag.DENYOOM:
@@ -75,7 +75,7 @@ def test_flags_and_keys_agree(command: Command) -> None:
 
 
 @pytest.mark.parametrize("command", ALL, ids=[one.name for one in ALL])
-def test_the_handler_does_something(command: Command) -> None:
+def test_handler_is_not_a_stub(command: Command) -> None:
     source = textwrap.dedent(inspect.getsource(inspect.unwrap(command.handler)))
     parsed = ast.parse(source[source.find("def ") :])
     function = parsed.body[0]

@@ -1,4 +1,4 @@
-"""On the pages for users code is code, commands can be typed, and links lead somewhere."""
+"""In the documentation, code blocks parse and links resolve."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ import pytest
 
 from tests.conventions.sources import ROOT
 
-_PATHS = (*ROOT.glob("*.md"), *ROOT.glob("docs/*.md"), ROOT / "deploy" / "README.md")
+_PATHS = (*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), ROOT / "deploy" / "README.md")
 PAGES = {path.relative_to(ROOT).as_posix(): path for path in _PATHS}
 _BLOCK = re.compile(r"^```(\w*)\n(.*?)^```$", re.M | re.S)
 SHELL = ("sh", "bash", "shell", "console")
 
-every_page = pytest.mark.parametrize("page", PAGES)
+for_every_page = pytest.mark.parametrize("page", PAGES)
 
 
 def text_of(page: str) -> str:
@@ -36,36 +36,36 @@ def shell_lines(page: str) -> list[str]:
     return [line for line in lines if line and not line.startswith("#")]
 
 
-def places(page: Path) -> set[str]:
-    """What a link may name behind a #: the headings, as they are turned into names."""
+def list_anchors(page: Path) -> set[str]:
+    """Return the link anchors of a page's headings."""
     headings = re.findall(r"^#+ (.*)$", page.read_text(encoding="utf-8"), re.M)
     return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
 
 
-@every_page
+@for_every_page
 def test_python_parses(page: str) -> None:
     for code in blocks(page, "python", "py"):
         ast.parse(code)
 
 
-@every_page
+@for_every_page
 def test_shell_parses(page: str) -> None:
     for line in shell_lines(page):
         assert shlex.split(line, comments=True)
 
 
-@every_page
-def test_links_lead_somewhere(page: str) -> None:
+@for_every_page
+def test_links_and_anchors_exist(page: str) -> None:
     for target in re.findall(r"\]\(([^)\s]+)\)", text_of(page)):
         if "://" in target:
             continue
         name, _, place = target.partition("#")
         path = (PAGES[page].parent / name).resolve() if name else PAGES[page]
         assert path.exists(), target
-        assert not place or place in places(path), target
+        assert not place or place in list_anchors(path), target
 
 
-@every_page
+@for_every_page
 def test_extras_that_are_installed_exist(page: str) -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
     named = {name for group in re.findall(r"\.\[([\w,-]+)\]", text_of(page)) for name in group.split(",")}
@@ -77,6 +77,10 @@ def test_the_readme_shows_how_to_start_and_use_it() -> None:
     assert len(shell_lines("README.md")) >= 2
 
 
-def test_all_pages_are_in_the_readme() -> None:
-    missing = [page for page in PAGES if page.startswith("docs/") and f"({page}" not in text_of("README.md")]
+def index_of(page: str) -> str:
+    return "ARCHITECTURE.md" if page.startswith("docs/internals/") else "README.md"
+
+
+def test_every_page_is_linked_from_its_index() -> None:
+    missing = [page for page in PAGES if page.startswith("docs/") and f"({page}" not in text_of(index_of(page))]
     assert not missing

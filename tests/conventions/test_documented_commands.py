@@ -1,4 +1,4 @@
-"""Each command of `hashslot` that a page names is there, with its options, and with its settings where it starts nodes."""
+"""Every `hashslot` command in the documentation exists, with its options and settings."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from tests.conventions.test_docs import PAGES, shell_lines, text_of
 
 
 def commands(page: str) -> set[str]:
-    """Those in the text, and in shell blocks."""
+    """Return the `hashslot` commands in a page's text and shell blocks."""
     inline = re.findall(r"`(?:[A-Z_]+=\S+ )?(hashslot [^`]*)`", text_of(page))
     return {one for one in [*inline, *shell_lines(page)] if one.startswith("hashslot ")}
 
 
 @pytest.mark.parametrize("command", sorted(set[str]().union(*map(commands, PAGES))))
-def test_it_can_be_typed(command: str) -> None:
+def test_documented_command_and_its_options_exist(command: str) -> None:
     words = [word.strip("[]") for word in shlex.split(command, comments=True) if word != "..."]
     context, found, *words = click.Context(main), main, *words[1:]
     while isinstance(found, click.Group) and words and not words[0].startswith("-"):

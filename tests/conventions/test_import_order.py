@@ -1,6 +1,6 @@
-"""The order of the rooms in `node/`: a module imports what stands in its own row or below, for type checking too.
+"""The subpackages of `node/` are ranked: a module imports only from its own rank or lower ones, even for type checking.
 
-What a room needs of the node around it is declared in its `above.py`; a thing that two rooms need lies in the lower one.
+A subpackage declares what it needs from higher ones in its `interfaces.py`. Code that two of them need is in the lower one.
 """
 
 from __future__ import annotations
@@ -10,13 +10,12 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.conventions.sources import floor
+from tests.conventions.sources import sources_in
 
-HOUSE = (
-    "program lab",  # how a process starts; what watches a cluster
-    "simulation",
+IMPORT_ORDER = (
+    "runtime",  # process startup
     "net",
-    "program.node program.closing",  # the node itself, made of all that is below
+    "runtime.node runtime.shutdown",  # the node, composed of everything below
     "commands",
     "stats",
     "memory",
@@ -30,55 +29,55 @@ HOUSE = (
     "engine",
     "settings",
     "types",
-    "text admin",
-    # What everybody may use, since it uses nobody: bytes and files, the versions, the log's level.
-    "persistence.errors persistence.files persistence.listpack persistence.lzf persistence.wire",
-    "engine.native program.logs program.version",
+    "text",
+    # Modules without dependencies, which any subpackage may use.
+    "persistence.errors persistence.files persistence.listpack persistence.lzf persistence.primitives",
+    "engine.native runtime.logs runtime.version",
 )
-"""From the roof down. A module stands where the longest part of its name does."""
+"""Highest rank first. A module has the rank of the longest prefix of its name."""
 
-HEIGHTS = {f"node.{name}": -at for at, row in enumerate(HOUSE) for name in row.split()}
+RANKS = {f"hashslot.node.{name}": -at for at, row in enumerate(IMPORT_ORDER) for name in row.split()}
 
 
-def height(name: str) -> int | None:
-    """Of a module, or of something in it; None for what is in no room."""
-    while name and name not in HEIGHTS:
+def rank_of(name: str) -> int | None:
+    """Return the rank of a module or of a name in it, or None if it is outside the ranked subpackages."""
+    while name and name not in RANKS:
         name = name.rpartition(".")[0]
-    return HEIGHTS.get(name)
+    return RANKS.get(name)
 
 
-def climbing(name: str, tree: ast.Module) -> Iterator[str]:
-    """What a module imports from above itself, as "line: what"."""
-    own = height(name)
+def find_upward_imports(name: str, tree: ast.Module) -> Iterator[str]:
+    """Yield each import from a higher rank, as "line: what"."""
+    own = rank_of(name)
     for one in ast.walk(tree):
         if isinstance(one, ast.Import | ast.ImportFrom):
             package = f"{one.module}." if isinstance(one, ast.ImportFrom) else ""
             for what in (package + alias.name for alias in one.names):
-                found = height(what)
+                found = rank_of(what)
                 if own is not None and found is not None and found > own:
                     yield f"{one.lineno}: {what}"
 
 
-def test_every_module_is_in_a_room() -> None:
-    assert [one.name for one in floor("node") if height(one.name) is None] == ["node"]
+def test_every_node_module_has_a_rank() -> None:
+    assert [one.name for one in sources_in("node") if rank_of(one.name) is None] == ["hashslot.node"]
 
 
-def test_rooms_import_what_is_below_them() -> None:
-    wrong = [f"{source.path}:{what}" for source in floor("node") for what in climbing(source.name, source.tree)]
+def test_subpackages_import_only_from_lower_ranks() -> None:
+    wrong = [f"{source.path}:{what}" for source in sources_in("node") for what in find_upward_imports(source.name, source.tree)]
     assert not wrong, "\n".join(wrong)
 
 
 @pytest.mark.parametrize(
     ("name", "text", "found"),
     [
-        ("node.engine.context", "from node.program.node import Node", ["1: node.program.node.Node"]),
-        ("node.engine.context", "if TYPE_CHECKING:\n    import node.clients.pubsub", ["2: node.clients.pubsub"]),
-        ("node.engine.context", "from node.clients import pubsub", ["1: node.clients.pubsub"]),
-        ("node.engine.context", "from node.engine.executor import Executor\nfrom node.types import hash", []),
-        ("node.net.server", "from node.program.node import Node", []),
-        ("node.net.server", "from node.program import process", ["1: node.program.process"]),
-        ("node.types.stream", "from node.persistence import listpack, rdb", ["1: node.persistence.rdb"]),
+        ("hashslot.node.engine.context", "from hashslot.node.runtime.node import Node", ["1: hashslot.node.runtime.node.Node"]),
+        ("hashslot.node.engine.context", "if TYPE_CHECKING:\n    import hashslot.node.clients.pubsub", ["2: hashslot.node.clients.pubsub"]),
+        ("hashslot.node.engine.context", "from hashslot.node.clients import pubsub", ["1: hashslot.node.clients.pubsub"]),
+        ("hashslot.node.engine.context", "from hashslot.node.engine.executor import Executor\nfrom hashslot.node.types import hash", []),
+        ("hashslot.node.net.server", "from hashslot.node.runtime.node import Node", []),
+        ("hashslot.node.net.server", "from hashslot.node.runtime import process", ["1: hashslot.node.runtime.process"]),
+        ("hashslot.node.types.stream", "from hashslot.node.persistence import listpack, rdb", ["1: hashslot.node.persistence.rdb"]),
     ],
 )
-def test_the_rule_finds_what_it_is_for(name: str, text: str, found: list[str]) -> None:
-    assert list(climbing(name, ast.parse(text))) == found
+def test_upward_imports_are_detected(name: str, text: str, found: list[str]) -> None:
+    assert list(find_upward_imports(name, ast.parse(text))) == found

@@ -1,20 +1,23 @@
-"""What holds the house together: imports point down, and decisions touch no clock, dice, socket or file."""
+"""Imports point from node to cluster to gossip, and pure modules use no clock, randomness, socket or file."""
 
 from __future__ import annotations
 
 import ast
+import re
 from collections.abc import Iterator
 from textwrap import dedent
 
 import pytest
 
-from tests.conventions.sources import FLOORS, floor, says_io, sources
+from tests.conventions.sources import LAYERS, sources_in, says_io, sources
 
-BELOW = {"gossip": set[str](), "cluster": {"gossip"}, "node": {"gossip", "cluster"}}
-OURS = {*FLOORS, "tests", "deploy", "hashslot"}
+MAY_IMPORT = {"gossip": ("gossip",), "cluster": ("gossip", "cluster"), "node": LAYERS}
+OUR_PACKAGES = {*LAYERS, "tests", "deploy", "hashslot"}
+RELEASED_ALIAS = ("hashslot.cluster", "hashslot")
+"""The one upward import, which keeps `from hashslot.cluster import Cluster` working."""
 
 CLOCKS = {"time", "time_ns", "monotonic", "monotonic_ns", "perf_counter", "perf_counter_ns", "sleep"}
-DICE = {"random", "randrange", "randint", "choice", "choices", "shuffle", "sample", "uniform", "getrandbits", "seed"}
+RANDOM_FUNCTIONS = {"random", "randrange", "randint", "choice", "choices", "shuffle", "sample", "uniform", "getrandbits", "seed"}
 IO_MODULES = {"socket", "ssl", "select", "selectors", "subprocess", "threading", "asyncio", "uvloop", "secrets"}
 
 
@@ -28,18 +31,18 @@ def imported(tree: ast.Module) -> Iterator[tuple[int, str]]:
 
 
 def impurities(tree: ast.Module) -> Iterator[str]:
-    """What a pure module may not do, as "line: what"."""
+    """Yield each use of I/O, a clock or randomness, as "line: what"."""
     for line, name in imported(tree):
         if name.partition(".")[0] in IO_MODULES:
             yield f"{line}: import {name}"
     for one in ast.walk(tree):
         if isinstance(one, ast.ImportFrom) and one.module in ("time", "random"):
-            banned = CLOCKS if one.module == "time" else DICE
+            banned = CLOCKS if one.module == "time" else RANDOM_FUNCTIONS
             yield from (f"{one.lineno}: {one.module}.{alias.name}" for alias in one.names if alias.name in banned)
         if isinstance(one, ast.Attribute) and isinstance(one.value, ast.Name):
             if one.value.id == "time" and one.attr in CLOCKS:
                 yield f"{one.lineno}: time.{one.attr}"
-            if one.value.id == "random" and one.attr in DICE | {"Random", "SystemRandom"} and _is_module(tree, "random"):
+            if one.value.id == "random" and one.attr in RANDOM_FUNCTIONS | {"Random", "SystemRandom"} and _is_module(tree, "random"):
                 yield f"{one.lineno}: random.{one.attr}"
             if (one.value.id, one.attr) in (
                 ("os", "urandom"),
@@ -62,28 +65,39 @@ def _is_module(tree: ast.Module, name: str) -> bool:
     return any(isinstance(one, ast.Import) and any(alias.name == name for alias in one.names) for one in ast.walk(tree))
 
 
-@pytest.mark.parametrize("name", FLOORS)
+@pytest.mark.parametrize("name", LAYERS)
 def test_imports_point_down(name: str) -> None:
+    allowed = tuple(f"hashslot.{layer}." for layer in MAY_IMPORT[name])
     wrong = [
         f"{source.path}:{line} imports {module}"
-        for source in floor(name)
+        for source in sources_in(name)
         for line, module in imported(source.tree)
-        if module.startswith(".") or module.partition(".")[0] in OURS - BELOW[name] - {name}
+        if module.partition(".")[0] in {"", *OUR_PACKAGES}
+        and not f"{module}.".startswith(allowed)
+        and (source.name, module) != RELEASED_ALIAS
     ]
     assert not wrong, "\n".join(wrong)
 
 
 @pytest.mark.parametrize("name", ["gossip", "cluster"])
-def test_the_lower_floors_are_pure_altogether(name: str) -> None:
-    wrong = [f"{source.path}:{what}" for source in floor(name) for what in impurities(source.tree)]
+def test_gossip_and_cluster_do_no_io(name: str) -> None:
+    wrong = [f"{source.path}:{what}" for source in sources_in(name) for what in impurities(source.tree)]
     assert not wrong, "\n".join(wrong)
-    # What a lower floor calls I/O is left to the effects that it returns.
-    assert floor(name), f"no module in {name}/"
+    assert sources_in(name), f"no module in {name}/"
 
 
-def test_the_node_floor_is_pure_where_it_does_not_say_io() -> None:
-    wrong = [f"{source.path}:{what}" for source in floor("node") if not source.does_io for what in impurities(source.tree)]
+def test_node_modules_do_io_only_if_their_docstring_says_so() -> None:
+    wrong = [f"{source.path}:{what}" for source in sources_in("node") if not source.does_io for what in impurities(source.tree)]
     assert not wrong, "these need `I/O` in their module's docstring, or another way:\n" + "\n".join(wrong)
+
+
+def test_no_module_edits_sys_path_or_sys_modules() -> None:
+    assert [source.name for source in sources() if re.search(r"\bsys\.(path|modules)\b", _code_of(source.tree))] == []
+
+
+def _code_of(tree: ast.Module) -> str:
+    """Return a module's attribute accesses as text, without its comments and docstrings."""
+    return " ".join(ast.unparse(node) for node in ast.walk(tree) if isinstance(node, ast.Attribute))
 
 
 def test_hot_modules_have_no_coroutines() -> None:
@@ -98,7 +112,7 @@ def test_hot_modules_have_no_coroutines() -> None:
     assert not wrong, wrong
 
 
-# The rules themselves -------------------------------------------------------------------------------------------------
+# Tests of the checks above --------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -117,7 +131,7 @@ def test_hot_modules_have_no_coroutines() -> None:
         ("import time\ntime.struct_time", []),
     ],
 )
-def test_the_rules_find_what_they_are_for(text: str, found: list[str]) -> None:
+def test_impurities_are_detected(text: str, found: list[str]) -> None:
     assert list(impurities(ast.parse(dedent(text)))) == found
 
 
@@ -131,5 +145,5 @@ def test_the_rules_find_what_they_are_for(text: str, found: list[str]) -> None:
         ("", False),
     ],
 )
-def test_io_is_told_from_none(said: str, expected: bool) -> None:
+def test_io_declarations_are_recognized(said: str, expected: bool) -> None:
     assert says_io(said) is expected

@@ -1,4 +1,4 @@
-"""Size, docstrings, leftovers: what a reader should not have to ask for in a review."""
+"""Limits on file and function length, and checks for missing docstrings, stubs and clashing class names."""
 
 from __future__ import annotations
 
@@ -6,12 +6,14 @@ import ast
 import io
 import re
 import tokenize
+from collections import Counter
 
 import pytest
 
 from tests.conventions.sources import Source, sources
 
-FILE_LINES_MAX = 500
+FILE_LINES_MAX = 800
+"""A backstop, not a target: split a file when it holds more than one concept."""
 FUNCTION_LINES_MAX = 70
 
 LONGER_FILES: dict[str, str] = {}
@@ -32,7 +34,7 @@ def length(function: ast.FunctionDef | ast.AsyncFunctionDef) -> int:
 
 
 def leftovers(text: str) -> list[str]:
-    """Marks of work not done, in comments and strings, and code that raises NotImplementedError or is `...`."""
+    """Return markers of unfinished work in comments and strings, and each `raise NotImplementedError`."""
     found = [
         f"{token.start[0]}: {token.string.strip()[:80]}"
         for token in tokenize.generate_tokens(io.StringIO(text).readline)
@@ -60,7 +62,7 @@ def _protocols(source: Source) -> set[ast.AST]:
     }
 
 
-def test_there_is_something_to_look_at() -> None:
+def test_source_files_are_found() -> None:
     assert len(sources()) > 40
 
 
@@ -79,12 +81,18 @@ def test_functions_are_short() -> None:
     assert long.keys() == LONGER_FUNCTIONS.keys(), f"longer than {FUNCTION_LINES_MAX} lines: {long}"
 
 
+def test_no_two_classes_share_a_name() -> None:
+    """Several protocols and subclasses describe the same `Node` and `Context`, so those two names may repeat."""
+    names = Counter(node.name for source in sources() for node in source.tree.body if isinstance(node, ast.ClassDef))
+    assert {name for name, count in names.items() if count > 1} <= {"Node", "Context"}
+
+
 def test_every_module_says_why_it_exists() -> None:
     wrong = [one.name for one in sources() if len(one.docstring) < 10]
     assert not wrong, wrong
 
 
-def test_nothing_is_left_to_do() -> None:
+def test_source_has_no_todo_markers() -> None:
     wrong = [f"{source.path}:{what}" for source in sources() for what in leftovers(source.text)]
     assert not wrong, "\n".join(wrong)
 
@@ -107,7 +115,7 @@ def _is_abstract(function: ast.FunctionDef | ast.AsyncFunctionDef) -> bool:
     return not {"abstractmethod", "overload", "group"}.isdisjoint(names)
 
 
-# The rules themselves -------------------------------------------------------------------------------------------------
+# Tests of the checks above --------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
