@@ -46,7 +46,7 @@ def _parse_names(text: str, known: Sequence[str] | None = None) -> list[str]:
     """Split a comma-separated option into upper-case names, rejecting any that are not in `known`."""
     names = [name.strip().upper() for name in text.split(",") if name.strip()]
     if known is not None and (wrong := [name for name in names if name not in known]):
-        raise click.BadParameter(f"{', '.join(wrong)}: not among {', '.join(known)}")
+        raise click.BadParameter(f"{', '.join(wrong)}: expected one of {', '.join(known)}")
     return names
 
 
@@ -54,7 +54,7 @@ def _parse_numbers(text: str) -> list[int]:
     """Parse a comma-separated option into positive integers."""
     items = _parse_names(text)
     if any(not item.isdigit() or not int(item) for item in items):
-        raise click.BadParameter(f"{text}: numbers from 1 on, separated by commas")
+        raise click.BadParameter(f"{text}: expected positive integers separated by commas")
     return [int(item) for item in items]
 
 
@@ -96,7 +96,7 @@ def _print_results(form: str, data: object, tables: Sequence[ResultTable], capti
 def _add_format_options(command: Callable[..., None]) -> Callable[..., None]:
     """Add the --json and --markdown options to a click command."""
     for form in ("json", "markdown"):
-        command = click.option(f"--{form}", "form", flag_value=form, help=f"Print {form} in place of tables.")(command)
+        command = click.option(f"--{form}", "form", flag_value=form, help=f"Print {form} instead of tables.")(command)
     return command
 
 
@@ -106,16 +106,16 @@ def _servers_option(default: str) -> Callable[[Callable[..., None]], Callable[..
 
 
 @click.group(invoke_without_command=True)
-@click.option("--quick", is_flag=True, help="One short round of a few requests: for a first look.")
-@click.option("--parts", default=",".join(PARTS).lower(), show_default=True, help="What is measured.")
+@click.option("--quick", is_flag=True, help="Run one short round of a few commands.")
+@click.option("--parts", default=",".join(PARTS).lower(), show_default=True, help="The parts to measure.")
 @click.option("--only", default="", help=f"Which requests.  [{','.join(REQUESTS)}]")
-@click.option("--types", "by_type", is_flag=True, help="Leave out strings.")
-@click.option("--pipeline", default=",".join(map(str, PIPELINES)), show_default=True, help="Requests at a time.")
-@click.option("--rounds", "count", type=click.IntRange(1), help="How often all is run; the best counts.  [3; 1 if quick]")
+@click.option("--types", "by_type", is_flag=True, help="Skip strings.")
+@click.option("--pipeline", default=",".join(map(str, PIPELINES)), show_default=True, help="Pipeline depths.")
+@click.option("--rounds", "count", type=click.IntRange(1), help="Number of rounds; the best one counts.  [3; 1 if quick]")
 @_servers_option("redis,redis8,valkey,hashslot")
-@click.option("--no-memory", is_flag=True, help="Leave out memory.")
+@click.option("--no-memory", is_flag=True, help="Skip the memory measurement.")
 @_add_format_options
-@click.option("--page", is_flag=True, help="Also put the tables into docs/performance.md.")
+@click.option("--page", is_flag=True, help="Also write the tables to docs/performance.md.")
 @click.option(
     "--checkout", type=click.Path(path_type=Path, file_okay=False), default=REPOSITORY, help="Measure another checkout."
 )
@@ -142,7 +142,7 @@ def main(
     names = _parse_names(only, list(REQUESTS)) or usual
     requests, pipelines = [REQUESTS[name] for name in names], _parse_numbers(pipeline)
     turns, share = count or (1 if quick else 3), 0.2 if quick else 1.0
-    with _show_progress("looking at the servers") as show_status:
+    with _show_progress("checking the servers") as show_status:
         kinds = _parse_servers(servers, checkout)
         results = BenchReport({kind.name: read_version(kind) for kind in kinds}, load=os.getloadavg()[0], rounds=turns)
         if "SPEED" in wanted:
@@ -167,8 +167,8 @@ def main(
 
 @main.command()
 @click.argument("command", type=click.Choice(list(REQUESTS), case_sensitive=False), default="GET")
-@click.option("-P", "--pipeline", type=click.IntRange(1), default=16, show_default=True, help="Requests in a chunk.")
-@click.option("--seconds", default=2.0, show_default=True, help="About how long to measure.")
+@click.option("-P", "--pipeline", type=click.IntRange(1), default=16, show_default=True, help="Pipeline depth.")
+@click.option("--seconds", default=2.0, show_default=True, help="Approximate duration in seconds.")
 @click.option("--functions", is_flag=True, help="Also list functions by their own time (cProfile).")
 @_add_format_options
 def profile(command: str, pipeline: int, seconds: float, functions: bool, form: str) -> None:
@@ -182,8 +182,8 @@ def profile(command: str, pipeline: int, seconds: float, functions: bool, form: 
 
 
 @main.command()
-@click.option("--sizes", "listed", default="1000,100000,1000000", show_default=True, help="How many elements.")
-@click.option("--requests", "count", type=click.IntRange(20), default=4000, show_default=True, help="Of each operation.")
+@click.option("--sizes", "listed", default="1000,100000,1000000", show_default=True, help="Number of elements.")
+@click.option("--requests", "count", type=click.IntRange(20), default=4000, show_default=True, help="Number of requests per operation.")
 @_servers_option("redis,hashslot")
 @_add_format_options
 def complexity(listed: str, count: int, servers: str, form: str) -> None:
@@ -204,13 +204,13 @@ def elements(count: int, servers: str, form: str) -> None:
     with _show_progress() as show_status:
         taken = memory.measure(_parse_servers(servers), memory.create_element_datasets(count), show_status)
     _print_results(
-        form, [asdict(one) for one in taken], [memory.build_table(taken, OURS, "Bytes an element, names of 15 bytes")]
+        form, [asdict(one) for one in taken], [memory.build_table(taken, OURS, "Bytes per element, with 15-byte names")]
     )
 
 
 @main.command("eviction")
-@click.option("--keys", default=200_000, show_default=True, help="Different ones; an eighth of them fits.")
-@click.option("--requests", "count", default=600_000, show_default=True, help="Of each policy and skew.")
+@click.option("--keys", default=200_000, show_default=True, help="Number of distinct keys; one eighth fit in memory.")
+@click.option("--requests", "count", default=600_000, show_default=True, help="Number of requests per policy and skew.")
 @_servers_option("hashslot,redis")
 @_add_format_options
 def eviction_of_caches(keys: int, count: int, servers: str, form: str) -> None:
@@ -234,7 +234,7 @@ def states_of_node(count: int, form: str) -> None:
 @click.option("--rounds", "count", type=click.IntRange(1), default=1, show_default=True, help="Medians count.")
 @_servers_option("redis,hashslot")
 @_add_format_options
-@click.option("--page", is_flag=True, help="Also put the table into docs/tls.md.")
+@click.option("--page", is_flag=True, help="Also write the table to docs/tls.md.")
 def encrypted_requests(count: int, servers: str, form: str, page: bool) -> None:
     """What a request costs over TLS."""
     with _show_progress() as show_status:
@@ -260,7 +260,7 @@ def stalls_of_big(size: int, servers: str, form: str) -> None:
 @main.command("persistence")
 @click.option("--keys", "count", type=click.IntRange(1000), default=1_000_000, show_default=True, help="How many.")
 @_servers_option("redis,valkey,hashslot")
-@click.option("--json", "as_json", is_flag=True, help="Print json in place of the lines of docs/persistence.md.")
+@click.option("--json", "as_json", is_flag=True, help="Print JSON instead of Markdown tables.")
 def persistence_of_keys(count: int, servers: str, as_json: bool) -> None:
     """What snapshots and append-only files cost, and how long others wait for them: the end of docs/persistence.md."""
     with _show_progress() as show_status:

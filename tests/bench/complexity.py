@@ -71,7 +71,7 @@ OPERATIONS = [
     Operation("LREM (none)", "list", _fixed_request("LREM c:list 0 no-such-element"), linear=True),
     Operation("LINSERT (none)", "list", _fixed_request("LINSERT c:list BEFORE no-such-element x"), linear=True),
 ]
-SCAN = "HSCAN of all, a field"
+SCAN = "full HSCAN, per field"
 
 Costs = dict[tuple[str, str, int], float]
 """Microseconds by (operation, server, size)."""
@@ -122,8 +122,8 @@ def _measure_hscan(server: BenchServer, size: int) -> float:
 def build_table(costs: Costs, servers: Sequence[str], sizes: Sequence[int]) -> ResultTable:
     """Return a table with one row per operation, and one column per server and size."""
     headings = ["operation", *[f"{server}, {size:,}" for server in servers for size in sizes]]
-    result = ResultTable("CPU microseconds a request, by elements", headings)
-    result.note = "linear: LREM, LINSERT; all others should hardly grow"
+    result = ResultTable("CPU time per request by collection size, µs", headings)
+    result.note = "LREM and LINSERT are linear; the others should stay nearly constant"
     for name in [item.name for item in OPERATIONS] + [SCAN]:
         result.rows.append([name, *[format_number(costs[name, server, size]) for server in servers for size in sizes]])
     return result

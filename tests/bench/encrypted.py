@@ -51,7 +51,7 @@ def build_table(costs: Costs) -> ResultTable:
     """Return a table with one row per request, and columns for each server with and without TLS."""
     names = list(dict.fromkeys(case[0] for case in costs))
     headings = [heading for name in names for heading in (name, f"{name}, TLS")]
-    result = ResultTable("CPU microseconds a request", ["request, how many at a time", *headings])
+    result = ResultTable("CPU time per request, µs", ["Command, pipeline depth", *headings])
     for request in MEASURED_REQUESTS:
         for pipeline in PIPELINES:
             cells = [format_number(costs[name, request, pipeline, way]) for name in names for way in (False, True)]

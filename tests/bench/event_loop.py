@@ -90,7 +90,7 @@ def _wait_for_info_field(running: BenchServer, section: str, field: str, value: 
         if running.info(section).get(field) == value:
             return
         time.sleep(0.1)
-    raise BenchError(f"{running.kind.name}: {field} is never {value}")
+    raise BenchError(f"{running.kind.name}: {field} never reached {value}")
 
 
 def measure(count: int, show_status: Callable[[str], None]) -> list[LoopLatency]:
@@ -119,17 +119,17 @@ def measure(count: int, show_status: Callable[[str], None]) -> list[LoopLatency]
             with running.connect(_TIMEOUT_S) as client:
                 client.execute_all(generate_mixed_requests(count))
             with _run_background_load(running, count):
-                watch("load alone", running)
+                watch("traffic only", running)
                 watch("BGSAVE", running, "BGSAVE", until=("persistence", "rdb_bgsave_in_progress", "0"))
                 show_status("a full sync")
                 with tempfile.TemporaryDirectory(prefix="hashslot-bench-") as other:
                     found += _measure_full_sync(turns, running, Path(other))
                 request = "CONFIG", "SET", "appendonly", "yes"
-                watch("append-only rewrite", running, *request, until=("persistence", "aof_rewrite_in_progress", "0"))
+                watch("AOF rewrite", running, *request, until=("persistence", "aof_rewrite_in_progress", "0"))
                 memory = running.info("memory")
                 used, empty = int(memory["used_memory"]), int(memory["used_memory_startup"])
                 running.execute("CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
-                watch("eviction of a third", running, "CONFIG", "SET", "maxmemory", used - (used - empty) // 3)
+                watch("evicting a third of the keys", running, "CONFIG", "SET", "maxmemory", used - (used - empty) // 3)
                 running.execute("CONFIG", "SET", "maxmemory", 0)
                 watch("FLUSHALL", running, "FLUSHALL")
         found += _measure_loading(turns, directory, count, show_status)
@@ -144,16 +144,16 @@ def _measure_full_sync(turns: _IterationLog, primary: BenchServer, directory: Pa
     with start_and_load(directory, own.create_program(), *options) as replica:
         own.reset()
         _wait_for_info_field(replica, "replication", "master_link_status", "up")
-        yield turns.summarize("full sync, of the primary")
+        yield turns.summarize("full sync, on the primary")
         time.sleep(1)
-        yield own.summarize("full sync, of the replica")
+        yield own.summarize("full sync, on the replica")
 
 
 def _measure_loading(
     turns: _IterationLog, directory: Path, count: int, show_status: Callable[[str], None]
 ) -> Iterator[LoopLatency]:
     """Yield the iteration statistics while an RDB file and then an AOF are loaded under client load."""
-    for what, options in (("load of a snapshot", ()), ("load of an append-only file", ("--appendonly", "yes"))):
+    for what, options in (("loading an RDB file", ()), ("loading an AOF", ("--appendonly", "yes"))):
         show_status(what)
         turns.reset()
         with start_and_load(directory, turns.create_program(), *_OPTIONS, *options) as running:
@@ -168,8 +168,8 @@ def _measure_loading(
 
 def build_table(results: list[LoopLatency]) -> ResultTable:
     """Return a table with one row per operation."""
-    headings = ["", "turns", "99.9 % within, ms", "longest, ms"]
-    result_table = ResultTable("For how long hashslot's event loop is held at a time, in CPU time", headings)
+    headings = ["", "turns", "p99.9, ms", "longest, ms"]
+    result_table = ResultTable("CPU time of one event-loop iteration", headings)
     for item in results:
         result_table.rows.append(
             [item.during, f"{item.turns:,}", format_number(item.p999_ms), rate_against_target(item.longest_ms, TARGET_MS)]

@@ -90,7 +90,7 @@ def _count_hits(client: BenchClient, trace: Sequence[int]) -> int:
 def build_table(results: Sequence[HitRate]) -> ResultTable:
     """Return a table with one row per policy and skew, and one column per server."""
     servers = list(dict.fromkeys(item.server for item in results))
-    result_table = ResultTable("Hits of 100 requests, and keys held", ["", *servers])
+    result_table = ResultTable("Hit rate in percent, and keys held", ["", *servers])
     for policy, skew in dict.fromkeys((item.policy, item.skew) for item in results):
         cells: list[Cell] = [
             f"{item.hits:.2f} ({item.held:,})" for item in results if (item.policy, item.skew) == (policy, skew)

@@ -177,14 +177,14 @@ def measure(command: str, pipeline: int, seconds: float = 2.0) -> dict[str, Any]
         "command": command,
         "pipeline": pipeline,
         "layers": layers,
-        "note": f"{bytes_in:.0f} bytes a request; quickest of several runs over {len(chunks)} chunks, no socket",
+        "note": f"{bytes_in:.0f} bytes per request; fastest of several runs over {len(chunks)} chunks, no socket",
     }
 
 
 def build_table(measured: dict[str, Any]) -> ResultTable:
     """Return a table of nanoseconds per request by layer."""
-    title = f"{measured['command']}, {measured['pipeline']} at a time: ns a request within the node"
-    result = ResultTable(title, ["layer", "ns a request", "share"], note=measured["note"])
+    title = f"{measured['command']}, pipeline depth {measured['pipeline']}: ns per request inside the node"
+    result = ResultTable(title, ["layer", "ns per request", "share"], note=measured["note"])
     whole = measured["layers"]["whole"]
     for layer, value in measured["layers"].items():
         result.rows.append([layer, f"{value:,.0f}", f"{value / whole:.0%}"])

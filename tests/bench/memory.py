@@ -18,7 +18,7 @@ ELEMENTS = 10
 """The number of elements in a small collection."""
 LISTPACK = 50
 """A collection size that every server still stores in its compact encoding."""
-_TARGETS = {"key": 80.0, "key with a deadline": 97.0}
+_TARGETS = {"key": 80.0, "key with a TTL": 97.0}
 _SETTLED_BYTES = 256 * 1024
 _SETTLE_TRIES = 20
 
@@ -47,7 +47,7 @@ def create_string_datasets() -> list[Dataset]:
     """Return datasets of small strings, without and with an expiry time."""
     return [
         Dataset("key", KEYS, KEYS, partial(_generate_strings, KEYS)),
-        Dataset("key with a deadline", KEYS, KEYS, partial(_generate_strings, KEYS, "EX", "100000")),
+        Dataset("key with a TTL", KEYS, KEYS, partial(_generate_strings, KEYS, "EX", "100000")),
     ]
 
 
@@ -98,7 +98,7 @@ def measure(
     for content in contents:
         with start_servers(kinds) as servers:
             for server in servers:
-                show_status(f"memory: {content.count:,} times a {content.label} on {server.kind.name}")
+                show_status(f"memory: {content.count:,} x {content.label} on {server.kind.name}")
                 each = _measure_growth(server, content) / content.count
                 result.append(MemoryCost(content.label, server.kind.name, content.count, each))
     return result
@@ -114,7 +114,7 @@ def _measure_growth(server: BenchServer, content: Dataset) -> int:
         client.execute_all(content.requests())
         grown = _read_settled_memory(server) - before
         if (added := client.execute("DBSIZE") - held) != content.keys:
-            raise BenchError(f"{server.kind.name}: {content.keys} keys were set, {added} are there")
+            raise BenchError(f"{server.kind.name}: {content.keys} keys were set, {added} were found")
         return grown
 
 
@@ -136,7 +136,7 @@ def build_table(taken: Sequence[MemoryCost], ours: str, title: str) -> ResultTab
     """
     servers = list(dict.fromkeys(item.server for item in taken))
     held = " or ".join(f"{count:,}" for count in dict.fromkeys(item.count for item in taken))
-    result = ResultTable(title, ["", *servers], note=f"on a server that holds {held} of them")
+    result = ResultTable(title, ["", *servers], note=f"Measured with {held} keys or collections.")
     for label in dict.fromkeys(item.label for item in taken):
         each = {item.server: item.bytes_each for item in taken if item.label == label}
         bar = _TARGETS.get(label) or min((value for server, value in each.items() if server != ours), default=None)

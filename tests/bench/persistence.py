@@ -121,7 +121,7 @@ def _measure_load_cpu_s(directory: Path, kind: ServerProgram, count: int, *optio
     with start_and_load(directory, kind, *_OPTIONS, *options) as server:
         taken = server.read_cpu_s() - server.listened_cpu_s
         if (found := server.execute("DBSIZE")) != count:
-            raise BenchError(f"{kind.name}: {count} keys were saved, {found} are there")
+            raise BenchError(f"{kind.name}: {count} keys were saved, {found} were found")
         return taken
 
 
@@ -180,7 +180,7 @@ def _measure_latency_while_saving(server: BenchServer, program: str, count: int)
     try:
         with _LatencyProbe(server) as watch:
             time.sleep(2)
-        yield watch.summarize("load alone")
+        yield watch.summarize("traffic only")
         with _LatencyProbe(server) as watch:
             _save_in_background(server)
         yield watch.summarize("BGSAVE")
@@ -209,7 +209,7 @@ def _save_in_background(server: BenchServer) -> None:
                     raise BenchError(f"{server.kind.name}: BGSAVE failed")
                 return
             time.sleep(0.02)
-    raise BenchError(f"{server.kind.name}: BGSAVE does not end")
+    raise BenchError(f"{server.kind.name}: BGSAVE did not finish")
 
 
 # Append-only files ----------------------------------------------------------------------------------------------------
@@ -272,7 +272,7 @@ class PersistenceResults:
         machine = f"{os.cpu_count()} processors ({_read_cpu_model()}), {platform.system()} {platform.release()}"
         text = (
             f"Of {self.count:,} mixed keys half are strings, and collections have {MIXED_ELEMENTS} elements. CPU times are "
-            f"of the server's process; ratios are beside {BASE}. Measured on {machine}, Python "
+            f"of the server's process; ratios are relative to {BASE}. Measured on {machine}, Python "
             f"{platform.python_version()}, with a load average of {self.load:.1f} before."
         )
         return fill(text, 125)
@@ -305,7 +305,7 @@ def _read_cpu_model() -> str:
 def _build_cost_table(found: Sequence[SnapshotCost]) -> ResultTable:
     servers = list(dict.fromkeys(item.server for item in found))
     headings = ["keys", *servers, "save", "load"]
-    table = ResultTable("CPU microseconds a key, to save / to load", headings)
+    table = ResultTable("Server CPU time per key to save / load a snapshot, µs", headings)
     for content in dict.fromkeys(item.content for item in found):
         by_server = {item.server: item for item in found if item.content == content}
         row: list[Cell] = [
@@ -324,9 +324,9 @@ def _build_cost_table(found: Sequence[SnapshotCost]) -> ResultTable:
 
 
 def _build_latency_table(found: Sequence[PingLatency]) -> ResultTable:
-    headings = ["", "seconds", "PING p99, ms", "longest, ms", "memory, MiB more"]
+    headings = ["", "seconds", "PING p99, ms", "longest, ms", "extra memory, MiB"]
     table = ResultTable(
-        "Other clients: BGSAVE under load, the load of that file, and the replay of an append-only file", headings
+        "Latency seen by another client during BGSAVE, RDB loading and AOF replay", headings
     )
     for item in found:
         figures = (item.seconds, item.p99_ms, item.longest_ms, item.grown_mib)
@@ -335,8 +335,8 @@ def _build_latency_table(found: Sequence[PingLatency]) -> ResultTable:
 
 
 def _build_aof_table(found: Sequence[AofCost], count: int) -> ResultTable:
-    headings = ["", *[f"writes/s, {fsync}" for fsync in FSYNCS], "CPU µs a key to load"]
-    table = ResultTable(f"An append-only file: 50 clients, then a start with {count:,} SETs in it", headings)
+    headings = ["", *[f"writes/s, {fsync}" for fsync in FSYNCS], "CPU time to load, µs per key"]
+    table = ResultTable(f"AOF throughput with 50 clients, and the time to load {count:,} SETs", headings)
     for server in dict.fromkeys(item.server for item in found):
         own = [item for item in found if item.server == server]
         table.rows.append([server, *[f"{item.writes:,.0f}" for item in own], format_number(own[0].load_us)])

@@ -43,14 +43,14 @@ class BenchReport:
         found = []
         if self.alone:
             found += [
-                _build_cost_table(self.alone, self._list_server_names(), "CPU microseconds a request"),
+                _build_cost_table(self.alone, self._list_server_names(), "CPU time per request, µs"),
                 _build_throughput_table(self.alone),
             ]
         if self.replicated:
-            title = "CPU microseconds a request of a primary with one replica in sync"
+            title = "CPU time per request on a primary with one replica, µs"
             found.append(_build_cost_table(self.replicated, self._list_server_names(), title, REPLICATED_TARGETS))
         if self.memory:
-            found.append(memory.build_table(self.memory, OURS, "Bytes a key or collection"))
+            found.append(memory.build_table(self.memory, OURS, "Memory per key or collection, bytes"))
         if self.pings:
             found.append(self._build_ping_table())
         if self.start:
@@ -110,14 +110,14 @@ def _build_cost_table(results: Results, servers: Sequence[str], title: str, targ
     """
     names, pipelines = _list_cases(results)
     headings = ["", *servers, *[f"P={pipeline}" for pipeline in pipelines]]
-    table = ResultTable(f"{title}, {' / '.join(map(str, pipelines))} at a time", headings)
+    table = ResultTable(f"{title}, at pipeline depth {' / '.join(map(str, pipelines))}", headings)
     for name in names:
         costs = [
             " / ".join(format_number(results[(name, item), server].best_cpu_us()) for item in pipelines)
             for server in servers
         ]
         table.rows.append([name, *costs, *[_format_ratio(results, (name, item), targets) for item in pipelines]])
-    table.note = f"P=: {OURS} as a part of the best of the others, with the most that it may be"
+    table.note = f"P=N: the CPU time of {OURS} relative to the fastest other server at pipeline depth N. Lower is better."
     return table
 
 
@@ -133,7 +133,7 @@ def _build_throughput_table(results: Results) -> ResultTable:
     """Return a table of requests per second, with hashslot's also as a multiple of redis-server's."""
     names, pipelines = _list_cases(results)
     servers = [server for server in (BASE, OURS) if ((names[0], pipelines[0]), server) in results]
-    table = ResultTable("Requests per second", ["", *[f"{server}, P={item}" for item in pipelines for server in servers]])
+    table = ResultTable("Throughput, requests per second", ["", *[f"{server}, P={item}" for item in pipelines for server in servers]])
     for name in names:
         row = [name]
         for pipeline in pipelines:

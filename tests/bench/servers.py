@@ -110,7 +110,7 @@ class BenchServer:
         """Return the number of error replies since startup (INFO total_error_replies)."""
         stats = self.info("stats")
         if "total_error_replies" not in stats:
-            raise BenchError(f"{self.kind.name}: INFO stats does not tell total_error_replies")
+            raise BenchError(f"{self.kind.name}: INFO stats does not report total_error_replies")
         return int(stats["total_error_replies"])
 
     def wait_until_listening(self) -> None:
@@ -148,7 +148,7 @@ class BenchServer:
         with self.connect() as client:
             client.execute("SET", "bench:last", "1")
             if client.execute("WAIT", 1, START_TIMEOUT_S * 1000) != 1:
-                raise BenchError(f"{self.kind.name}: its replica does not follow")
+                raise BenchError(f"{self.kind.name}: its replica is not replicating")
 
 
 def _terminate(process: subprocess.Popen[bytes]) -> None:

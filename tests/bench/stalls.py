@@ -47,11 +47,11 @@ STEPS = [
     *(StallCase(f"DEL {kind}", kind, "DEL {s}:copy", (_COPY.format(kind),)) for kind in ADD_COMMANDS),
     *(StallCase(f"UNLINK {kind}", kind, "UNLINK {s}:copy", (_COPY.format(kind),)) for kind in ADD_COMMANDS),
     *(StallCase(f"expiry of a {kind}", kind, "PEXPIRE {s}:copy 20", (_COPY.format(kind),)) for kind in ADD_COMMANDS),
-    StallCase("SRANDMEMBER, the first", "set", "SRANDMEMBER {s}:copy", (_COPY.format("set"),), _GONE),
-    StallCase("SPOP, the first", "set", "SPOP {s}:copy", (_COPY.format("set"),), _GONE),
-    StallCase("HRANDFIELD, the first", "hash", "HRANDFIELD {s}:copy", (_COPY.format("hash"),), _GONE),
-    StallCase("ZRANDMEMBER, the first", "zset", "ZRANDMEMBER {s}:copy", (_COPY.format("zset"),), _GONE),
-    StallCase("ZRANK, the first", "zset", "ZRANK {s}:copy element:0000000", (_COPY.format("zset"),), _GONE),
+    StallCase("SRANDMEMBER, first call", "set", "SRANDMEMBER {s}:copy", (_COPY.format("set"),), _GONE),
+    StallCase("SPOP, first call", "set", "SPOP {s}:copy", (_COPY.format("set"),), _GONE),
+    StallCase("HRANDFIELD, first call", "hash", "HRANDFIELD {s}:copy", (_COPY.format("hash"),), _GONE),
+    StallCase("ZRANDMEMBER, first call", "zset", "ZRANDMEMBER {s}:copy", (_COPY.format("zset"),), _GONE),
+    StallCase("ZRANK, first call", "zset", "ZRANK {s}:copy element:0000000", (_COPY.format("zset"),), _GONE),
     StallCase("COPY zset", "zset", _COPY.format("zset"), (), _GONE),
     StallCase("ZUNIONSTORE", "zset", "ZUNIONSTORE {s}:copy 1 {s}:zset", (), _GONE),
     StallCase("ZRANK after it", "zset", "ZRANK {s}:copy element:0000000", ("ZUNIONSTORE {s}:copy 1 {s}:zset",), _GONE),
@@ -108,7 +108,7 @@ def measure_during_pipeline(
                 command = [program, "-h", "127.0.0.1", "-p", str(running.port), "--pipe"]
                 longest[name] = statistics.median(_measure_longest_ping(running, command, requests) for _ in range(runs))
                 if (held := running.execute("DBSIZE")) != count:
-                    raise BenchError(f"{name}: {count} keys were set, {held} are there")
+                    raise BenchError(f"{name}: {count} keys were set, {held} were found")
     return longest
 
 
@@ -165,7 +165,7 @@ def _measure_case(running: BenchServer, step: StallCase) -> tuple[float, float]:
 def build_table(stalls: Stalls, servers: Sequence[str], size: int) -> ResultTable:
     """Return a table with one row per case, and each server's request duration and slowest PING."""
     headings = ["request", *[f"{server}{what}" for server in servers for what in ("", ", PING")]]
-    result = ResultTable(f"milliseconds on {size:,} elements", headings, note="PING: the longest that another client waited")
+    result = ResultTable(f"milliseconds on {size:,} elements", headings, note="PING: the longest wait of another client")
     for step in STEPS:
         result.rows.append([step.name, *[f"{ms:,.1f}" for server in servers for ms in stalls[step.name, server]]])
     return result

@@ -37,18 +37,18 @@ def _create_setting_condition(name: str, setting: str, value: str, default: str)
 
 
 STATES = [
-    NodeCondition("nothing else"),
+    NodeCondition("default"),
     NodeCondition("a client watches a key (WATCH)", requests="WATCH other"),
     NodeCondition("a client waits for a list (BLPOP)", requests="BLPOP other 0"),
     NodeCondition("a client caches a key (CLIENT TRACKING)", requests="CLIENT TRACKING ON|GET other"),
-    NodeCondition("a client caches all that begins so", requests="CLIENT TRACKING ON BCAST PREFIX other"),
+    NodeCondition("a client tracks a prefix (BCAST)", requests="CLIENT TRACKING ON BCAST PREFIX other"),
     NodeCondition(
-        "their user may not do everything", begin="ACL SETUSER default -flushall", end="ACL SETUSER default +@all"
+        "the user has restricted ACLs", begin="ACL SETUSER default -flushall", end="ACL SETUSER default +@all"
     ),
     _create_setting_condition("keyspace events are on", "notify-keyspace-events", "KEA", "''"),
     _create_setting_condition("slot statistics are on", "cluster-slot-stats-enabled", "yes", "no"),
-    _create_setting_condition("no times are taken for LATENCY", "latency-tracking", "no", "yes"),
-    _create_setting_condition("SLOWLOG gets all requests", "slowlog-log-slower-than", "0", "10000"),
+    _create_setting_condition("latency tracking is off", "latency-tracking", "no", "yes"),
+    _create_setting_condition("SLOWLOG records all requests", "slowlog-log-slower-than", "0", "10000"),
 ]
 
 Costs = dict[tuple[str, str], float]
@@ -77,7 +77,7 @@ def measure(kind: ServerProgram, rounds: int, show_status: Callable[[str], None]
 
 def build_table(costs: Costs) -> ResultTable:
     """Return a table with one row per condition."""
-    result = ResultTable(f"CPU microseconds a request, {PIPELINE} at a time, while", ["", *MEASURED_REQUESTS])
+    result = ResultTable(f"CPU time per request at pipeline depth {PIPELINE} by server state, µs", ["", *MEASURED_REQUESTS])
     for state in STATES:
         result.rows.append([state.name, *[format_number(costs[state.name, name]) for name in MEASURED_REQUESTS]])
     return result

@@ -15,6 +15,7 @@ class RatedValue:
     """A formatted value with its target, and whether the target is met."""
 
     text: str
+    target: str
     met: bool
 
 
@@ -28,7 +29,7 @@ def rate_against_target(value: float, target: float, form: str = ".2f") -> Rated
     """
     text, limit = f"{value:{form}}", f"{target:{form}}"
     met = float(text.replace(",", "")) <= target
-    return RatedValue(f"{text} {'≤' if met else '>'} {limit}", met)
+    return RatedValue(text, limit, met)
 
 
 def format_number(value: float) -> str:
@@ -55,7 +56,7 @@ class ResultTable:
         return grid
 
     def to_markdown(self) -> str:
-        """Render the table as Markdown, with missed targets in bold."""
+        """Render the table as Markdown for the manual, which shows measurements without the project's targets."""
         lines = [self.headings, ["---", *["---:"] * (len(self.headings) - 1)]]
         lines += [[_format_for_markdown(cell) for cell in row] for row in self.rows]
         body = "\n".join(f"| {' | '.join(line)} |" for line in lines)
@@ -71,17 +72,16 @@ def write_page(page: Path, text: str, command: str = "python -m tests.bench --pa
     before, _, rest = page.read_text(encoding="utf-8").partition(begin)
     _, end, after = rest.partition(END)
     if not end:
-        raise ValueError(f"{page} has no place for tables")
+        raise ValueError(f"{page} has no marker for tables")
     page.write_text(f"{before}{begin}\n{text}\n\n{end}{after}", encoding="utf-8")
 
 
 def _format_for_terminal(cell: Cell) -> str:
     if isinstance(cell, str):
         return escape(cell)
-    return f"[{'green' if cell.met else 'red'}]{escape(cell.text)}[/]"
+    colour, relation = ("green", "≤") if cell.met else ("red", ">")
+    return f"[{colour}]{escape(cell.text)} {relation} {escape(cell.target)}[/]"
 
 
 def _format_for_markdown(cell: Cell) -> str:
-    if isinstance(cell, str):
-        return cell
-    return cell.text if cell.met else f"**{cell.text}**"
+    return cell if isinstance(cell, str) else cell.text

@@ -24,8 +24,6 @@ SERVERS = {"redis": "redis-server", "redis8": "redis-server", "valkey": "valkey-
 _RANDOM_COMMANDS = {"HRANDFIELD", "RANDOMKEY", "SPOP", "SRANDMEMBER", "ZRANDMEMBER"}
 _TIME_DEPENDENT_COMMANDS = {"XINFO", "XPENDING"}
 """Commands whose replies contain idle times."""
-_REPLY_CHARS_MAX, _CONTEXT_CHARS = 60, 20
-"""How many characters of a reply are shown, and how many of those come before the first difference."""
 
 
 def collect_request_tables() -> list[list[str]]:
@@ -44,37 +42,13 @@ def normalize_reply(tree: ReplyTree, mask_integers: bool) -> object:
     return tree.kind, "a time" if mask_integers and tree.kind == ":" else tree.value
 
 
-def format_reply(tree: ReplyTree, mask_integers: bool) -> str:
-    """Format a reply as readable text. Integers are shown as N if `mask_integers` is set."""
-    if isinstance(tree.value, list):
-        return "[" + ", ".join(format_reply(item, mask_integers) for item in tree.value) + "]"
-    if mask_integers and tree.kind == ":":
-        return "N"
-    return tree.value.decode("utf-8", "backslashreplace") if isinstance(tree.value, bytes) else "nil"
-
-
-def format_difference_cells(request: str, theirs: ReplyTree, ours: ReplyTree, mask_integers: bool) -> str:
-    """Return the Markdown cells for a request and both replies. Long replies start shortly before their difference."""
-    texts = format_reply(theirs, mask_integers), format_reply(ours, mask_integers)
-    first_difference = next((index for index, (item, other) in enumerate(zip(*texts, strict=False)) if item != other), 0)
-    begin = 0 if max(map(len, texts)) <= _REPLY_CHARS_MAX else max(0, first_difference - _CONTEXT_CHARS)
-    excerpts = [("..." if begin else "") + text[begin : begin + _REPLY_CHARS_MAX] for text in texts]
-    excerpts = [
-        part + ("..." if len(text) > begin + _REPLY_CHARS_MAX else "") for part, text in zip(excerpts, texts, strict=True)
-    ]
-    return " | ".join(f"`{cell}`".replace("|", "\\|") for cell in (request, *excerpts))
-
-
 def parse_command_names(reply: ReplyTree) -> set[str]:
     """Return the commands and subcommands in a COMMAND LIST reply, such as "CLIENT KILL"."""
     return {item.value.decode().replace("|", " ").upper() for item in reply.value}
 
 
-def compare_with_server(kind: str, tables: list[list[str]]) -> tuple[str, str, list[str]]:
-    """Run `tables` against one real server and our node, and return Markdown rows.
-
-    The rows are the summary, the commands that we lack, and an example for each command whose replies differ.
-    """
+def compare_with_server(kind: str, tables: list[list[str]]) -> str:
+    """Run `tables` against one real server and our node, and return that server's row of the Markdown table."""
     with ExitStack() as stack:
         server = stack.enter_context(start_reference_server(kind))
         connection = RawConnection(server.port, 2)
@@ -86,7 +60,7 @@ def compare_with_server(kind: str, tables: list[list[str]]) -> tuple[str, str, l
         name = f"{SERVERS[kind]} {version.rpartition('.')[0]}"
         theirs = parse_command_names(connection.call(b"COMMAND", b"LIST"))
         ours = parse_command_names(parse_single_reply(Harness(clustered=True).wire("COMMAND", "LIST")))
-        sent, mismatches, examples = 0, Counter[str](), dict[str, str]()
+        sent, mismatches = 0, Counter[str]()
         for table in tables:
             oracle = Oracle(server, connection, 2)
             for line in table:
@@ -100,30 +74,28 @@ def compare_with_server(kind: str, tables: list[list[str]]) -> tuple[str, str, l
                 ):
                     continue
                 mismatches[command] += 1
-                examples.setdefault(command, format_difference_cells(line.partition(" #")[0], there, here, mask_integers))
             oracle.restore_server()
     missing = sorted(item for item in theirs - ours if item.split()[0] in {item, *ours})
-    row = f"| {name} | {len(theirs & ours)} of {len(theirs)} | {sent - mismatches.total():,} of {sent:,} |"
-    return (
-        row,
-        f"| {name} | {', '.join(missing) or 'none'} |",
-        [f"| {name} | {examples[item]} |" for item in sorted(examples)],
+    cells = (
+        name,
+        f"{len(theirs & ours)} of {len(theirs)}" + (f" (missing: {', '.join(missing)})" if missing else ""),
+        f"{sent - mismatches.total():,} of {sent:,}",
+        ", ".join(sorted(command if command in ours else "unknown commands" for command in mismatches)),
     )
+    return f"| {' | '.join(cells)} |"
 
 
 def build_section() -> str:
     """Return the generated section of the page."""
     tables = collect_request_tables()
-    compared = [compare_with_server(kind, tables) for kind in SERVERS]
     lines = [
-        f"Made by `{COMMAND}`, which sends the same requests to real servers and to a node:", "",
-        "| beside | commands and subcommands that are here | replies that are the same |", "|---|---:|---:|",
-        *(row for row, _, _ in compared), "",
-        "Where servers differ, Redis 7.2 is the model. Of each command that is answered otherwise, the first request:", "",
-        "| beside | request | there | here |", "|---|---|---|---|",
-        *(line for _, _, examples in compared for line in examples),
-        "", "| beside | not here |", "|---|---|", *(missing for _, missing, _ in compared), "",
-    ]  # fmt: skip
+        f"`{COMMAND}` sends the same requests to real servers and to a node, and writes this table.",
+        "",
+        "| Server | Core commands and subcommands supported | Identical replies | Commands with a different reply |",
+        "|---|---:|---:|---|",
+        *(compare_with_server(kind, tables) for kind in SERVERS),
+        "",
+    ]
     return "\n".join(lines)
 
 
@@ -135,5 +107,5 @@ def split_page() -> tuple[str, str, str]:
 
 
 if __name__ == "__main__":
-    before, _, behind = split_page()
-    PAGE.write_text(before + BEGIN + build_section() + END + behind, encoding="utf-8")
+    before, _, after = split_page()
+    PAGE.write_text(before + BEGIN + build_section() + END + after, encoding="utf-8")
