@@ -28,7 +28,7 @@ _ZSET_HEAD = Struct("=I")
 _FLOAT32_FLAG = 1 << 31
 _SCORE_BYTES = 8
 _STREAM_HEAD = Struct("=9Q6I")
-"""The `Packed` struct of `node/engine/native/commands/streams.c`: four IDs, entry counts and sizes."""
+"""The `PackedStream` struct of `node/engine/native/store/packed_stream.h`: four IDs, entry counts and sizes."""
 _STREAM_MAX = 8192
 """The maximum size of an inline stream, because every append copies it."""
 

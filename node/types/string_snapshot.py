@@ -9,7 +9,7 @@ from __future__ import annotations
 from weakref import ref
 
 LONG_STRING_BYTES = 1 << 19
-"""Longer strings are read in chunks. The native engine always stores them as `bytearray` (TEXT_MAX in table.h)."""
+"""Longer strings are read in chunks. The native engine always stores them as `bytearray` (INLINE_STRING_MAX in table.h)."""
 CHUNK_BYTES = 1 << 16
 
 _snapshots: dict[int, list[ref[StringSnapshot]]] = {}

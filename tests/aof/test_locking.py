@@ -32,9 +32,9 @@ def test_second_server_cannot_use_the_same_aof(tmp_path: Path) -> None:
         before = read_aof_files(tmp_path)
         log = tmp_path / "second.log"
         second = fork(["node", "--port", str(free_port()), "--bind", "127.0.0.1", "--dir", str(tmp_path), *on], log)
-        assert second.wait(30) == 1 and f"Another server writes the append-only file in {tmp_path}" in log.read_text()
+        assert second.wait(30) == 1 and f"Another server is writing the append-only file in {tmp_path}" in log.read_text()
         with start("hashslot", tmp_path, in_place=True) as other:
-            with pytest.raises(redis.ResponseError, match="another server writes the append-only file"):
+            with pytest.raises(redis.ResponseError, match="another server is writing the append-only file"):
                 other.client.config_set("appendonly", "yes")
             assert other.client.config_get("appendonly") == {"appendonly": "no"}
             assert not other.info("persistence")["aof_rewrite_in_progress"]

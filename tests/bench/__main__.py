@@ -183,7 +183,9 @@ def profile(command: str, pipeline: int, seconds: float, functions: bool, form: 
 
 @main.command()
 @click.option("--sizes", "listed", default="1000,100000,1000000", show_default=True, help="Number of elements.")
-@click.option("--requests", "count", type=click.IntRange(20), default=4000, show_default=True, help="Number of requests per operation.")
+@click.option(
+    "--requests", "count", type=click.IntRange(20), default=4000, show_default=True, help="Number of requests per operation."
+)
 @_servers_option("redis,hashslot")
 @_add_format_options
 def complexity(listed: str, count: int, servers: str, form: str) -> None:

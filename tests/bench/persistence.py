@@ -325,9 +325,7 @@ def _build_cost_table(found: Sequence[SnapshotCost]) -> ResultTable:
 
 def _build_latency_table(found: Sequence[PingLatency]) -> ResultTable:
     headings = ["", "seconds", "PING p99, ms", "longest, ms", "extra memory, MiB"]
-    table = ResultTable(
-        "Latency seen by another client during BGSAVE, RDB loading and AOF replay", headings
-    )
+    table = ResultTable("Latency seen by another client during BGSAVE, RDB loading and AOF replay", headings)
     for item in found:
         figures = (item.seconds, item.p99_ms, item.longest_ms, item.grown_mib)
         table.rows.append([f"{item.server}, {item.during}", *map(format_number, figures)])

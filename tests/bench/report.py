@@ -133,7 +133,9 @@ def _build_throughput_table(results: Results) -> ResultTable:
     """Return a table of requests per second, with hashslot's also as a multiple of redis-server's."""
     names, pipelines = _list_cases(results)
     servers = [server for server in (BASE, OURS) if ((names[0], pipelines[0]), server) in results]
-    table = ResultTable("Throughput, requests per second", ["", *[f"{server}, P={item}" for item in pipelines for server in servers]])
+    table = ResultTable(
+        "Throughput, requests per second", ["", *[f"{server}, P={item}" for item in pipelines for server in servers]]
+    )
     for name in names:
         row = [name]
         for pipeline in pipelines:

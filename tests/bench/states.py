@@ -42,9 +42,7 @@ STATES = [
     NodeCondition("a client waits for a list (BLPOP)", requests="BLPOP other 0"),
     NodeCondition("a client caches a key (CLIENT TRACKING)", requests="CLIENT TRACKING ON|GET other"),
     NodeCondition("a client tracks a prefix (BCAST)", requests="CLIENT TRACKING ON BCAST PREFIX other"),
-    NodeCondition(
-        "the user has restricted ACLs", begin="ACL SETUSER default -flushall", end="ACL SETUSER default +@all"
-    ),
+    NodeCondition("the user has restricted ACLs", begin="ACL SETUSER default -flushall", end="ACL SETUSER default +@all"),
     _create_setting_condition("keyspace events are on", "notify-keyspace-events", "KEA", "''"),
     _create_setting_condition("slot statistics are on", "cluster-slot-stats-enabled", "yes", "no"),
     _create_setting_condition("latency tracking is off", "latency-tracking", "no", "yes"),

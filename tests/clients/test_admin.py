@@ -140,16 +140,16 @@ def test_call_runs_the_command_on_all_selected_nodes(mixed: MixedCluster) -> Non
 def test_invalid_arguments_and_impossible_requests_give_one_line_errors(mixed: MixedCluster) -> None:
     assert "connection refused" in run("check", "127.0.0.1:1", status=1).stderr
     assert "is not HOST:PORT" in run("check", "nonsense", status=2).stderr
-    assert "no node is called 'x'" in run("reshard", mixed.r, "--to", "x", "--slots", 1, status=2).stderr
-    assert "give --slots" in run("reshard", mixed.r, "--to", mixed.o, status=2).stderr
-    assert "from 1 to" in run("reshard", mixed.r, "--to", mixed.o, "--slots", 16000, status=2).stderr
+    assert "no node matches 'x'" in run("reshard", mixed.r, "--to", "x", "--slots", 1, status=2).stderr
+    assert "give either --slots" in run("reshard", mixed.r, "--to", mixed.o, status=2).stderr
+    assert "must be between 1 and" in run("reshard", mixed.r, "--to", mixed.o, "--slots", 16000, status=2).stderr
     assert "--weight" in run("rebalance", mixed.r, "--weight", "o", status=2).stderr
     assert "at least 3 nodes" in run("create", mixed.r, status=1).stderr
     assert "no password set" in run("check", mixed.r, "-a", "secret", status=1).stderr
-    assert "leave it out" in run("check", mixed.r, status=1, env={"HASHSLOT_AUTH": "secret"}).stderr
-    assert "go with --tls" in run("check", mixed.r, "--insecure", status=2).stderr
+    assert "omit it" in run("check", mixed.r, status=1, env={"HASHSLOT_AUTH": "secret"}).stderr
+    assert "require --tls" in run("check", mixed.r, "--insecure", status=2).stderr
     assert (
-        "no atomic way"
+        "share no atomic migration protocol"
         in run(
             "reshard", mixed.r, "--from", mixed.r, "--to", mixed.o, "--slots", 1, "--method", "atomic", "--yes", status=1
         ).stderr
@@ -199,11 +199,11 @@ def test_rebalance_by_weights(mixed: MixedCluster) -> None:
     counts = {name: len(mixed.slots_of(name)) for name in mixed.nodes}
     wanted = {**counts, "r": counts["r"] - 60, "o": counts["o"] + 20, "v": counts["v"] + 40}
     weights = [word for name, count in wanted.items() for word in ("--weight", f"{getattr(mixed, name)}={count}")]
-    assert "Nothing has to move" in run("rebalance", mixed.r, *weights, "--threshold", 50).output
+    assert "No slots need to move" in run("rebalance", mixed.r, *weights, "--threshold", 50).output
     run("rebalance", mixed.r, *weights, "--threshold", 0, "--yes")
     assert {name: len(mixed.slots_of(name)) for name in mixed.nodes} == wanted
     mixed.assert_healthy()
-    assert "Nothing has to move" in run("rebalance", mixed.r, *weights, "--threshold", 0, "--yes").output
+    assert "No slots need to move" in run("rebalance", mixed.r, *weights, "--threshold", 0, "--yes").output
 
 
 def test_reshard_to_a_server_too_old_for_the_data_fails_cleanly(mixed: MixedCluster) -> None:
@@ -247,7 +247,7 @@ def test_ctrl_c_finishes_the_current_slot_and_leaves_none_open(mixed: MixedClust
     process.send_signal(signal.SIGINT)
     output, _ = process.communicate(timeout=30)
     assert process.returncode == 130, output
-    assert "no slot is open" in output
+    assert "with no slot open" in output
     run("check", mixed.r, "--wait", 10)
     moved = set(MANY_SLOTS).intersection(mixed.slots_of("v"))
     assert f"{len(moved)} slots done" in output and mixed.owner(MANY_SLOTS[-1]) == busy
@@ -268,8 +268,8 @@ def test_fix_repairs_an_interrupted_reshard(mixed: MixedCluster, busy: str, end:
         assert process.returncode == 1 and "hashslot cluster fix" in output, output
     found = json.loads(run("check", mixed.r, "--json", status=1).output)
     assert {node["kind"] for node in found["problems"]} == {"open"}
-    assert "not sound" in run("rebalance", mixed.r, "--yes", status=1).stderr
-    assert "half moved" in run("fix", mixed.r, "--dry-run").output
+    assert "not healthy" in run("rebalance", mixed.r, "--yes", status=1).stderr
+    assert "partly migrated" in run("fix", mixed.r, "--dry-run").output
     run("fix", mixed.r, "--yes")
     assert mixed.owner(MANY_SLOTS[0]) == "v" and mixed.owner(MANY_SLOTS[-1]) == busy
 
@@ -331,9 +331,9 @@ def test_nodes_can_be_added_and_removed(mixed: MixedCluster) -> None:
         where = address(new)
         assert "without slots" in run("add-node", where, mixed.r, "--dry-run").output
         run("add-node", where, mixed.r, "--replica-of", mixed.v, "--yes")
-        assert "a member of this cluster already" in run("add-node", where, mixed.r, "--yes", status=1).stderr
+        assert "already belongs to this cluster" in run("add-node", where, mixed.r, "--yes", status=1).stderr
         new.until_in_sync()
-        assert "answers" in run("forget", mixed.r, "blue", "--yes", status=1).stderr
+        assert "is still running" in run("forget", mixed.r, "blue", "--yes", status=1).stderr
         assert "is a replica" in run("reshard", mixed.r, "--to", "blue", "--slots", 1, "--yes", status=1).stderr
         run("del-node", mixed.r, "blue", "--yes")
         assert len(json.loads(run("info", mixed.r, "--json").output)["nodes"]) == 4
@@ -383,11 +383,11 @@ def test_unreachable_node_can_be_removed(mixed: MixedCluster) -> None:
         empty = [str(slot) for slot in mixed.slots_of("o") if slot not in {key_slot(key.encode()) for key in KEYS}][:40]
         run("reshard", mixed.r, "--to", address(gone), "--ranges", ",".join(empty), "--yes")
         gone.kill()
-        assert "left alone" in run("fix", mixed.r, "--yes", status=1).output
-        assert "give them up" in run("forget", mixed.r, address(gone), "--yes", status=1).stderr
+        assert "Skipping" in run("fix", mixed.r, "--yes", status=1).output
+        assert "reassign them" in run("forget", mixed.r, address(gone), "--yes", status=1).stderr
         until(lambda: '"fail"' in run("info", mixed.r, "--json").output, "missed by the others")
         given = run("fix", mixed.r, "--fix-with-unreachable-primaries", "--yes", status=1)
-        assert "40 slots done." in given.output and "gone for good: `forget`" in given.output
+        assert "40 slots done." in given.output and "run `forget` if it is gone for good" in given.output
         assert "`forget`" in run("check", mixed.r, status=1).output
         assert "`forget`" in run("del-node", mixed.r, address(gone), "--yes", status=1).stderr
         run("forget", mixed.r, address(gone), "--yes")
@@ -398,7 +398,7 @@ def test_single_node_cluster_with_a_password(mixed: MixedCluster) -> None:
     with mixed.start("hashslot", password="secret") as node:
         where = address(node)
         assert "-a" in run("create", where, "--allow-few", "--yes", status=1).stderr
-        assert "does not take" in run("check", where, "-a", "wrong", status=1).stderr
+        assert "rejected the password" in run("check", where, "-a", "wrong", status=1).stderr
         run("create", where, "--allow-few", "--yes", "-a", "secret")
         assert "No problem" in run("check", where, env={"REDISCLI_AUTH": "secret"}).output
         assert "PONG" in run("call", "--askpass", where, "PING", input="secret\n").output

@@ -137,7 +137,7 @@ def test_replica_redirects_clients_that_declare_capa_redirect() -> None:
 def test_every_redis_server_field_is_present_or_documented_as_missing(tmp_path: Path) -> None:
     """Each INFO field of Redis 8.8 is reported, or is listed in docs/monitoring.md as not reported."""
     page = (Path(__file__).parents[2] / "docs" / "monitoring.md").read_text(encoding="utf-8")
-    named = re.findall(r"`(\w+)`", page.partition("these are not told")[2].partition("\n\n")[0])
+    named = re.findall(r"`(\w+)`", page.partition("are not reported")[2].partition("\n\n")[0])
 
     def observe(kind: str) -> dict[str, Any]:
         with start(kind, tmp_path) as server:

@@ -179,11 +179,11 @@ def test_expiring_fields_are_sent_in_a_version_that_the_target_reads(redis: Harn
 @pytest.mark.parametrize(
     ("what", "answers", "why"),
     [
-        ("fields", [WRONG, WRONG], "it has no fields of hashes that expire"),
-        ("fields", [WRONG, BAD], "it has no fields of hashes that expire"),
-        ("json", [BAD], "it has no module for values of type ReJSON-RL"),
-        ("set", [WRONG, BAD], "it can not read this set"),
-        ("text", [BAD], "it can not read this string"),
+        ("fields", [WRONG, WRONG], "the target does not support hash field expiry"),
+        ("fields", [WRONG, BAD], "the target does not support hash field expiry"),
+        ("json", [BAD], "the target has no module for values of type ReJSON-RL"),
+        ("set", [WRONG, BAD], "the target cannot read this set"),
+        ("text", [BAD], "the target cannot read this string"),
     ],
 )
 def test_key_stays_if_the_target_supports_none_of_its_encodings(

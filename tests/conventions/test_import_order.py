@@ -63,20 +63,38 @@ def test_every_node_module_has_a_rank() -> None:
 
 
 def test_subpackages_import_only_from_lower_ranks() -> None:
-    wrong = [f"{source.path}:{what}" for source in sources_in("node") for what in find_upward_imports(source.name, source.tree)]
+    wrong = [
+        f"{source.path}:{what}" for source in sources_in("node") for what in find_upward_imports(source.name, source.tree)
+    ]
     assert not wrong, "\n".join(wrong)
 
 
 @pytest.mark.parametrize(
     ("name", "text", "found"),
     [
-        ("hashslot.node.engine.context", "from hashslot.node.runtime.node import Node", ["1: hashslot.node.runtime.node.Node"]),
-        ("hashslot.node.engine.context", "if TYPE_CHECKING:\n    import hashslot.node.clients.pubsub", ["2: hashslot.node.clients.pubsub"]),
+        (
+            "hashslot.node.engine.context",
+            "from hashslot.node.runtime.node import Node",
+            ["1: hashslot.node.runtime.node.Node"],
+        ),
+        (
+            "hashslot.node.engine.context",
+            "if TYPE_CHECKING:\n    import hashslot.node.clients.pubsub",
+            ["2: hashslot.node.clients.pubsub"],
+        ),
         ("hashslot.node.engine.context", "from hashslot.node.clients import pubsub", ["1: hashslot.node.clients.pubsub"]),
-        ("hashslot.node.engine.context", "from hashslot.node.engine.executor import Executor\nfrom hashslot.node.types import hash", []),
+        (
+            "hashslot.node.engine.context",
+            "from hashslot.node.engine.executor import Executor\nfrom hashslot.node.types import hash",
+            [],
+        ),
         ("hashslot.node.net.server", "from hashslot.node.runtime.node import Node", []),
         ("hashslot.node.net.server", "from hashslot.node.runtime import process", ["1: hashslot.node.runtime.process"]),
-        ("hashslot.node.types.stream", "from hashslot.node.persistence import listpack, rdb", ["1: hashslot.node.persistence.rdb"]),
+        (
+            "hashslot.node.types.stream",
+            "from hashslot.node.persistence import listpack, rdb",
+            ["1: hashslot.node.persistence.rdb"],
+        ),
     ],
 )
 def test_upward_imports_are_detected(name: str, text: str, found: list[str]) -> None:

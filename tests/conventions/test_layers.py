@@ -9,7 +9,7 @@ from textwrap import dedent
 
 import pytest
 
-from tests.conventions.sources import LAYERS, sources_in, says_io, sources
+from tests.conventions.sources import LAYERS, says_io, sources, sources_in
 
 MAY_IMPORT = {"gossip": ("gossip",), "cluster": ("gossip", "cluster"), "node": LAYERS}
 OUR_PACKAGES = {*LAYERS, "tests", "deploy", "hashslot"}
@@ -17,7 +17,18 @@ RELEASED_ALIAS = ("hashslot.cluster", "hashslot")
 """The one upward import, which keeps `from hashslot.cluster import Cluster` working."""
 
 CLOCKS = {"time", "time_ns", "monotonic", "monotonic_ns", "perf_counter", "perf_counter_ns", "sleep"}
-RANDOM_FUNCTIONS = {"random", "randrange", "randint", "choice", "choices", "shuffle", "sample", "uniform", "getrandbits", "seed"}
+RANDOM_FUNCTIONS = {
+    "random",
+    "randrange",
+    "randint",
+    "choice",
+    "choices",
+    "shuffle",
+    "sample",
+    "uniform",
+    "getrandbits",
+    "seed",
+}
 IO_MODULES = {"socket", "ssl", "select", "selectors", "subprocess", "threading", "asyncio", "uvloop", "secrets"}
 
 
@@ -42,7 +53,11 @@ def impurities(tree: ast.Module) -> Iterator[str]:
         if isinstance(one, ast.Attribute) and isinstance(one.value, ast.Name):
             if one.value.id == "time" and one.attr in CLOCKS:
                 yield f"{one.lineno}: time.{one.attr}"
-            if one.value.id == "random" and one.attr in RANDOM_FUNCTIONS | {"Random", "SystemRandom"} and _is_module(tree, "random"):
+            if (
+                one.value.id == "random"
+                and one.attr in RANDOM_FUNCTIONS | {"Random", "SystemRandom"}
+                and _is_module(tree, "random")
+            ):
                 yield f"{one.lineno}: random.{one.attr}"
             if (one.value.id, one.attr) in (
                 ("os", "urandom"),
@@ -87,7 +102,9 @@ def test_gossip_and_cluster_do_no_io(name: str) -> None:
 
 
 def test_node_modules_do_io_only_if_their_docstring_says_so() -> None:
-    wrong = [f"{source.path}:{what}" for source in sources_in("node") if not source.does_io for what in impurities(source.tree)]
+    wrong = [
+        f"{source.path}:{what}" for source in sources_in("node") if not source.does_io for what in impurities(source.tree)
+    ]
     assert not wrong, "these need `I/O` in their module's docstring, or another way:\n" + "\n".join(wrong)
 
 

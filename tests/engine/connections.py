@@ -27,7 +27,7 @@ from hashslot.node.net.clock import CLOCK
 from hashslot.node.net.connection import Connection, flush_delayed_replies
 from hashslot.node.settings.compound_types import BufferLimit
 from tests.commands.harness import START_MS, Harness
-from tests.protocol.test_connection import FakeTransport
+from tests.protocol.fakes import FakeTransport
 
 core = pytest.importorskip("hashslot.node.engine.native.core", reason="the native engine is not compiled here")
 

@@ -19,7 +19,7 @@ from hashslot.node.net.connection import Connection
 from hashslot.node.replication.connected_replica import ConnectedReplica, ReplicaCapabilities, ReplicaPhase
 from hashslot.node.settings.compound_types import BufferLimit
 from tests.engine.connections import ClientConnection, ServedNode, SocketClient, TransportClient, core
-from tests.protocol.test_connection import FakeLeaseCluster
+from tests.protocol.fakes import FakeLeaseCluster
 
 
 @pytest.fixture(params=["native", "front", "plain"])

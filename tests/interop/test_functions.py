@@ -70,5 +70,5 @@ def test_library_that_cannot_be_loaded_stops_startup(tmp_path: Path) -> None:
     writer.write_header()
     writer.write_function(b"#!lua name=broken\nx x")
     (tmp_path / "dump.rdb").write_bytes(writer.finish())
-    with pytest.raises(AssertionError, match="a library of functions can not be loaded"):
+    with pytest.raises(AssertionError, match="a function library cannot be loaded"):
         start("hashslot", tmp_path, in_place=True)

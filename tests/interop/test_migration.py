@@ -407,7 +407,7 @@ def test_migration_to_valkey_fails_safely_for_types_that_it_lacks(mixed: ThreePr
     fill(ours, slots)
     ours.client.json().set(TAG + b"doc", "$", {})
     mixed.migrate(0, 1)
-    why = b"It was sent values of modules' types, such as '%bdoc': it must have the modules for them." % TAG
+    why = b"The target was sent module values, such as '%bdoc', and needs the modules for them." % TAG
     assert mixed.until_state(0, b"failed")[b"message"].endswith(why)
     assert ours.client.delete(TAG + b"doc") == 1
     first, count = min(slots), 0

@@ -58,11 +58,11 @@ def test_replicas_are_not_sent_data_that_they_would_lose(servers: dict[str, Serv
     ours.client.set("plain", "x")
     for one in (valkey, old):
         one.client.replicaof("127.0.0.1", ours.port)
-    why = "unable to PSYNC but should be in the future: -NOMASTERLINK a replica of this kind can not read"
+    why = "unable to PSYNC but should be in the future: -NOMASTERLINK this replica cannot read"
     for one in (valkey, old):
         one.until(lambda one=one: why in one.log_text(), "told why")  # type: ignore[misc]
         assert one.client.ping() and one.info()["master_link_status"] == "down"
-        assert f"Replica 127.0.0.1:{one.port} gets no data" in ours.log_text()
+        assert f"Replica 127.0.0.1:{one.port} cannot be synced" in ours.log_text()
     ours.client.delete("doc")
     for one in (valkey, old):
         one.until_in_sync()
@@ -142,7 +142,7 @@ def test_migrate_keeps_a_key_that_the_target_cannot_store(servers: dict[str, Ser
     left = {b"doc"} if kind == "valkey" else {b"doc", b"fields"}
     assert set(ours.client.keys()) == left and target.client.smembers("small") == {b"a", b"b"}
     if kind == "redis":
-        with pytest.raises(redis.ResponseError, match="it has no fields of hashes that expire"):
+        with pytest.raises(redis.ResponseError, match="the target does not support hash field expiry"):
             ours.client.execute_command("MIGRATE", "127.0.0.1", target.port, "fields", 0, 5000)
         return
     asked = ("HPEXPIRETIME", "fields", "FIELDS", 2, "f", "g")

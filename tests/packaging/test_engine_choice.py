@@ -50,9 +50,7 @@ def test_unbuilt_checkout_points_to_the_build_instructions(tmp_path: Path) -> No
 def test_engine_that_fails_to_load_is_reported_with_the_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "damaged_engine.py").write_text("raise ImportError('undefined symbol: table_find')")
     monkeypatch.syspath_prepend(tmp_path)
-    assert (
-        choice.find_fallback_reason({}, tmp_path, "damaged_engine") == "it can not be loaded: undefined symbol: table_find"
-    )
+    assert choice.find_fallback_reason({}, tmp_path, "damaged_engine") == "it cannot be loaded: undefined symbol: table_find"
 
 
 def test_hashslot_native_1_fails_without_the_native_engine(tmp_path: Path) -> None:

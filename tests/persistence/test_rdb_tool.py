@@ -88,7 +88,7 @@ def test_compressed_files_and_standard_input(pack: Any, tmp_path: Path) -> None:
     odd = tmp_path / "d\u00fcmp of\n[red]today .gz.rdb"
     odd.write_bytes(data)
     for result in (run("check", odd), run("check", "-", stdin=data)):
-        assert result.exit_code == 0 and "is whole: 11 keys, its checksum is right" in result.output, result.output
+        assert result.exit_code == 0 and "is valid: 11 keys, checksum OK" in result.output, result.output
     if pack is not bytes:
         result = run("check", "-", stdin=data[: len(data) // 2])
         assert result.exit_code == 1 and "standard input" in result.output, result.output
@@ -101,11 +101,11 @@ def test_any_damage_is_reported_with_its_offset(tmp_path: Path) -> None:
         damaged = data[:offset] + bytes((data[offset] ^ 0x55,)) + data[offset + 1 :]
         path.write_bytes(damaged)
         result = run("check", path)
-        assert result.exit_code == 1 and f"{path} is damaged at byte " in result.stderr, (offset, result.output)
+        assert result.exit_code == 1 and f"{path} is corrupt at byte " in result.stderr, (offset, result.output)
         assert path.read_bytes() == damaged
         path.write_bytes(data[:offset])
         result = run("json", path)
-        assert result.exit_code == 1 and f"{path} is damaged at byte " in result.stderr
+        assert result.exit_code == 1 and f"{path} is corrupt at byte " in result.stderr
         json.loads(result.stdout_bytes)
 
 

@@ -10,9 +10,7 @@ from hashslot.node.engine import gate
 from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.resp import encode_request
-from tests.protocol.fakes import ClientHarness, FakeLeaseCluster, FakeServer, FakeTransport, encode_bulks
-
-__all__ = ["FakeTransport"]
+from tests.protocol.fakes import ClientHarness, FakeLeaseCluster, FakeServer, encode_bulks
 
 
 @pytest.fixture

@@ -45,7 +45,7 @@ def start_debug_session(
 
 def list_session_pids(node: ServerProcess) -> list[int]:
     """Return the process IDs of all debugging sessions so far, from the node's log."""
-    return [int(number) for number in re.findall(r"debugs a script in process (\d+)", node.log_text())]
+    return [int(number) for number in re.findall(r"is debugging a script in process (\d+)", node.log_text())]
 
 
 def is_process_alive(process: int) -> bool:

@@ -235,10 +235,10 @@ def test_node_with_an_untrusted_certificate_cannot_join(tmp_path: Path, good: Ce
 @pytest.mark.parametrize(
     ("port", "options", "expected"),
     [
-        ("plain", ["--tls"], "this port does not talk it: leave out --tls"),
-        ("tls", [], "does this port want --tls?"),
-        ("tls", ["--tls"], "nobody here knows who signed its certificate: name that with --cacert"),
-        ("tls", ["--tls", "--cacert", "{}/ca.crt"], "it wants a certificate: --cert and --key"),
+        ("plain", ["--tls"], "this port does not use TLS: omit --tls"),
+        ("tls", [], "does this port require --tls?"),
+        ("tls", ["--tls"], "its certificate is signed by an unknown authority: pass --cacert"),
+        ("tls", ["--tls", "--cacert", "{}/ca.crt"], "the node requires a client certificate: pass --cert and --key"),
         ("tls", ["--tls", "--cacert", "{}/ca.crt", "--cert", "{}/node.crt", "--key", "{}/node.key"], ""),
     ],
 )
