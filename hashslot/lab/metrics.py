@@ -15,7 +15,7 @@ from msgspec import Struct
 from hashslot.cluster.slots import slots_to_ranges
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.lab.samples import ClusterSample, NodeStats
-from hashslot.lab.timeline import OutageTracker, TimelineEvent, find_owner_changes, group_by_route
+from hashslot.lab.timeline import LabEvent, OutageTracker, find_owner_changes, group_by_route
 
 Frame = dict[str, Any]
 
@@ -51,7 +51,7 @@ class LabMetrics:
         self._changed_s = 0.0
         self._keys_moved = 0
 
-    def on_sample(self, before: ClusterSample, after: ClusterSample) -> list[TimelineEvent]:
+    def on_sample(self, before: ClusterSample, after: ClusterSample) -> list[LabEvent]:
         """Update the keys-moved and outage metrics from two consecutive samples. Return events for
         outages that have ended.
         """
@@ -78,7 +78,7 @@ class LabMetrics:
         """Record the key count and cumulative CPU time of `slot`, as reported by its owner."""
         self._heat.update(slot, keys, usec)
 
-    def build_frame(self, sample: ClusterSample, events: Iterable[TimelineEvent], with_heat: bool) -> Frame:
+    def build_frame(self, sample: ClusterSample, events: Iterable[LabEvent], with_heat: bool) -> Frame:
         """Return the frame that describes `sample` and `events`.
 
         `with_heat` adds the slot heat map. It is large, so it is sent only to new viewers and after the slot statistics

@@ -30,7 +30,7 @@ from hashslot.lab.samples import (
     parse_node_stats,
     parse_slot_migrations,
 )
-from hashslot.lab.timeline import RedirectTracker, TimelineEvent, detect_events
+from hashslot.lab.timeline import LabEvent, RedirectTracker, detect_events
 
 _SAMPLE_INTERVAL_S = 0.2
 _SAMPLES_PER_STATS_POLL = 5
@@ -71,8 +71,8 @@ class ClusterMonitor:
         self._metrics = LabMetrics()
         self._has_new_slot_stats = False
         """True if the slot statistics have been refreshed since the last frame."""
-        self._new_events: list[TimelineEvent] = []
-        self._events: deque[TimelineEvent] = deque(maxlen=MAX_EVENTS)
+        self._new_events: list[LabEvent] = []
+        self._events: deque[LabEvent] = deque(maxlen=MAX_EVENTS)
         self._load_stats: dict[str, float | None] = {}
         self._redirects = RedirectTracker()
         self._last_event_s = 0.0
@@ -94,9 +94,9 @@ class ClusterMonitor:
 
     def add_event(self, kind: str, text: str) -> None:
         """Add an event to the timeline, stamped with the current time."""
-        self._record_events([TimelineEvent(round(self.now_s, 2), kind, text)])
+        self._record_events([LabEvent(round(self.now_s, 2), kind, text)])
 
-    def _record_events(self, events: Iterable[TimelineEvent]) -> None:
+    def _record_events(self, events: Iterable[LabEvent]) -> None:
         """Add `events` to the timeline and to the next frame."""
         for event in events:
             self._new_events.append(event)
@@ -112,7 +112,7 @@ class ClusterMonitor:
         """Return a frame with the event history and the heat map, for a viewer that has just connected."""
         return self._build_frame(self._events, True)
 
-    def _build_frame(self, events: Iterable[TimelineEvent], with_heat: bool) -> Frame:
+    def _build_frame(self, events: Iterable[LabEvent], with_heat: bool) -> Frame:
         """Return a frame of the current sample, `events` and the load statistics. `with_heat` adds the slot heat map."""
         frame = self._metrics.build_frame(self.sample, events, with_heat)
         return frame | {

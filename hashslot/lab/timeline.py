@@ -15,7 +15,7 @@ _EVENT_ORDER = ("silent", "suspected", "failed", "votes", "elected", "follows", 
 """Events detected in the same sample are sorted by kind in this order, which is usually the order of cause and effect."""
 
 
-class TimelineEvent(Struct, frozen=True):
+class LabEvent(Struct, frozen=True):
     """One line of the timeline. `at_s` is in seconds since the lab started; the page colors the line by `kind`."""
 
     at_s: float
@@ -23,22 +23,22 @@ class TimelineEvent(Struct, frozen=True):
     text: str
 
 
-def detect_events(before: ClusterSample, after: ClusterSample) -> list[TimelineEvent]:
+def detect_events(before: ClusterSample, after: ClusterSample) -> list[LabEvent]:
     """Return the events that describe the changes from `before` to `after`, with causes before their effects."""
     events = [
-        TimelineEvent(round(after.at_s, 2), kind, text)
+        LabEvent(round(after.at_s, 2), kind, text)
         for node, current in after.nodes.items()
         for kind, text in _describe_node_changes(before, after, before.nodes.get(node), current)
     ]
     events += [
-        TimelineEvent(round(after.at_s, 2), kind, text)
+        LabEvent(round(after.at_s, 2), kind, text)
         for kind, text in _describe_cluster_state_changes(before, after)
         if before.nodes
     ]
     departed = [item for node, item in before.nodes.items() if node not in after.nodes]
-    events += [TimelineEvent(round(after.at_s, 2), "left", f"{item.name} has left the cluster") for item in departed]
+    events += [LabEvent(round(after.at_s, 2), "left", f"{item.name} has left the cluster") for item in departed]
     events += [
-        TimelineEvent(
+        LabEvent(
             round(after.at_s, 2),
             "moved",
             f"{_format_slots(slots)} moved from {_format_node(after, old)} to {_format_node(after, new)}",
@@ -47,7 +47,7 @@ def detect_events(before: ClusterSample, after: ClusterSample) -> list[TimelineE
     ]
     started = group_by_route({slot: route for slot, route in after.moving.items() if slot not in before.moving})
     events += [
-        TimelineEvent(
+        LabEvent(
             round(after.at_s, 2),
             "moving",
             f"{_format_slots(slots)} migrating from {_format_node(after, old)} to {_format_node(after, new)}",
@@ -168,7 +168,7 @@ class OutageTracker:
         """The number of slots that currently have no serving owner."""
         return len(self._since)
 
-    def on_sample(self, sample: ClusterSample) -> list[TimelineEvent]:
+    def on_sample(self, sample: ClusterSample) -> list[LabEvent]:
         """Update the outages from `sample`, and return an event for each group of slots that is served again."""
         previous_s, self._last_sample_s = self._last_sample_s or sample.at_s, sample.at_s
         down = [(start, end) for start, end, owner in sample.ranges if not sample.is_serving(owner)]
@@ -184,7 +184,7 @@ class OutageTracker:
             self.last_s = sample.at_s - since_s
             self.longest_s = max(self.longest_s, self.last_s)
             events.append(
-                TimelineEvent(round(sample.at_s, 2), "outage", f"{_format_slots(slots)} unavailable for {self.last_s:.2f} s")
+                LabEvent(round(sample.at_s, 2), "outage", f"{_format_slots(slots)} unavailable for {self.last_s:.2f} s")
             )
         self._since = {slot: self._since.get(slot, previous_s) for slot in unavailable}
         return events
@@ -199,7 +199,7 @@ class RedirectTracker:
         self._reported = self._last = (0, 0)
         self._seconds = 0
 
-    def on_counts(self, at_s: float, moved: int, ask: int) -> list[TimelineEvent]:
+    def on_counts(self, at_s: float, moved: int, ask: int) -> list[LabEvent]:
         """Record the total MOVED and ASK counts, and return an event if a batch is complete. Call this once per second."""
         current = (moved, ask)
         before, self._last = self._last, current
@@ -210,4 +210,4 @@ class RedirectTracker:
         parts = zip(("MOVED", "ASK"), current, self._reported, strict=True)
         summary = " and ".join(f"{count - reported:,} {name}" for name, count, reported in parts if count > reported)
         self._reported = current
-        return [TimelineEvent(round(at_s, 2), "redirects", f"the load generator was redirected: {summary}")]
+        return [LabEvent(round(at_s, 2), "redirects", f"the load generator was redirected: {summary}")]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from collections.abc import Callable
 from typing import Any, TypeVar
 from urllib.parse import quote
@@ -9,15 +10,15 @@ from urllib.parse import quote
 ClientT = TypeVar("ClientT")
 
 
-class ClientEndpoint:
+class ClientEndpoint(ABC):
     """A server or cluster that clients can connect to. Subclasses supply the address."""
 
     password = ""
     """The nodes' `requirepass`, or "" if there is none."""
 
+    @abstractmethod
     def _get_entry_address(self) -> tuple[str, int]:
         """Return the host and port that new clients should connect to first."""
-        raise NotImplementedError
 
     @property
     def host(self) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from abc import abstractmethod
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import ExitStack
 from dataclasses import dataclass
@@ -171,9 +172,9 @@ class ManagedServers(ClientEndpoint):
         """The client ports of all nodes, in the order of `nodes`."""
         return [node.port for node in self.nodes]
 
+    @abstractmethod
     def get_client(self, **options: Any) -> Any:
         """Return a new redis-py client, passing `options` to its constructor."""
-        raise NotImplementedError
 
     # Data -------------------------------------------------------------------------------------------------------------
 

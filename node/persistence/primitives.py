@@ -138,7 +138,7 @@ class RdbCursor:
         self.pos = pos + 1
         return self.data[pos]
 
-    def read_bytes(self, count: int) -> bytes:
+    def read_exactly(self, count: int) -> bytes:
         """Read the next `count` bytes."""
         pos = self.pos
         stop = pos + count
@@ -180,9 +180,9 @@ class RdbCursor:
         if first < 128:
             return (first & 63) << 8 | self.read_byte()
         if first == 0x80:
-            return int.from_bytes(self.read_bytes(4), "big")
+            return int.from_bytes(self.read_exactly(4), "big")
         if first == 0x81:
-            return int.from_bytes(self.read_bytes(8), "big")
+            return int.from_bytes(self.read_exactly(8), "big")
         raise RdbError(f"0x{first:02x} is not a valid length encoding")
 
     def read_string(self) -> bytes:
@@ -228,9 +228,9 @@ class RdbCursor:
             value = self.read_byte()
             return value - 256 if value > 127 else value
         if form == _ENC_INT16:
-            return int.from_bytes(self.read_bytes(2), "little", signed=True)
+            return int.from_bytes(self.read_exactly(2), "little", signed=True)
         if form == _ENC_INT32:
-            return int.from_bytes(self.read_bytes(4), "little", signed=True)
+            return int.from_bytes(self.read_exactly(4), "little", signed=True)
         raise RdbError(f"unknown string form 0x{form:02x}")
 
     def _read_lzf_string(self) -> bytes:
@@ -239,4 +239,4 @@ class RdbCursor:
         length = self.read_length()
         if max(packed_length, length) > self.max_string:
             raise RdbError(f"a compressed string of {length} bytes is longer than the limit of {self.max_string}")
-        return lzf.decompress(self.read_bytes(packed_length), length)
+        return lzf.decompress(self.read_exactly(packed_length), length)

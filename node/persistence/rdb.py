@@ -190,7 +190,7 @@ class RdbReader:
     def _read_records(self, cursor: RdbCursor, records: list[RdbRecord]) -> None:
         """Append records to `records` until the end of the RDB. Raises NeedMoreData if the input runs out first."""
         if self.version == 0:
-            records.append(self._parse_header(cursor.read_bytes(_HEADER_SIZE)))
+            records.append(self._parse_header(cursor.read_exactly(_HEADER_SIZE)))
             cursor.commit()
         data = cursor.data
         end = cursor.end
@@ -265,9 +265,9 @@ class RdbReader:
     def _read_opcode(self, code: int, cursor: RdbCursor, records: list[RdbRecord]) -> bool:
         """Read the data that follows the opcode `code`. Return whether it was the end of the RDB."""
         if code == EXPIRE_MS:
-            self._expire_ms = int.from_bytes(cursor.read_bytes(8), "little", signed=True)
+            self._expire_ms = int.from_bytes(cursor.read_exactly(8), "little", signed=True)
         elif code == EXPIRE_S:
-            self._expire_ms = int.from_bytes(cursor.read_bytes(4), "little", signed=True) * 1000
+            self._expire_ms = int.from_bytes(cursor.read_exactly(4), "little", signed=True) * 1000
         elif code == END:
             records.append(EndOfFile(self._verify_checksum(cursor)))
             return True
@@ -326,7 +326,7 @@ class RdbReader:
         if self.version < _FIRST_WITH_CHECKSUM:
             return False
         crc = crc64(cursor.data[: cursor.pos], self._crc)
-        announced = int.from_bytes(cursor.read_bytes(8), "little")
+        announced = int.from_bytes(cursor.read_exactly(8), "little")
         if announced and announced != crc:
             raise RdbError("Wrong RDB checksum")
         return announced != 0
@@ -341,7 +341,7 @@ def skip_module_item(cursor: RdbCursor) -> bool:
     if opcode in (1, 2):
         cursor.read_length()
     elif opcode in (3, 4):
-        cursor.read_bytes(4 if opcode == 3 else 8)
+        cursor.read_exactly(4 if opcode == 3 else 8)
     elif opcode == 5:
         cursor.read_string()
     elif opcode:
@@ -352,7 +352,7 @@ def skip_module_item(cursor: RdbCursor) -> bool:
 def skip_key_metadata(cursor: RdbCursor) -> None:
     """Skip the metadata that modules attached to a key: a count, then for each a four-byte name and its items."""
     for _ in range(cursor.read_length()):
-        cursor.read_bytes(4)
+        cursor.read_exactly(4)
         while skip_module_item(cursor):
             pass
 

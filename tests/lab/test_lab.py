@@ -107,7 +107,7 @@ def test_page_does_not_grow_over_ten_minutes_of_frames(browser: Any) -> None:
     from axe_playwright_python.sync_playwright import Axe
 
     from hashslot.lab.metrics import LabMetrics
-    from hashslot.lab.timeline import TimelineEvent
+    from hashslot.lab.timeline import LabEvent
 
     figures = LabMetrics()
     client = {"p50": 1.0, "p99": 2.0, "requests": 50, "errors": 1}
@@ -115,9 +115,7 @@ def test_page_does_not_grow_over_ten_minutes_of_frames(browser: Any) -> None:
 
     def frame(at: int) -> dict[str, Any]:
         figures.on_slot_stats(at, at, None)
-        return (
-            figures.build_frame(FIRST, [TimelineEvent(at / 5, "votes", f"event {at}")], at % 15 == 0) | load | {"t": at / 5}
-        )
+        return figures.build_frame(FIRST, [LabEvent(at / 5, "votes", f"event {at}")], at % 15 == 0) | load | {"t": at / 5}
 
     site = LabHttpServer(
         ("127.0.0.1", 0), "", FrameBroadcaster(), lambda: frame(0) | {"whole": True, "actions": ACTIONS}, lambda asked: {}

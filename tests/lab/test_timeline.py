@@ -19,7 +19,7 @@ from hashslot.lab.samples import (
     parse_slot_migrations,
 )
 from hashslot.lab.terminal import TerminalView
-from hashslot.lab.timeline import RedirectTracker, TimelineEvent, detect_events, find_owner_changes
+from hashslot.lab.timeline import LabEvent, RedirectTracker, detect_events, find_owner_changes
 
 A, B, C = ("a" * 40, "b" * 40, "c" * 40)
 PORTS = {A: 7000, B: 7001, C: 7002}
@@ -51,7 +51,7 @@ def make_sample(
     return build_sample(at_s, answers, before)
 
 
-def format_events(found: list[TimelineEvent]) -> list[str]:
+def format_events(found: list[LabEvent]) -> list[str]:
     return [f"{item.kind}: {item.text}" for item in found]
 
 
@@ -203,7 +203,7 @@ def test_terminal_view_shows_as_much_as_fits() -> None:
     metrics = LabMetrics()
     metrics.on_slot_stats(0, 100, None)
     client = {"p50": 1.5, "p99": 2.0, "p999": 3.0, "requests": 50, "errors_in_all": 1, "redirects_in_all": 2}
-    news = [TimelineEvent(float(at), "votes", f"127.0.0.1:7001 votes {at}") for at in range(100)]
+    news = [LabEvent(float(at), "votes", f"127.0.0.1:7001 votes {at}") for at in range(100)]
     frame = metrics.build_frame(FIRST, news, True) | {"load": {"text": "zipf:1.1"}, "client": client}
     for width, height in ((80, 24), (120, 50)):
         console = Console(width=width, height=height, record=True, file=io.StringIO())

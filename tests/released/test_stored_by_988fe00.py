@@ -1,8 +1,10 @@
 """A cluster directory and a lab recording written by commit 988fe00 still open, with all their contents.
 
-`hashslot up --nodes 4 --replicas 1 --port 19317 --dir cluster --cluster-node-timeout 3000` received half of `contents.CLUSTER`,
-BGREWRITEAOF, the other half, CLUSTER FAILOVER on port 19319, and SIGTERM. Logs, locks and `dump.rdb` were left out, so the data
-can only come from the AOF. `lab.jsonl` is three seconds of `hashslot lab --nodes 3 --port 0 --record lab.jsonl`.
+`hashslot up --nodes 4 --replicas 1 --port 19317 --dir cluster --cluster-node-timeout 3000` received half of
+`contents.CLUSTER`, BGREWRITEAOF, the other half, CLUSTER FAILOVER on port 19319, and SIGTERM. Logs, locks and `dump.rdb`
+were left out, so the data can only come from the AOF.
+
+`lab.jsonl` is three seconds of `hashslot lab --nodes 3 --port 0 --record lab.jsonl`.
 """
 
 import json

@@ -70,9 +70,9 @@ def _read_element(cursor: RdbCursor) -> bytes:
     if form in (_TEXT, _SHORT):
         return cursor.read_string()
     if form == _INTEGER:
-        return b"%d" % int.from_bytes(cursor.read_bytes(8), "little", signed=True)
+        return b"%d" % int.from_bytes(cursor.read_exactly(8), "little", signed=True)
     if form == _DOUBLE:
-        return _format_array_double(_FLOAT.unpack(cursor.read_bytes(8))[0])
+        return _format_array_double(_FLOAT.unpack(cursor.read_exactly(8))[0])
     raise RdbError(f"an array has a value of unknown form {form}")
 
 

@@ -64,7 +64,7 @@ def _start_or_resume(cursor: RdbCursor, base_bytes: int = 0) -> _PartialHash:
     """
     table = cursor.partial_value
     if not isinstance(table, _PartialHash):
-        base_ms = int.from_bytes(cursor.read_bytes(base_bytes), "little")
+        base_ms = int.from_bytes(cursor.read_exactly(base_bytes), "little")
         table = cursor.partial_value = _PartialHash(cursor.read_length(), base_ms)
         if table.count == 0:
             raise EmptyValue("a hash without fields")
@@ -97,7 +97,7 @@ def _build_hash(table: _PartialHash) -> Hash:
 
 def _read_expiry_time(cursor: RdbCursor) -> int:
     """Read an 8-byte time in Unix milliseconds."""
-    return int.from_bytes(cursor.read_bytes(_TIME_BYTES), "little")
+    return int.from_bytes(cursor.read_exactly(_TIME_BYTES), "little")
 
 
 def _validate_expiry_time(expire_at_ms: int) -> int:

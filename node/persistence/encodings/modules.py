@@ -165,10 +165,10 @@ def _read_part(opcode: int, cursor: RdbCursor) -> ModulePart:
         number = cursor.read_length()
         return number - (1 << 64) if number > _INT64_MAX else number
     if opcode == _DOUBLE:
-        double: float = _DOUBLES.unpack(cursor.read_bytes(8))[0]
+        double: float = _DOUBLES.unpack(cursor.read_exactly(8))[0]
         return double
     if opcode == _FLOAT:
-        single: float = _FLOATS.unpack(cursor.read_bytes(4))[0]
+        single: float = _FLOATS.unpack(cursor.read_exactly(4))[0]
         return single
     raise RdbError(f"{opcode} is not a valid opcode in a module value")
 

@@ -81,7 +81,7 @@ def _read_id(cursor: RdbCursor) -> int:
 
 def _read_time(cursor: RdbCursor) -> int:
     """Read an 8-byte time in Unix milliseconds."""
-    return int.from_bytes(cursor.read_bytes(8), "little", signed=True)
+    return int.from_bytes(cursor.read_exactly(8), "little", signed=True)
 
 
 def _read_node_count(partial: _PartialStream, cursor: RdbCursor) -> None:
@@ -153,7 +153,7 @@ def _read_group_pending_entry(partial: _PartialStream, cursor: RdbCursor) -> Non
         partial.remaining[1] = cursor.read_length()
         partial.step = _read_consumer
         return
-    entry_id = int.from_bytes(cursor.read_bytes(_ID_BYTES), "big")
+    entry_id = int.from_bytes(cursor.read_exactly(_ID_BYTES), "big")
     time_ms = _read_time(cursor)
     count = cursor.read_length()
     if entry_id in partial.pending:
@@ -187,7 +187,7 @@ def _read_consumer_pending_entry(partial: _PartialStream, cursor: RdbCursor) -> 
     if not partial.remaining[2]:
         partial.step = _read_consumer
         return
-    entry_id = int.from_bytes(cursor.read_bytes(_ID_BYTES), "big")
+    entry_id = int.from_bytes(cursor.read_exactly(_ID_BYTES), "big")
     delivery = partial.pending.pop(entry_id, None)
     if delivery is None:
         raise RdbError("stream: a consumer's entry is not pending in its group, or has another consumer")
@@ -214,7 +214,7 @@ def _drop_placeholder_consumer(group: ConsumerGroup) -> None:
 
 def _read_released_entries(partial: _PartialStream, cursor: RdbCursor) -> None:
     """Read the IDs of the group's released entries (type 27), which are pending but have no consumer."""
-    entry_ids = [int.from_bytes(cursor.read_bytes(_ID_BYTES), "big") for _ in range(cursor.read_length())]
+    entry_ids = [int.from_bytes(cursor.read_exactly(_ID_BYTES), "big") for _ in range(cursor.read_length())]
     for entry_id in entry_ids:
         delivery = partial.pending.pop(entry_id, None)
         if delivery is None:

@@ -43,7 +43,7 @@ class _PartialZSet:
 
 def _read_binary_score(cursor: RdbCursor) -> float:
     """Read a score stored as an 8-byte double."""
-    score: float = _DOUBLE.unpack(cursor.read_bytes(8))[0]
+    score: float = _DOUBLE.unpack(cursor.read_exactly(8))[0]
     return score
 
 
@@ -54,7 +54,7 @@ def _read_text_score(cursor: RdbCursor) -> float:
         return float("inf")
     if size == _NEGATIVE_INFINITY:
         return float("-inf")
-    score = None if size == _NAN else parse_double(cursor.read_bytes(size))
+    score = None if size == _NAN else parse_double(cursor.read_exactly(size))
     if score is None:
         raise RdbError("a sorted set has a score that is not a number")
     return score
