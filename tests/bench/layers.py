@@ -13,7 +13,8 @@ import io
 import pstats
 import random
 import time
-from collections.abc import Callable
+from collections import deque
+from collections.abc import Callable, Iterable
 from itertools import islice
 from typing import Any, cast
 
@@ -42,6 +43,21 @@ class _AllSlots:
         self.served_slots = bytearray(b"\x01" * SLOT_COUNT)
 
 
+class _FakeLoop:
+    """A stand-in for the event loop, to which a `Connection` yields during a long pipeline."""
+
+    def __init__(self) -> None:
+        self._callbacks: deque[Callable[[], None]] = deque()
+
+    def call_soon(self, callback: Callable[[], None]) -> None:
+        self._callbacks.append(callback)
+
+    def run_pending(self) -> None:
+        """Run the scheduled callbacks, including any that they schedule."""
+        while self._callbacks:
+            self._callbacks.popleft()()
+
+
 class _FakeServer:
     """A minimal stand-in for the server, with only what a `Connection` uses."""
 
@@ -50,7 +66,7 @@ class _FakeServer:
         now_ms = time.time_ns() // 1_000_000
         self.node = Node(Config(), RecordingIO(), source, now_ms, cluster=cast(Any, _AllSlots()))
         self.connections: dict[int, Connection] = {}
-        self.loop: Any = None
+        self.loop = _FakeLoop()
         self.guard: Any = None
 
     def find_rejection(self, connection: Connection) -> str:
@@ -70,6 +86,12 @@ class _CountingTransport(asyncio.Transport):
         if data[:1] == b"-":
             self.errors += 1
 
+    def pause_reading(self) -> None:
+        return None
+
+    def resume_reading(self) -> None:
+        return None
+
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
         return None
 
@@ -88,13 +110,21 @@ def build_chunks(command: str, pipeline: int, seed: int = 1) -> list[bytes]:
     return [b"".join(request() for _ in range(pipeline)) for _ in range(max(CHUNKS_MIN, REQUESTS_MIN // pipeline))]
 
 
+def _serve_chunks(connection: Connection, chunks: Iterable[bytes]) -> None:
+    """Serve each chunk completely, even if it holds more requests than one event-loop iteration runs."""
+    loop = cast(_FakeLoop, connection._server.loop)
+    for chunk in chunks:
+        connection.data_received(chunk)
+        loop.run_pending()
+
+
 def connect_to_new_node() -> tuple[Connection, _CountingTransport]:
     """Return a connection and its transport, on a new node that holds the data that the requests read."""
     connection, transport = Connection(cast(Any, _FakeServer())), _CountingTransport()
     connection.connection_made(transport)
     rest = generate_setup_requests()
     while chunk := b"".join(islice(rest, 1000)):
-        connection.data_received(chunk)
+        _serve_chunks(connection, [chunk])
     return connection, transport
 
 
@@ -109,7 +139,7 @@ def _create_setup(connection: Connection, command: str, requests: int) -> Callab
     """Return a function that adds the elements that `requests` requests of `command` will pop."""
     taken = REQUESTS[command].pops_from
     chunk = b"" if taken is None else b"".join(generate_add_requests(*taken, requests))
-    return lambda: connection.data_received(chunk) if chunk else None
+    return lambda: _serve_chunks(connection, [chunk]) if chunk else None
 
 
 def _measure_best_ns(action: Callable[[], None], seconds: float, prepare: Callable[[], None] = lambda: None) -> float:
@@ -154,8 +184,7 @@ def measure(command: str, pipeline: int, seconds: float = 2.0) -> dict[str, Any]
             encode(reply)
 
     def whole() -> None:
-        for chunk in chunks:
-            connection.data_received(chunk)
+        _serve_chunks(connection, chunks)
 
     def nothing() -> None:
         for _ in flat:
@@ -200,8 +229,7 @@ def profile_functions(command: str, pipeline: int, limit: int = 20) -> str:
     for _ in range(max(1, 20_000 // (len(chunks) * pipeline))):
         prepare()
         profiler.enable()
-        for chunk in chunks:
-            connection.data_received(chunk)
+        _serve_chunks(connection, chunks)
         profiler.disable()
     out = io.StringIO()
     pstats.Stats(profiler, stream=out).sort_stats("tottime").print_stats(limit)
