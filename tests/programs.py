@@ -11,7 +11,7 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
-FOLDER = Path(__file__).resolve().parent.parent / ".servers"
+SERVERS_DIR = Path(__file__).resolve().parent.parent / ".servers"
 INSTALL = {
     "redis": "apt-get install redis-server",
     "redis8": "micromamba create -p .servers/redis -c conda-forge redis-server=8.8",
@@ -24,5 +24,5 @@ def find(kind: str) -> str | None:
     if kind == "redis":
         return shutil.which("redis-server")
     if kind == "redis8":
-        return shutil.which("redis-server", path=FOLDER / "redis" / "bin")
-    return shutil.which("valkey-server", path=FOLDER / "valkey" / "bin") or shutil.which("valkey-server")
+        return shutil.which("redis-server", path=SERVERS_DIR / "redis" / "bin")
+    return shutil.which("valkey-server", path=SERVERS_DIR / "valkey" / "bin") or shutil.which("valkey-server")

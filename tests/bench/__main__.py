@@ -66,10 +66,10 @@ def _parse_servers(names: str, checkout: Path = REPOSITORY) -> list[ServerProgra
 
 
 @contextlib.contextmanager
-def _show_progress(what: str = "") -> Iterator[Callable[[str], None]]:
+def _show_progress(initial_status: str = "") -> Iterator[Callable[[str], None]]:
     """Show a status line on stderr, and yield a function that updates it. A BenchError ends the program."""
     try:
-        with Console(stderr=True).status(what) as status:
+        with Console(stderr=True).status(initial_status) as status:
             yield status.update
     except BenchError as error:
         click.echo(f"tests.bench: {error}", err=True)
@@ -102,13 +102,13 @@ def _add_format_options(command: Callable[..., None]) -> Callable[..., None]:
 
 def _servers_option(default: str) -> Callable[[Callable[..., None]], Callable[..., None]]:
     """Return the --servers option with the given default."""
-    return click.option("--servers", default=default, show_default=True, help="Which servers.")
+    return click.option("--servers", default=default, show_default=True, help="Comma-separated servers to measure.")
 
 
 @click.group(invoke_without_command=True)
 @click.option("--quick", is_flag=True, help="Run one short round of a few commands.")
 @click.option("--parts", default=",".join(PARTS).lower(), show_default=True, help="The parts to measure.")
-@click.option("--only", default="", help=f"Which requests.  [{','.join(REQUESTS)}]")
+@click.option("--only", default="", help=f"Requests to measure.  [{','.join(REQUESTS)}]")
 @click.option("--types", "by_type", is_flag=True, help="Skip strings.")
 @click.option("--pipeline", default=",".join(map(str, PIPELINES)), show_default=True, help="Pipeline depths.")
 @click.option("--rounds", "count", type=click.IntRange(1), help="Number of rounds; the best one counts.  [3; 1 if quick]")
@@ -134,21 +134,23 @@ def main(
     page: bool,
     checkout: Path,
 ) -> None:
-    """Compare our node with redis-server and valkey-server: CPU per request, throughput, memory, waits."""
+    """Compare hashslot with redis-server and valkey-server: CPU per request, throughput, memory and latency."""
     if context.invoked_subcommand is not None:
         return
     wanted = [part for part in _parse_names(parts, PARTS) if part != "MEMORY" or not no_memory]
-    usual = [name for name in (QUICK if quick else REQUESTS) if not by_type or REQUESTS[name].targets != STRING_TARGETS]
-    names = _parse_names(only, list(REQUESTS)) or usual
+    default_requests = [
+        name for name in (QUICK if quick else REQUESTS) if not by_type or REQUESTS[name].targets != STRING_TARGETS
+    ]
+    names = _parse_names(only, list(REQUESTS)) or default_requests
     requests, pipelines = [REQUESTS[name] for name in names], _parse_numbers(pipeline)
-    turns, share = count or (1 if quick else 3), 0.2 if quick else 1.0
+    round_count, share = count or (1 if quick else 3), 0.2 if quick else 1.0
     with _show_progress("checking the servers") as show_status:
         kinds = _parse_servers(servers, checkout)
-        results = BenchReport({kind.name: read_version(kind) for kind in kinds}, load=os.getloadavg()[0], rounds=turns)
+        results = BenchReport({kind.name: read_version(kind) for kind in kinds}, load=os.getloadavg()[0], rounds=round_count)
         if "SPEED" in wanted:
-            results.alone = load.measure(kinds, requests, pipelines, turns, share, show_status)
-        if "REPLICA" in wanted and (writes := [one for one in requests if one.writes]):
-            results.replicated = load.measure(kinds, writes, pipelines, turns, share, show_status, replica=True)
+            results.alone = load.measure(kinds, requests, pipelines, round_count, share, show_status)
+        if "REPLICA" in wanted and (writes := [request for request in requests if request.writes]):
+            results.replicated = load.measure(kinds, writes, pipelines, round_count, share, show_status, replica=True)
         if "MEMORY" in wanted:
             contents = (
                 memory.create_string_datasets()
@@ -157,9 +159,9 @@ def main(
             )
             results.memory = memory.measure(kinds, contents, show_status)
         if "PING" in wanted:
-            results.pings = stalls.measure_during_pipeline(kinds, PIPELINED_SETS, turns, show_status)
+            results.pings = stalls.measure_during_pipeline(kinds, PIPELINED_SETS, round_count, show_status)
         if "UP" in wanted:
-            results.start = cluster.measure(max(turns, 3), show_status)
+            results.start = cluster.measure(max(round_count, 3), show_status)
     if page:
         write_page(PAGE, _format_markdown(results.tables(), results.caption()))
     _print_results(form, results.as_json(), results.tables(), results.caption())
@@ -172,7 +174,7 @@ def main(
 @click.option("--functions", is_flag=True, help="Also list functions by their own time (cProfile).")
 @_add_format_options
 def profile(command: str, pipeline: int, seconds: float, functions: bool, form: str) -> None:
-    """Where a request's nanoseconds go within the Python engine: parse, execute, encode, and the connection around them."""
+    """Measure the time per request in each layer of the Python engine: parse, execute, encode and connection."""
     from tests.bench import layers  # Imports the node, which the other benchmarks run as a separate process.
 
     measured: dict[str, Any] = layers.measure(command.upper(), pipeline, seconds)
@@ -189,7 +191,7 @@ def profile(command: str, pipeline: int, seconds: float, functions: bool, form: 
 @_servers_option("redis,hashslot")
 @_add_format_options
 def complexity(listed: str, count: int, servers: str, form: str) -> None:
-    """What operations cost on few, many and very many elements."""
+    """Measure the cost of operations on collections of different sizes."""
     sizes = _parse_numbers(listed)
     with _show_progress() as show_status:
         kinds = _parse_servers(servers)
@@ -198,15 +200,19 @@ def complexity(listed: str, count: int, servers: str, form: str) -> None:
 
 
 @main.command()
-@click.option("--elements", "count", type=click.IntRange(10_000), default=500_000, show_default=True, help="In all.")
+@click.option(
+    "--elements", "count", type=click.IntRange(10_000), default=500_000, show_default=True, help="Total number of elements."
+)
 @_servers_option("redis,hashslot")
 @_add_format_options
 def elements(count: int, servers: str, form: str) -> None:
-    """Memory of an element of small and large collections."""
+    """Measure the memory per element in small and large collections."""
     with _show_progress() as show_status:
         taken = memory.measure(_parse_servers(servers), memory.create_element_datasets(count), show_status)
     _print_results(
-        form, [asdict(one) for one in taken], [memory.build_table(taken, OURS, "Bytes per element, with 15-byte names")]
+        form,
+        [asdict(result) for result in taken],
+        [memory.build_table(taken, OURS, "Bytes per element, with 15-byte names")],
     )
 
 
@@ -216,43 +222,59 @@ def elements(count: int, servers: str, form: str) -> None:
 @_servers_option("hashslot,redis")
 @_add_format_options
 def eviction_of_caches(keys: int, count: int, servers: str, form: str) -> None:
-    """How often a full cache has what is asked for."""
+    """Measure the hit rate of a full cache under each eviction policy."""
     with _show_progress() as show_status:
         results = eviction.measure(_parse_servers(servers), keys, count, show_status)
-    _print_results(form, [asdict(one) for one in results], [eviction.build_table(results)])
+    _print_results(form, [asdict(result) for result in results], [eviction.build_table(results)])
 
 
 @main.command("states")
-@click.option("--rounds", "count", type=click.IntRange(1), default=3, show_default=True, help="Medians count.")
+@click.option(
+    "--rounds",
+    "count",
+    type=click.IntRange(1),
+    default=3,
+    show_default=True,
+    help="Number of rounds; the median is reported.",
+)
 @_add_format_options
 def states_of_node(count: int, form: str) -> None:
-    """What our node's requests cost while somebody watches, waits or listens."""
+    """Measure the cost of requests while other clients are watching, blocked or subscribed."""
     with _show_progress() as show_status:
         results = states.measure(prepare_hashslot(), count, show_status)
     _print_results(form, states.as_json(results), [states.build_table(results)])
 
 
 @main.command("tls")
-@click.option("--rounds", "count", type=click.IntRange(1), default=1, show_default=True, help="Medians count.")
+@click.option(
+    "--rounds",
+    "count",
+    type=click.IntRange(1),
+    default=1,
+    show_default=True,
+    help="Number of rounds; the median is reported.",
+)
 @_servers_option("redis,hashslot")
 @_add_format_options
 @click.option("--page", is_flag=True, help="Also write the table to docs/tls.md.")
 def encrypted_requests(count: int, servers: str, form: str, page: bool) -> None:
-    """What a request costs over TLS."""
+    """Measure the cost of a request over TLS."""
     with _show_progress() as show_status:
         results = encrypted.measure(_parse_servers(servers), count, show_status)
-    shown = [encrypted.build_table(results)]
+    result_tables = [encrypted.build_table(results)]
     if page:
-        write_page(TLS_PAGE, shown[0].to_markdown().strip(), "python -m tests.bench tls --page")
-    _print_results(form, encrypted.as_json(results), shown)
+        write_page(TLS_PAGE, result_tables[0].to_markdown().strip(), "python -m tests.bench tls --page")
+    _print_results(form, encrypted.as_json(results), result_tables)
 
 
 @main.command("stalls")
-@click.option("--elements", "size", type=click.IntRange(1000), default=1_000_000, show_default=True, help="Of each key.")
+@click.option(
+    "--elements", "size", type=click.IntRange(1000), default=1_000_000, show_default=True, help="Elements per key."
+)
 @_servers_option("redis,hashslot")
 @_add_format_options
 def stalls_of_big(size: int, servers: str, form: str) -> None:
-    """How long others wait while big collections are freed, stored and first drawn from."""
+    """Measure how long other clients stall while large collections are freed, stored or first sampled."""
     with _show_progress() as show_status:
         kinds = _parse_servers(servers)
         results = stalls.measure(kinds, size, show_status)
@@ -260,11 +282,11 @@ def stalls_of_big(size: int, servers: str, form: str) -> None:
 
 
 @main.command("persistence")
-@click.option("--keys", "count", type=click.IntRange(1000), default=1_000_000, show_default=True, help="How many.")
+@click.option("--keys", "count", type=click.IntRange(1000), default=1_000_000, show_default=True, help="Number of keys.")
 @_servers_option("redis,valkey,hashslot")
 @click.option("--json", "as_json", is_flag=True, help="Print JSON instead of Markdown tables.")
 def persistence_of_keys(count: int, servers: str, as_json: bool) -> None:
-    """What snapshots and append-only files cost, and how long others wait for them: the end of docs/persistence.md."""
+    """Measure the cost and client latency of snapshots and append-only files, for the end of docs/persistence.md."""
     with _show_progress() as show_status:
         results = persistence.measure(_parse_servers(servers), count, show_status)
     _print_results("json" if as_json else "markdown", results.as_json(), results.tables(), results.caption())

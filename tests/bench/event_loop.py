@@ -101,20 +101,20 @@ def measure(count: int, show_status: Callable[[str], None]) -> list[LoopLatency]
     found: list[LoopLatency] = []
     with tempfile.TemporaryDirectory(prefix="hashslot-bench-") as name:
         directory = Path(name)
-        turns = _IterationLog(directory)
+        iteration_log = _IterationLog(directory)
 
-        def watch(what: str, running: BenchServer, *request: str | int, until: tuple[str, str, str] | None = None) -> None:
-            show_status(what)
-            turns.reset()
+        def watch(label: str, running: BenchServer, *request: str | int, until: tuple[str, str, str] | None = None) -> None:
+            show_status(label)
+            iteration_log.reset()
             if request:
                 running.execute(*request)
             if until is None:
                 time.sleep(2)
             else:
                 _wait_for_info_field(running, *until)
-            found.append(turns.summarize(what))
+            found.append(iteration_log.summarize(label))
 
-        with start_and_load(directory, turns.create_program(), *_OPTIONS) as running:
+        with start_and_load(directory, iteration_log.create_program(), *_OPTIONS) as running:
             show_status(f"{count:,} keys")
             with running.connect(_TIMEOUT_S) as client:
                 client.execute_all(generate_mixed_requests(count))
@@ -123,7 +123,7 @@ def measure(count: int, show_status: Callable[[str], None]) -> list[LoopLatency]
                 watch("BGSAVE", running, "BGSAVE", until=("persistence", "rdb_bgsave_in_progress", "0"))
                 show_status("a full sync")
                 with tempfile.TemporaryDirectory(prefix="hashslot-bench-") as other:
-                    found += _measure_full_sync(turns, running, Path(other))
+                    found += _measure_full_sync(iteration_log, running, Path(other))
                 request = "CONFIG", "SET", "appendonly", "yes"
                 watch("AOF rewrite", running, *request, until=("persistence", "aof_rewrite_in_progress", "0"))
                 memory = running.info("memory")
@@ -132,38 +132,38 @@ def measure(count: int, show_status: Callable[[str], None]) -> list[LoopLatency]
                 watch("evicting a third of the keys", running, "CONFIG", "SET", "maxmemory", used - (used - empty) // 3)
                 running.execute("CONFIG", "SET", "maxmemory", 0)
                 watch("FLUSHALL", running, "FLUSHALL")
-        found += _measure_loading(turns, directory, count, show_status)
+        found += _measure_loading(iteration_log, directory, count, show_status)
     return found
 
 
-def _measure_full_sync(turns: _IterationLog, primary: BenchServer, directory: Path) -> Iterator[LoopLatency]:
+def _measure_full_sync(iteration_log: _IterationLog, primary: BenchServer, directory: Path) -> Iterator[LoopLatency]:
     """Yield the iteration statistics of the primary, then of the replica, during a full sync."""
     options = *_OPTIONS, "--replicaof", f"127.0.0.1 {primary.port}"
     own = _IterationLog(directory)
-    turns.reset()
+    iteration_log.reset()
     with start_and_load(directory, own.create_program(), *options) as replica:
         own.reset()
         _wait_for_info_field(replica, "replication", "master_link_status", "up")
-        yield turns.summarize("full sync, on the primary")
+        yield iteration_log.summarize("full sync, on the primary")
         time.sleep(1)
         yield own.summarize("full sync, on the replica")
 
 
 def _measure_loading(
-    turns: _IterationLog, directory: Path, count: int, show_status: Callable[[str], None]
+    iteration_log: _IterationLog, directory: Path, count: int, show_status: Callable[[str], None]
 ) -> Iterator[LoopLatency]:
     """Yield the iteration statistics while an RDB file and then an AOF are loaded under client load."""
-    for what, options in (("loading an RDB file", ()), ("loading an AOF", ("--appendonly", "yes"))):
-        show_status(what)
-        turns.reset()
-        with start_and_load(directory, turns.create_program(), *_OPTIONS, *options) as running:
-            yield turns.summarize(what)
+    for label, options in (("loading an RDB file", ()), ("loading an AOF", ("--appendonly", "yes"))):
+        show_status(label)
+        iteration_log.reset()
+        with start_and_load(directory, iteration_log.create_program(), *_OPTIONS, *options) as running:
+            yield iteration_log.summarize(label)
             if not options:
                 with _run_background_load(running, count):
-                    turns.reset()
+                    iteration_log.reset()
                     running.execute("FLUSHALL", "ASYNC")
                     time.sleep(2)
-                    yield turns.summarize("FLUSHALL ASYNC")
+                    yield iteration_log.summarize("FLUSHALL ASYNC")
 
 
 def build_table(results: list[LoopLatency]) -> ResultTable:

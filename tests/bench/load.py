@@ -66,12 +66,12 @@ def run(
     done = subprocess.run(line, capture_output=True, text=True, timeout=RUN_TIMEOUT_S)
     server.wait_until_replicated()
     cpu_s = server.read_cpu_s() - cpu_s
-    said, what = done.stdout + done.stderr, f"{server.kind.name}: {request.name} -P {pipeline}"
-    if done.returncode or "Error" in said:
-        raise BenchError(f"{what}: redis-benchmark failed: {said[-500:]}")
+    output, label = done.stdout + done.stderr, f"{server.kind.name}: {request.name} -P {pipeline}"
+    if done.returncode or "Error" in output:
+        raise BenchError(f"{label}: redis-benchmark failed: {output[-500:]}")
     # redis-benchmark ignores some error replies, so check the server's own count.
     if server.count_error_replies() != errors:
-        raise BenchError(f"{what}: there were error replies")
+        raise BenchError(f"{label}: there were error replies")
     rows = list(csv.DictReader(row for row in done.stdout.splitlines() if row.startswith('"')))
     return float(rows[-1]["rps"]), cpu_s / count * 1e6
 
@@ -96,10 +96,10 @@ def measure(
             show_status(f"filling {server.kind.name}")
             with server.connect() as client:
                 client.execute_all(generate_setup_requests())
-        turns = [turn for number in range(rounds) for turn in _iter_round(servers, requests, pipelines, number)]
-        for number, (request, pipeline, server) in enumerate(turns, 1):
-            what = f"{request.name} -P {pipeline} on {server.kind.name}{' with a replica' * replica}"
-            show_status(f"run {number}/{len(turns)}: {what}")
+        schedule = [step for number in range(rounds) for step in _iter_round(servers, requests, pipelines, number)]
+        for number, (request, pipeline, server) in enumerate(schedule, 1):
+            label = f"{request.name} -P {pipeline} on {server.kind.name}{' with a replica' * replica}"
+            show_status(f"run {number}/{len(schedule)}: {label}")
             rps, cpu_us = run(server, request, pipeline, share)
             runs = results.setdefault(((request.name, pipeline), server.kind.name), Runs())
             runs.rps.append(rps)

@@ -167,7 +167,7 @@ def run_ping_probe(ports: list[int], stop: Any, began: Any, out: Any) -> None:
             phase = longest[int(began.is_set())]
             phase[index] = max(phase[index], time.perf_counter() - sent)
         time.sleep(0.0005)
-    during, idle = ([round(one * 1000, 1) for one in phase] for phase in longest[::-1])
+    during, idle = ([round(wait * 1000, 1) for wait in phase] for phase in longest[::-1])
     out.put(("probe", during, [], {"idle": idle}))
 
 
@@ -264,11 +264,12 @@ def main() -> None:
     parser.add_argument("--ours-only", action="store_true")
     options = parser.parse_args()
     results = [measure(kind, options.keys) for kind in (["hashslot"] if options.ours_only else ["hashslot", "redis"])]
-    for one in results:
+    for result in results:
         print(
-            f"{one.kind:9} {one.keys:9,} keys in {one.seconds:6.2f} s; client errors {one.errors}, wrong keys {one.wrong}; "
-            f"meanwhile {one.writes:,} writes, {one.reads:,} reads; "
-            f"longest PING to source and target {one.stall_ms} ms (before {one.idle_stall_ms})"
+            f"{result.kind:9} {result.keys:9,} keys in {result.seconds:6.2f} s; "
+            f"client errors {result.errors}, wrong keys {result.wrong}; "
+            f"meanwhile {result.writes:,} writes, {result.reads:,} reads; "
+            f"longest PING to source and target {result.stall_ms} ms (before {result.idle_stall_ms})"
         )
     if len(results) == 2:
         print(f"redis-cli reshard takes {results[1].seconds / results[0].seconds:.1f} times as long")

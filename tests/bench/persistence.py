@@ -189,12 +189,12 @@ def _measure_latency_while_saving(server: BenchServer, program: str, count: int)
         busy.wait()
 
 
-def _measure_latency_while_loading(what: str, directory: Path, kind: ServerProgram, *options: str) -> PingLatency:
+def _measure_latency_while_loading(label: str, directory: Path, kind: ServerProgram, *options: str) -> PingLatency:
     """Return the PING latency from when a server starts listening until it has loaded its data."""
     with start_without_waiting(directory, kind, *_OPTIONS, *options) as server:
         with _LatencyProbe(server) as watch:
             server.wait_until_loaded()
-        return watch.summarize(what)
+        return watch.summarize(label)
 
 
 def _save_in_background(server: BenchServer) -> None:
@@ -327,8 +327,8 @@ def _build_latency_table(found: Sequence[PingLatency]) -> ResultTable:
     headings = ["", "seconds", "PING p99, ms", "longest, ms", "extra memory, MiB"]
     table = ResultTable("Latency seen by another client during BGSAVE, RDB loading and AOF replay", headings)
     for item in found:
-        figures = (item.seconds, item.p99_ms, item.longest_ms, item.grown_mib)
-        table.rows.append([f"{item.server}, {item.during}", *map(format_number, figures)])
+        metrics = (item.seconds, item.p99_ms, item.longest_ms, item.grown_mib)
+        table.rows.append([f"{item.server}, {item.during}", *map(format_number, metrics)])
     return table
 
 

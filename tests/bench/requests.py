@@ -58,8 +58,8 @@ SCRIPT = "return redis.call('GET', KEYS[1])"
 SCRIPT_TARGETS: Targets = {1: 1.5, 16: 1.5, 100: 1.5}
 
 REQUESTS = {
-    one.name: one
-    for one in [
+    request.name: request
+    for request in [
         BenchRequest("GET", _split_args("GET key:#"), STRING_TARGETS),
         BenchRequest("SET", _split_args("SET key:# VXK"), STRING_TARGETS, writes=True),
         BenchRequest("SETEX", _split_args("SET lease:# VXK EX 3600"), STRING_TARGETS),

@@ -123,7 +123,7 @@ class BenchServer:
             time.sleep(0.001)
         self.listened_cpu_s = self.read_cpu_s()
 
-    def wait_until(self, what: str, holds: Callable[[], bool]) -> None:
+    def wait_until(self, description: str, holds: Callable[[], bool]) -> None:
         """Wait until `holds()` is true.
 
         Raises: BenchError, with `what` and the end of the server's log, on a timeout or if the server exits.
@@ -135,7 +135,7 @@ class BenchServer:
                     return
             time.sleep(0.02)
         tail = self._log.read_text(errors="replace")[-1500:]
-        raise BenchError(f"{self.kind.name}: never {what}. The end of its log:\n{tail}")
+        raise BenchError(f"{self.kind.name}: never {description}. The end of its log:\n{tail}")
 
     def wait_until_loaded(self) -> None:
         """Wait until the server answers PING."""
@@ -228,16 +228,16 @@ def start_servers(kinds: Sequence[ServerProgram], replica: bool = False) -> Iter
     """
     with contextlib.ExitStack() as stack:
         servers = [stack.enter_context(_start_cluster_node(kind)) for kind in kinds]
-        for one in servers:
-            one.execute("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
-        for one in servers:
-            one.wait_until("says cluster_state:ok", partial(_is_serving, one))
+        for server in servers:
+            server.execute("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
+        for server in servers:
+            server.wait_until("says cluster_state:ok", partial(_is_serving, server))
         if replica:
-            for one in servers:
-                one.replica = stack.enter_context(_start_cluster_node(one.kind))
-                one.replica.execute("CLUSTER", "MEET", "127.0.0.1", one.port)
-            for one in servers:
-                _attach_replica(one)
+            for server in servers:
+                server.replica = stack.enter_context(_start_cluster_node(server.kind))
+                server.replica.execute("CLUSTER", "MEET", "127.0.0.1", server.port)
+            for server in servers:
+                _attach_replica(server)
         yield servers
 
 

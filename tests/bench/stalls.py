@@ -164,7 +164,7 @@ def _measure_case(running: BenchServer, step: StallCase) -> tuple[float, float]:
 
 def build_table(stalls: Stalls, servers: Sequence[str], size: int) -> ResultTable:
     """Return a table with one row per case, and each server's request duration and slowest PING."""
-    headings = ["request", *[f"{server}{what}" for server in servers for what in ("", ", PING")]]
+    headings = ["request", *[f"{server}{suffix}" for server in servers for suffix in ("", ", PING")]]
     result = ResultTable(f"milliseconds on {size:,} elements", headings, note="PING: the longest wait of another client")
     for step in STEPS:
         result.rows.append([step.name, *[f"{ms:,.1f}" for server in servers for ms in stalls[step.name, server]]])

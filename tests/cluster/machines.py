@@ -77,10 +77,10 @@ def effects_of_type(effects: list[Effect], kind: type) -> list[Effect]:
 
 def header(node: NodeId, epoch: int, **fields: object) -> BusHeader:
     """Return the header that the primary `node` sends in config `epoch`, with `fields` overridden."""
-    given = BusHeader(
+    base_header = BusHeader(
         node, 7000, 17000, NodeFlag.PRIMARY, current_epoch=3, config_epoch=epoch, slots=slots_to_bitmap(SLOTS.get(node, []))
     )
-    return replace(given, **fields)  # type: ignore[arg-type]
+    return replace(base_header, **fields)  # type: ignore[arg-type]
 
 
 class InboundPeer:

@@ -78,7 +78,9 @@ def test_rebalance_gives_each_node_its_weighted_share(
         exact = SLOT_COUNT * weight / sum(taking_part.values())
         assert abs(len(after[node]) - exact) < 1.0001, (node, len(after[node]), exact)
     assert all(not after[node] for node in slots if node not in taking_part)
-    assert not moves.plan_rebalance(after, weights, threshold=0, use_empty=use_empty), "a second time there is nothing to do"
+    assert not moves.plan_rebalance(after, weights, threshold=0, use_empty=use_empty), (
+        "a second rebalance has nothing to move"
+    )
 
 
 @settings(max_examples=60, deadline=None)
@@ -120,8 +122,8 @@ def test_rebalance_includes_empty_primaries_only_on_request() -> None:
 def test_reshard_takes_from_each_in_proportion(slots: dict[NodeId, list[int]], count: int, data: st.DataObject) -> None:
     target = data.draw(st.sampled_from(sorted(slots)))
     sources = [node for node in slots if node != target]
-    have = sum(len(slots[node]) for node in sources)
-    if count > have:
+    available = sum(len(slots[node]) for node in sources)
+    if count > available:
         with pytest.raises(moves.MoveError):
             moves.plan_reshard(slots, sources, target, count)
         return
@@ -129,8 +131,8 @@ def test_reshard_takes_from_each_in_proportion(slots: dict[NodeId, list[int]], c
     after = apply_moves(slots, plan)
     assert len(after[target]) - len(slots[target]) == count
     for node in sources:
-        assert abs(len(slots[node]) - len(after[node]) - count * len(slots[node]) / have) < 1
-    assert all(len(move.ranges) == 1 for move in plan), "what was in one piece moves in one piece"
+        assert abs(len(slots[node]) - len(after[node]) - count * len(slots[node]) / available) < 1
+    assert all(len(move.ranges) == 1 for move in plan), "a contiguous range moves as one range"
 
 
 def test_reshard_moves_exact_slots_and_rejects_invalid_requests() -> None:
@@ -156,7 +158,9 @@ def test_evacuation_levels_the_others(slots: dict[NodeId, list[int]], data: st.D
     if took:
         assert max(took.values()) - min(took.values()) <= 1
         takers = [node for node in slots if node != leaving and slots[node]] or [node for node in slots if node != leaving]
-        assert max(took.values()) <= min(len(after[node]) for node in takers) + 1, "who has most gets nothing more"
+        assert max(took.values()) <= min(len(after[node]) for node in takers) + 1, (
+            "the node with the most slots gets no more"
+        )
 
 
 def test_last_primary_cannot_be_evacuated() -> None:
@@ -182,7 +186,9 @@ def test_layout_keeps_shards_off_single_hosts(per_host: list[int], replicas: int
     assert all(len(group) > replicas for group in groups)
     assert [slot for shard in shards for slot in range(shard.slots[0], shard.slots[1] + 1)] == list(range(SLOT_COUNT))
     met = sum(sum(n - 1 for n in Counter(node.name for node in group).values()) for group in groups)
-    assert met == sum(max(0, nodes_there - count) for nodes_there in per_host), "more than the hosts' sizes force"
+    assert met == sum(max(0, nodes_there - count) for nodes_there in per_host), (
+        "more nodes share a host than the host sizes require"
+    )
     primaries = Counter(shard.primary.name for shard in shards)
     fair = -(-count // len(per_host))
     if min(per_host) >= fair and len(set(per_host)) == 1:
@@ -257,8 +263,8 @@ class FakeObservedCluster:
             host = HostPort("127.0.0.1", seen.port)
             view = None if node in self.dead | self.mute else NodesReply(node, known, migrating, importing)
             link = self.link if node in self.replicas else ""
-            trouble = "gone" if view is None else ""
-            members[node] = ObservedNode(seen, host, view, trouble, "ok", 9, 0, link, nodename=f"n{node[0]}")
+            error = "gone" if view is None else ""
+            members[node] = ObservedNode(seen, host, view, error, "ok", 9, 0, link, nodename=f"n{node[0]}")
         return ObservedCluster(members)
 
     def _node_entry(self, node: NodeId, slots: list[int]) -> NodeEntry:
@@ -372,7 +378,7 @@ def test_unowned_slots_go_to_key_holders_and_empty_ones_are_spread() -> None:
     plan = repairs_by_slot(fake, {B: {lost[0]: 2, lost[1]: 1}, C: {lost[0]: 1}})
     assert plan[lost[0]] == (B, (C,), "no owner") and plan[lost[1]] == (B, (), "no owner")
     assert len(plan) == 300
-    assert Counter(home for home, _, _ in plan.values())[A] >= 298, "the emptiest takes what has no keys"
+    assert Counter(owner for owner, _, _ in plan.values())[A] >= 298, "slots without keys go to the emptiest node"
 
 
 def test_interrupted_migration_is_completed_only_if_keys_have_arrived() -> None:
@@ -410,8 +416,8 @@ def test_slots_of_unreachable_owner_are_reassigned_only_with_the_flag() -> None:
     assert not plan and len(plan.skipped) == 1 and "--fix-with-unreachable-primaries" in plan.skipped[0]
     taken = repairs_by_slot(fake, reassign_unreachable=True)
     assert sorted(taken) == fake.slots[B]
-    homes = Counter(home for home, _, _ in taken.values())
-    assert set(homes) == {A, C} and abs(homes[A] - homes[C]) <= 2
+    owner_counts = Counter(owner for owner, _, _ in taken.values())
+    assert set(owner_counts) == {A, C} and abs(owner_counts[A] - owner_counts[C]) <= 2
 
 
 def test_node_unreachable_only_for_the_tool_keeps_its_slots() -> None:
@@ -452,12 +458,14 @@ def test_a_repair_names_every_broken_slot_once_and_loses_no_key(data: st.DataObj
     named = [slot for repair in plan.slots for slot in repair.slots]
     assert len(named) == len(set(named))
     assert set(named) >= set(find_broken_slots(observed))
-    homes = {slot: repair for repair in plan.slots for slot in repair.slots}
+    repair_by_slot = {slot: repair for repair in plan.slots for slot in repair.slots}
     for node, counts in keys.items():
         for slot in counts:
-            repair = homes.get(slot)
-            home = repair.new_owner if repair else observed.owners[slot]
-            assert node == home or (repair is not None and node in repair.key_sources), "its keys would be left behind"
+            repair = repair_by_slot.get(slot)
+            final_owner = repair.new_owner if repair else observed.owners[slot]
+            assert node == final_owner or (repair is not None and node in repair.key_sources), (
+                "its keys would be left behind"
+            )
     for repair in plan.slots:
         assert repair.new_owner not in repair.key_sources
-        assert repair.current_owner not in repair.key_sources[1:], "the owner's keys go first"
+        assert repair.current_owner not in repair.key_sources[1:], "the owner's keys are moved first"

@@ -30,7 +30,7 @@ def test_gossip_and_views_report_wall_clock_time(ahead_ms: int) -> None:
     assert entry.pong_received_s == (member.pong_received_ms + ahead_ms) // 1000 and entry.ping_sent_s == 0
     assert world.cluster.node_view(member).pong_received_ms == member.pong_received_ms + ahead_ms
     assert f" {member.pong_received_ms + ahead_ms} 2 connected" in format_nodes_conf(world.cluster.saved_state()).decode()
-    assert world.cluster.node_view(world.cluster.myself).pong_received_ms == 0, "never"
+    assert world.cluster.node_view(world.cluster.myself).pong_received_ms == 0, "0 means never"
 
 
 @pytest.mark.parametrize("ahead_ms", [-HOUR_MS, 0, HOUR_MS])
@@ -44,7 +44,7 @@ def test_gossiped_times_are_read_as_wall_clock_time(ahead_ms: int) -> None:
     assert member.pong_received_ms == (world.now_ms + ahead_ms) // 1000 * 1000 - ahead_ms
     later = entry._replace(pong_received_s=entry.pong_received_s + 60)
     world.send_from(B, Ping(message.type, message.header, (later,), message.extensions))
-    assert member.pong_received_ms <= world.now_ms, "of the future nothing is known"
+    assert member.pong_received_ms <= world.now_ms, "no timestamp is in the future"
 
 
 @pytest.mark.parametrize("ahead_ms", [-HOUR_MS, -T, -100, 100, T // 2])

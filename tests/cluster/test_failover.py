@@ -156,7 +156,7 @@ def test_vote_is_denied_if_the_request_names_a_different_primary() -> None:
 
 
 def test_vote_is_denied_while_the_primary_may_hold_a_lease_from_this_voter() -> None:
-    """Other nodes' reports can add up to a FAIL while this voter still hears the primary. Found by partition fault run 6."""
+    """Other nodes' reports can add up to a FAIL while this voter reaches the primary. Found by partition fault run 6."""
     cluster = make_voter()
     failed = cluster.members[B]
     failed.last_pong_sent_ms = NOW - T + 10
@@ -190,9 +190,11 @@ def deliver_pong(cluster: ClusterMachine, node: NodeId, asked_ms: int, now_ms: i
 
 
 def test_vote_blocks_the_old_primary_until_the_candidate_cannot_have_won() -> None:
-    """The winner was suspended before any node heard of it, and the old primary came back. Found by fault run 700359."""
+    """The winner was suspended before any node knew of it, and the old primary came back. Found by fault run 700359."""
     cluster, answers = make_voter_after_vote()
-    assert not answers(NOW + 30) and not answers(NOW + 3 * T), "it would believe that it still has a majority"
+    assert not answers(NOW + 30) and not answers(NOW + 3 * T), (
+        "an answer would let the primary believe that it still has a majority"
+    )
     deliver_pong(cluster, D, NOW + T, NOW + 3 * T)
     assert not answers(NOW + 3 * T), "the replica may still have won after it was asked"
     deliver_pong(cluster, D, NOW + T + 1, NOW + 3 * T)
@@ -217,16 +219,16 @@ def test_vote_stops_blocking_the_old_primary_after_the_maximum_wait() -> None:
     assert answers(NOW + longest_ms) == 1
 
 
-@pytest.mark.parametrize("known_to_follow", [C, B], ids=["known", "moved unheard"])
+@pytest.mark.parametrize("known_to_follow", [C, B], ids=["known", "moved unnoticed"])
 def test_promoted_replica_inherits_the_votes_of_its_primary(known_to_follow: NodeId) -> None:
     """ME replicates B and sees D request votes to replace C, which B may have granted."""
     state = make_saved_state(primary(B, 2), primary(C, 3), replica(ME, B, NodeFlag.MYSELF), replica(D, known_to_follow))
     for knows in (False, True):
         cluster = ClusterMachine.from_saved(state, SETTINGS, Random(1), now_ms=NOW)
         link = BusLink(cluster.new_link_id(), True, NOW, opened=True)
-        asks = request_header(D, cluster, primary=C, current_epoch=4)
-        voting.on_vote_request(cluster, cluster.members[D], asks, link, NOW)
-        assert not cluster.members[C].lease_blocked_until_ms and not cluster.votes, "it is no voter"
+        request = request_header(D, cluster, primary=C, current_epoch=4)
+        voting.on_vote_request(cluster, cluster.members[D], request, link, NOW)
+        assert not cluster.members[C].lease_blocked_until_ms and not cluster.votes, "a node that cannot vote records no vote"
         if knows:
             cluster.members[D].acked_ping_ms = NOW + T + 1  # D was still a replica after its votes had expired.
         elections.promote(cluster, cluster.members[B], NOW + 10)
@@ -256,7 +258,7 @@ def test_a_primary_with_a_greater_epoch_than_the_vote_is_answered_again() -> Non
     cluster, answers = make_voter_after_vote()
     cluster.members[D].last_pong_sent_ms = NOW + 50
     deliver_pong(cluster, B, NOW + 60, NOW + 60, primary=None, flags=NodeFlag.PRIMARY, config_epoch=5, current_epoch=5)
-    assert not answers(NOW + 49 + T, 5), "the replica may rest a lease on the last answer"
+    assert not answers(NOW + 49 + T, 5), "the replica may base a lease on the last answer"
     assert answers(NOW + 50 + T, 5)
 
 
@@ -295,7 +297,7 @@ def test_only_one_vote_per_epoch_even_after_a_restart() -> None:
     mark_failed(again, B)
     finish(again)
     assert request_vote(again, E, new_epoch=False) == (False, f"Failover auth denied to {E} (): already voted for epoch 4")
-    assert request_vote(again, E)[0], "the next epoch is another matter"
+    assert request_vote(again, E)[0], "a vote in the next epoch is allowed"
 
 
 def test_no_second_replica_of_a_primary_gets_a_vote_within_two_timeouts() -> None:
@@ -303,7 +305,7 @@ def test_no_second_replica_of_a_primary_gets_a_vote_within_two_timeouts() -> Non
     assert request_vote(cluster, D)[0]
     granted, line = request_vote(cluster, E, NOW + 10)
     assert not granted and line.endswith(f"can't vote about this master before {2 * T - 10} milliseconds")
-    assert request_vote(cluster, D, NOW + 20)[0], "the same one may be voted for again"
+    assert request_vote(cluster, D, NOW + 20)[0], "the same replica may get another vote"
     assert not request_vote(cluster, E, NOW + 2 * T)[0], "counted from the last vote"
     assert request_vote(cluster, E, NOW + 20 + 2 * T)[0]
 
@@ -327,29 +329,29 @@ def test_a_primary_that_waits_for_its_replica_votes_for_it() -> None:
     member = cluster.members[D]
     member.offset, member.has_answered = 100, True
     slots = cluster.slotmap.bitmap(ME)
-    about = {"primary": ME, "config_epoch": 1, "slots": slots}
+    header_fields = {"primary": ME, "config_epoch": 1, "slots": slots}
     finish(cluster)
-    assert request_vote(cluster, D, **about) == (False, f"Failover auth denied to {D} (): its master is up")
+    assert request_vote(cluster, D, **header_fields) == (False, f"Failover auth denied to {D} (): its master is up")
     cluster.step(Tick(), NOW)
     assert cluster.recovery.waiting_since_ms is not None and cluster.build_header().message_flags & MessageFlag.RECOVERING
-    assert request_vote(cluster, D, **about)[0]
+    assert request_vote(cluster, D, **header_fields)[0]
 
 
 def test_exactly_one_pong_is_sent_for_each_ping_ignored_while_muted() -> None:
     """An extra PONG would count as the answer to a later ping, and could renew a lease."""
     cluster = three_shard_machine()
     finish(cluster)
-    owing, other = InboundPeer(cluster, B), InboundPeer(cluster, C)
+    unresponsive, other = InboundPeer(cluster, B), InboundPeer(cluster, C)
     message = {B: ping(header(B, 2)), C: ping(header(C, 3))}
     assert len(pongs(other.send(message[C]), other.link)) == 1
     cluster.gossip.muted = True
-    assert not pongs(owing.send(message[B]) + owing.send(message[B]), owing.link)
+    assert not pongs(unresponsive.send(message[B]) + unresponsive.send(message[B]), unresponsive.link)
     cluster.gossip.unmute(NOW)
     effects = finish(cluster)
-    assert len(pongs(effects, owing.link)) == 2 and not pongs(effects, other.link)
+    assert len(pongs(effects, unresponsive.link)) == 2 and not pongs(effects, other.link)
     cluster.gossip.muted = True
     cluster.gossip.unmute(NOW)
-    assert not pongs(finish(cluster), owing.link)
+    assert not pongs(finish(cluster), unresponsive.link)
 
 
 def pongs(effects: list[Effect], link: int) -> list[Effect]:
@@ -371,13 +373,13 @@ def test_replica_loaded_from_file_requests_failover_only_while_its_primary_waits
     peer.send(ping(replace(waiting, message_flags=MessageFlag.NONE), kind=MessageType.PONG))
     assert cluster.recovery.failover_requested_ms is None, "without the flag, its data may be a newer history"
     peer.send(ping(replace(waiting, offset=100), kind=MessageType.PONG))
-    assert cluster.recovery.failover_requested_ms is None, "as much"
+    assert cluster.recovery.failover_requested_ms is None, "equal offsets need no failover"
     peer.send(ping(waiting, kind=MessageType.PONG))
     assert cluster.recovery.failover_requested_ms is not None and cluster.election.due_ms is not None
     peer.send(ping(replace(waiting, message_flags=MessageFlag.NONE), kind=MessageType.PONG))
     assert cluster.recovery.failover_requested_ms is not None
     peer.send(ping(replace(waiting, message_flags=MessageFlag.NONE, cluster_ok=True), kind=MessageType.PONG))
-    assert cluster.recovery.failover_requested_ms is None, "it has gone on"
+    assert cluster.recovery.failover_requested_ms is None, "the primary has accepted new writes"
     peer.send(ping(waiting, kind=MessageType.PONG))
     assert cluster.recovery.failover_requested_ms is None
 
@@ -393,9 +395,9 @@ def test_only_replicas_of_failed_primaries_get_votes_unless_forced() -> None:
 
 
 def test_possibly_replaced_primary_does_not_vote_in_other_shards() -> None:
-    why = f"Failover auth denied to {D} (): this node may have been replaced by a failover"
-    assert request_vote(make_voter(), D, NOW + 2 * T, alone=True)[0], "it may just be busy"
-    assert request_vote(make_voter(), D, NOW + 2 * T + 1, alone=True) == (False, why)
+    denial = f"Failover auth denied to {D} (): this node may have been replaced by a failover"
+    assert request_vote(make_voter(), D, NOW + 2 * T, alone=True)[0], "the primary may just be busy"
+    assert request_vote(make_voter(), D, NOW + 2 * T + 1, alone=True) == (False, denial)
     assert request_vote(make_voter(), D, NOW + 2 * T + 1)[0]
 
 
@@ -416,7 +418,7 @@ def test_vote_is_denied_during_grace_period_if_a_live_sibling_has_a_higher_offse
     later_ms = NOW + voting.grace_period_ms(T)
     cluster.members[E].data_received_ms = later_ms
     assert not request_vote(cluster, D, later_ms - 1)[0]
-    assert request_vote(cluster, D, later_ms)[0], "better with less than without an owner"
+    assert request_vote(cluster, D, later_ms)[0], "a stale replica is better than unowned slots"
 
 
 @pytest.mark.parametrize("flags", [FAIL, PFAIL, NOFAILOVER])
@@ -470,10 +472,12 @@ def test_best_replica_requests_votes_at_once_when_it_knows_its_siblings_offsets(
     sibling = cluster.members[D]
     sibling.offset, sibling.offset_updated_ms = 99, NOW + 1
     effects = advance_election(cluster, NOW + 2)
-    assert len(vote_requests(effects)) == 3 and isinstance(effects[0], Persist), "everyone is asked, in a saved epoch"
+    assert len(vote_requests(effects)) == 3 and isinstance(effects[0], Persist), (
+        "the epoch is saved, then all voters are asked"
+    )
     assert {effect.header.current_epoch for effect in vote_requests(effects)} == {ELECTED}
     kinds = [type(effect.message).__name__ for effect in effects if isinstance(effect, SendMessage)]
-    assert kinds == ["Fail"] * 3 + ["FailoverAuthRequest"] * 3, "the news goes in front"
+    assert kinds == ["Fail"] * 3 + ["FailoverAuthRequest"] * 3, "FAIL messages precede the vote requests"
 
 
 def test_lowest_id_goes_first_among_equal_offsets() -> None:
@@ -511,10 +515,10 @@ def test_votes_count_once_per_voter_and_only_in_the_election_epoch() -> None:
         elections.on_vote(cluster, cluster.members[node], header(node, 3, current_epoch=epoch), NOW)
         return set(election.voters)
 
-    assert vote(C, 3) == set(), "of another epoch"
-    assert vote(D, ELECTED) == set(), "a replica has none"
+    assert vote(C, 3) == set(), "a vote from another epoch is ignored"
+    assert vote(D, ELECTED) == set(), "a replica has no vote"
     assert vote(C, ELECTED) == vote(C, ELECTED) == {C}
-    assert cluster.myself.is_replica, "one of two is no majority"
+    assert cluster.myself.is_replica, "one vote of two is not a majority"
     vote(B, ELECTED)
     assert cluster.myself.is_primary and cluster.myself.config_epoch == ELECTED
     assert cluster.slotmap.bits(B) == 0 and cluster.myself.slot_count
@@ -532,7 +536,7 @@ def test_queued_votes_count_before_a_retry_unless_they_have_expired(late_ms: int
     assert vote_requests(advance_election(cluster, NOW))
     for node in (C, B):
         advance_election(cluster, NOW + late_ms, caught_up=False)
-        assert cluster.election.epoch == ELECTED, "no time-out is believed before all is read"
+        assert cluster.election.epoch == ELECTED, "no timeout counts until pending input is read"
         elections.on_vote(cluster, cluster.members[node], header(node, 3, current_epoch=ELECTED), NOW + late_ms)
     assert cluster.myself.is_primary is wins
 
@@ -655,14 +659,14 @@ def test_a_replica_starts_at_exactly_its_paused_primarys_offset() -> None:
     assert [effect.message for effect in effects if isinstance(effect, SendMessage) and isinstance(effect.message, MfStart)]
     message = header(B, 2, offset=120)
     manual_failover.record_paused_offset(cluster, cluster.members[B], message)
-    assert cluster.manual_failover.primary_offset is None, "it has not paused yet"
+    assert cluster.manual_failover.primary_offset is None, "the primary has not paused yet"
     manual_failover.record_paused_offset(cluster, cluster.members[C], replace(message, message_flags=MessageFlag.PAUSED))
-    assert cluster.manual_failover.primary_offset is None, "another primary's"
+    assert cluster.manual_failover.primary_offset is None, "another primary's offset is ignored"
     manual_failover.record_paused_offset(cluster, cluster.members[B], replace(message, message_flags=MessageFlag.PAUSED))
     for offset, follows, starts in [(100, True, False), (121, True, False), (120, False, False), (120, True, True)]:
-        asked = vote_requests(cluster.set_offset(offset, NOW, ReplicationLinkState(follows, NOW)))
-        assert bool(asked) is starts
-        assert all(effect.header.message_flags & MessageFlag.FORCE_VOTE for effect in asked)
+        requests = vote_requests(cluster.set_offset(offset, NOW, ReplicationLinkState(follows, NOW)))
+        assert bool(requests) is starts
+        assert all(effect.header.message_flags & MessageFlag.FORCE_VOTE for effect in requests)
 
 
 def test_primary_pauses_only_for_its_own_replica_and_for_a_limited_time() -> None:
@@ -674,7 +678,7 @@ def test_primary_pauses_only_for_its_own_replica_and_for_a_limited_time() -> Non
     assert not finish(cluster)
     manual_failover.on_mfstart(cluster, cluster.members[D], NOW)
     assert finish(cluster)[0] == PauseWrites(NOW + 10_000)
-    assert not cluster.build_header().message_flags & MessageFlag.PAUSED, "not before the pause is on"
+    assert not cluster.build_header().message_flags & MessageFlag.PAUSED, "PAUSED is not set before writes are paused"
     cluster.on_writes_paused(77, NOW)
     assert cluster.build_header().message_flags & MessageFlag.PAUSED and cluster.build_header().offset == 77
     manual_failover.tick(cluster, NOW + 5000)
@@ -727,9 +731,9 @@ def test_shorter_full_sync_is_refused_only_from_the_synced_primary_and_for_a_lim
         finish(cluster)
         assert cluster.can_accept_full_sync(99) is accepts
     cluster.set_offset(99, NOW, ReplicationLinkState(True, NOW))
-    assert not cluster.can_accept_full_sync(98), "in sync again, it counts again"
+    assert not cluster.can_accept_full_sync(98), "the check applies again once the replica is back in sync"
     cluster.operations.replicate(C, False, NOW)
-    assert cluster.can_accept_full_sync(0), "that one's data it never had"
+    assert cluster.can_accept_full_sync(0), "the replica never had that primary's data"
 
 
 @pytest.mark.parametrize("gives_in", [True, False])
@@ -738,9 +742,9 @@ def test_winner_serves_only_after_the_restarted_primary_steps_down_or_its_lease_
     cluster.set_offset(100, NOW, ReplicationLinkState(True, NOW))
     cluster.set_offset(100, NOW, ReplicationLinkState(False, NOW))
     mark_failed(cluster, D)
-    asked = vote_requests(cluster.on_full_sync_refused(NOW))
+    requests = vote_requests(cluster.on_full_sync_refused(NOW))
     wanted = MessageFlag.FORCE_VOTE | MessageFlag.RECOVERING
-    assert asked and all(effect.header.message_flags & wanted == wanted for effect in asked)
+    assert requests and all(effect.header.message_flags & wanted == wanted for effect in requests)
     epoch = cluster.election.epoch
     for node in (C, B):
         head = header(node, 3, current_epoch=epoch)
@@ -767,8 +771,8 @@ def test_primary_that_votes_for_its_own_replacement_stops_serving() -> None:
     cluster.lease.granted_ms = NOW
     finish(cluster)
     assert not lease.has_expired(cluster, NOW)
-    about = {"primary": ME, "config_epoch": 1, "slots": cluster.slotmap.bitmap(ME)}
-    assert request_vote(cluster, D, message_flags=MessageFlag.FORCE_VOTE | MessageFlag.RECOVERING, **about)[0]
+    header_fields = {"primary": ME, "config_epoch": 1, "slots": cluster.slotmap.bitmap(ME)}
+    assert request_vote(cluster, D, message_flags=MessageFlag.FORCE_VOTE | MessageFlag.RECOVERING, **header_fields)[0]
     assert lease.has_expired(cluster, NOW) and cluster.outbox.needs_state_update
 
 

@@ -87,10 +87,10 @@ def test_the_lease_counts_from_when_the_answered_ping_was_sent() -> None:
     before = lease.expiry_ms(world.cluster)
     for _ in range(7):
         world.tick(100)
-    assert lease.expiry_ms(world.cluster) == before, "a replica is no voter"
+    assert lease.expiry_ms(world.cluster) == before, "a replica is not a voter"
     sent_ms = {node: list(world.cluster.members[node].link.pending_pings) for node in (B, C)}  # type: ignore[union-attr]
     world.send_from(C, ping(HEADERS[C], kind=MessageType.PONG))
-    assert lease.expiry_ms(world.cluster) == sent_ms[C][0] + T, "one other of three is a majority with this node"
+    assert lease.expiry_ms(world.cluster) == sent_ms[C][0] + T, "this node and one other are a majority of three"
 
 
 def test_lease_expires_on_time_without_a_majority() -> None:
@@ -105,7 +105,7 @@ def test_lease_expires_on_time_without_a_majority() -> None:
     assert world.now_ms < end_ms + 1 and world.until_ms() == end_ms
     world.now_ms = end_ms + 1
     world.cluster.check_lease(world.now_ms)
-    assert not world.cluster.ok and world.cluster.serves_until_ms is None, "refused by the state of the cluster"
+    assert not world.cluster.ok and world.cluster.serves_until_ms is None, "the cluster state already rejects requests"
 
 
 @pytest.mark.parametrize("jump_ms", [5_000, 86_400_000])
@@ -168,7 +168,7 @@ def test_revalidation_needs_two_rounds_and_the_replicas_answer() -> None:
     world.answer_pings()
     world.now_ms += 1
     world.cluster.check_lease(world.now_ms)
-    assert world.until_ms() == 0, "the replica has said nothing yet: it may be the successor"
+    assert world.until_ms() == 0, "the replica has not answered yet and may have been promoted"
     world.answering = {B, C, D}
     world.answer_pings()
     assert world.until_ms() > world.now_ms
@@ -213,7 +213,7 @@ def test_revalidation_waits_for_the_owner_named_in_an_unverified_update() -> Non
     assert world.until_ms() == 0 and world.cluster.myself.is_primary
     world.now_ms += T // 2
     world.cluster.check_lease(world.now_ms)
-    assert world.until_ms() > 0, "but not for ever"
+    assert world.until_ms() > 0, "the wait is bounded"
 
 
 def test_renewal_pings_only_enough_voters_for_a_majority() -> None:
@@ -230,7 +230,9 @@ def test_renewal_pings_only_enough_voters_for_a_majority() -> None:
     world.now_ms = NOW + 600
     for at_ms in range(700, 1300, 100):
         world.cluster.step(Tick(), NOW + at_ms)
-    assert all(world.cluster.members[node].link.pending_pings for node in (B, C)), "another when the first is silent"  # type: ignore[union-attr]
+    assert all(world.cluster.members[node].link.pending_pings for node in (B, C)), (
+        "a second voter is pinged if the first is silent"
+    )  # type: ignore[union-attr]
 
 
 def test_primary_suspended_while_cluster_was_down_waits_for_the_rejoin_delay() -> None:

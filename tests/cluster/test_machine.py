@@ -147,9 +147,9 @@ def test_set_config_epoch_and_bumpepoch() -> None:
     assert (cluster.current_epoch, cluster.myself.config_epoch) == (7, 7)
     with pytest.raises(ClusterError, match=r"^ERR Node config epoch is already non-zero$"):
         cluster.operations.set_config_epoch(8, NOW)
-    assert cluster.operations.bump_epoch(NOW)[:2] == (False, 7), "it is the greatest already"
+    assert cluster.operations.bump_epoch(NOW)[:2] == (False, 7), "the epoch is already the highest"
     bumped = three_shard_machine().operations.bump_epoch(NOW)
-    assert bumped[:2] == (True, 6) and bumped[2][0] == Persist(), "the first of four by id: 1, 6, 11"
+    assert bumped[:2] == (True, 6) and bumped[2][0] == Persist(), "the first of four nodes by ID uses epochs 1, 6, 11"
 
 
 def test_addslots_clears_importing_and_reset_clears_all_open_slots() -> None:
@@ -169,9 +169,9 @@ def test_only_ownership_changes_are_fsynced() -> None:
     assert give.set_slot_importing(THIRD, B, NOW)[0] == Persist(durable=False)
     assert give.set_slot_migrating(0, B, NOW)[0] == Persist(durable=False)
     assert give.set_slot_stable(0, NOW)[0] == Persist(durable=False)
-    assert give.set_slot_node(THIRD, ME, False, NOW)[0] == Persist(), "its own, and a new epoch"
-    assert give.set_slot_node(1, B, False, NOW)[0] == Persist(), "given away"
-    assert give.set_slot_node(1, B, False, NOW)[0] == Persist(durable=False), "known already"
+    assert give.set_slot_node(THIRD, ME, False, NOW)[0] == Persist(), "gaining a slot and a new epoch is saved durably"
+    assert give.set_slot_node(1, B, False, NOW)[0] == Persist(), "giving a slot away is saved durably"
+    assert give.set_slot_node(1, B, False, NOW)[0] == Persist(durable=False), "an unchanged owner needs no fsync"
 
 
 def test_assigning_the_last_slot_away_makes_a_replica() -> None:
@@ -206,6 +206,6 @@ def test_slot_map_matches_a_dict_model() -> None:
     assert {slot: owner for slot in range(SLOT_COUNT) if (owner := table.owner_of(slot)) is not None} == plain
     assert table.assigned_count == len(plain)
     for owner in (ME, B, C):
-        owned = sorted(slot for slot, one in plain.items() if one == owner)
+        owned = sorted(slot for slot, slot_owner in plain.items() if slot_owner == owner)
         assert table.bitmap(owner) == slots_to_bitmap(owned) and table.count(owner) == len(owned)
         assert [slot for start, end in table.ranges_of(owner) for slot in range(start, end + 1)] == owned

@@ -171,8 +171,8 @@ def check_invariants(cluster: ClusterMachine) -> None:
         assert members[owner].slot_count == table.count(owner) > 0
     assert table.assigned_count == together.bit_count()
     assert {*table.migrating.values(), *table.importing.values()} <= members.keys()
-    for place, member in enumerate(cluster.gossip.members.all_members):
-        assert member.table_index == place
+    for index, member in enumerate(cluster.gossip.members.all_members):
+        assert member.table_index == index
         assert member.flags & (PFAIL | FAIL) != PFAIL | FAIL
         assert member.primary is None or member in member.primary.replicas
         assert all(replica.primary is member for replica in member.replicas)
@@ -183,10 +183,10 @@ def check_invariants(cluster: ClusterMachine) -> None:
     assert bool(myself.flags & PRIMARY) != bool(myself.flags & REPLICA)
     assert not myself.flags & (PFAIL | FAIL | HANDSHAKE)
     assert myself.is_primary or not myself.slot_count
-    served = slots_to_bits(slot for slot, one in enumerate(cluster.served_slots) if one)
+    served = slots_to_bits(slot for slot, flag in enumerate(cluster.served_slots) if flag)
     at_rest = ~slots_to_bits(table.migrating) & ~slots_to_bits(table.importing)
     assert served == (table.bits(myself.id) & at_rest if cluster.ok and myself.is_primary else 0)
-    readable = slots_to_bits(slot for slot, one in enumerate(cluster.readable_slots) if one)
+    readable = slots_to_bits(slot for slot, flag in enumerate(cluster.readable_slots) if flag)
     assert readable == (table.bits(myself.primary.id) & at_rest if cluster.ok and myself.primary else 0)
 
 
@@ -197,7 +197,7 @@ def test_invariants_hold_under_random_messages(seed: int) -> None:
         epoch, own = fuzzer.cluster.current_epoch, fuzzer.cluster.myself.id
         effects = fuzzer.random_step()
         fuzzer.links += [effect.link for effect in effects if isinstance(effect, Connect)]
-        assert Persist() not in effects[1:], "whatever is to be saved is saved first"
+        assert Persist() not in effects[1:], "a durable Persist must be the first effect"
         if step % 20 == 0:
             check_invariants(fuzzer.cluster)
         if fuzzer.cluster.myself.id == own:

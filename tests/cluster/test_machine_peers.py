@@ -98,7 +98,7 @@ def test_message_from_unknown_node_changes_nothing(message: Message) -> None:
     effects = InboundPeer(cluster, STRANGER).send(message)
     assert cluster.saved_state() == before and cluster.current_epoch == epoch
     assert not effects_of_type(effects, Persist) and not effects_of_type(effects, DeliverPublish)
-    assert len(effects_of_type(effects, SendMessage)) == isinstance(message, Ping), "a ping has its pong"
+    assert len(effects_of_type(effects, SendMessage)) == isinstance(message, Ping), "only a ping gets a pong"
 
 
 def test_link_cannot_carry_messages_of_another_member() -> None:
@@ -108,7 +108,9 @@ def test_link_cannot_carry_messages_of_another_member() -> None:
     before = cluster.saved_state()
     effects = peer.send(ping(header(C, 50, current_epoch=50, slots=slots_to_bitmap(range(SLOT_COUNT)))))
     assert cluster.saved_state() == before
-    assert not effects_of_type(effects, SendMessage) and cluster.members[B].inbound_link is None, "and its link is closed"
+    assert not effects_of_type(effects, SendMessage) and cluster.members[B].inbound_link is None, (
+        "no reply is sent, and the link is closed"
+    )
 
 
 def test_fail_message_is_applied_unless_it_names_this_node() -> None:
@@ -118,7 +120,7 @@ def test_fail_message_is_applied_unless_it_names_this_node() -> None:
     peer.send(Fail(header(B, 2), ME))
     assert not cluster.myself.is_failed
     peer.send(Fail(header(B, 2), C))
-    assert not cluster.members[C].is_failed, "who owes no answer is asked first: it may be back"
+    assert not cluster.members[C].is_failed, "a node with no pending ping is probed first, since it may be back"
     cluster.members[C].ping_sent_ms = NOW - SETTINGS.node_timeout_ms // 2
     effects = peer.send(Fail(header(B, 2), C))
     assert cluster.members[C].is_failed and StateChanged(False) in effects and effects[0] == Persist()
@@ -131,7 +133,7 @@ def test_reports_of_a_majority_of_slot_owners_make_fail() -> None:
     cluster.members[B].flags |= NodeFlag.PFAIL
     d, c = OutboundPeer(cluster, D), OutboundPeer(cluster, C)
     d.send(ping(header(D, 0), accusation))
-    assert not cluster.members[B].is_failed, "who owns no slots has no vote"
+    assert not cluster.members[B].is_failed, "reports from nodes without slots do not count"
     assert cluster.count_failure_reports(B, NOW) == 0
     c.now_ms = NOW + 1
     effects = c.send(ping(header(C, 3), accusation))
@@ -167,9 +169,9 @@ def test_an_outdated_claim_is_answered_with_an_update() -> None:
     assert link is not None
     effects = OutboundPeer(cluster, B).send(ping(header(B, 2, slots=slots_to_bitmap([*SLOTS[B], *SLOTS[C]]))))
     (update,) = [
-        one
-        for one in effects_of_type(effects, SendMessage)
-        if isinstance(one, SendMessage) and isinstance(one.message, Update)
+        effect
+        for effect in effects_of_type(effects, SendMessage)
+        if isinstance(effect, SendMessage) and isinstance(effect.message, Update)
     ]
     assert update.link == link.id
     assert isinstance(update.message, Update) and (update.message.node, update.message.config_epoch) == (C, 3)
@@ -194,7 +196,7 @@ def test_published_messages_go_to_all_nodes_or_only_the_shard() -> None:
             cluster.step(LinkOpened(member.link.id), NOW)
     links = {node: member.link.id for node, member in cluster.members.items() if member.link is not None}
     cluster.members[B].flags |= NodeFlag.LIGHT_HEADER
-    sent = {one.link: one.message for one in cluster.publish(b"c", b"m", False) if isinstance(one, SendMessage)}
+    sent = {effect.link: effect.message for effect in cluster.publish(b"c", b"m", False) if isinstance(effect, SendMessage)}
     assert sent[links[B]] == LightPublish(b"c", b"m") and isinstance(sent[links[C]], Publish)
     assert sent.keys() == set(links.values())
     (only,) = cluster.publish(b"c", b"m", True)
@@ -232,7 +234,7 @@ def test_extensions_are_sent_only_to_peers_that_support_them() -> None:
     peer.send(ping(header(B, 2, flags=NodeFlag.PRIMARY | NodeFlag.LIGHT_HEADER)))
     for_clients = answer(header(B, 2)).client_address
     assert for_clients == ClientAddress("192.0.2.5", port=7777), "Redis 8 has another extension of that number"
-    assert answer(header(B, 2)).client_address == NO_CLIENT_ADDRESS, "flags are as last announced"
+    assert answer(header(B, 2)).client_address == NO_CLIENT_ADDRESS, "the most recently advertised values apply"
 
 
 def test_changed_address_settings_are_announced_at_once() -> None:
@@ -276,7 +278,7 @@ def test_forgotten_node_is_banned_for_a_minute_despite_gossip() -> None:
         assert (C in cluster.members) is known
     cluster.operations.forget(D, NOW)
     peer.send(ping(header(B, 2), extensions=Extensions(forgotten=((C, 5), (ME, 5), (STRANGER, 5)))))
-    assert C not in cluster.members and ME in cluster.members, "others' word is enough, but not about oneself"
+    assert C not in cluster.members and ME in cluster.members, "gossip can remove other nodes, but not this node itself"
 
 
 def test_a_primary_that_was_without_a_majority_waits_before_it_serves() -> None:
@@ -362,12 +364,12 @@ def test_unclaimed_slots_go_to_any_claimant() -> None:
     cluster.step(Tick(), NOW)
     slot = SLOTS[C][0]
     OutboundPeer(cluster, C).send(ping(header(C, 3, slots=slots_to_bitmap(SLOTS[C][1:]))))
-    assert cluster.slotmap.owner_of(slot) == C, "rather a redirect too many than an error"
+    assert cluster.slotmap.owner_of(slot) == C, "an extra redirect is better than an error"
     claim = ping(header(B, 2, slots=slots_to_bitmap([*SLOTS[B], slot])))
     effects = OutboundPeer(cluster, B).send(claim)
     assert cluster.slotmap.owner_of(slot) == B
     assert not [
-        one
-        for one in effects_of_type(effects, SendMessage)
-        if isinstance(one, SendMessage) and isinstance(one.message, Update)
+        effect
+        for effect in effects_of_type(effects, SendMessage)
+        if isinstance(effect, SendMessage) and isinstance(effect.message, Update)
     ]

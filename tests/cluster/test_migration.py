@@ -149,7 +149,7 @@ def test_import_runs_through_all_stages() -> None:
         SendToPeer(SyncSlotsMessage.REQUEST_FAILOVER)
     ]
     assert receive(job, SyncSlotsMessage.FAILOVER_GRANTED) == [JobAction.PAUSE, JobAction.TAKE_SLOTS, JobAction.POLL], (
-        "no write before all know"
+        "writes stay paused until the new owner is announced"
     )
     assert step(job, OwnershipStatus(TARGET, owned_by_myself=True)) == []
     assert step(job, JobFailure("", connection_lost=True)) == []
@@ -203,14 +203,14 @@ def test_restarted_target_leaves_the_slots_to_a_source_that_still_claims_them(va
     assert step(job, OwnershipStatus(SOURCE, majority_answered=True), START + QUERY_INTERVAL_MS) == [], (
         "the source may have noticed"
     )
-    still, outbids = (
+    unchanged, epoch_bumped = (
         OwnershipStatus(SOURCE, majority_answered=True, peer_answered=True, epoch=8),
         OwnershipStatus(SOURCE, majority_answered=True, peer_answered=True, epoch=11),
     )
-    assert step(job, still, START + QUERY_INTERVAL_MS) == [], "word of the claim may be on its way"
-    assert job.stage is Stage.CLEANING_UP, "which tells the source that it has not taken over"
-    assert step(job, still, START + QUERY_INTERVAL_MS + RECLAIM_WAIT_MS - 1) == []
-    assert step(job, still if valkey else outbids, START + QUERY_INTERVAL_MS + RECLAIM_WAIT_MS * valkey) == [
+    assert step(job, unchanged, START + QUERY_INTERVAL_MS) == [], "the claim may still be in flight"
+    assert job.stage is Stage.CLEANING_UP, "this signals to the source that the target has not taken over"
+    assert step(job, unchanged, START + QUERY_INTERVAL_MS + RECLAIM_WAIT_MS - 1) == []
+    assert step(job, unchanged if valkey else epoch_bumped, START + QUERY_INTERVAL_MS + RECLAIM_WAIT_MS * valkey) == [
         JobAction.DISCONNECT,
         JobAction.REMOVE_KEYS,
     ]
@@ -235,9 +235,7 @@ def test_restarted_target_takes_the_slots_if_the_source_has_released_them(late: 
         )
     taken = step(job, OwnershipStatus(None, majority_answered=True, peer_answered=True), START + QUERY_INTERVAL_MS)
     assert taken == [JobAction.RESERVE_EPOCH, JobAction.PAUSE, JobAction.TAKE_SLOTS, JobAction.POLL]
-    assert step(job, OwnershipStatus(None, polled=False), START + QUERY_INTERVAL_MS) == [], (
-        "between the first of these and the last"
-    )
+    assert step(job, OwnershipStatus(None, polled=False), START + QUERY_INTERVAL_MS) == [], "the poll has not completed yet"
     assert step(job, OwnershipStatus(TARGET, owned_by_myself=True), START + QUERY_INTERVAL_MS) == []
     assert step(job, OwnershipStatus(TARGET, owned_by_myself=True, majority_answered=True), START + QUERY_INTERVAL_MS) == [
         JobAction.DISCONNECT,
@@ -327,7 +325,7 @@ def test_source_keeps_writes_paused_after_the_grant_until_the_outcome_is_known()
     assert JobAction.RESUME not in step(job, JobTick(), START + 10 * PAUSE_MS)
     assert job.stage is Stage.FAILOVER_GRANTED
     assert step(job, migration.TakeoverStatus(False)) == [JobAction.RECLAIM, JobAction.POLL], (
-        "others may have heard its claim"
+        "other nodes may have received the target's claim"
     )
     assert step(job, OwnershipStatus(SOURCE, owned_by_myself=True)) == []
     assert step(job, OwnershipStatus(SOURCE, owned_by_myself=True, majority_answered=True)) == [
@@ -358,12 +356,12 @@ def test_source_reclaims_slots_from_a_failed_target_with_a_new_epoch() -> None:
         OwnershipStatus(SOURCE, owned_by_myself=True, peer_failed=True),
         OwnershipStatus(SOURCE, True, True, True, majority_answered=True),
     )
-    assert step(job, dead, early + 1) == [JobAction.POLL], "a majority may know that it has taken over"
+    assert step(job, dead, early + 1) == [JobAction.POLL], "a majority may know that the target has taken over"
     assert step(job, polled, early + QUERY_INTERVAL_MS) == step(job, dead, early + 1 + QUERY_INTERVAL_MS) == []
     assert step(job, polled, early + 1 + QUERY_INTERVAL_MS) == [JobAction.RECLAIM, JobAction.POLL]
     assert step(job, dead, early + 2 + QUERY_INTERVAL_MS) == []
     assert step(job, polled, early + 3 + QUERY_INTERVAL_MS) == [JobAction.DISCONNECT, JobAction.END, JobAction.RESUME], (
-        "the epoch is known before the writes"
+        "the epoch is announced before writes resume"
     )
 
 
@@ -482,9 +480,11 @@ def test_demoted_target_switches_to_tracking_its_primary() -> None:
     assert step(job, OwnershipStatus(SOURCE, is_primary=False)) == [JobAction.DISCONNECT]
     assert job.stage is Stage.ON_PRIMARY and job.tracking
     assert step(job, JobFailure("lost", connection_lost=True)) == []
-    assert step(job, OwnershipStatus(OTHER, is_primary=False)) == [], "that may be its successor, which had noted the import"
+    assert step(job, OwnershipStatus(OTHER, is_primary=False)) == [], (
+        "that may be the promoted replica, which recorded the import"
+    )
     assert step(job, OwnershipStatus(SOURCE, is_primary=False)) == [JobAction.DISCONNECT, JobAction.END]
-    assert job.stage is Stage.FAILED, "nobody else would tell a source that has given its permission"
+    assert job.stage is Stage.FAILED, "no other node would notify a source that has granted the failover"
 
 
 def test_the_log_names_the_job_and_every_transition() -> None:
@@ -515,7 +515,7 @@ def test_claim_of_an_empty_target_is_accepted_only_after_the_grant() -> None:
 
     assert owners_after_claim() == (ME, ME)
     cluster.operations.grant_slots(SlotGrant(NAME, B, ((first, first),)), NOW)
-    assert owners_after_claim() == (ME, ME), "that was another's"
+    assert owners_after_claim() == (ME, ME), "that claim belonged to another node"
     effects = cluster.operations.grant_slots(SlotGrant(NAME, D, ((first, first),)), NOW)
     assert effects == [Persist()] and cluster.saved_state().grants == (SlotGrant(NAME, D, ((first, first),)),)
     assert cluster.operations.revoke_grant(NAME, NOW) == [Persist()] and cluster.operations.revoke_grant(NAME, NOW) == []
@@ -530,7 +530,7 @@ def test_no_election_can_be_won_in_a_reserved_epoch() -> None:
     )
     assert cluster.current_epoch == 3
     epoch, effects = cluster.operations.reserve_epoch(NOW)
-    assert (epoch, cluster.current_epoch, effects[0]) == (5, 6, Persist()), "the next of its own: 1, 5, 9"
+    assert (epoch, cluster.current_epoch, effects[0]) == (5, 6, Persist()), "this node's next epoch of 1, 5, 9"
     cluster.operations.take_slots(SlotGrant(NAME, B, ((SLOTS[B][0], SLOTS[B][0]),)), epoch, NOW)
     assert (cluster.myself.config_epoch, cluster.current_epoch) == (5, 6)
 

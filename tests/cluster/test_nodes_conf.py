@@ -139,11 +139,11 @@ def states(draw: st.DrawFn) -> SavedState:
     names = draw(st.lists(ids, min_size=1, max_size=6, unique=True))
     cuts = sorted(draw(st.sets(st.integers(1, 16383), max_size=12)))
     ranges = list(zip([0, *cuts], [*(cut - 1 for cut in cuts), 16383], strict=True))
-    kept = draw(st.lists(st.booleans(), min_size=len(ranges), max_size=len(ranges)))
+    included = draw(st.lists(st.booleans(), min_size=len(ranges), max_size=len(ranges)))
     roles = [True, *(draw(st.booleans()) for _ in names[1:])]
     primaries = [name for name, is_primary in zip(names, roles, strict=True) if is_primary]
     owned: dict[NodeId, list[tuple[int, int]]] = {}
-    for slots, keep in zip(ranges, kept, strict=True):
+    for slots, keep in zip(ranges, included, strict=True):
         if keep:
             owned.setdefault(draw(st.sampled_from(primaries)), []).append(slots)
     nodes = []

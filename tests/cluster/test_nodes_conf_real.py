@@ -29,14 +29,18 @@ def check_same_cluster(back: SavedState, *, with_shards: bool) -> None:
     assert (back.current_epoch, back.last_vote_epoch) == (12, 11)
     assert (dict(back.migrating), dict(back.importing)) == ({5: PRIMARY}, {300: PRIMARY})
     for name, node in after.items():
-        was = before[name]
-        assert node.flags & ~NodeFlag.PFAIL == was.flags
-        assert (node.primary, node.config_epoch, node.slots) == (was.primary, was.config_epoch, was.slots)
+        original = before[name]
+        assert node.flags & ~NodeFlag.PFAIL == original.flags
+        assert (node.primary, node.config_epoch, node.slots) == (original.primary, original.config_epoch, original.slots)
         if name != ME:
-            assert node.address == was.address
+            assert node.address == original.address
         if with_shards:
-            assert (node.shard_id, node.hostname, node.human_nodename) == (was.shard_id, was.hostname, was.human_nodename)
-            assert node.client_address == was.client_address
+            assert (node.shard_id, node.hostname, node.human_nodename) == (
+                original.shard_id,
+                original.hostname,
+                original.human_nodename,
+            )
+            assert node.client_address == original.client_address
 
 
 @pytest.mark.parametrize("kind", ["redis", "valkey"])
@@ -45,10 +49,10 @@ def test_a_real_server_starts_on_our_file_and_we_read_what_it_writes(kind: str, 
     file.write_bytes(format_nodes_conf(state_with_silent_peers()))
     with start_on_nodes_conf(kind, tmp_path) as server:
         assert execute(server, "CLUSTER MYID").strip() == ME
-        shown = {line.split()[0]: line.split() for line in execute(server, "CLUSTER NODES").splitlines() if line}
-        assert shown[ME][8:] == ["0-99", "200", f"[5->-{PRIMARY}]", f"[300-<-{PRIMARY}]"]
-        assert shown[PRIMARY][8:] == ["300-16383"]
-        assert shown[REPLICA][2:4] == ["slave", ME]
+        fields_by_id = {line.split()[0]: line.split() for line in execute(server, "CLUSTER NODES").splitlines() if line}
+        assert fields_by_id[ME][8:] == ["0-99", "200", f"[5->-{PRIMARY}]", f"[300-<-{PRIMARY}]"]
+        assert fields_by_id[PRIMARY][8:] == ["300-16383"]
+        assert fields_by_id[REPLICA][2:4] == ["slave", ME]
         execute(server, "CLUSTER SAVECONFIG")
         written = file.read_bytes()
     if kind == "valkey":

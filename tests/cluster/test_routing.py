@@ -51,7 +51,7 @@ def route_request(
     """Route a request and return the error reply, or "here" if this node serves it."""
 
     def presence() -> KeyPresence:
-        assert keys is not None, "nobody should look for keys"
+        assert keys is not None, "keys must not be looked up"
         return keys
 
     redirect = route(

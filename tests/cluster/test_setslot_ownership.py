@@ -73,7 +73,7 @@ def test_migrating_slot_is_not_yielded_to_other_nodes_or_to_an_old_claim() -> No
     send_claim(target, B, 2, gets=MINE)
     cluster.operations.set_slot_migrating(MINE, B, NOW)
     send_claim(target, B, 2, gets=MINE)
-    assert cluster.slotmap.owner_of(MINE) == ME, "it said so before it was asked to take the slot: that may be old"
+    assert cluster.slotmap.owner_of(MINE) == ME, "a claim sent before the handover may be stale"
     send_claim(other, C, 3, gets=MINE)
     assert cluster.slotmap.owner_of(MINE) == ME
     send_claim(target, B, 2)
@@ -88,7 +88,7 @@ def test_replica_of_the_source_also_yields_the_migrating_slot() -> None:
     send_claim(target, C, 3)
     cluster.operations.set_slot(SetSlotRequest(THEIRS, SlotAction.MIGRATING, C), True, NOW, from_primary=True)
     send_claim(target, C, 3, gets=THEIRS)
-    assert cluster.slotmap.owner_of(THEIRS) == C, "it will not claim the slot when it is elected"
+    assert cluster.slotmap.owner_of(THEIRS) == C, "the replica will not claim the slot when it is elected"
 
 
 def test_importing_slot_that_no_node_claims_is_taken() -> None:
@@ -147,7 +147,7 @@ def after_import() -> ClusterMachine:
     return cluster
 
 
-@pytest.mark.parametrize("by_update", [False, True], ids=["its-word", "an-update"])
+@pytest.mark.parametrize("by_update", [False, True], ids=["own-claim", "update-message"])
 def test_a_source_with_a_greater_epoch_does_not_get_the_slot_back(by_update: bool) -> None:
     cluster = after_import()
     if by_update:
@@ -212,7 +212,7 @@ def test_slot_granted_back_is_not_defended_against_its_source() -> None:
     assert cluster.slotmap.owner_of(THEIRS) == B and cluster.myself.config_epoch < 50
 
 
-def test_a_replica_forgets_what_its_primary_has_given_away_again() -> None:
+def test_replica_forgets_an_import_that_its_primary_gave_away_again() -> None:
     state = make_saved_state(primary(B, 2), primary(C, 3), replica(ME, B, NodeFlag.MYSELF))
     cluster = ClusterMachine.from_saved(state, SETTINGS, Random(1), now_ms=NOW)
     slot = SLOTS[C][0]
@@ -221,7 +221,9 @@ def test_a_replica_forgets_what_its_primary_has_given_away_again() -> None:
     for action, node in ((SlotAction.IMPORTING, C), (SlotAction.NODE, B)):
         cluster.operations.set_slot(SetSlotRequest(slot, action, node), True, NOW, from_primary=True)
     send_claim(head, B, 2)
-    assert cluster.slotmap.recent_import_bits() == 1 << slot, "its primary does it when its replicas have noted it"
+    assert cluster.slotmap.recent_import_bits() == 1 << slot, (
+        "the primary releases the slot only after its replicas record that"
+    )
     send_claim(head, B, 4, gets=slot)
     send_claim(source, C, 3, gives=slot)
     send_claim(head, B, 4)
@@ -230,7 +232,7 @@ def test_a_replica_forgets_what_its_primary_has_given_away_again() -> None:
 
 
 @pytest.mark.parametrize("restarted", [False, True], ids=["running", "restarted"])
-@pytest.mark.parametrize("claimed", [False, True], ids=["which-never-claims-it", "which-claims-it"])
+@pytest.mark.parametrize("claimed", [False, True], ids=["unclaimed", "claimed"])
 def test_replica_drops_an_import_that_its_primary_does_not_claim(claimed: bool, restarted: bool) -> None:
     """A replica applies SETSLOT before its primary, which may die first. The source then keeps the slot."""
     state = make_saved_state(primary(B, 2), primary(C, 3), replica(ME, B, NodeFlag.MYSELF))
@@ -247,7 +249,7 @@ def test_replica_drops_an_import_that_its_primary_does_not_claim(claimed: bool, 
     for age_ms in (timeout_ms, timeout_ms + 1):
         head.now_ms = source.now_ms = NOW + age_ms
         cluster.gossip.send_ping(link, MessageType.PING, head.now_ms)
-        assert cluster.slotmap.recent_import_bits() == 1 << slot, "it may be about to"
+        assert cluster.slotmap.recent_import_bits() == 1 << slot, "the target may be about to claim the slot"
         while link.pending_pings:
             send_claim(head, B, 4 if claimed else 2, gets=slot if claimed else None)
         cluster.step(Tick(), head.now_ms)
@@ -266,7 +268,7 @@ def test_import_record_survives_a_restart_and_expires_once_a_majority_knows() ->
     send_claim(source, B, 2)
     source.now_ms = other.now_ms = NOW + 3 * T
     again.step(Tick(), NOW + 3 * T)
-    assert again.slotmap.recent_imports, "nobody has answered"
+    assert again.slotmap.recent_imports, "no node has answered"
     for peer, node, epoch in ((source, B, 2), (other, C, 3)):
         again.gossip.send_ping(again.gossip.links[peer.link], MessageType.PING, NOW + 3 * T)
         send_claim(peer, node, epoch)
@@ -295,8 +297,8 @@ def test_epoch_is_bumped_above_the_sources_before_the_import_is_forgotten() -> N
     mine = cluster.myself.config_epoch
     send_claim(OutboundPeer(cluster, B), B, mine + 50, gives=THEIRS)
     cluster.step(Tick(), NOW + 200)
-    assert cluster.myself.config_epoch == mine, "what epochs the source takes from then on is no matter"
-    assert cluster.slotmap.recent_imports[B].released_ms == NOW + 100, "a majority has to know of that"
+    assert cluster.myself.config_epoch == mine, "later epochs of the source do not matter"
+    assert cluster.slotmap.recent_imports[B].released_ms == NOW + 100, "a majority must learn of the release"
 
 
 def test_replica_header_omits_its_primarys_recent_imports() -> None:
@@ -340,14 +342,16 @@ def test_update_omits_slots_that_the_owner_has_stopped_claiming() -> None:
     given = SLOTS[C][0]
     send_claim(OutboundPeer(cluster, C), C, 3, gives=given)
     send_claim(OutboundPeer(cluster, B), B, 9, slots=slots_to_bitmap([given]))
-    assert cluster.slotmap.owner_of(THEIRS) == B, "there is nobody else yet"
+    assert cluster.slotmap.owner_of(THEIRS) == B, "no other node claims the slot yet"
     effects = send_claim(OutboundPeer(cluster, C), C, 3)
     updates = [item.message for item in effects if isinstance(item, SendMessage) and isinstance(item.message, Update)]
     assert [(item.node, item.config_epoch, list(bitmap_to_slots(item.slots))) for item in updates] == [(B, 9, [given])]
     again = ClusterMachine.from_saved(
         parse_nodes_conf(format_nodes_conf(cluster.saved_state())), SETTINGS, Random(1), now_ms=NOW
     )
-    assert again.slotmap.claimed_bits(B) == 1 << given and again.slotmap.owner_of(THEIRS) == B, "nor after a restart"
+    assert again.slotmap.claimed_bits(B) == 1 << given and again.slotmap.owner_of(THEIRS) == B, (
+        "the same holds after a restart"
+    )
 
 
 def test_unclaimed_mark_is_cleared_when_the_owner_claims_the_slot_again() -> None:
@@ -394,7 +398,7 @@ def test_no_two_members_and_no_election_take_the_same_epoch(known: int) -> None:
     ]
     taken = [epochs.next_own_epoch(cluster) for cluster in clusters] + [epochs.next_election_epoch(clusters[0])]
     assert len(set(taken)) == len(clusters) + 1 and len({epochs.next_election_epoch(cluster) for cluster in clusters}) == 1
-    assert set(taken) == set(range(known + 1, known + 6)), "and none is left out"
+    assert set(taken) == set(range(known + 1, known + 6)), "no epoch is skipped"
 
 
 def test_single_node_bumps_its_epoch_by_one_like_redis() -> None:

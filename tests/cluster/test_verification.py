@@ -155,11 +155,11 @@ def test_forgery_changes_nothing_even_after_the_member_is_pinged(message: Messag
         and not effects_of_type(effects, PauseWrites)
     )
     sent = [item for item in effects_of_type(effects, SendMessage) if isinstance(item, SendMessage)]
-    assert all(isinstance(item.message, Ping | Update) for item in sent), "answers and questions"
-    asked = [item.link for item in sent if isinstance(item.message, Ping) and item.message.type is MessageType.PING]
-    assert len(asked) <= 2, "however often it says so"
+    assert all(isinstance(item.message, Ping | Update) for item in sent), "only pings, pongs and updates are sent"
+    pinged_links = [item.link for item in sent if isinstance(item.message, Ping) and item.message.type is MessageType.PING]
+    assert len(pinged_links) <= 2, "repeating the message causes no more pings"
     for node, advertised in ((B, header(B, 2)), (C, header(C, 3)), (D, replica_header())):
-        if peers[node].link in asked:
+        if peers[node].link in pinged_links:
             effects = peers[node].send(ping(advertised, kind=PONG))
             assert not effects_of_type(effects, Persist)
             assert not [
@@ -200,7 +200,7 @@ def test_rejections_are_logged_at_most_once_per_second(message: Message) -> None
             run(peers[node].send(ping(advertised, kind=PONG)))
         run(cluster.step(Tick(), forger.now_ms))
     assert 1 <= len(lines) <= 2
-    assert "10.0.0." in lines[0], "from where it came"
+    assert "10.0.0." in lines[0], "the log line names the sender's address"
 
 
 def test_unverified_news_is_applied_only_after_the_member_confirms_it() -> None:
@@ -212,7 +212,9 @@ def test_unverified_news_is_applied_only_after_the_member_confirms_it() -> None:
     assert cluster.slotmap.owner_of(3) == ME
     peers[B].send(ping(advertised, kind=PONG))
     assert cluster.slotmap.owner_of(3) == B and cluster.current_epoch == 7
-    assert effects_of_type(InboundPeer(cluster, B).send(ping(advertised, kind=PONG)), SendMessage) == [], "no news any more"
+    assert effects_of_type(InboundPeer(cluster, B).send(ping(advertised, kind=PONG)), SendMessage) == [], (
+        "the message is no longer news"
+    )
 
 
 def test_vote_is_granted_once_the_candidate_confirms_the_epoch() -> None:
@@ -228,7 +230,7 @@ def test_vote_is_granted_once_the_candidate_confirms_the_epoch() -> None:
     caller.send(FailoverAuthRequest(new))
     assert cluster.last_vote_epoch == 0
     peer.send(ping(old, kind=PONG))
-    assert cluster.last_vote_epoch == 0, "an answer from before"
+    assert cluster.last_vote_epoch == 0, "an earlier answer verifies nothing"
     effects = peer.send(ping(new, kind=PONG))
     assert cluster.last_vote_epoch == 4 and effects[0] == Persist()
     (vote,) = [
@@ -236,7 +238,7 @@ def test_vote_is_granted_once_the_candidate_confirms_the_epoch() -> None:
         for item in effects_of_type(effects, SendMessage)
         if isinstance(item, SendMessage) and isinstance(item.message, FailoverAuthAck)
     ]
-    assert vote.link == caller.link, "over the candidate's own link, where it believes it at once"
+    assert vote.link == caller.link, "the vote uses the candidate's outbound link, where it is trusted at once"
 
 
 def test_fail_message_is_applied_if_the_member_is_silent_here_too() -> None:
@@ -290,7 +292,7 @@ def test_new_address_is_not_probed_while_the_member_answers_at_the_old_one() -> 
     forger = InboundPeer(cluster, C, ip="10.9.9.9")
     forger.now_ms = NOW + 100
     effects = forger.send(ping(header(C, 3)))
-    assert not effects_of_type(effects, Connect), "the member is asked first"
+    assert not effects_of_type(effects, Connect), "the member is probed first"
     peers[C].now_ms = NOW + 101
     peers[C].send(ping(header(C, 3), kind=PONG))
     effects = cluster.step(Tick(), NOW + 200)
@@ -298,7 +300,7 @@ def test_new_address_is_not_probed_while_the_member_answers_at_the_old_one() -> 
     assert any(isinstance(item, Log) and "10.9.9.9" in item.text for item in effects)
     forger.now_ms = NOW + 300
     assert len(effects_of_type(forger.send(ping(header(C, 3))), SendMessage)) == 1, (
-        "and is not asked again: this is the PONG"
+        "the only message is the PONG, not a second probe"
     )
 
 
@@ -312,7 +314,7 @@ def test_unreachable_announced_address_does_not_replace_the_working_one() -> Non
         assert (probe.ip, probe.bus_port) == ("10.9.9.9", 17000)
         assert not effects_of_type(peers[C].send(advertised), Connect), "one attempt at a time"
         assert not effects_of_type(cluster.step(Tick(), NOW + 200), Log), (
-            "its answers at the old address are no reason to doubt it"
+            "answers at the old address do not discredit the new one"
         )
         cluster.step(LinkClosed(probe.link), NOW + 300)
         assert cluster.members[C].address == address(C) and cluster.members[C].link is not None
@@ -354,7 +356,7 @@ def test_newcomer_cannot_take_slots_from_a_healthy_owner() -> None:
     slot = SLOTS[ME][0]
     cluster.operations.set_slot_migrating(slot, STRANGER, NOW)
     cluster.step(MessageReceived(link, claim), NOW)
-    assert cluster.slotmap.owner_of(slot) == STRANGER, "what is moved to it, it gets"
+    assert cluster.slotmap.owner_of(slot) == STRANGER, "it gets a slot that is migrated to it"
 
 
 def test_implausible_epoch_jump_is_rejected_even_if_verified() -> None:
@@ -376,4 +378,4 @@ def test_second_inbound_link_does_not_replace_the_established_one() -> None:
     assert cluster.members[B].inbound_link is established and cluster.member_of_link(forger.link) is None
     forger.now_ms = NOW + 4001
     forger.send(ping(header(B, 2)))
-    assert cluster.member_of_link(forger.link) is cluster.members[B], "when the first has been silent for two timeouts"
+    assert cluster.member_of_link(forger.link) is cluster.members[B], "the link is replaced after two timeouts of silence"

@@ -79,7 +79,7 @@ def nodes_of(shard: dict[bytes, object]) -> list[dict[bytes, object]]:
     return nodes
 
 
-def test_nodes() -> None:
+def test_cluster_nodes_reply() -> None:
     assert format_nodes_reply(CLUSTER, IP).decode() == (
         f"{C} 127.0.0.1:21010@31010,c.example slave {A} 0 1795253953260 1 connected\n"
         f"{A} 127.0.0.1:24412@34412,a.example myself,master - 0 0 1 connected 0-10 20-30 40 [5->-{B}]\n"
@@ -118,7 +118,7 @@ def test_flag_names(flags: NodeFlag, names: str) -> None:
     assert format_flags(flags) == names
 
 
-def test_replicas() -> None:
+def test_cluster_replicas_reply() -> None:
     assert build_replicas_reply(CLUSTER, IP, A) == [
         f"{C} 127.0.0.1:21010@31010,c.example slave {A} 0 1795253953260 1 connected".encode()
     ]
@@ -143,7 +143,7 @@ def test_replicas() -> None:
         ),
     ],
 )
-def test_slots(
+def test_cluster_slots_reply(
     viewer: ClientProfile, a: tuple[bytes | None, object], b: tuple[bytes | None, object], c: tuple[bytes | None, object]
 ) -> None:
     entry_a = [a[0], 24412, A.encode(), a[1]]
@@ -178,7 +178,7 @@ def test_replicas_are_sorted_by_id() -> None:
     assert [node[b"id"] for node in nodes_of(build_shards_reply(reply, IP)[0])[1:]] == wanted
 
 
-def test_shards() -> None:
+def test_cluster_shards_reply() -> None:
     assert build_shards_reply(CLUSTER, IP) == [
         {
             b"slots": [0, 10, 20, 30, 40, 40],
@@ -229,7 +229,7 @@ def test_shards() -> None:
         b"role",
         b"replication-offset",
         b"health",
-    ], "in RESP2 the order is seen"
+    ], "field order is visible in RESP2"
 
 
 @pytest.mark.parametrize(

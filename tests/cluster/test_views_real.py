@@ -73,7 +73,7 @@ def view_of(saved: SavedState, port: int) -> ClusterView:
 
 
 @pytest.fixture(params=["redis", "valkey"], scope="module")
-def judge(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ReferenceServer]:
+def reference(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ReferenceServer]:
     directory: Path = tmp_path_factory.mktemp("nodes")
     saved = state_with_silent_peers()
     if request.param == "redis":  # Redis 7.0 cannot read auxiliary fields.
@@ -103,24 +103,24 @@ def comparable_lines(text: bytes) -> list[list[str]]:
     return sorted([*line[:4], line[6], *line[8:]] for line in fields)
 
 
-def test_nodes_and_replicas(judge: ReferenceServer) -> None:
-    ours = format_nodes_reply(judge.view, ClientProfile())
-    assert comparable_lines(ours) == comparable_lines(judge.execute("CLUSTER", "NODES"))
+def test_cluster_nodes_and_replicas_match_a_real_server(reference: ReferenceServer) -> None:
+    ours = format_nodes_reply(reference.view, ClientProfile())
+    assert comparable_lines(ours) == comparable_lines(reference.execute("CLUSTER", "NODES"))
     for primary in (ME, PRIMARY):
-        theirs = b"\n".join(judge.execute("CLUSTER", "REPLICAS", primary))
-        assert comparable_lines(b"\n".join(build_replicas_reply(judge.view, ClientProfile(), primary))) == comparable_lines(
-            theirs
-        )
+        theirs = b"\n".join(reference.execute("CLUSTER", "REPLICAS", primary))
+        assert comparable_lines(
+            b"\n".join(build_replicas_reply(reference.view, ClientProfile(), primary))
+        ) == comparable_lines(theirs)
 
 
 @pytest.mark.parametrize("kind", list(EndpointType))
-def test_slots_and_shards(judge: ReferenceServer, kind: EndpointType) -> None:
-    assert judge.execute("CONFIG", "SET", "cluster-preferred-endpoint-type", kind.value) == b"OK"
-    assert build_slots_reply(judge.view, ClientProfile(kind)) == judge.execute("CLUSTER", "SLOTS")
-    theirs = judge.execute("CLUSTER", "SHARDS")
+def test_cluster_slots_and_shards_match_a_real_server(reference: ReferenceServer, kind: EndpointType) -> None:
+    assert reference.execute("CONFIG", "SET", "cluster-preferred-endpoint-type", kind.value) == b"OK"
+    assert build_slots_reply(reference.view, ClientProfile(kind)) == reference.execute("CLUSTER", "SLOTS")
+    theirs = reference.execute("CLUSTER", "SHARDS")
     for shard in theirs:
         shard.pop(b"id", None)  # Valkey 9 includes the shard ID, and Redis 7.2 does not.
-    ours = build_shards_reply(judge.view, ClientProfile(kind))
+    ours = build_shards_reply(reference.view, ClientProfile(kind))
     # Servers list shards in hash table order. Compare them as text, because field order is visible in RESP2.
     assert sorted(map(repr, ours)) == sorted(map(repr, theirs))
 
@@ -131,9 +131,9 @@ def stable_info_lines(text: bytes) -> list[str]:
     return [line for line in text.decode().splitlines() if not line.startswith(late)]
 
 
-def test_info(judge: ReferenceServer) -> None:
-    ours = stable_info_lines(format_info_reply(judge.view, BusCounters()))
-    assert ours == stable_info_lines(judge.execute("CLUSTER", "INFO"))
+def test_cluster_info_matches_a_real_server(reference: ReferenceServer) -> None:
+    ours = stable_info_lines(format_info_reply(reference.view, BusCounters()))
+    assert ours == stable_info_lines(reference.execute("CLUSTER", "INFO"))
     assert len(ours) == 8
 
 

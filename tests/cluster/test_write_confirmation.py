@@ -68,7 +68,7 @@ class WritingPrimary(ThreeShards):
 def voter_pings(effects: list[Effect]) -> list[Ping]:
     """Return the pings in `effects`, asserting that they carry no gossip."""
     pings = [item.message for item in effects if isinstance(item, SendMessage) and isinstance(item.message, Ping)]
-    assert all(item.type is MessageType.PING and not item.gossip for item in pings), "as light as a ping can be"
+    assert all(item.type is MessageType.PING and not item.gossip for item in pings), "the pings carry no gossip"
     return pings
 
 
@@ -79,23 +79,23 @@ def test_first_write_sends_getack_and_does_not_wait() -> None:
     assert effects_of_type(effects, RequestReplicaAcks) and not voter_pings(effects)
     assert shard.time_left_ms() == WINDOW_MS
     shard.ack(after_ms=1)
-    assert shard.time_left_ms() is None, "all that was written is covered"
+    assert shard.time_left_ms() is None, "all writes are confirmed"
     assert shard.cluster.next_confirmation_request_ms == 0 and not shard.cluster.is_awaiting_replica_acks
     for _ in range(5):
         shard.now_ms += 100
-        assert not effects_of_type(shard.check(), RequestReplicaAcks), "no write, no question"
+        assert not effects_of_type(shard.check(), RequestReplicaAcks), "no acknowledgement is requested without a write"
 
 
 def test_under_load_getack_is_sent_twice_per_window_and_confirms_in_time() -> None:
-    shard, asked, left = WritingPrimary(), 0, WINDOW_MS
+    shard, ack_requests, left = WritingPrimary(), 0, WINDOW_MS
     for _ in range(1000):
         if effects_of_type(shard.write(after_ms=1), RequestReplicaAcks):
-            asked += 1
+            ack_requests += 1
             shard.write(after_ms=1)
             shard.ack(after_ms=1)
         left_ms = shard.time_left_ms()
         left = min(left, WINDOW_MS if left_ms is None else left_ms)
-    assert 18 <= asked <= 22 and left > WINDOW_MS * 3 // 10
+    assert 18 <= ack_requests <= 22 and left > WINDOW_MS * 3 // 10
     assert not shard.cluster.confirmation.stalled
 
 
@@ -105,9 +105,9 @@ def test_ack_below_the_required_offset_confirms_nothing() -> None:
     shard.ack(offset=shard.offset - GETACK_BYTES - 1, after_ms=1)
     assert shard.time_left_ms() == WINDOW_MS - 1
     shard.ack(B)
-    assert shard.time_left_ms() == WINDOW_MS - 1, "nor does that of somebody else"
+    assert shard.time_left_ms() == WINDOW_MS - 1, "another node's acknowledgement does not count either"
     shard.ack(offset=shard.offset - GETACK_BYTES)
-    assert shard.time_left_ms() is None, "the question itself need not be in it"
+    assert shard.time_left_ms() is None, "the acknowledged offset need not include the request itself"
 
 
 def test_writes_after_getack_are_not_confirmed_by_its_ack() -> None:
@@ -117,7 +117,7 @@ def test_writes_after_getack_are_not_confirmed_by_its_ack() -> None:
     shard.ack(after_ms=5)
     assert shard.time_left_ms() == WINDOW_MS - 10
     effects = shard.check(after_ms=WINDOW_MS // 2 - 10)
-    assert effects_of_type(effects, RequestReplicaAcks), "the rest is asked for though nothing more is written"
+    assert effects_of_type(effects, RequestReplicaAcks), "the remaining acknowledgement is requested without further writes"
     shard.ack(after_ms=1)
     assert shard.time_left_ms() is None
 
@@ -135,7 +135,7 @@ def test_all_failover_candidates_must_acknowledge() -> None:
     other.flags |= NOFAILOVER
     shard.write(after_ms=WINDOW_MS)
     shard.ack(D, after_ms=1)
-    assert shard.time_left_ms() is None, "but one that will not"
+    assert shard.time_left_ms() is None, "a replica that will not fail over is not waited for"
 
 
 def test_silent_replica_delays_no_reply_if_a_majority_answers() -> None:
@@ -179,7 +179,7 @@ def test_partitioned_primary_withholds_replies_pings_all_voters_and_logs() -> No
     shard.write()
     assert shard.time_left_ms() == WINDOW_MS
     assert len(voter_pings(shard.write(after_ms=WINDOW_MS * 7 // 10))) == 1
-    assert len(voter_pings(shard.check(after_ms=WINDOW_MS * 3 // 10))) == 1, "the other one too"
+    assert len(voter_pings(shard.check(after_ms=WINDOW_MS * 3 // 10))) == 1, "the other voter is pinged too"
     assert shard.time_left_ms() == 0
     assert not shard.cluster.are_writes_stalled
     shard.check(after_ms=WINDOW_MS)
@@ -196,18 +196,18 @@ def test_first_write_waits_if_recent_pings_went_unanswered() -> None:
     for _ in range(6):
         shard.tick(100)
         assert shard.time_left_ms() is None
-    assert voter_pings(shard.write()) == [], "they have been asked already"
+    assert voter_pings(shard.write()) == [], "the voters have already been pinged"
     left_ms = shard.time_left_ms()
     assert left_ms is not None and left_ms < 0
     shard.ack(after_ms=1)
-    assert shard.time_left_ms() is None, "its replica has it: there was no cut"
+    assert shard.time_left_ms() is None, "the replica has the write, so there was no partition"
     shard.write(after_ms=1)
     left_ms = shard.time_left_ms()
     assert left_ms is not None and left_ms < 0
     shard.answering = {B, C}
     shard.answer_pings()
     left_ms = shard.time_left_ms()
-    assert left_ms is not None and left_ms < 0, "what was asked before the write says nothing of it"
+    assert left_ms is not None and left_ms < 0, "a ping sent before the write does not confirm it"
     shard.tick(300)
     assert shard.time_left_ms() == WINDOW_MS
 
@@ -220,9 +220,7 @@ def test_lease_still_expires_while_writes_are_unconfirmed() -> None:
     while shard.now_ms <= end_ms:
         shard.check(after_ms=5)
         assert shard.cluster.ok is (shard.now_ms <= end_ms)
-    assert shard.time_left_ms() is None and not shard.cluster.are_writes_stalled, (
-        "what comes is refused by the state of the cluster"
-    )
+    assert shard.time_left_ms() is None and not shard.cluster.are_writes_stalled, "the cluster state rejects new requests"
 
 
 def test_slow_round_trips_extend_the_window_up_to_half_the_node_timeout() -> None:
@@ -243,7 +241,7 @@ def test_slow_round_trips_extend_the_window_up_to_half_the_node_timeout() -> Non
         3 * 80,
         SETTINGS.node_timeout_ms // 2,
         WINDOW_MS,
-    ], "of three the shortest one counts"
+    ], "the shortest of the last three round trips counts"
 
 
 @pytest.mark.parametrize("why", ["no replica", "an unwilling replica", "two primaries", "a replica"])

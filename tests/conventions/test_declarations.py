@@ -37,15 +37,17 @@ def test_every_command_module_is_registered() -> None:
         source.name
         for source in sources_in("node")
         if source.name.startswith("hashslot.node.commands.")
-        for one in source.tree.body
-        if isinstance(one, ast.Assign) and isinstance(one.value, ast.Call) and ast.unparse(one.value.func) == "CommandGroup"
+        for statement in source.tree.body
+        if isinstance(statement, ast.Assign)
+        and isinstance(statement.value, ast.Call)
+        and ast.unparse(statement.value.func) == "CommandGroup"
     }
     owners = {command.handler.__module__ for command in ALL}
-    assert declaring <= owners, f"no command of these is in hashslot.node.commands.GROUPS: {sorted(declaring - owners)}"
+    assert declaring <= owners, f"modules missing from hashslot.node.commands.GROUPS: {sorted(declaring - owners)}"
     assert all(isinstance(group, CommandGroup) and group.commands for group in GROUPS)
 
 
-@pytest.mark.parametrize("command", ALL, ids=[one.name for one in ALL])
+@pytest.mark.parametrize("command", ALL, ids=[command.name for command in ALL])
 def test_command_metadata_is_complete(command: Command) -> None:
     assert command.group in REDIS_GROUPS
     assert VERSION.fullmatch(command.since)
@@ -61,7 +63,7 @@ def test_command_metadata_is_complete(command: Command) -> None:
     assert bool(command.deprecated_since) >= bool(command.replaced_by)
 
 
-@pytest.mark.parametrize("command", ALL, ids=[one.name for one in ALL])
+@pytest.mark.parametrize("command", ALL, ids=[command.name for command in ALL])
 def test_flags_and_keys_agree(command: Command) -> None:
     assert not (command.flags & Flag.WRITE and command.flags & Flag.READONLY)
     for spec in command.keys:
@@ -74,7 +76,7 @@ def test_flags_and_keys_agree(command: Command) -> None:
         assert command.flags & Flag.WRITE
 
 
-@pytest.mark.parametrize("command", ALL, ids=[one.name for one in ALL])
+@pytest.mark.parametrize("command", ALL, ids=[command.name for command in ALL])
 def test_handler_is_not_a_stub(command: Command) -> None:
     source = textwrap.dedent(inspect.getsource(inspect.unwrap(command.handler)))
     parsed = ast.parse(source[source.find("def ") :])
@@ -83,9 +85,9 @@ def test_handler_is_not_a_stub(command: Command) -> None:
     assert not is_stub(function.body)
 
 
-@pytest.mark.parametrize("command", ALL, ids=[one.name for one in ALL])
+@pytest.mark.parametrize("command", ALL, ids=[command.name for command in ALL])
 def test_the_handler_takes_the_context_and_the_request(command: Command) -> None:
-    """The type of a handler leaves open which of the two `Context`s it wants."""
+    """The handler type does not specify which of the two `Context` classes a handler takes, so check the annotations."""
     context, args = inspect.signature(command.handler).parameters.values()
     assert (context.annotation, args.annotation) in (("Context", "Args"), ("object", "Args"))
 

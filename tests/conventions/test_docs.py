@@ -21,16 +21,16 @@ SHELL = ("sh", "bash", "shell", "console")
 for_every_page = pytest.mark.parametrize("page", PAGES)
 
 
-def text_of(page: str) -> str:
+def read_page(page: str) -> str:
     return PAGES[page].read_text(encoding="utf-8")
 
 
 def blocks(page: str, *languages: str) -> Iterator[str]:
-    return (found[2] for found in _BLOCK.finditer(text_of(page)) if found[1] in languages)
+    return (found[2] for found in _BLOCK.finditer(read_page(page)) if found[1] in languages)
 
 
 def shell_lines(page: str) -> list[str]:
-    """Lines of shell blocks without prompts and comments, continued lines joined."""
+    """Return the lines of a page's shell blocks, without prompts and comments, and with continuation lines joined."""
     joined = "\n".join(blocks(page, *SHELL)).replace("\\\n", " ")
     lines = [line.strip().removeprefix("$ ") for line in joined.splitlines()]
     return [line for line in lines if line and not line.startswith("#")]
@@ -56,19 +56,19 @@ def test_shell_parses(page: str) -> None:
 
 @for_every_page
 def test_links_and_anchors_exist(page: str) -> None:
-    for target in re.findall(r"\]\(([^)\s]+)\)", text_of(page)):
+    for target in re.findall(r"\]\(([^)\s]+)\)", read_page(page)):
         if "://" in target:
             continue
-        name, _, place = target.partition("#")
+        name, _, anchor = target.partition("#")
         path = (PAGES[page].parent / name).resolve() if name else PAGES[page]
         assert path.exists(), target
-        assert not place or place in list_anchors(path), target
+        assert not anchor or anchor in list_anchors(path), target
 
 
 @for_every_page
 def test_extras_that_are_installed_exist(page: str) -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
-    named = {name for group in re.findall(r"\.\[([\w,-]+)\]", text_of(page)) for name in group.split(",")}
+    named = {name for group in re.findall(r"\.\[([\w,-]+)\]", read_page(page)) for name in group.split(",")}
     assert named <= set(project["optional-dependencies"]), named
 
 
@@ -78,9 +78,10 @@ def test_the_readme_shows_how_to_start_and_use_it() -> None:
 
 
 def index_of(page: str) -> str:
+    """Return the page that must link to `page`."""
     return "ARCHITECTURE.md" if page.startswith("docs/internals/") else "README.md"
 
 
 def test_every_page_is_linked_from_its_index() -> None:
-    missing = [page for page in PAGES if page.startswith("docs/") and f"({page}" not in text_of(index_of(page))]
+    missing = [page for page in PAGES if page.startswith("docs/") and f"({page}" not in read_page(index_of(page))]
     assert not missing

@@ -10,13 +10,13 @@ import pytest
 
 from hashslot.cli.main import main
 from hashslot.node.settings.config import BY_NAME
-from tests.conventions.test_docs import PAGES, shell_lines, text_of
+from tests.conventions.test_docs import PAGES, read_page, shell_lines
 
 
 def commands(page: str) -> set[str]:
     """Return the `hashslot` commands in a page's text and shell blocks."""
-    inline = re.findall(r"`(?:[A-Z_]+=\S+ )?(hashslot [^`]*)`", text_of(page))
-    return {one for one in [*inline, *shell_lines(page)] if one.startswith("hashslot ")}
+    inline = re.findall(r"`(?:[A-Z_]+=\S+ )?(hashslot [^`]*)`", read_page(page))
+    return {command for command in [*inline, *shell_lines(page)] if command.startswith("hashslot ")}
 
 
 @pytest.mark.parametrize("command", sorted(set[str]().union(*map(commands, PAGES))))

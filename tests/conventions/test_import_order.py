@@ -36,7 +36,7 @@ IMPORT_ORDER = (
 )
 """Highest rank first. A module has the rank of the longest prefix of its name."""
 
-RANKS = {f"hashslot.node.{name}": -at for at, row in enumerate(IMPORT_ORDER) for name in row.split()}
+RANKS = {f"hashslot.node.{name}": -index for index, row in enumerate(IMPORT_ORDER) for name in row.split()}
 
 
 def rank_of(name: str) -> int | None:
@@ -47,24 +47,26 @@ def rank_of(name: str) -> int | None:
 
 
 def find_upward_imports(name: str, tree: ast.Module) -> Iterator[str]:
-    """Yield each import from a higher rank, as "line: what"."""
+    """Yield each import from a higher rank, as "line: imported name"."""
     own = rank_of(name)
-    for one in ast.walk(tree):
-        if isinstance(one, ast.Import | ast.ImportFrom):
-            package = f"{one.module}." if isinstance(one, ast.ImportFrom) else ""
-            for what in (package + alias.name for alias in one.names):
-                found = rank_of(what)
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Import | ast.ImportFrom):
+            package = f"{node.module}." if isinstance(node, ast.ImportFrom) else ""
+            for imported_name in (package + alias.name for alias in node.names):
+                found = rank_of(imported_name)
                 if own is not None and found is not None and found > own:
-                    yield f"{one.lineno}: {what}"
+                    yield f"{node.lineno}: {imported_name}"
 
 
 def test_every_node_module_has_a_rank() -> None:
-    assert [one.name for one in sources_in("node") if rank_of(one.name) is None] == ["hashslot.node"]
+    assert [source.name for source in sources_in("node") if rank_of(source.name) is None] == ["hashslot.node"]
 
 
 def test_subpackages_import_only_from_lower_ranks() -> None:
     wrong = [
-        f"{source.path}:{what}" for source in sources_in("node") for what in find_upward_imports(source.name, source.tree)
+        f"{source.path}:{finding}"
+        for source in sources_in("node")
+        for finding in find_upward_imports(source.name, source.tree)
     ]
     assert not wrong, "\n".join(wrong)
 

@@ -32,44 +32,44 @@ RANDOM_FUNCTIONS = {
 IO_MODULES = {"socket", "ssl", "select", "selectors", "subprocess", "threading", "asyncio", "uvloop", "secrets"}
 
 
-def imported(tree: ast.Module) -> Iterator[tuple[int, str]]:
-    """Line and full name of every module imported anywhere in a file, for type checking only included."""
-    for one in ast.walk(tree):
-        if isinstance(one, ast.Import):
-            yield from ((one.lineno, alias.name) for alias in one.names)
-        elif isinstance(one, ast.ImportFrom):
-            yield one.lineno, "." * one.level + (one.module or "")
+def find_imports(tree: ast.Module) -> Iterator[tuple[int, str]]:
+    """Yield the line and full name of every import in a file, including those only for type checking."""
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Import):
+            yield from ((node.lineno, alias.name) for alias in node.names)
+        elif isinstance(node, ast.ImportFrom):
+            yield node.lineno, "." * node.level + (node.module or "")
 
 
-def impurities(tree: ast.Module) -> Iterator[str]:
-    """Yield each use of I/O, a clock or randomness, as "line: what"."""
-    for line, name in imported(tree):
+def find_impurities(tree: ast.Module) -> Iterator[str]:
+    """Yield each use of I/O, a clock or randomness, as "line: description"."""
+    for line, name in find_imports(tree):
         if name.partition(".")[0] in IO_MODULES:
             yield f"{line}: import {name}"
-    for one in ast.walk(tree):
-        if isinstance(one, ast.ImportFrom) and one.module in ("time", "random"):
-            banned = CLOCKS if one.module == "time" else RANDOM_FUNCTIONS
-            yield from (f"{one.lineno}: {one.module}.{alias.name}" for alias in one.names if alias.name in banned)
-        if isinstance(one, ast.Attribute) and isinstance(one.value, ast.Name):
-            if one.value.id == "time" and one.attr in CLOCKS:
-                yield f"{one.lineno}: time.{one.attr}"
+    for node in ast.walk(tree):
+        if isinstance(node, ast.ImportFrom) and node.module in ("time", "random"):
+            banned = CLOCKS if node.module == "time" else RANDOM_FUNCTIONS
+            yield from (f"{node.lineno}: {node.module}.{alias.name}" for alias in node.names if alias.name in banned)
+        if isinstance(node, ast.Attribute) and isinstance(node.value, ast.Name):
+            if node.value.id == "time" and node.attr in CLOCKS:
+                yield f"{node.lineno}: time.{node.attr}"
             if (
-                one.value.id == "random"
-                and one.attr in RANDOM_FUNCTIONS | {"Random", "SystemRandom"}
+                node.value.id == "random"
+                and node.attr in RANDOM_FUNCTIONS | {"Random", "SystemRandom"}
                 and _is_module(tree, "random")
             ):
-                yield f"{one.lineno}: random.{one.attr}"
-            if (one.value.id, one.attr) in (
+                yield f"{node.lineno}: random.{node.attr}"
+            if (node.value.id, node.attr) in (
                 ("os", "urandom"),
                 ("uuid", "uuid4"),
                 ("datetime", "now"),
                 ("date", "today"),
             ):
-                yield f"{one.lineno}: {one.value.id}.{one.attr}"
-        if isinstance(one, ast.Call) and isinstance(one.func, ast.Name) and one.func.id in ("open", "print", "input"):
-            yield f"{one.lineno}: {one.func.id}()"
-        if isinstance(one, ast.Call) and isinstance(one.func, ast.Attribute) and one.func.attr in _FILE_METHODS:
-            yield f"{one.lineno}: .{one.func.attr}()"
+                yield f"{node.lineno}: {node.value.id}.{node.attr}"
+        if isinstance(node, ast.Call) and isinstance(node.func, ast.Name) and node.func.id in ("open", "print", "input"):
+            yield f"{node.lineno}: {node.func.id}()"
+        if isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute) and node.func.attr in _FILE_METHODS:
+            yield f"{node.lineno}: .{node.func.attr}()"
 
 
 _FILE_METHODS = {"read_text", "read_bytes", "write_text", "write_bytes", "unlink", "mkdir", "fsync"}
@@ -77,7 +77,7 @@ _FILE_METHODS = {"read_text", "read_bytes", "write_text", "write_bytes", "unlink
 
 def _is_module(tree: ast.Module, name: str) -> bool:
     """Whether `name` is the imported module, not an argument of that name."""
-    return any(isinstance(one, ast.Import) and any(alias.name == name for alias in one.names) for one in ast.walk(tree))
+    return any(isinstance(node, ast.Import) and any(alias.name == name for alias in node.names) for node in ast.walk(tree))
 
 
 @pytest.mark.parametrize("name", LAYERS)
@@ -86,7 +86,7 @@ def test_imports_point_down(name: str) -> None:
     wrong = [
         f"{source.path}:{line} imports {module}"
         for source in sources_in(name)
-        for line, module in imported(source.tree)
+        for line, module in find_imports(source.tree)
         if module.partition(".")[0] in {"", *OUR_PACKAGES}
         and not f"{module}.".startswith(allowed)
         and (source.name, module) != RELEASED_ALIAS
@@ -96,16 +96,19 @@ def test_imports_point_down(name: str) -> None:
 
 @pytest.mark.parametrize("name", ["gossip", "cluster"])
 def test_gossip_and_cluster_do_no_io(name: str) -> None:
-    wrong = [f"{source.path}:{what}" for source in sources_in(name) for what in impurities(source.tree)]
+    wrong = [f"{source.path}:{finding}" for source in sources_in(name) for finding in find_impurities(source.tree)]
     assert not wrong, "\n".join(wrong)
     assert sources_in(name), f"no module in {name}/"
 
 
 def test_node_modules_do_io_only_if_their_docstring_says_so() -> None:
     wrong = [
-        f"{source.path}:{what}" for source in sources_in("node") if not source.does_io for what in impurities(source.tree)
+        f"{source.path}:{finding}"
+        for source in sources_in("node")
+        if not source.does_io
+        for finding in find_impurities(source.tree)
     ]
-    assert not wrong, "these need `I/O` in their module's docstring, or another way:\n" + "\n".join(wrong)
+    assert not wrong, "declare `I/O` in the module docstring, or remove these uses:\n" + "\n".join(wrong)
 
 
 def test_no_module_edits_sys_path_or_sys_modules() -> None:
@@ -118,13 +121,17 @@ def _code_of(tree: ast.Module) -> str:
 
 
 def test_hot_modules_have_no_coroutines() -> None:
-    hot = [one for one in sources() if one.docstring and ("Hot" in one.docstring or "hot" in one.docstring.split("\n")[0])]
+    hot = [
+        source
+        for source in sources()
+        if source.docstring and ("Hot" in source.docstring or "hot" in source.docstring.split("\n")[0])
+    ]
     assert len(hot) >= 2
     wrong = [
-        f"{source.path}:{one.lineno}"
+        f"{source.path}:{node.lineno}"
         for source in hot
-        for one in ast.walk(source.tree)
-        if isinstance(one, ast.AsyncFunctionDef | ast.Await)
+        for node in ast.walk(source.tree)
+        if isinstance(node, ast.AsyncFunctionDef | ast.Await)
     ]
     assert not wrong, wrong
 
@@ -149,11 +156,11 @@ def test_hot_modules_have_no_coroutines() -> None:
     ],
 )
 def test_impurities_are_detected(text: str, found: list[str]) -> None:
-    assert list(impurities(ast.parse(dedent(text)))) == found
+    assert list(find_impurities(ast.parse(dedent(text)))) == found
 
 
 @pytest.mark.parametrize(
-    ("said", "expected"),
+    ("docstring", "expected"),
     [
         ("Sockets. I/O.", True),
         ("I/O, and hot.", True),
@@ -162,5 +169,5 @@ def test_impurities_are_detected(text: str, found: list[str]) -> None:
         ("", False),
     ],
 )
-def test_io_declarations_are_recognized(said: str, expected: bool) -> None:
-    assert says_io(said) is expected
+def test_io_declarations_are_recognized(docstring: str, expected: bool) -> None:
+    assert says_io(docstring) is expected

@@ -25,40 +25,44 @@ LONGER_FUNCTIONS: dict[str, str] = {}
 EMPTY_BODIES: dict[str, str] = {}
 """Functions that do nothing, each with the reason."""
 
-LEFTOVERS = re.compile(r"\b(TODO|FIXME|XXX|HACK)\b")
+UNFINISHED_MARKERS = re.compile(r"\b(TODO|FIXME|XXX|HACK)\b")
 
 
-def length(function: ast.FunctionDef | ast.AsyncFunctionDef) -> int:
+def count_lines(function: ast.FunctionDef | ast.AsyncFunctionDef) -> int:
     assert function.end_lineno is not None
     return function.end_lineno - function.lineno + 1
 
 
-def leftovers(text: str) -> list[str]:
+def find_unfinished_work(text: str) -> list[str]:
     """Return markers of unfinished work in comments and strings, and each `raise NotImplementedError`."""
     found = [
         f"{token.start[0]}: {token.string.strip()[:80]}"
         for token in tokenize.generate_tokens(io.StringIO(text).readline)
-        if token.type in (tokenize.COMMENT, tokenize.STRING) and LEFTOVERS.search(token.string)
+        if token.type in (tokenize.COMMENT, tokenize.STRING) and UNFINISHED_MARKERS.search(token.string)
     ]
-    for one in ast.walk(ast.parse(text)):
-        if isinstance(one, ast.Raise) and one.exc is not None and "NotImplemented" in ast.unparse(one.exc):
-            found.append(f"{one.lineno}: {ast.unparse(one)}")
+    for node in ast.walk(ast.parse(text)):
+        if isinstance(node, ast.Raise) and node.exc is not None and "NotImplemented" in ast.unparse(node.exc):
+            found.append(f"{node.lineno}: {ast.unparse(node)}")
     return found
 
 
 def is_stub(body: list[ast.stmt]) -> bool:
     """Whether a function's body does nothing: a docstring at most, `pass` or `...`."""
-    rest = [one for one in body if not (isinstance(one, ast.Expr) and isinstance(one.value, ast.Constant))]
-    return all(isinstance(one, ast.Pass) for one in rest)
+    rest = [
+        statement
+        for statement in body
+        if not (isinstance(statement, ast.Expr) and isinstance(statement.value, ast.Constant))
+    ]
+    return all(isinstance(statement, ast.Pass) for statement in rest)
 
 
-def _protocols(source: Source) -> set[ast.AST]:
-    """Functions of Protocol classes, which have no bodies."""
+def _find_protocol_nodes(source: Source) -> set[ast.AST]:
+    """Return the AST nodes inside Protocol classes, whose methods have no bodies."""
     return {
         inner
-        for one in ast.walk(source.tree)
-        if isinstance(one, ast.ClassDef) and any("Protocol" in ast.unparse(base) for base in one.bases)
-        for inner in ast.walk(one)
+        for node in ast.walk(source.tree)
+        if isinstance(node, ast.ClassDef) and any("Protocol" in ast.unparse(base) for base in node.bases)
+        for inner in ast.walk(node)
     }
 
 
@@ -67,16 +71,16 @@ def test_source_files_are_found() -> None:
 
 
 def test_files_are_short() -> None:
-    long = {one.name: one.text.count("\n") for one in sources() if one.text.count("\n") > FILE_LINES_MAX}
+    long = {source.name: source.text.count("\n") for source in sources() if source.text.count("\n") > FILE_LINES_MAX}
     assert long.keys() == LONGER_FILES.keys(), f"longer than {FILE_LINES_MAX} lines: {long}"
 
 
 def test_functions_are_short() -> None:
     long = {
-        f"{source.name}:{one.name}": length(one)
+        f"{source.name}:{function.name}": count_lines(function)
         for source in sources()
-        for one in source.functions()
-        if length(one) > FUNCTION_LINES_MAX
+        for function in source.functions()
+        if count_lines(function) > FUNCTION_LINES_MAX
     }
     assert long.keys() == LONGER_FUNCTIONS.keys(), f"longer than {FUNCTION_LINES_MAX} lines: {long}"
 
@@ -87,31 +91,31 @@ def test_no_two_classes_share_a_name() -> None:
     assert {name for name, count in names.items() if count > 1} <= {"Node", "Context"}
 
 
-def test_every_module_says_why_it_exists() -> None:
-    wrong = [one.name for one in sources() if len(one.docstring) < 10]
+def test_every_module_has_a_docstring() -> None:
+    wrong = [source.name for source in sources() if len(source.docstring) < 10]
     assert not wrong, wrong
 
 
 def test_source_has_no_todo_markers() -> None:
-    wrong = [f"{source.path}:{what}" for source in sources() for what in leftovers(source.text)]
+    wrong = [f"{source.path}:{finding}" for source in sources() for finding in find_unfinished_work(source.text)]
     assert not wrong, "\n".join(wrong)
 
 
 def test_no_function_is_a_stub() -> None:
     empty = set()
     for source in sources():
-        without = _protocols(source)
+        protocol_nodes = _find_protocol_nodes(source)
         empty |= {
-            f"{source.name}:{one.name}"
-            for one in source.functions()
-            if one not in without and is_stub(one.body) and not _is_abstract(one)
+            f"{source.name}:{function.name}"
+            for function in source.functions()
+            if function not in protocol_nodes and is_stub(function.body) and not _is_abstract(function)
         }
     assert empty == EMPTY_BODIES.keys()
 
 
 def _is_abstract(function: ast.FunctionDef | ast.AsyncFunctionDef) -> bool:
-    """Whether it is not meant to have a body: abstract, an overload, or the head of a group of click commands."""
-    names = [ast.unparse(one).partition("(")[0].split(".")[-1] for one in function.decorator_list]
+    """Whether `function` needs no body: it is abstract, an overload, or a click group."""
+    names = [ast.unparse(decorator).partition("(")[0].split(".")[-1] for decorator in function.decorator_list]
     return not {"abstractmethod", "overload", "group"}.isdisjoint(names)
 
 
@@ -129,8 +133,8 @@ def _is_abstract(function: ast.FunctionDef | ast.AsyncFunctionDef) -> bool:
         ("try:\n    f()\nexcept NotImplementedError:\n    g()\n", 0),
     ],
 )
-def test_leftovers_are_found(text: str, count: int) -> None:
-    assert len(leftovers(text)) == count
+def test_unfinished_work_is_detected(text: str, count: int) -> None:
+    assert len(find_unfinished_work(text)) == count
 
 
 @pytest.mark.parametrize(

@@ -40,7 +40,7 @@ def decode_or_refuse(frame: bytes) -> Message | None:
     try:
         return decode(frame)
     except CodecError as error:
-        assert str(error), "a refusal says why"
+        assert str(error), "the error gives a reason"
         return None
 
 
@@ -86,7 +86,7 @@ def test_mutating_any_byte_gives_a_message_that_can_be_sent_again_or_a_refusal(n
                 # Most bytes belong to slot bitmaps, so re-encode only a sample of those.
                 if not 80 < at < 2128 and at <= 2304:
                     assert decode(encode(message)) == message
-    assert decoded, "some bytes are free (ports, slots, text), so some mutations must survive"
+    assert decoded, "some bytes are unconstrained (ports, slots, text), so some mutations must survive"
 
 
 @settings(max_examples=500, deadline=None)
@@ -151,10 +151,10 @@ def test_light_header_is_valid_only_for_publish() -> None:
 @pytest.mark.parametrize("name", ["valkey91_light_publish", "redis70_fail"])
 def test_frame_length_is_known_from_eight_bytes_on(name: str) -> None:
     frame = REAL[name]
-    for have in range(len(frame) + 1):
-        expected = None if have < 8 else len(frame)
+    for length in range(len(frame) + 1):
+        expected = None if length < 8 else len(frame)
         for kind in (bytes, bytearray, memoryview):
-            assert frame_length(kind(frame[:have])) == expected
+            assert frame_length(kind(frame[:length])) == expected
     assert frame_length(frame + b"RCmb") == len(frame)
 
 

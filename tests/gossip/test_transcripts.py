@@ -28,31 +28,31 @@ def _world(seed: int) -> CheckedWorld:
 
 
 def handshake() -> Transcript:
-    """A meets B, neither knows anybody else."""
+    """A meets B; neither knows any other node."""
     world = _world(1)
     nodes = world.start_new_nodes(2)
-    story = Transcript(world, "AB")
-    story.narrate("A and B are alone; A is told to meet B")
+    transcript = Transcript(world, "AB")
+    transcript.narrate("A and B are alone; A receives CLUSTER MEET for B")
     nodes[0].apply_effects(nodes[0].cluster.operations.meet(nodes[1].ip, PORT, BUS_PORT, world.now_ms))
     world.run_until(lambda: world.are_fully_meshed(nodes), 2000)
-    story.narrate("both know each other")
-    return story
+    transcript.narrate("both know each other")
+    return transcript
 
 
 def introduction() -> Transcript:
-    """A knows B; C meets B; A and C come to know each other by gossip."""
+    """A knows B; C meets B; A and C discover each other through gossip."""
     world = _world(2)
     a, b, c = nodes = world.start_new_nodes(3)
-    story = Transcript(world, "ABC")
-    story.muted = True
+    transcript = Transcript(world, "ABC")
+    transcript.muted = True
     world.meet([b, a])
     world.run(1500)
-    story.muted = False
-    story.narrate("A and B know each other; C is told to meet B")
+    transcript.muted = False
+    transcript.narrate("A and B know each other; C receives CLUSTER MEET for B")
     c.apply_effects(c.cluster.operations.meet(b.ip, PORT, BUS_PORT, world.now_ms))
     world.run_until(lambda: world.are_fully_meshed(nodes), 4000)
-    story.narrate("everyone knows everyone")
-    return story
+    transcript.narrate("all nodes know each other")
+    return transcript
 
 
 def nobody_there() -> Transcript:
@@ -61,60 +61,60 @@ def nobody_there() -> Transcript:
     a = world.add_node()
     world.add_node()
     a.start()
-    story = Transcript(world, "AB")
-    story.narrate("B is down; A is told to meet it")
+    transcript = Transcript(world, "AB")
+    transcript.narrate("B is down; A receives CLUSTER MEET for it")
     a.apply_effects(a.cluster.operations.meet(world.nodes[1].ip, PORT, BUS_PORT, world.now_ms))
     world.run(400)
-    story.narrate("and so on, until the handshake has lived for the node timeout")
-    story.muted = True
+    transcript.narrate("A retries until the handshake expires after the node timeout")
+    transcript.muted = True
     world.run(1500)
-    story.muted = False
+    transcript.muted = False
     world.run(400)
     assert len(a.cluster.members) == 1
-    story.narrate("A is alone again")
-    return story
+    transcript.narrate("A is alone again")
+    return transcript
 
 
 def collision() -> Transcript:
-    """Two primaries of one config epoch meet."""
+    """Two primaries with the same config epoch meet."""
     world = _world(4)
     nodes = world.start_new_nodes(2)
     nodes[0].apply_effects(nodes[0].cluster.operations.add_slots(range(8192), world.now_ms))
     nodes[1].apply_effects(nodes[1].cluster.operations.add_slots(range(8192, SLOT_COUNT), world.now_ms))
-    story = Transcript(world, "AB")
-    story.narrate(f"A and B have the config epoch 0; {'A' if nodes[0].id < nodes[1].id else 'B'} has the smaller id")
+    transcript = Transcript(world, "AB")
+    transcript.narrate(f"A and B both have config epoch 0; {'A' if nodes[0].id < nodes[1].id else 'B'} has the smaller id")
     nodes[0].apply_effects(nodes[0].cluster.operations.meet(nodes[1].ip, PORT, BUS_PORT, world.now_ms))
     world.run_until(world.has_converged, 3000)
-    story.narrate("they have different ones")
-    return story
+    transcript.narrate("their config epochs now differ")
+    return transcript
 
 
 def failure() -> Transcript:
     """One of four primaries dies and comes back. Pings and attempts to connect are left out."""
     world = _world(5)
     nodes = world.start_planned_cluster(4, 0)
-    story = Transcript(world, "ABCD", quiet=True)
-    story.muted = True
+    transcript = Transcript(world, "ABCD", quiet=True)
+    transcript.muted = True
     world.run(3000)
-    story.muted = False
-    story.narrate("A, B, C and D own a quarter of the slots each; the node timeout is 2000 ms; D dies")
+    transcript.muted = False
+    transcript.narrate("A, B, C and D own a quarter of the slots each; the node timeout is 2000 ms; D dies")
     nodes[3].kill()
     world.run_until(lambda: world.is_seen_by_all_as(nodes[3], "fail"), 6000)
-    story.narrate("everyone calls D failed")
-    story.muted = True
+    transcript.narrate("all other nodes have marked D as failed")
+    transcript.muted = True
     world.run(2000)
-    story.muted = False
-    story.narrate("two seconds later D comes back, under the same address")
+    transcript.muted = False
+    transcript.narrate("two seconds later D restarts at the same address")
     nodes[3].start()
     world.run_until(lambda: world.is_seen_by_all_as(nodes[3], "ok") and world.has_converged(), 8000)
-    story.narrate("all is well")
-    return story
+    transcript.narrate("the cluster has recovered")
+    return transcript
 
 
-@pytest.mark.parametrize("story", [handshake, introduction, nobody_there, collision, failure])
-def test_transcript_matches_the_stored_file(story: Callable[[], Transcript]) -> None:
-    path = TRANSCRIPT_DIR / f"{story.__name__}.txt"
-    text = f"{story.__doc__}\n\n{story().text()}"
+@pytest.mark.parametrize("scenario", [handshake, introduction, nobody_there, collision, failure])
+def test_transcript_matches_the_stored_file(scenario: Callable[[], Transcript]) -> None:
+    path = TRANSCRIPT_DIR / f"{scenario.__name__}.txt"
+    text = f"{scenario.__doc__}\n\n{scenario().text()}"
     if os.environ.get("HASHSLOT_WRITE_TRANSCRIPTS"):
         path.write_text(text)
     assert text == path.read_text()

@@ -108,7 +108,7 @@ class Transcript:
         if isinstance(message, Update):
             return f"{text}, about {self._replace_ids(message.node)}"
         if isinstance(message, Ping):
-            slots = ",".join(format_range(one) for one in bitmap_to_ranges(header.slots))
+            slots = ",".join(format_range(slot_range) for slot_range in bitmap_to_ranges(header.slots))
             text += f", slots {slots}" if slots else ""
             names = " ".join(sorted(self._format_member(entry.node, entry.flags) for entry in message.gossip))
             text += f", gossip: {names}" if names else ""

@@ -125,7 +125,7 @@ class Oracle:
             )
             if known_difference.ours is not None:
                 assert parse_single_reply(known_difference.ours) == ours, (
-                    f"not as Redis 7.2{self.format_failure(theirs, ours)}"
+                    f"differs from Redis 7.2{self.format_failure(theirs, ours)}"
                 )
             return ours
         if normalize is not None:

@@ -264,7 +264,7 @@ def test_searches_of_random_maps_match(oracle: Oracle, spread: str) -> None:
         (_generate_coordinate(rng, 180, center[0]), _generate_coordinate(rng, 85, center[1]), f"m{number}")
         for number in range(400)
     ]
-    oracle.check("GEOADD", "g", *[text for place in members for text in place])
+    oracle.check("GEOADD", "g", *[text for member in members for text in member])
     oracle.check("ZRANGE", "g", 0, -1, "WITHSCORES")
     oracle.check("GEOHASH", "g", *[name for _, _, name in members])
     oracle.check("GEOPOS", "g", *[name for _, _, name in members])

@@ -127,7 +127,7 @@ def test_consumer_is_created_even_if_it_receives_nothing(oracle: Oracle) -> None
         oracle.check_table("XADD s 1 a 1\nXGROUP CREATE s g 0")
         oracle.check("XCLAIM", "s", "g", "new", 0, 9)
         theirs, ours = oracle.send_to_both("XINFO", "CONSUMERS", "s", "g")
-        assert len(theirs.value) == 0, "7.0 has it now too"
+        assert len(theirs.value) == 0, "Redis 7.0 no longer differs here"
         assert len(ours.value) == 1
 
 

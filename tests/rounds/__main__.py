@@ -57,15 +57,15 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=20)
     parser.add_argument("--node-timeout", type=int, default=2000, help="cluster-node-timeout in ms")
     parser.add_argument("--busy", type=int, default=0, help="number of CPU-bound processes to run beside the nodes")
-    asked = parser.parse_args()
-    if why := missing_requirement():
-        sys.exit(why)
-    busy = [subprocess.Popen([sys.executable, "-c", "while True: pass"]) for _ in range(asked.busy)]
+    args = parser.parse_args()
+    if reason := missing_requirement():
+        sys.exit(reason)
+    busy = [subprocess.Popen([sys.executable, "-c", "while True: pass"]) for _ in range(args.busy)]
     try:
-        for fault in asked.fault or ROUNDS:
-            for kind in asked.kind or KINDS[:1]:
+        for fault in args.fault or ROUNDS:
+            for kind in args.kind or KINDS[:1]:
                 print(
-                    f"{kind} {fault}: {_format_summary(run_rounds(fault, asked.rounds, asked.node_timeout, kind))}",
+                    f"{kind} {fault}: {_format_summary(run_rounds(fault, args.rounds, args.node_timeout, kind))}",
                     flush=True,
                 )
     finally:
@@ -79,7 +79,7 @@ def _format_summary(outcomes: list[RoundOutcome]) -> str:
     lost = [outcome.lost for outcome in outcomes]
     wrote = max(outcome.written_s for outcome in outcomes)
     return (
-        f"{sum(one.acknowledged for one in outcomes):,} acknowledged, {sum(lost)} lost in {len(outcomes)} rounds "
+        f"{sum(outcome.acknowledged for outcome in outcomes):,} acknowledged, {sum(lost)} lost in {len(outcomes)} rounds "
         f"({min(lost)} to {max(lost)} a round); no write for {statistics.median(gaps):.2f} s (median), {max(gaps):.2f} s "
         f"(longest)" + (f"; the cut-off side wrote for {wrote:.2f} s at most" if wrote else "")
     )

@@ -56,8 +56,8 @@ def _collect_outcome(nodes: NamespaceCluster, writers: list[CheckedWriter], hit:
     nodes.until_healthy()
     owners = [nodes.primary_of(shard) for shard in range(PRIMARIES)]
     lost = 0
-    for place, writer in enumerate(writers):
-        lost += len(writer.find_lost_keys(owners[place if place < PRIMARIES else hit]))
+    for index, writer in enumerate(writers):
+        lost += len(writer.find_lost_keys(owners[index if index < PRIMARIES else hit]))
     for owner in owners:
         with nodes.client(owner, 20) as client:
             client.flushall()
@@ -219,13 +219,13 @@ def delay(nodes: NamespaceCluster, number: int) -> RoundOutcome:
     shard = number % PRIMARIES
     node = nodes.primary_of(shard)
     writers = _start_writers(nodes, number)
-    how = nodes.hosts.add_delay(node, delay_ms=DELAY_MS)
+    method = nodes.hosts.add_delay(node, delay_ms=DELAY_MS)
     time.sleep(2 * nodes.timeout_ms / 1000)
     nodes.hosts.remove_delay(node)
     time.sleep(WARM_S)
     outcome = _collect_outcome(nodes, writers, shard)
     moved = nodes.primary_of(shard) != node
-    outcome.note = f"by {how}" + (", replaced" if moved else "")
+    outcome.note = f"by {method}" + (", replaced" if moved else "")
     return outcome
 
 

@@ -132,7 +132,7 @@ class NamespaceHosts(ClosedOnExit):
         if self._tc(*where, "netem", "delay", f"{delay_ms}ms", f"{delay_ms // 4}ms"):
             return "netem"
         if not self._tc(*where, "tbf", "rate", "2mbit", "burst", "4kb", "latency", f"{delay_ms}ms"):
-            raise OSError("tc: neither netem nor tbf is there")
+            raise OSError("tc: neither netem nor tbf is available")
         return "tbf"
 
     def remove_delay(self, host: int) -> None:

@@ -170,20 +170,22 @@ def _verify_and_restore(
         keys = [b"{%b}:filled:%d" % (tag, at) for at in range(FILLED)]
         lost += sum(value is None for start in range(0, FILLED, 5000) for value in client.mget(keys[start : start + 5000]))
     lost += sum(
-        len(writer.find_lost_keys(nodes.primary_of(place)))
-        for writer, place in zip(writers[1:], [one for one in range(PRIMARIES) if one != shard], strict=True)
+        len(writer.find_lost_keys(nodes.primary_of(index)))
+        for writer, index in zip(
+            writers[1:], [other_shard for other_shard in range(PRIMARIES) if other_shard != shard], strict=True
+        )
     )
-    home = nodes.primary_of(shard)
-    for place in range(PRIMARIES):
-        with nodes.client(nodes.primary_of(place), 20) as client:
+    original_owner = nodes.primary_of(shard)
+    for index in range(PRIMARIES):
+        with nodes.client(nodes.primary_of(index), 20) as client:
             client.flushall()
-    if owner != home:
-        _start_migration(nodes, owner, home, slot)
-        until(lambda: _agreed_owner(nodes, shard, other, slot) == home, "the slot at home again", 30)
+    if owner != original_owner:
+        _start_migration(nodes, owner, original_owner, slot)
+        until(lambda: _agreed_owner(nodes, shard, other, slot) == original_owner, "the slot at home again", 30)
     return RoundOutcome(
         sum(len(writer.acknowledged) for writer in writers),
         sum(writer.unknown for writer in writers),
         lost,
         writers[0].longest_gap_s(),
-        note=f"{note}; the slot {'stayed' if owner == home else 'moved'}",
+        note=f"{note}; the slot {'stayed' if owner == original_owner else 'moved'}",
     )

@@ -100,7 +100,7 @@ class NamespaceCluster(ClosedOnExit):
             assert replication["role"] == "master" or replication["master_link_status"] == "up", "no link to its primary"
             assert b"cluster_state:ok" in client.execute_command("CLUSTER", "INFO"), "cluster_state is fail"
             lines = [line.split() for line in client.execute_command("CLUSTER", "NODES").decode().splitlines()]
-            assert not any("fail" in line[2] for line in lines), "somebody is failed"
+            assert not any("fail" in line[2] for line in lines), "a node is flagged as failed"
             assert sum("slave" in line[2] for line in lines) == NODES - PRIMARIES, "roles"
             return True
 

@@ -25,10 +25,10 @@ SLOW_CLIENT_S = 1.0
 
 @pytest.fixture(scope="module")
 def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NamespaceCluster]:
-    if why := missing_requirement():
+    if reason := missing_requirement():
         if os.environ.get("CI"):
-            pytest.fail(why)
-        pytest.skip(why)
+            pytest.fail(reason)
+        pytest.skip(reason)
     directory: Path = tmp_path_factory.mktemp("rounds")
     with contextlib.ExitStack() as stack:
         hosts = stack.enter_context(NamespaceHosts(NODES + 1))

@@ -38,9 +38,9 @@ class CheckedWriter(threading.Thread):
 
     def run(self) -> None:
         with self._nodes.hosts.entered(self._host):
-            number = turn = 0
+            number = attempt = 0
             while not self._stopping.is_set():
-                with self._nodes.client(self._targets[turn % len(self._targets)], timeout_s=0.5) as client:
+                with self._nodes.client(self._targets[attempt % len(self._targets)], timeout_s=0.5) as client:
                     try:
                         while not self._stopping.is_set():
                             number += 1
@@ -51,7 +51,7 @@ class CheckedWriter(threading.Thread):
                         pass  # After MOVED, CLUSTERDOWN and similar errors, nothing was written. Try the next node.
                     except (redis.ConnectionError, redis.TimeoutError):
                         self.unknown += 1
-                turn += 1
+                attempt += 1
                 self._stopping.wait(0.01)
 
     @property
@@ -100,12 +100,12 @@ class PipelinedWriter(CheckedWriter):
 
     def run(self) -> None:
         with self._nodes.hosts.entered(self._host):
-            turn = 0
+            attempt = 0
             while not self._stopping.is_set():
-                turn += 1
-                address = (self._nodes.hosts.ip(self._targets[turn % len(self._targets)]), PORT)
+                attempt += 1
+                address = (self._nodes.hosts.ip(self._targets[attempt % len(self._targets)]), PORT)
                 with suppress(OSError), socket.create_connection(address, 0.5) as connection:
-                    self._write(connection, b"%b:%d" % (self._prefix, turn))
+                    self._write(connection, b"%b:%d" % (self._prefix, attempt))
                 self._stopping.wait(0.01)
 
     def _write(self, connection: socket.socket, key: bytes) -> None:

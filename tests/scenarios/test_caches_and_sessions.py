@@ -60,7 +60,7 @@ def test_cache_across_slots(client: Any, name: Name) -> None:
         client.set(keys[0], "x", ex=1, px=1)
 
 
-def test_sessions(client: Any, name: Name) -> None:
+def test_session_hash_is_refreshed_on_use_and_expires_when_idle(client: Any, name: Name) -> None:
     """One hash per session: fields are read and written individually, use refreshes the TTL, and an idle session expires."""
     key = name("session:4711")
     client.hset(key, mapping={"user": "ann", "csrf": "t0ken", "views": 0})

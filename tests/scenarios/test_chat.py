@@ -46,7 +46,7 @@ def test_listeners_receive_only_their_rooms_in_order(client: Any, connect: Calla
     for listener, own in zip(listeners, (rooms, rooms[:2]), strict=True):
         messages = receive_messages(listener, "smessage", 5 * len(own))
         for room in own:
-            got = [one["data"].split()[0] for one in messages if one["channel"] == f"room:{{{room}}}"]
+            got = [message["data"].split()[0] for message in messages if message["channel"] == f"room:{{{room}}}"]
             assert got == entries[room]
     room = rooms[0]
     late = connect()
@@ -58,7 +58,7 @@ def test_listeners_receive_only_their_rooms_in_order(client: Any, connect: Calla
     listeners[0].sunsubscribe(f"room:{{{room}}}")
     receive_messages(listeners[0], "sunsubscribe", 1)
     assert client.spublish(f"room:{{{room}}}", "bye") == 1
-    assert [one["data"] for one in receive_messages(listeners[1], "smessage", 1)] == ["bye"]
+    assert [message["data"] for message in receive_messages(listeners[1], "smessage", 1)] == ["bye"]
     for listener in listeners:
         listener.close()
 

@@ -14,7 +14,7 @@ PLAYERS = {2: 10_000, 3: 100_000}
 """The player count for each protocol, chosen to keep the total run time short."""
 
 
-def test_leaderboard(client: Any, name: Name, protocol: int) -> None:
+def test_leaderboard_ranks_players_by_score(client: Any, name: Name, protocol: int) -> None:
     """Ranks, the top players and a player's neighbors match the same computation in Python."""
     board, count, source = name("board"), PLAYERS[protocol], random.Random(4)
     scores = {f"player:{number:06d}": float(source.randrange(1_000_000)) for number in range(count)}
@@ -51,10 +51,10 @@ CITIES = {
 }  # fmt: skip
 
 
-def test_nearby(client: Any, name: Name) -> None:
+def test_geo_search_finds_nearby_cities(client: Any, name: Name) -> None:
     """Radius and box searches return the nearest first, with distances, and reflect moved places."""
     key = name("{geo}:places")
-    assert client.geoadd(key, [word for city, place in CITIES.items() for word in (*place, city)]) == len(CITIES)
+    assert client.geoadd(key, [word for city, position in CITIES.items() for word in (*position, city)]) == len(CITIES)
     assert client.geodist(key, "Palermo", "Catania", unit="km") == pytest.approx(166.2742, abs=0.001)
     found = client.geosearch(key, member="Palermo", radius=300, unit="km", sort="ASC", withdist=True)
     assert [city for city, _ in found] == ["Palermo", "Catania", "Valletta"]
@@ -63,8 +63,8 @@ def test_nearby(client: Any, name: Name) -> None:
     boxed = client.geosearch(key, longitude=15, latitude=37, width=400, height=400, unit="km", sort="DESC")
     assert set(boxed) == {"Palermo", "Catania", "Valletta"}
     assert client.geosearch(key, longitude=15, latitude=37, radius=900, unit="km", sort="ASC", count=1) == ["Catania"]
-    [place] = client.geopos(key, "Roma")
-    assert place == pytest.approx(CITIES["Roma"], abs=1e-5)
+    [position] = client.geopos(key, "Roma")
+    assert position == pytest.approx(CITIES["Roma"], abs=1e-5)
     assert client.geohash(key, "Palermo", "Catania") == ["sqc8b49rny0", "sqdtr74hyu0"]
     near = name("{geo}:near")
     assert client.geosearchstore(near, key, member="Napoli", radius=200, unit="km", storedist=True) == 2
@@ -115,6 +115,6 @@ def test_feature_flags(client: Any, name: Name) -> None:
         assert client.bitcount(name("{flags}:result")) == len(users)
     user = min(has[dark])
     assert client.setbit(dark, user, 0) == 1 and client.getbit(dark, user) == 0
-    assert client.bitcount(dark, 0, 799, "BIT") == len([one for one in has[dark] - {user} if one < 800])
+    assert client.bitcount(dark, 0, 799, "BIT") == len([user_id for user_id in has[dark] - {user} if user_id < 800])
     field = client.bitfield(name("{flags}:tries"), default_overflow="SAT")
     assert field.incrby("u2", "#5", 2).incrby("u2", "#5", 2).get("u2", "#5").get("u2", "#4").execute() == [2, 3, 3, 0]

@@ -47,8 +47,8 @@ def _releases(client: Any) -> list[Release]:
 def test_lock_provides_mutual_exclusion(client: Any, connect: Callable[[], Any], name: Name) -> None:
     """Several workers read, increment and write a counter under the lock, and no update is lost."""
     clients = [connect() for _ in range(WORKERS)]
-    for turn, release in enumerate(_releases(client)):
-        lock, counter = name(f"lock:{turn}"), name(f"counter:{turn}")
+    for index, release in enumerate(_releases(client)):
+        lock, counter = name(f"lock:{index}"), name(f"counter:{index}")
         client.set(counter, 0)
 
         def work(own: Any, lock: str = lock, counter: str = counter, release: Release = release) -> None:
@@ -65,8 +65,8 @@ def test_lock_provides_mutual_exclusion(client: Any, connect: Callable[[], Any],
 
 
 def test_expired_lock_cannot_be_released_by_its_old_owner(client: Any, name: Name) -> None:
-    for turn, release in enumerate(_releases(client)):
-        key = name(f"lock:{turn}")
+    for index, release in enumerate(_releases(client)):
+        key = name(f"lock:{index}")
         assert client.set(key, "first", nx=True, px=20)
         until(lambda key=key: client.set(key, "second", nx=True, px=60_000), "taken over")
         assert not release(client, key, "first")

@@ -72,8 +72,8 @@ def test_waiting_workers_are_served_in_order(client: Any, connect: Callable[[], 
             waiting.append(pool.submit(wait, number))
             until(lambda number=number: blocked() == before + number + 1, "waiting")
         client.rpush(queue, "first", "second", "third", "fourth")
-        for one in waiting:
-            one.result(20)
+        for waiter in waiting:
+            waiter.result(20)
     assert sorted(got) == [(0, "first"), (1, "second"), (2, "third"), (3, "fourth")]
 
 
@@ -103,7 +103,7 @@ def test_consumer_group_with_a_crash(client: Any, connect: Callable[[], Any], na
         list(pool.map(consume, connect_in_thread))
     summary = client.xpending(stream, group)
     assert summary["pending"] == 6 and summary["min"] == sent[4] and summary["max"] == sent[9]
-    assert [(one["name"], one["pending"]) for one in summary["consumers"]] == [("doomed", 6)]
+    assert [(consumer["name"], consumer["pending"]) for consumer in summary["consumers"]] == [("doomed", 6)]
     idle_ms = 30
     until(lambda: len(client.xpending_range(stream, group, "-", "+", 10, idle=idle_ms)) == 6, "idle for long enough")
     assert client.xautoclaim(stream, group, "ann", min_idle_time=3_600_000)[1] == []
@@ -114,12 +114,12 @@ def test_consumer_group_with_a_crash(client: Any, connect: Callable[[], Any], na
         if start == "0-0":
             break
     assert [entry for entry, _ in claimed] == sent[4:10]
-    assert [one["times_delivered"] for one in client.xpending_range(stream, group, "-", "+", 10)] == [2] * 6
+    assert [entry["times_delivered"] for entry in client.xpending_range(stream, group, "-", "+", 10)] == [2] * 6
     for entry, _ in claimed:
         worked[entry] += client.xack(stream, group, entry)
     assert worked == Counter(sent)
-    [told] = client.xinfo_groups(stream)
-    assert (told["pending"], told["lag"], told["entries-read"]) == (0, 0, 40)
+    [group_info] = client.xinfo_groups(stream)
+    assert (group_info["pending"], group_info["lag"], group_info["entries-read"]) == (0, 0, 40)
     assert client.xtrim(stream, maxlen=0, approximate=False) == 40
 
 

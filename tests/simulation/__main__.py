@@ -90,8 +90,8 @@ def _iter_outcomes(
         waiting.append(pool.submit(broken_rules.run, seed, shape, kinds, rule))
         if len(waiting) >= ahead:
             yield waiting.pop(0).result()
-    for one in waiting:
-        yield one.result()
+    for pending_run in waiting:
+        yield pending_run.result()
 
 
 def _build_table(sums: dict[str, RunTotals]) -> Table:
@@ -118,25 +118,25 @@ def _build_table(sums: dict[str, RunTotals]) -> Table:
     )
     for head in heads:
         table.add_column(head, justify="left" if head == "faults" else "right")
-    for name, one in sums.items():
+    for name, totals in sums.items():
         table.add_row(
             name,
-            str(one.runs),
-            str(one.failed),
-            f"{one.simulated_ms / 60_000:.1f} min",
-            str(one.acknowledged),
-            str(one.unanswered),
-            str(one.lost),
-            str(one.late),
-            str(one.crashes),
-            str(one.torn),
-            str(one.promotions),
-            str(one.rivals),
-            str(one.votes),
-            str(one.moves),
-            str(one.migrated),
-            str(one.forgeries),
-            f"{one.slowest_heal_ms / 1000:.1f} s",
+            str(totals.runs),
+            str(totals.failed),
+            f"{totals.simulated_ms / 60_000:.1f} min",
+            str(totals.acknowledged),
+            str(totals.unanswered),
+            str(totals.lost),
+            str(totals.late),
+            str(totals.crashes),
+            str(totals.torn),
+            str(totals.promotions),
+            str(totals.rivals),
+            str(totals.votes),
+            str(totals.moves),
+            str(totals.migrated),
+            str(totals.forgeries),
+            f"{totals.slowest_heal_ms / 1000:.1f} s",
         )
     return table
 
@@ -199,13 +199,13 @@ def main(
                 if outcome.error:
                     text = f"[red]seed {outcome.seed}[/] {outcome.error}\n  {outcome.rerun_command}"
                     progress.console.print(text, highlight=False)
-                failed = sum(one.failed for one in sums.values())
+                failed = sum(totals.failed for totals in sums.values())
                 progress.update(task, advance=1, description=f"runs, seed {outcome.seed}, {failed} failed")
                 if ends is not None and time.monotonic() > ends:
                     pool.shutdown(wait=False, cancel_futures=True)
                     break
     console.print(_build_table(sums))
-    sys.exit(any(one.failed for one in sums.values()))
+    sys.exit(any(totals.failed for totals in sums.values()))
 
 
 if __name__ == "__main__":

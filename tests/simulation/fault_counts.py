@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 @dataclass(slots=True)
 class FaultRunCounts:
-    """What happened in one fault run. `healed_ms` is the time from the end of all faults to convergence."""
+    """Event counts of one fault run. `healed_ms` is the time from the end of all faults to convergence."""
 
     acknowledged: int = 0
     unanswered: int = 0

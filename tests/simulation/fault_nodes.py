@@ -160,9 +160,9 @@ class FaultRunNode(ServingNode):
         self.fault_run.on_crash(self)
         return True
 
-    def _persist(self, lasting: bool) -> None:
+    def _persist(self, durable: bool) -> None:
         before = self.saved
-        super()._persist(lasting)
+        super()._persist(durable)
         assert self.saved is not None
         self.fault_run.check_disk(self, before, self.saved)
 
@@ -195,11 +195,11 @@ class FaultRunNode(ServingNode):
             return False
         if not self.fault_run.network.can_connect(self.name, primary.name):
             return False
-        have, theirs = len(self.writes), primary.writes
-        if theirs[:have] == self.writes:
-            until = len(theirs) if self.rate is None else min(len(theirs), have + self.rate)
-            if until > have:
-                self.writes = self.writes + theirs[have:until]
+        own_count, theirs = len(self.writes), primary.writes
+        if theirs[:own_count] == self.writes:
+            until = len(theirs) if self.rate is None else min(len(theirs), own_count + self.rate)
+            if until > own_count:
+                self.writes = self.writes + theirs[own_count:until]
             self.data_shard = primary.cluster.shard_name
             return True
         if not super().replicate():
@@ -247,6 +247,6 @@ class FaultRunNode(ServingNode):
         return min(count for at_ms, count in self.offsets if at_ms >= then - 150)
 
 
-def new_random(seed: int, what: str) -> Random:
+def new_random(seed: int, purpose: str) -> Random:
     """Return a separate random generator for the purpose `what`, so that an extra draw in one does not affect the others."""
-    return Random(f"{seed} {what}")
+    return Random(f"{seed} {purpose}")

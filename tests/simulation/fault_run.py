@@ -192,13 +192,13 @@ class FaultRun(CheckedWorld):
         """Check that a new version of nodes.conf does not move any epoch or vote backwards."""
         if before is None:
             return
-        assert after.current_epoch >= before.current_epoch, f"{node.name}'s epoch on disk goes back, {self}"
-        assert after.last_vote_epoch >= before.last_vote_epoch, f"{node.name}'s vote on disk goes back, {self}"
+        assert after.current_epoch >= before.current_epoch, f"{node.name}'s epoch on disk decreased, {self}"
+        assert after.last_vote_epoch >= before.last_vote_epoch, f"{node.name}'s vote on disk decreased, {self}"
         for peer, other in ((before, after),):
             (then,) = [entry for entry in peer.nodes if entry.flags & NodeFlag.MYSELF]
             (now,) = [entry for entry in other.nodes if entry.flags & NodeFlag.MYSELF]
             went_back = now.config_epoch < then.config_epoch and now.primary is None
-            assert not went_back, f"{node.name}'s config epoch on disk goes back, {self}"
+            assert not went_back, f"{node.name}'s config epoch on disk decreased, {self}"
 
     def check(self, node: SimNode) -> None:
         super().check(node)
@@ -208,7 +208,7 @@ class FaultRun(CheckedWorld):
             node.drop_slots()
         if node.mover.jobs:
             node.mover.refresh_owners()
-        assert cluster.current_epoch < FORGED_EPOCH, f"{node.name} believes a stranger's epoch, {self}"
+        assert cluster.current_epoch < FORGED_EPOCH, f"{node.name} accepted a stranger's epoch, {self}"
         myself = cluster.myself
         former, node.replica_of = node.replica_of, None if myself.primary is None else myself.primary.id
         if former is not None and myself.is_primary and myself.slot_count:
@@ -225,9 +225,9 @@ class FaultRun(CheckedWorld):
         voters = [name for (name, at), candidate in self.votes.items() if at == epoch and candidate == winner.id]
         needed = quorum(cluster.slotmap.owner_count)
         assert len(voters) >= needed, f"{winner.name} is elected in epoch {epoch} with {voters} of {needed} votes, {self}"
-        # Its former primary may have told it late that it belongs to another shard.
+        # Its former primary may have notified it late that it belongs to another shard.
         shards = {cluster.shard_name, *(host.cluster.shard_name for host in self.hosts if host.id == former)}
-        assert winner.data_shard in shards, f"{winner.name} takes a shard over without its data, {self}"
+        assert winner.data_shard in shards, f"{winner.name} takes over a shard without its data, {self}"
         failures = [
             self.now_ms - (host.now_ms - host.cluster.members[former].fail_since_ms)
             for host in self.list_running_nodes()
@@ -241,9 +241,10 @@ class FaultRun(CheckedWorld):
             if rival is winner or not self._is_eligible_rival(rival, former):
                 continue
             self.counts.with_rivals += 1
-            had = rival.get_past_offset(timeout_ms)
-            assert had <= len(winner.writes), (
-                f"{winner.name} with {len(winner.writes)} is promoted over {rival.name}, which has had {had} for long, "
+            past_offset = rival.get_past_offset(timeout_ms)
+            assert past_offset <= len(winner.writes), (
+                f"{winner.name} with {len(winner.writes)} is promoted over {rival.name}, "
+                f"which has had {past_offset} for a full timeout, "
                 f"{self}"
             )
 

@@ -37,8 +37,8 @@ def _pick_running_host(fault_run: FaultRun, random: Random) -> FaultRunNode | No
     """Return a random running host, preferring primaries, or None if there is none."""
     up = _list_running_hosts(fault_run)
     primaries = [host for host in up if host.cluster.myself.is_primary]
-    among = primaries if primaries and random.random() < 0.6 else up
-    return random.choice(among) if among else None
+    candidates = primaries if primaries and random.random() < 0.6 else up
+    return random.choice(candidates) if candidates else None
 
 
 def _pick_two_hosts(fault_run: FaultRun, random: Random) -> tuple[FaultRunNode, FaultRunNode]:
@@ -99,10 +99,10 @@ def pause(fault_run: FaultRun, random: Random) -> None:
     if host is None:
         return
     host.pause()
-    life = host.incarnation
+    incarnation = host.incarnation
 
     def undo() -> None:
-        if host.running and host.incarnation == life and host.paused_events is not None:
+        if host.running and host.incarnation == incarnation and host.paused_events is not None:
             host.resume()
 
     fault_run.register_fault([host], random.choice(DURATIONS_MS), undo)
@@ -382,25 +382,27 @@ def reshard(fault_run: FaultRun, random: Random) -> None:
     slot = random.choice(slots)
     fault_run.moved.add(slot)
 
-    def order(host: FaultRunNode, what: Callable[[], None]) -> bool:
+    def order(host: FaultRunNode, operation: Callable[[], None]) -> bool:
         if not host.running or host.paused_events is not None or not host.cluster.myself.is_primary:
             return False
         if host.mover.is_migrating(slot):
             return False
-        life = host.incarnation
+        incarnation = host.incarnation
         try:
-            what()
+            operation()
         except (ClusterError, KeyError):
             return False
-        return host.running and host.incarnation == life
+        return host.running and host.incarnation == incarnation
 
     def set_slot(host: FaultRunNode, action: SlotAction, other: FaultRunNode) -> None:
-        what = SetSlotRequest(slot, action, other.id)
-        host.cluster.operations.validate_setslot(what, bool(contents(host.writes)[slot]))
+        operation = SetSlotRequest(slot, action, other.id)
+        host.cluster.operations.validate_setslot(operation, bool(contents(host.writes)[slot]))
         for replica in _list_running_hosts(fault_run):
             if replica.following[0] == host.id and replica.cluster.myself.is_replica and replica.replicate():
-                replica.apply_effects(replica.cluster.operations.set_slot(what, True, replica.now_ms, from_primary=True))
-        host.apply_effects(host.cluster.operations.set_slot(what, bool(contents(host.writes)[slot]), host.now_ms))
+                replica.apply_effects(
+                    replica.cluster.operations.set_slot(operation, True, replica.now_ms, from_primary=True)
+                )
+        host.apply_effects(host.cluster.operations.set_slot(operation, bool(contents(host.writes)[slot]), host.now_ms))
 
     def move() -> None:
         cluster = source.cluster

@@ -203,8 +203,8 @@ class MigrationHost:
                 return
 
     def on_connection_lost(self, connection: MigrationConnection) -> None:
-        for name, one in list(self.connections.items()):
-            if one is connection:
+        for name, open_connection in list(self.connections.items()):
+            if open_connection is connection:
                 self.step_named(name, migration.JobFailure("connection lost", connection_lost=True))
 
     def refresh_owners(self) -> None:
@@ -307,9 +307,9 @@ class MigrationHost:
         """
         if self.node.cluster.slot_owner(job.slots[0]) is self.node.cluster.myself:
             return True
-        for one in self.jobs:
-            if one.name == job.name:
-                return False if one.stage in (Stage.FAILED, Stage.CANCELLED, Stage.CLEANING_UP) else None
+        for existing_job in self.jobs:
+            if existing_job.name == job.name:
+                return False if existing_job.stage in (Stage.FAILED, Stage.CANCELLED, Stage.CLEANING_UP) else None
         return False
 
     def _query_target(self, job: ExportJob | ImportJob) -> None:
@@ -317,7 +317,7 @@ class MigrationHost:
         world, incarnation = self.world, self.node.incarnation
 
         def answer() -> None:
-            other = next((one for one in self.others.values() if one.node.id == job.target), None)
+            other = next((host for host in self.others.values() if host.node.id == job.target), None)
             if other is not None and other.is_up and world.network.can_connect(self.node.name, other.node.name):
                 has_slots = other.has_taken_over(job)
                 world.clock.call_later(world.network.draw_delay_ms(), lambda: on_answer(has_slots))

@@ -104,15 +104,15 @@ def build_connected_cluster(count: int, *, timeout_ms: int, seed: int) -> tuple[
     """
     world = CheckedWorld(seed, timeout_ms=timeout_ms, checks_owners=False)
     world.network.faultless = True
-    usual, world.network.faults = world.network.faults, NetworkFaults(delay_ms=(0, 0))
+    original_faults, world.network.faults = world.network.faults, NetworkFaults(delay_ms=(0, 0))
     nodes = world.start_planned_cluster(count, 2 if count >= 9 else 1)
     for node in nodes:
         node.step(events.Tick())
         world.run(0)
-    world.network.faults = usual
+    world.network.faults = original_faults
     world.run(4 * TICK_MS)
     some = nodes[:: max(1, count // SAMPLES)]
-    assert world.has_converged(some), "the cluster is not of one mind"
+    assert world.has_converged(some), "the cluster has not converged"
     assert all(link.opened for node in some for link in node.cluster.gossip.links.values())
     assert all(len(node.cluster.gossip.links) == 2 * count - 2 for node in some), "a node is not connected"
     return world, nodes
@@ -183,9 +183,9 @@ def _format_bytes(size: float) -> str:
 @click.command(help=__doc__)
 @click.option("--nodes", default="6,30,100,300,1000", show_default=True)
 @click.option("--timeout-ms", default=2000, show_default=True)
-@click.option("--settles-ms", type=int, help="How long to wait before that, after all have connected; one timeout.")
-@click.option("--watched-ms", type=int, help="For how long of health messages are counted; by default one timeout.")
-@click.option("--silent/--no-silent", default=True, show_default=True, help="Also let one fall silent.")
+@click.option("--settles-ms", type=int, help="Time to wait after all nodes have connected; by default one timeout.")
+@click.option("--watched-ms", type=int, help="Time to count messages in the healthy cluster; by default one timeout.")
+@click.option("--silent/--no-silent", default=True, show_default=True, help="Also make one node stop responding.")
 @click.option("--seed", default=1, show_default=True)
 def main(nodes: str, timeout_ms: int, settles_ms: int | None, watched_ms: int | None, silent: bool, seed: int) -> None:
     gc.disable()  # Millions of long-lived objects: collecting would take longer than the simulation.
@@ -203,9 +203,9 @@ def main(nodes: str, timeout_ms: int, settles_ms: int | None, watched_ms: int | 
     ):
         table.add_column(head, justify="right")
     console = Console()
-    for count in (int(one) for one in nodes.split(",")):
+    for count in (int(result) for result in nodes.split(",")):
         gc.collect()
-        one = measure(
+        result = measure(
             count,
             timeout_ms=timeout_ms,
             settles_ms=settles_ms,
@@ -216,14 +216,14 @@ def main(nodes: str, timeout_ms: int, settles_ms: int | None, watched_ms: int | 
         )
         table.add_row(
             str(count),
-            f"{one.messages:.1f}",
-            _format_bytes(one.size),
-            f"{one.entries:.1f}",
-            f"{one.cpu_ms:.1f} ms",
-            f"{one.tick_ms:.1f} ms",
-            f"{one.killed_ms} ms",
-            f"{one.silent_ms} ms" if one.silent_ms else "",
-            f"{one.wall_s:.0f} s, CPU {one.run_cpu_s:.0f} s",
+            f"{result.messages:.1f}",
+            _format_bytes(result.size),
+            f"{result.entries:.1f}",
+            f"{result.cpu_ms:.1f} ms",
+            f"{result.tick_ms:.1f} ms",
+            f"{result.killed_ms} ms",
+            f"{result.silent_ms} ms" if result.silent_ms else "",
+            f"{result.wall_s:.0f} s, CPU {result.run_cpu_s:.0f} s",
         )
     console.print(table)
 

@@ -64,14 +64,16 @@ class SocketReplicationLink:
             self._protocol.data_received(self._near.recv(MAX_BUFFERED_ENTRIES * ENTRY_BYTES))
         return True
 
-    def end(self, why: Exception | None) -> None:
+    def end(self, error: Exception | None) -> None:
         """Close the connection as the event loop would, passing the error `why` to the protocol."""
         if not self.over:
             self._near.close()
-            self._protocol.connection_lost(why)
+            self._protocol.connection_lost(error)
             self._far.close()
-            had, replica = len(self.replica.writes), self.replica
-            assert had >= self.arrived, f"{replica.name} has {had} of {self.arrived} that had reached it, {replica.world}"
+            applied, replica = len(self.replica.writes), self.replica
+            assert applied >= self.arrived, (
+                f"{replica.name} has {applied} of {self.arrived} that had reached it, {replica.world}"
+            )
 
     def _lost(self, reason: str = "") -> None:
         self.over = True

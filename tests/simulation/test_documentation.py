@@ -24,17 +24,15 @@ ALL = os.environ.get("HASHSLOT_FIGURES") == "all"
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("command", [one for one in COMMANDS if ALL or "--seeds" not in one])
+@pytest.mark.parametrize("command", [command for command in COMMANDS if ALL or "--seeds" not in command])
 def test_plot_equals_the_output_of_its_command(command: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(ROOT)
     *arguments, target = shlex.split(command)[2:]
     generated = tmp_path / Path(target).name
     result = CliRunner().invoke(simulate, [*arguments, str(generated)])
     assert result.exit_code == 0, result.output
-    kept = ROOT / "docs" / "simulation" / generated.name
-    assert generated.read_bytes() == kept.read_bytes(), (
-        f"{kept} is not what this makes any more: run it again, and read the page"
-    )
+    stored = ROOT / "docs" / "simulation" / generated.name
+    assert generated.read_bytes() == stored.read_bytes(), f"{stored} is out of date: regenerate it and review the page"
 
 
 def test_every_plot_has_its_command() -> None:

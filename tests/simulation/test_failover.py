@@ -51,10 +51,10 @@ def replicas_of(nodes: list[SimNode], primary: SimNode) -> list[SimNode]:
     ]
 
 
-def wait_for_owner(world: CheckedWorld, slot: int, among: list[SimNode], limit_ms: int) -> tuple[SimNode, int]:
+def wait_for_owner(world: CheckedWorld, slot: int, candidates: list[SimNode], limit_ms: int) -> tuple[SimNode, int]:
     """Run until one node of `among` serves `slot`. Return that node and the elapsed milliseconds."""
-    took_ms = world.run_until(lambda: any(node.running and node.cluster.served_slots[slot] for node in among), limit_ms)
-    (owner,) = [node for node in among if node.running and node.cluster.served_slots[slot]]
+    took_ms = world.run_until(lambda: any(node.running and node.cluster.served_slots[slot] for node in candidates), limit_ms)
+    (owner,) = [node for node in candidates if node.running and node.cluster.served_slots[slot]]
     return owner, took_ms
 
 
@@ -70,7 +70,7 @@ def test_replica_replaces_a_dead_primary_which_rejoins_as_its_replica(seed: int)
     victim.kill()
     owner, took_ms = wait_for_owner(world, slot, nodes, BAR_MS)
     assert owner is replica and owner.writes == [*WRITES]
-    assert T <= took_ms <= T + 500, "as soon as its silence counts, with a tick or two for the news"
+    assert T <= took_ms <= T + 500, "failover takes one node timeout plus a few ticks"
     assert owner.write(slot, 99)
     world.run_until(world.has_converged, 2000)
     victim.start()
@@ -92,11 +92,11 @@ def test_replica_with_the_most_data_is_promoted(seed: int) -> None:
     for value in range(100, 120):
         assert victim.write(slot, value)
     world.run(300)
-    assert len({len(one.writes) for one in replicas}) == 2
+    assert len({len(replica.writes) for replica in replicas}) == 2
     victim.kill()
     owner, took_ms = wait_for_owner(world, slot, nodes, BAR_MS)
-    assert owner is best, "it has all of it"
-    assert took_ms <= T + 500, "it has heard from its siblings, so it need not wait"
+    assert owner is best, "the replica with all writes wins"
+    assert took_ms <= T + 500, "the replica knows its siblings' offsets, so it need not wait"
     world.run_until(lambda: len(replicas_of(nodes, best)) == 2 and world.has_converged(), 4000)
 
 
@@ -227,7 +227,7 @@ def test_a_voter_that_crashes_remembers_its_vote() -> None:
             voter.start()
         wait_for_owner(world, slot, nodes, 8 * attempt_timeout_ms(T))
         epochs = sorted({epoch for _, epoch in world.votes})
-        assert all(one < other for one, other in pairwise(epochs))
+        assert all(earlier < later for earlier, later in pairwise(epochs))
         CheckedWorld.instances.clear()
 
 
@@ -242,12 +242,12 @@ def test_every_slot_has_one_owner_after_random_faults(seed: int) -> None:
     for _ in range(15):
         world.set_network_faults(NetworkFaults(loss=random.random() * 0.1, duplication=0.1, reorder=0.2, delay_ms=(0, 50)))
         victim = nodes[random.randrange(9)]
-        trouble = random.randrange(3)
-        if trouble == 0 and victim.running:
+        fault = random.randrange(3)
+        if fault == 0 and victim.running:
             victim.kill()
-        elif trouble == 1 and victim.running and victim.paused_events is None:
+        elif fault == 1 and victim.running and victim.paused_events is None:
             victim.pause()
-        elif trouble == 2:
+        elif fault == 2:
             names = [node.name for node in nodes]
             random.shuffle(names)
             cut = 1 + random.randrange(7)
@@ -275,7 +275,7 @@ def test_manual_failover_loses_no_write_and_pauses_writes_briefly() -> None:
     refused_ms = 0
     for value in range(1000, 1100):
         taken = [node for node in (primary, replica) if node.write(slot, value)]
-        assert len(taken) <= 1, "never two at once"
+        assert len(taken) <= 1, "never two owners at once"
         if taken:
             written.append(value)
         else:
@@ -329,7 +329,7 @@ def test_force_works_without_the_primary_and_takeover_without_a_majority() -> No
     world.run(300)
     replica.apply_effects(replica.cluster.operations.failover(FailoverMode.FORCE, world.now_ms))
     _, took_ms = wait_for_owner(world, slot, nodes, 1000)
-    assert took_ms <= 200, "nobody has called it failed yet"
+    assert took_ms <= 200, "the primary has not been marked as failed yet"
     world.run(2000)
     other = next(node for node in primaries if node is not dead and replicas_of(nodes, node))
     promoted, slot = replicas_of(nodes, other)[0], own_slot(other)
@@ -352,17 +352,17 @@ def test_force_works_without_the_primary_and_takeover_without_a_majority() -> No
 
 def test_replica_migrates_to_an_orphaned_primary() -> None:
     world, nodes = start_synced_cluster(2900, count=9, replicas=2)
-    poor, rich = nodes[0], [node for node in nodes[1:] if node.cluster.myself.is_primary]
-    lost = replicas_of(nodes, poor)
-    goes = min((one for node in rich for one in replicas_of(nodes, node)), key=lambda node: node.id)
+    orphan, donors = nodes[0], [node for node in nodes[1:] if node.cluster.myself.is_primary]
+    lost = replicas_of(nodes, orphan)
+    migrant = min((replica for node in donors for replica in replicas_of(nodes, node)), key=lambda node: node.id)
     for node in lost:
         node.kill()
-    took_ms = world.run_until(lambda: bool(replicas_of(world.list_running_nodes(), poor)), 3 * T + MIGRATION_DELAY_MS)
+    took_ms = world.run_until(lambda: bool(replicas_of(world.list_running_nodes(), orphan)), 3 * T + MIGRATION_DELAY_MS)
     assert took_ms >= MIGRATION_DELAY_MS
-    assert replicas_of(world.list_running_nodes(), poor) == [goes]
-    world.run_until(lambda: goes.writes == poor.writes, 2000)
+    assert replicas_of(world.list_running_nodes(), orphan) == [migrant]
+    world.run_until(lambda: migrant.writes == orphan.writes, 2000)
     world.run(20_000)
-    assert replicas_of(world.list_running_nodes(), poor) == [goes], "one is enough"
+    assert replicas_of(world.list_running_nodes(), orphan) == [migrant], "only one replica migrates"
 
 
 @pytest.mark.parametrize("settings", [{"migration_barrier": 2}, {"allow_replica_migration": False}])
@@ -416,10 +416,12 @@ def test_empty_primary_waits_for_a_restarting_replica_to_load_its_file(
         world.clock.call_later(replica_ms, replica.start)
     world.run(max(primary_ms, replica_ms))
     for (primary, replica), slot in zip(pairs, slots, strict=True):
-        took_ms = world.run_until(lambda one=replica, slot=slot: one.cluster.served_slots[slot] == 1, load_ms + 3 * T)  # type: ignore[misc]
+        took_ms = world.run_until(
+            lambda promoted=replica, slot=slot: promoted.cluster.served_slots[slot] == 1, load_ms + 3 * T
+        )  # type: ignore[misc]
         assert replica.writes == [*WRITES] and not primary.cluster.served_slots[slot]
         print(f"served again after {took_ms} ms")
-    world.run_until(lambda: all(one.writes == [*WRITES] for one, _ in pairs) and world.has_converged(), 3 * T)
+    world.run_until(lambda: all(replica.writes == [*WRITES] for replica, _ in pairs) and world.has_converged(), 3 * T)
     assert all(primary.cluster.myself.is_replica for primary, _ in pairs)
 
 
@@ -528,7 +530,7 @@ def test_a_voter_that_votes_twice_is_caught(monkeypatch: pytest.MonkeyPatch) -> 
     voting.on_vote_request(voter.cluster, member, asks_again, link, world.now_ms)
     voter.apply_effects(voter.cluster.step(Tick(), world.now_ms))
     monkeypatch.setattr(voting, "_denial_reason", lambda *_: "")
-    rival = next(one for one in voter.cluster.members.values() if one.is_replica and one is not member)
+    rival = next(peer for peer in voter.cluster.members.values() if peer.is_replica and peer is not member)
     link = rival.inbound_link or rival.link
     assert link is not None
     voting.on_vote_request(voter.cluster, rival, asks_again, link, world.now_ms)

@@ -31,7 +31,7 @@ def test_a_killed_node_is_failed_everywhere_within_two_timeouts(count: int, seed
     victim = nodes[seed % count]
     victim.kill()
     took_ms = world.run_until(lambda: world.is_seen_by_all_as(victim, "fail"), 2 * world.timeout_ms + SLACK_MS)
-    assert took_ms >= world.timeout_ms, "not before its time"
+    assert took_ms >= world.timeout_ms, "not before the node timeout"
 
 
 @pytest.mark.parametrize("seed", range(4))
@@ -51,7 +51,7 @@ def test_a_primary_with_slots_stays_failed_for_two_timeouts() -> None:
     victim.kill()
     world.run_until(lambda: world.is_seen_by_all_as(victim, "fail"), 2 * world.timeout_ms + SLACK_MS)
     failed_ms = max(node.cluster.members[victim.id].fail_since_ms for node in others)
-    assert not any(node.cluster.ok for node in others), "its slots have no owner that works"
+    assert not any(node.cluster.ok for node in others), "the failed node's slots have no working owner"
     victim.start()
     while world.now_ms < failed_ms + 2 * world.timeout_ms - 200:
         world.run(100)
@@ -66,17 +66,20 @@ def test_minority_partition_stops_serving_and_recovers_after_healing() -> None:
     cut_ms = world.now_ms
     world.run_until(lambda: not any(node.cluster.ok for node in few), 2 * world.timeout_ms, "the minority stops")
     for node in few:
-        assert not any(node.cluster.served_slots), "nothing is served by a node that is cut off"
-    assert world.now_ms - cut_ms <= world.timeout_ms + 150, "a lease is a timeout long, and the world looks every 50 ms"
+        assert not any(node.cluster.served_slots), "a partitioned node serves nothing"
+    assert world.now_ms - cut_ms <= world.timeout_ms + 150, "a lease lasts one timeout, and the simulation polls every 50 ms"
     world.run_until(
-        lambda: all(world.get_perceived_state(seer, lost) == "fail" for seer in many for lost in few), 2 * world.timeout_ms
+        lambda: all(world.get_perceived_state(observer, lost) == "fail" for observer in many for lost in few),
+        2 * world.timeout_ms,
     )
     world.run(300)
-    assert all(world.get_perceived_state(seer, lost) == "pfail" for seer in few for lost in many), "two of five fail nobody"
+    assert all(world.get_perceived_state(observer, lost) == "pfail" for observer in few for lost in many), (
+        "two of five nodes cannot mark a node as failed"
+    )
     world.network.heal()
     healed_ms = world.now_ms
     world.run_until(world.has_converged, 4 * world.timeout_ms)
-    assert world.now_ms - healed_ms >= rejoin_delay_ms(world.timeout_ms) - 200, "not before it could have been told"
+    assert world.now_ms - healed_ms >= rejoin_delay_ms(world.timeout_ms) - 200, "not before updates could have reached it"
 
 
 def test_broken_link_causes_no_fail_while_a_majority_reaches_both_nodes() -> None:
@@ -95,15 +98,15 @@ def test_broken_link_causes_no_fail_while_a_majority_reaches_both_nodes() -> Non
 def test_failure_reports_expire() -> None:
     """Two of five nodes report a third as unreachable. Once they are partitioned themselves, their reports expire."""
     world, nodes = start_cluster(60, count=5, replicas=0)
-    accused, accusers, judge = nodes[0], nodes[1:3], nodes[3]
+    accused, accusers, observer = nodes[0], nodes[1:3], nodes[3]
     for accuser in accusers:
         world.network.partitioned_pairs.add(frozenset((accuser.name, accused.name)))
 
     def reported() -> int:
-        return judge.cluster.count_failure_reports(accused.id, world.now_ms)
+        return observer.cluster.count_failure_reports(accused.id, world.now_ms)
 
     world.run_until(lambda: reported() == 2, 3 * world.timeout_ms)
-    world.network.partition([one.name for one in accusers], [node.name for node in nodes if node not in accusers])
+    world.network.partition([node.name for node in accusers], [node.name for node in nodes if node not in accusers])
     world.run(2 * world.timeout_ms + 500)
     assert reported() == 0
 
@@ -123,10 +126,12 @@ def test_ping_rate_stays_within_its_bounds() -> None:
     for _ in range(100):
         world.run(100)
         for node in nodes:
-            ages = [world.now_ms - one.pong_received_ms for one in node.cluster.members.values() if one.id != node.id]
+            ages = [
+                world.now_ms - member.pong_received_ms for member in node.cluster.members.values() if member.id != node.id
+            ]
             assert max(ages) <= 500 + 300
     per_node_second = (world.network.messages_sent - carried) / 10 / len(nodes)
-    assert 2 * 9 <= per_node_second <= 2 * (1 + 9 * 8 / 4), "pings and pongs: one a second, and each when due"
+    assert 2 * 9 <= per_node_second <= 2 * (1 + 9 * 8 / 4), "one ping per second plus those that are due, each with its pong"
     assert ping_period_ms(nodes[0].cluster.gossip) == 500
     nodes[0].cluster.gossip.timeout_ms = 400
     assert ping_period_ms(nodes[0].cluster.gossip) == 50

@@ -149,9 +149,9 @@ def test_partitioned_primary_loses_at_most_100_ms_of_acknowledged_writes(seed: i
         last_ms <= write_confirmation.MIN_WINDOW_MS
         and len(find_lost_writes(client, nodes)) <= write_confirmation.MIN_WINDOW_MS / 5
     )
-    assert T / 2 <= done_ms <= T + BAR_MS and done_ms <= taken_ms, "never two that take writes"
-    assert client.unknown and not client.replies.values, "who waits for a reply learns that there is none"
-    assert client.refused and not client.held, "and who comes later that the cluster is down"
+    assert T / 2 <= done_ms <= T + BAR_MS and done_ms <= taken_ms, "two primaries never accept writes at once"
+    assert client.unknown and not client.replies.values, "waiting clients are disconnected without a reply"
+    assert client.refused and not client.held, "later requests are refused because the cluster is down"
     world.network.heal()
     world.run_until(world.has_converged, 4 * T)
     assert primary.cluster.myself.is_replica
@@ -185,26 +185,28 @@ def test_short_partition_delays_writes_but_loses_none() -> None:
     assert 600 <= client.waited_ms <= 1200
 
 
-@pytest.mark.parametrize("what", ["nothing", "a stopped replica", "a dead replica", "a replica that lags", "a dead voter"])
-def test_writes_do_not_wait_without_a_partition(what: str) -> None:
+@pytest.mark.parametrize(
+    "disturbance", ["nothing", "a stopped replica", "a dead replica", "a replica that lags", "a dead voter"]
+)
+def test_writes_do_not_wait_without_a_partition(disturbance: str) -> None:
     """As long as enough replicas or voters answer, write confirmation does not delay clients."""
     world, nodes, client = start_cluster_with_writer(5030)
     world.set_network_faults(NetworkFaults(delay_ms=(0, 5)))
     (replica,) = replicas_of(nodes, nodes[0])
     client.write_continuously(6000)
     world.run(1000)
-    if what == "a stopped replica":
+    if disturbance == "a stopped replica":
         replica.pause()
-    elif what == "a dead replica":
+    elif disturbance == "a dead replica":
         replica.kill()
-    elif what == "a replica that lags":
+    elif disturbance == "a replica that lags":
         replica.lag = 50
-    elif what == "a dead voter":
+    elif disturbance == "a dead voter":
         next(node for node in nodes[1:] if node.cluster.myself.is_primary).kill()
     world.run(6000)
     print(f"the longest wait: {client.waited_ms} ms")
     assert client.waited_ms == 0 and not client.unknown
-    assert len(client.acked) == 1200 or what == "a dead voter", "whose slots nobody serves for a while"
+    assert len(client.acked) == 1200 or disturbance == "a dead voter", "only a dead voter's slots are unserved for a while"
 
 
 def test_writes_cause_no_extra_pings_in_a_healthy_cluster() -> None:
@@ -228,7 +230,7 @@ def test_high_latency_does_not_delay_every_write() -> None:
     world.run(6000)
     waits = sorted(at_ms - client.written[value] for at_ms, value in client.acked)
     assert len(waits) == 1000 and not client.unknown
-    assert waits[-1] <= 2 * 240 and waits[800] == 0, "at first, until it is known how long the way is"
+    assert waits[-1] <= 2 * 240 and waits[800] == 0, "writes wait only until the round-trip time is known"
 
 
 @pytest.mark.parametrize("clients_first", [True, False])

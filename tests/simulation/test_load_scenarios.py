@@ -53,7 +53,7 @@ def test_scheme_moves_only_the_necessary_keys(name: str) -> None:
     before = scheme.place(hashed_keys)
     scheme.add("e")
     after = scheme.place(hashed_keys)
-    moved = [(one, other) for one, other in zip(before, after, strict=True) if one != other]
+    moved = [(old, new) for old, new in zip(before, after, strict=True) if old != new]
     assert {"a", "b", "c", "d"} == set(before) and "e" in after
     if name != "modulo":
         assert {to for _, to in moved} == {"e"} and 0.12 < len(moved) / 5000 < 0.28
@@ -78,13 +78,13 @@ def test_client_caching_formula_matches_a_random_simulation() -> None:
     caches: set[int] = set()
     reaching = requests = 200_000
     for _ in range(requests):
-        who = random.randrange(clients)
+        client_index = random.randrange(clients)
         if random.random() < written:
             caches.clear()
-        elif who in caches:
+        elif client_index in caches:
             reaching -= 1
         else:
-            caches.add(who)
+            caches.add(client_index)
     metrics = hot_key.scenario(1, skew=1.0, cure="client caching", written=written, clients=clients)
     assert metrics["reaching_a_node_percent"] == pytest.approx(100 * reaching / requests, rel=0.02)
 

@@ -31,9 +31,9 @@ def test_one_meet_per_node_forms_a_full_mesh(count: int, seed: int) -> None:
 def test_chained_and_simultaneous_meets_form_a_full_mesh() -> None:
     world = CheckedWorld(11)
     nodes = world.start_new_nodes(5)
-    for one, other in pairwise(nodes):
-        one.apply_effects(one.cluster.operations.meet(other.ip, PORT, BUS_PORT, world.now_ms))
-        other.apply_effects(other.cluster.operations.meet(one.ip, PORT, BUS_PORT, world.now_ms))
+    for first, second in pairwise(nodes):
+        first.apply_effects(first.cluster.operations.meet(second.ip, PORT, BUS_PORT, world.now_ms))
+        second.apply_effects(second.cluster.operations.meet(first.ip, PORT, BUS_PORT, world.now_ms))
     world.run_until(lambda: world.are_fully_meshed(nodes), 10_000)
 
 
@@ -43,7 +43,7 @@ def test_unanswered_meet_times_out() -> None:
     node.apply_effects(node.cluster.operations.meet("10.9.9.9", PORT, BUS_PORT, world.now_ms))
     assert len(node.cluster.members) == 2
     node.apply_effects(node.cluster.operations.meet("10.9.9.9", PORT, BUS_PORT, world.now_ms))
-    assert len(node.cluster.members) == 2, "a second MEET while the first goes on adds nobody"
+    assert len(node.cluster.members) == 2, "a second MEET during the handshake adds no member"
     world.run(world.timeout_ms + 300)
     assert list(node.cluster.members) == [node.id]
 
@@ -59,14 +59,14 @@ def test_node_that_answers_meet_late_still_joins(whose: str, monkeypatch: pytest
     if whose == "receiver of MEET":
         monkeypatch.setattr(handshake, "on_ping_from_unknown", lambda *_: None)
     world = CheckedWorld(5)
-    one, busy = world.start_new_nodes(2)
+    initiator, busy = world.start_new_nodes(2)
     world.run(500)
     busy.pause()
-    one.apply_effects(one.cluster.operations.meet(busy.ip, PORT, BUS_PORT, world.now_ms))
+    initiator.apply_effects(initiator.cluster.operations.meet(busy.ip, PORT, BUS_PORT, world.now_ms))
     world.run(2 * world.timeout_ms)
-    assert len(one.cluster.members) == 1, "it was given up"
+    assert len(initiator.cluster.members) == 1, "the handshake was abandoned"
     busy.resume()
-    world.run_until(lambda: world.are_fully_meshed([one, busy]), 3 * world.timeout_ms)
+    world.run_until(lambda: world.are_fully_meshed([initiator, busy]), 3 * world.timeout_ms)
 
 
 def test_a_node_that_meets_itself_stays_alone() -> None:
@@ -97,7 +97,7 @@ def test_ping_from_a_non_member_is_answered_but_changes_nothing() -> None:
         node.apply_effects(node.cluster.operations.forget(outcast.id, world.now_ms))
     world.run(20_000)
     assert all(outcast.id not in node.cluster.members for node in nodes[:2])
-    assert outcast.cluster.members.keys() == {node.id for node in nodes}, "it has not been told"
+    assert outcast.cluster.members.keys() == {node.id for node in nodes}, "the forgotten node is not notified"
 
 
 def test_hostnames_shard_ids_and_capabilities_propagate() -> None:
@@ -133,8 +133,8 @@ def test_hostnames_shard_ids_and_capabilities_propagate() -> None:
         )
 
     world.run_until(has_propagated, 10_000)
-    one = nodes[0].cluster
-    nodes[0].apply_effects(one.reconfigure(replace(one.settings, announce_client_port=9000), world.now_ms))
+    cluster = nodes[0].cluster
+    nodes[0].apply_effects(cluster.reconfigure(replace(cluster.settings, announce_client_port=9000), world.now_ms))
     world.run_until(
         lambda: all(node.cluster.members[nodes[0].id].client_address.port == 9000 for node in nodes), 100
     )  # Peers request the new state at once, not at the next ping.
@@ -153,7 +153,7 @@ def test_forget_propagates_and_persists() -> None:
     world.run(10_000)
     assert all(world.get_perceived_state(node, gone) == "unknown" for node in rest)
     again = rest[1].cluster.operations.forget(gone.id, world.now_ms)
-    assert again == [], "forgotten by gossip is forgotten: Redis 7.2 says OK"
+    assert again == [], "FORGET of a node already forgotten by gossip succeeds, as in Redis 7.2"
     with pytest.raises(ClusterError, match="^ERR Unknown node " + "0" * 40):
         rest[1].cluster.operations.forget("0" * 40, world.now_ms)
     gone.start()
@@ -177,7 +177,7 @@ def test_node_that_restarts_at_a_new_address_is_found() -> None:
     world.run_until(
         lambda: all(node.cluster.members[primary.id].address.ip == "10.0.7.7" for node in nodes), 10_000, "the new address"
     )
-    assert replica.following == (primary.id, "10.0.7.7"), "replication has followed it"
+    assert replica.following == (primary.id, "10.0.7.7"), "replication uses the new address"
     world.run_until(lambda: world.is_seen_by_all_as(primary, "ok") and world.has_converged(), 10_000)
 
 

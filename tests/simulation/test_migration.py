@@ -162,7 +162,7 @@ class MigrationWorld(CheckedWorld):
         assert not lost, f"{len(lost)} acknowledged writes are not at {owner.node.name}: {lost[:3]}, {self}"
         others = [mover for mover in self.movers.values() if mover is not owner and any(mover.data.values())]
         assert not others, f"{[mover.node.name for mover in others]} still have keys, {self}"
-        assert not any(mover.held.total() for mover in self.movers.values()), f"writes are still kept out, {self}"
+        assert not any(mover.held.total() for mover in self.movers.values()), f"writes are still paused, {self}"
         return owner
 
 
@@ -187,18 +187,18 @@ def test_migration_preserves_every_acknowledged_write(seed: int) -> None:
     assert [job.stage for job in world.source.jobs + world.target.jobs] == [Stage.SUCCESS, Stage.SUCCESS]
 
 
-def disturb(world: MigrationWorld, random: Random, what: str, victim: DictMigrationHost) -> None:
+def disturb(world: MigrationWorld, random: Random, fault: str, victim: DictMigrationHost) -> None:
     """Inject the fault `what` on `victim`, and undo it after a random time."""
     while_ms = random.choice([50, 400, 900, 1500, 2500, 7000, 20_000])
     other = world.source if victim is world.target else world.target
     third = next(mover for mover in world.movers.values() if mover not in (victim, other))
-    if what == "kill":
+    if fault == "kill":
         victim.kill()
         world.clock.call_later(while_ms, lambda: victim.restart() if not victim.node.running else None)
-    elif what == "stop":
+    elif fault == "stop":
         victim.node.pause()
         world.clock.call_later(while_ms, lambda: victim.node.resume() if victim.node.paused_events is not None else None)
-    elif what == "cut":
+    elif fault == "cut":
         world.network.partitioned_pairs.add(frozenset((victim.node.name, other.node.name)))
         world.clock.call_later(while_ms, world.network.heal)
     else:
@@ -206,15 +206,15 @@ def disturb(world: MigrationWorld, random: Random, what: str, victim: DictMigrat
         world.clock.call_later(while_ms, world.network.heal)
 
 
-@pytest.mark.parametrize("what", ["kill", "stop", "cut", "isolate"])
+@pytest.mark.parametrize("fault", ["kill", "stop", "cut", "isolate"])
 @pytest.mark.parametrize("side", ["source", "target"])
-def test_migration_survives_a_fault_at_every_step(what: str, side: str) -> None:
+def test_migration_survives_a_fault_at_every_step(fault: str, side: str) -> None:
     for step in range(1, STEPS + 1):
-        seed = step * 7 + len(what)
+        seed = step * 7 + len(fault)
         world = MigrationWorld(seed)
         random = Random(seed)
         victim = world.source if side == "source" else world.target
-        world.at_step = (step, lambda mover, w=world, r=random, v=victim: disturb(w, r, what, v))
+        world.at_step = (step, lambda mover, w=world, r=random, v=victim: disturb(w, r, fault, v))
         world.move(world.source, world.target)
         world.run(random.choice([300, 3000, 9000]))
         world.settle()

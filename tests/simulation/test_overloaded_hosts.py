@@ -27,9 +27,9 @@ def resume_for_one_burst(world: CheckedWorld, host: SimNode, runs_ms: int, stand
         world.clock.call_later(runs_ms, lambda: run_in_bursts(world, host, runs_ms=runs_ms, stands_ms=stands_ms))
 
 
-@pytest.mark.parametrize("who", ["voters", "replica", "everybody"])
+@pytest.mark.parametrize("overloaded", ["voters", "replica", "all"])
 @pytest.mark.parametrize("seed", range(4))
-def test_dead_primary_is_replaced_when_processes_run_one_tick_in_five(who: str, seed: int) -> None:
+def test_dead_primary_is_replaced_when_processes_run_one_tick_in_five(overloaded: str, seed: int) -> None:
     world = CheckedWorld(seed, timeout_ms=T)
     nodes = world.start_planned_cluster(6, 1)
     world.run_until(world.has_converged, 1000)
@@ -41,11 +41,11 @@ def test_dead_primary_is_replaced_when_processes_run_one_tick_in_five(who: str, 
     slow = {
         "replica": [promoted],
         "voters": [node for node in nodes if node.cluster.myself.is_primary and node is not victim],
-        "everybody": [node for node in nodes if node is not victim],
-    }[who]
+        "all": [node for node in nodes if node is not victim],
+    }[overloaded]
     victim.kill()
     for node in slow:
         world.clock.call_later(world.random.randrange(RUNS_MS + STANDS_MS), lambda node=node: run_in_bursts(world, node))
     took_ms = world.run_until(lambda: promoted.cluster.myself.is_primary, 5 * T, "a successor")
-    print(who, seed, took_ms, promoted.cluster.current_epoch)
+    print(overloaded, seed, took_ms, promoted.cluster.current_epoch)
     assert promoted.writes == [1]

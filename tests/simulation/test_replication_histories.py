@@ -64,7 +64,7 @@ def test_replica_that_follows_its_primary_to_another_shard_is_not_elected_there(
     world.run_until(lambda: taken.following[0] == primary.id, 2 * T, "the replica goes along")
     world.run(500)
     assert taken.cluster.advertised_offset == 0 and taken.writes
-    assert {one.offset for one in replica.cluster.members.values() if one.id in (mover.id, taken.id)} == {0}
+    assert {member.offset for member in replica.cluster.members.values() if member.id in (mover.id, taken.id)} == {0}
     assert taken.cluster.has_foreign_data
 
 

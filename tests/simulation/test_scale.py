@@ -20,7 +20,7 @@ T = 2000
 def test_failure_is_detected_everywhere_in_time_with_few_messages() -> None:
     result = measure(50, timeout_ms=1000, settles_ms=0, watched_ms=500)
     print(result)
-    assert result.messages * result.timeout_ms / 1000 <= 2 * PING_BUDGET, "each ping with its answer"
+    assert result.messages * result.timeout_ms / 1000 <= 2 * PING_BUDGET, "each ping is counted with its pong"
     assert result.entries <= 5
     assert result.size <= result.messages * (HEADER_BYTES + 5 * GOSSIP_ENTRY_BYTES + 64)
     assert result.timeout_ms <= result.killed_ms <= 2 * result.timeout_ms
@@ -50,7 +50,7 @@ class ObservedScriptedCluster(ScriptedCluster):
 
     def _apply_effects(self, effects: Sequence[events.Effect]) -> None:
         sent = [effect.message for effect in effects if isinstance(effect, events.SendMessage)]
-        self.pings += [one for one in sent if isinstance(one, Ping) and one.type is MessageType.PING]
+        self.pings += [message for message in sent if isinstance(message, Ping) and message.type is MessageType.PING]
         super()._apply_effects(effects)
 
 
@@ -62,7 +62,7 @@ def test_the_pings_of_a_large_cluster_are_few_and_spread_over_the_timeout() -> N
     sent = 0
     for _ in range(T // 100):
         scripted.tick()
-        assert len(scripted.pings) <= 400 // 4, "but they are not due at once"
+        assert len(scripted.pings) <= 400 // 4, "the pings are not all due at once"
         assert all(len(ping.gossip) == MAX_GOSSIP_ENTRIES for ping in scripted.pings if ping.gossip)
         sent += len(scripted.pings)
     assert 400 <= sent <= 1.2 * 400, "gossip from others spares the remaining pings"

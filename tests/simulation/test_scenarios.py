@@ -47,9 +47,9 @@ def scenario(cluster, pause=0, nodes=9, node_timeout=500):
 '''
 
 
-def run_report(what: Any, *, seeds: int = 1, jobs: int = 1, **given: Any) -> Report:
-    scenario: Scenario = load_scenario(what)
-    return Report(scenario, run_sweep(scenario, given, range(1, 1 + seeds), jobs))
+def run_report(source: Any, *, seeds: int = 1, jobs: int = 1, **parameters: Any) -> Report:
+    scenario: Scenario = load_scenario(source)
+    return Report(scenario, run_sweep(scenario, parameters, range(1, 1 + seeds), jobs))
 
 
 def invoke_cli(*arguments: str | Path) -> Result:
@@ -113,7 +113,7 @@ def test_without_a_replica_everything_is_lost() -> None:
 
 def test_disk_latency_lengthens_a_failover() -> None:
     gaps = [run.figures["without_owner_ms"] for run in run_report("failover", disk=[0, "50ms"], node_timeout="1s").runs]
-    assert gaps[0] + 100 <= gaps[1] <= gaps[0] + 500, "what is suspected, decided and voted for is saved first"
+    assert gaps[0] + 100 <= gaps[1] <= gaps[0] + 500, "suspicions, decisions and votes are saved first"
 
 
 def test_function_parameters_are_reported_by_name() -> None:
@@ -148,7 +148,7 @@ def test_single_run_prints_and_draws_its_timeline(tmp_path: Path) -> None:
     assert result.exit_code == 0, result.output
     assert "p1   is killed" in result.output and "seed 1" in result.output and "won" in result.output
     picture = ElementTree.fromstring((tmp_path / "a.svg").read_text())
-    assert {"p1 is killed", "r1 is elected", "time, s"} <= {one.text for one in picture.iter() if one.text}
+    assert {"p1 is killed", "r1 is elected", "time, s"} <= {element.text for element in picture.iter() if element.text}
     assert '"event": "is killed"' in (tmp_path / "a.jsonl").read_text()
 
 
@@ -188,10 +188,10 @@ def test_every_toml_fault_starts_and_ends(tmp_path: Path) -> None:
     path.write_text(f"node-timeout = '500ms'\nlasts = '14s'\n{tables}")
     report = run_report(path)
     assert report.scenario.question == "What happens in all.toml?" and report.runs[0].figures["lost"] <= 1
-    tale = report.runs[0].timeline
-    assert tale is not None and tale.lanes["p2"][-1][1] == "replica", "r2 has taken over"
-    assert not {"down", "paused", "cluster down"} & {lane[-1][1] for lane in tale.lanes.values()}
-    expected = {(one.host, one.text) for one in tale.events}
+    timeline = report.runs[0].timeline
+    assert timeline is not None and timeline.lanes["p2"][-1][1] == "replica", "r2 has taken over"
+    assert not {"down", "paused", "cluster down"} & {lane[-1][1] for lane in timeline.lanes.values()}
+    expected = {(event.host, event.text) for event in timeline.events}
     assert {
         ("p1", "has 300 ms of extra latency"),
         ("p1", "has normal latency"),
@@ -219,7 +219,7 @@ def test_python_file_and_function_scenarios_run(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("words", "says"),
+    ("words", "expected"),
     [
         (["failovr"], "Did you mean 'failover'?"),
         (["nothing.toml"], "Choose from: failover"),
@@ -244,14 +244,14 @@ def test_python_file_and_function_scenarios_run(tmp_path: Path) -> None:
         (["what-if", "of=127.0.0.1:1"], "is a node running there?"),
     ],
 )
-def test_invalid_arguments_give_a_helpful_error(words: list[str], says: str) -> None:
+def test_invalid_arguments_give_a_helpful_error(words: list[str], expected: str) -> None:
     result = invoke_cli(*words)
-    assert result.exit_code == 2 and says in result.output, result.output
+    assert result.exit_code == 2 and expected in result.output, result.output
     assert result.output.splitlines()[-1].startswith("hashslot simulate: ")
 
 
 @pytest.mark.parametrize(
-    ("text", "says"),
+    ("text", "expected"),
     [
         ("nodes = ?", "line 1"),
         ("[[faults]]\npartition = 'p1'", "Fault 1: Unknown key 'partition'. Did you mean 'cut'?"),
@@ -267,11 +267,11 @@ def test_invalid_arguments_give_a_helpful_error(words: list[str], says: str) -> 
         ("chart = 'lost'", "Invalid chart. Example"),
     ],
 )
-def test_invalid_toml_gives_a_helpful_error(tmp_path: Path, text: str, says: str) -> None:
+def test_invalid_toml_gives_a_helpful_error(tmp_path: Path, text: str, expected: str) -> None:
     path = tmp_path / "mine.toml"
     path.write_text(text)
     result = invoke_cli(path)
-    assert result.exit_code == 2 and says in result.output, result.output
+    assert result.exit_code == 2 and expected in result.output, result.output
 
 
 def test_repeated_parameters_and_shorthand_toml_are_accepted(tmp_path: Path) -> None:

@@ -24,7 +24,7 @@ def meet_and_wait(world: CheckedWorld, nodes: list[SimNode]) -> None:
 
 def owner_names(world: CheckedWorld, node: SimNode, slot: int) -> str:
     owner = node.cluster.slot_owner(slot)
-    return next((one.name for one in world.nodes if owner is not None and one.id == owner.id), "nobody")
+    return next((candidate.name for candidate in world.nodes if owner is not None and candidate.id == owner.id), "nobody")
 
 
 def test_added_slots_become_known_everywhere_and_the_cluster_is_ok() -> None:
@@ -36,9 +36,13 @@ def test_added_slots_become_known_everywhere_and_the_cluster_is_ok() -> None:
     world.run_until(world.has_converged, 3000)
     assert {owner_names(world, node, 4711) for node in nodes} == {"n1"}
     nodes[1].apply_effects(nodes[1].cluster.operations.del_slots([4711], world.now_ms))
-    assert not nodes[1].cluster.ok and not any(nodes[1].cluster.served_slots), "not covered in full, so nothing is served"
+    assert not nodes[1].cluster.ok and not any(nodes[1].cluster.served_slots), (
+        "without full slot coverage, nothing is served"
+    )
     world.run(5000)
-    assert {owner_names(world, node, 4711) for node in nodes} == {"nobody", "n1"}, "others keep what nobody claims"
+    assert {owner_names(world, node, 4711) for node in nodes} == {"nobody", "n1"}, (
+        "other nodes keep the old owner of an unclaimed slot"
+    )
 
 
 def test_assigned_slots_are_served_if_full_coverage_is_not_required() -> None:
@@ -111,7 +115,7 @@ def test_primary_that_loses_its_last_slot_replicates_the_winner_with_its_replica
     world.run_until(lambda: world.has_converged() and len(winner.cluster.myself.replicas) == 3, 5000)
     assert not loser.lost_slots, "its data is replaced as a whole"
     world.run(3000)
-    assert len({node.cluster.members[one.id].shard_id for node in nodes for one in (loser, replica, winner)}) == 1
+    assert len({node.cluster.members[member.id].shard_id for node in nodes for member in (loser, replica, winner)}) == 1
 
 
 def test_replica_roles_become_known_everywhere() -> None:
@@ -132,7 +136,8 @@ def test_replica_roles_become_known_everywhere() -> None:
     world.run_until(lambda: all(len(node.cluster.members[nodes[1].id].replicas) == 2 for node in world.nodes), 3000)
     world.run_until(
         lambda: (
-            len({node.cluster.members[one.id].shard_id for node in world.nodes for one in (moved, extra[1], nodes[1])}) == 1
+            len({node.cluster.members[member.id].shard_id for node in world.nodes for member in (moved, extra[1], nodes[1])})
+            == 1
         ),
         5000,
         "one shard id",
@@ -212,7 +217,7 @@ def test_restarted_primary_waits_before_serving_until_peers_could_have_updated_i
         node.kill()
     back.start()
     world.run(1500)
-    assert not back.cluster.ok, "nobody has answered yet"
+    assert not back.cluster.ok, "no node has answered yet"
     nodes[1].start()
     nodes[2].start()
     world.run_until(lambda: back.cluster.ok, 1000)
@@ -238,7 +243,7 @@ def test_node_that_missed_an_ownership_change_steps_down() -> None:
     world.run(3000)
     sleeper.start()
     while not sleeper.cluster.myself.is_replica:
-        assert not any(sleeper.cluster.served_slots), "it serves nothing that is not its any longer"
+        assert not any(sleeper.cluster.served_slots), "it serves no slot that it has lost"
         world.run(20)
     assert sleeper.following == (promoted.id, promoted.ip)
     world.run_until(world.has_converged, 8000)
@@ -257,7 +262,7 @@ def test_reset_soft_keeps_the_id_and_hard_does_not() -> None:
     node.apply_effects(node.cluster.operations.reset(True, False, world.now_ms))
     assert node.id != before and node.cluster.current_epoch == node.cluster.myself.config_epoch == 0
     world.run(3000)
-    assert list(node.cluster.members) == [node.id], "nobody knows its new name, and it nobody"
+    assert list(node.cluster.members) == [node.id], "no node knows its new ID, and it knows no other node"
 
 
 # --- everything at once ---------------------------------------------------------------------------
@@ -272,12 +277,12 @@ def test_cluster_converges_after_random_faults(seed: int) -> None:
     for _ in range(12):
         world.set_network_faults(NetworkFaults(loss=random.random() * 0.1, duplication=0.1, reorder=0.2, delay_ms=(0, 50)))
         victim = nodes[random.randrange(9)]
-        trouble = random.randrange(4)
-        if trouble == 0 and victim.running:
+        fault = random.randrange(4)
+        if fault == 0 and victim.running:
             victim.kill()
-        elif trouble == 1 and victim.running and victim.paused_events is None:
+        elif fault == 1 and victim.running and victim.paused_events is None:
             victim.pause()
-        elif trouble == 2:
+        elif fault == 2:
             names = [node.name for node in nodes]
             cut = 1 + random.randrange(7)
             world.network.partition(names[:cut], names[cut:])

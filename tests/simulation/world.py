@@ -45,17 +45,17 @@ class CheckedWorld(world.World):
         if isinstance(message, LightPublish):
             return
         saved, header = node.saved, message.header
-        assert saved is not None, f"{node.name} speaks before it has saved anything, {self}"
-        assert saved.current_epoch >= header.current_epoch, f"{node.name} tells an epoch before it is saved, {self}"
+        assert saved is not None, f"{node.name} sends a message before it has saved any state, {self}"
+        assert saved.current_epoch >= header.current_epoch, f"{node.name} advertises an epoch before it is saved, {self}"
         if isinstance(message, FailoverAuthAck):
             assert saved.last_vote_epoch >= header.current_epoch, f"{node.name} votes before it is saved, {self}"
             self._check_vote(node, link, header.current_epoch)
         if node.cluster.myself.is_primary:
             known = self._saved_epochs.get(node.name)
             if known is None or known[0] is not saved:
-                (own,) = [one for one in saved.nodes if one.id == header.sender]
+                (own,) = [saved_node for saved_node in saved.nodes if saved_node.id == header.sender]
                 known = self._saved_epochs[node.name] = (saved, own.config_epoch)
-            assert known[1] >= header.config_epoch, f"{node.name} tells its epoch before it is saved, {self}"
+            assert known[1] >= header.config_epoch, f"{node.name} advertises its epoch before it is saved, {self}"
 
     def _check_vote(self, node: SimNode, link: int, epoch: int) -> None:
         """Check that `node` votes for only one candidate in `epoch`, even across crashes."""
@@ -75,8 +75,8 @@ class CheckedWorld(world.World):
         if state == self._checked.get(name):
             return
         highest = self.highest.get(name, (0, 0))
-        assert cluster.current_epoch >= highest[0], f"current epoch of {name} went back, {self}"
-        assert myself.config_epoch >= highest[1] or myself.is_replica, f"{name}'s epoch went back, {self}"
+        assert cluster.current_epoch >= highest[0], f"current epoch of {name} decreased, {self}"
+        assert myself.config_epoch >= highest[1] or myself.is_replica, f"{name}'s epoch decreased, {self}"
         self.highest[name] = (max(cluster.current_epoch, highest[0]), max(myself.config_epoch, highest[1]))
         bits = cluster.slotmap.bits(myself.id)
         assert myself.slot_count == bits.bit_count()
