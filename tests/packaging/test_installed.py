@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import sys
 import sysconfig
 import venv
+import zipfile
 from pathlib import Path
 
 import pytest
@@ -63,3 +65,35 @@ def test_installed_package_runs(kind: str, tmp_path: Path) -> None:
 
     (tmp_path / "test_it.py").write_text(USED)
     assert "1 passed" in run(programs / "python", "-m", "pytest", "-p", "no:cacheprovider", "test_it.py")
+
+
+TYPED_PROGRAM = """
+from hashslot import Cluster, simulate
+from hashslot import Clustre
+from hashslot.cluster import Cluster as Released
+
+reveal_type(Cluster().nodes)
+reveal_type(Released().ports)
+reveal_type(simulate.run("failover"))
+"""
+
+
+def test_wheel_adds_one_ordinary_typed_package(tmp_path):
+    venv.create(tmp_path / "venv", with_pip=False)
+    python = tmp_path / "venv" / "bin" / "python"
+    (site_packages,) = (tmp_path / "venv").glob("lib/python*/site-packages")
+    with zipfile.ZipFile(package("wheel", tmp_path)) as wheel:
+        assert {name.partition("/")[0].partition("-")[0] for name in wheel.namelist()} == {"hashslot"}
+        wheel.extractall(site_packages)
+
+    (tmp_path / "program.py").write_text(TYPED_PROGRAM)
+    command = [sys.executable, "-m", "mypy", "--python-executable", str(python), "program.py"]
+    output = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=200, check=False).stdout
+    assert 'Module "hashslot" has no attribute "Clustre"' in output and "Found 1 error" in output, output
+    revealed = re.findall(r'Revealed type is "(.*)"', output.replace("builtins.", ""))
+    assert revealed == ["list[hashslot.testing.servers.NodeHandle]", "list[int]", "hashslot.simulation.report.Report"]
+
+    program = "import inspect; from hashslot import simulate; print(inspect.getsource(simulate.Cluster))"
+    environment = {**os.environ, "HASHSLOT_NATIVE": "0", "PYTHONPATH": sysconfig.get_path("purelib")}
+    source = subprocess.check_output([python, "-c", program], cwd=tmp_path, env=environment, text=True, timeout=60)
+    assert "class SimulatedCluster(" in source
