@@ -50,6 +50,7 @@ class Config(
     """
 
     def __init__(self, directory: str = "") -> None:
+        """Create a configuration with every setting at its default, and `dir` set to `directory` or the current one."""
         self._listeners: dict[str, list[Listener]] = {}
         self.user_lines: list[tuple[str, ...]] = []
         self.renamed_commands: list[tuple[str, str]] = []
@@ -75,10 +76,12 @@ class Config(
         return setting.format(self.__dict__[setting.attribute])
 
     @overload
-    def on_change(self, setting: Setting[T], listener: Callable[[T], str | None]) -> None: ...
+    def on_change(self, setting: Setting[T], listener: Callable[[T], str | None]) -> None:
+        """Call `listener` with the new value whenever CONFIG SET changes `setting`. It can veto by returning a reason."""
 
     @overload
-    def on_change(self, setting: str, listener: Listener) -> None: ...
+    def on_change(self, setting: str, listener: Listener) -> None:
+        """Call `listener` whenever CONFIG SET changes the setting named `setting`. It can veto by returning a reason."""
 
     def on_change(self, setting: str | AnySetting, listener: Listener) -> None:
         """Register `listener` to be called with the new value whenever CONFIG SET changes `setting`.
@@ -165,7 +168,9 @@ class Config(
                 listener(self.__dict__[setting.attribute])
 
     def set_args(self, args: Sequence[bytes], *, local: bool = True) -> None:
-        """Apply the raw arguments of CONFIG SET, which alternate between names and values.
+        """Set all or none of the settings in `args`, the raw arguments of CONFIG SET: name, value, name, value, and so on.
+
+        `local` says whether the client is on this machine, which `enable-protected-configs local` requires.
 
         Raises: ConfigError with Redis's error reply.
         """
@@ -205,7 +210,7 @@ class Config(
 
 
 def _config_set_error(name: str, reason: str) -> ConfigError:
-    """Return Redis's CONFIG SET error for the setting `name`."""
+    """Return, without raising it, the "CONFIG SET failed" error that names the setting `name` and gives `reason`."""
     return ConfigError(f"ERR CONFIG SET failed (possibly related to argument '{name}') - {reason}")
 
 

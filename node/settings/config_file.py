@@ -84,6 +84,11 @@ class ConfigLoader:
         command_exists: Callable[[str], bool] | None = None,
         validate_user: Callable[[Config, str, Sequence[str]], str | None] | None = None,
     ) -> None:
+        """Create a loader that applies redis.conf lines to `config`, modifying it in place.
+
+        `version` is the Redis version to name in error messages. If given, `command_exists` checks the names in
+        `rename-command` lines, and `validate_user` returns why a `user` line is invalid, or None.
+        """
         self.config = config
         self.version = version
         self.command_exists = command_exists
@@ -94,7 +99,7 @@ class ConfigLoader:
         self._including: list[str] = []
 
     def load_text(self, text: str) -> None:
-        """Load every line of `text`.
+        """Apply each redis.conf line in `text` to the configuration, skipping blank lines and comments.
 
         Raises: ConfigFileError with the offending line and the reason.
         """
@@ -117,7 +122,9 @@ class ConfigLoader:
             )
 
     def _build_line_error(self, number: int, line: str, reason: str) -> ConfigFileError:
-        """Return redis-server's error block for the invalid `line` with the given line `number`."""
+        """Return, without raising it, redis-server's FATAL CONFIG FILE ERROR that quotes `line`, its
+        `number` and `reason`.
+        """
         return ConfigFileError(
             f"\n*** FATAL CONFIG FILE ERROR (Redis {self.version}) ***\n"
             f"Reading the configuration file, at line {number}\n>>> '{line}'\n{reason}"
@@ -139,7 +146,11 @@ class ConfigLoader:
                 raise self._build_line_error(number, line, reason)
 
     def load_file(self, path: str, extra: str = "", stdin: BinaryIO | None = None) -> None:
-        """Load the file at `path` (unless it is empty), then `stdin` if given, then the lines in `extra`."""
+        """Apply the configuration file at `path` ("" for none), then the lines from `stdin` if given, then those in
+        `extra`.
+
+        Raises: ConfigFileError if a line is invalid or the file cannot be opened.
+        """
         text = self._read_file(path) if path else ""
         if stdin is not None:
             text += to_text(normalize_text(stdin.read()))
@@ -176,7 +187,10 @@ class ConfigLoader:
             raise SettingError(_BAD_DIRECTIVE)
 
     def _load_setting(self, name: str, args: list[str]) -> None:
-        """Set the setting `name` from `args`. A multi-argument value that came as one string is split first."""
+        """Set the setting `name` from `args`, the rest of its line. Several values quoted as one string are split first.
+
+        Raises: SettingError if the value is invalid.
+        """
         setting = BY_NAME[name]
         if setting.multi_argument and len(args) == 1 and args[0]:
             split = split_config_line(args[0])
@@ -187,7 +201,12 @@ class ConfigLoader:
         self._loaded.add(setting.name)
 
     def _load_directive(self, name: str, args: list[str]) -> bool:
-        """Apply a line that is not a setting, such as `include` or `user`. Return False if it is not a known directive."""
+        """Apply a line that is not a setting: `include`, `rename-command`, `user` or `loadmodule`.
+
+        Returns: True if it was applied, False if `name` is unknown or has the wrong number of `args`.
+
+        Raises: SettingError if the line is invalid, or is a `sentinel` directive.
+        """
         if name == "include" and len(args) == 1:
             self._load_include(args[0])
         elif name == "rename-command" and len(args) == 2:
@@ -207,7 +226,12 @@ class ConfigLoader:
         return True
 
     def _load_rename_command(self, old: str, new: str) -> None:
-        """Record a `rename-command` line. Renames apply in order, so a name that an earlier line has freed can be reused."""
+        """Record in the configuration that the command `old` is renamed to `new`, or disabled if `new` is empty.
+
+        Renames apply in order, so a name that an earlier line has freed can be reused.
+
+        Raises: SettingError if `old` does not exist or `new` already does.
+        """
         if not self._is_command(old):
             raise SettingError("No such command in rename-command")
         if new and new != old and self.command_exists is not None and self._is_command(new):

@@ -98,6 +98,7 @@ def rewrite_config_file(path: str, config: Config, user_lines: Sequence[str] | N
 
 
 def _get_umask() -> int:
+    """Return the process's umask. The only way to read it is to set it briefly and restore it."""
     mask = os.umask(0o022)
     os.umask(mask)
     return mask

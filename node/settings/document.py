@@ -71,7 +71,7 @@ and `lua-replicate-commands`.
 
 
 def _format_mutability(setting: AnySetting) -> str:
-    """Return the text of the column that says when `setting` can be changed."""
+    """Return when `setting` can be changed, for the documentation: "at start", "protected" or "any time"."""
     if setting.immutable:
         return "at start"
     return "protected" if setting.protected else "any time"

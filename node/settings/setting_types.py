@@ -67,6 +67,11 @@ class Setting(Generic[T]):
         always_notify: bool = False,
         check: Callable[[T], str | None] | None = None,
     ) -> None:
+        """Declare a setting with its `default` value and other names (`aliases`), as a class attribute of a `Config` base.
+
+        `name` defaults to the attribute's name with dashes. `check` returns why a parsed value is invalid, or None. The
+        class docstring describes the flags.
+        """
         self.default = default
         self.aliases = aliases
         self.name = name
@@ -79,16 +84,20 @@ class Setting(Generic[T]):
         self.check = check
 
     def __set_name__(self, owner: type, attribute: str) -> None:
+        """Record the attribute that the setting is declared as. Unless a name was given, derive it: `a_b` becomes `a-b`."""
         self.attribute = attribute
         self.name = self.name or attribute.replace("_", "-")
 
     @overload
-    def __get__(self, instance: None, owner: type) -> Setting[T]: ...
+    def __get__(self, instance: None, owner: type) -> Setting[T]:
+        """Return this `Setting` object itself when the attribute is read on the class."""
 
     @overload
-    def __get__(self, instance: object, owner: type) -> T: ...
+    def __get__(self, instance: object, owner: type) -> T:
+        """Return the setting's default when the attribute is read on an instance that has no value of its own."""
 
     def __get__(self, instance: object | None, owner: type) -> Setting[T] | T:
+        """Return this `Setting` when read on the class, or its default when read on an instance with no value of its own."""
         return self if instance is None else self.default
 
     def parse(self, args: Sequence[str], current: T, accumulate: bool = False) -> T:
@@ -107,7 +116,9 @@ class Setting(Generic[T]):
         return value
 
     def parse_one(self, text: str) -> T:
-        """Parse a single-argument value. Multi-argument types override `parse` instead.
+        """Convert `text`, the setting's only argument, to its value. This base version always raises.
+
+        Single-argument types override this method; multi-argument types override `parse` instead.
 
         Raises: SettingError if `text` is invalid.
         """
@@ -126,7 +137,7 @@ class Setting(Generic[T]):
         return [(self.format(value), value != self.default)]
 
     def describe_type(self) -> str:
-        """Describe the accepted values for the documentation."""
+        """Return a short description of the accepted values, such as "yes or no", for the settings reference."""
         return self.type_description
 
 
@@ -139,12 +150,17 @@ class Bool(Setting[bool]):
     type_description = "yes or no"
 
     def parse_one(self, text: str) -> bool:
+        """Return True for "yes" and False for "no", in any case.
+
+        Raises: SettingError for any other `text`.
+        """
         lowered = text.lower()
         if lowered not in ("yes", "no"):
             raise SettingError("argument must be 'yes' or 'no'")
         return lowered == "yes"
 
     def format(self, value: bool) -> str:
+        """Return "yes" or "no", as CONFIG GET prints `value`."""
         return "yes" if value else "no"
 
 
@@ -166,13 +182,18 @@ class Int(Setting[int]):
         clamp: tuple[int, int] | None = None,
         **flags: Any,
     ) -> None:
+        """Declare an integer setting that rejects values outside `low` to `high` inclusive.
+
+        An accepted value is then silently limited to the (minimum, maximum) in `clamp`. `flags` are passed on to
+        `Setting`.
+        """
         super().__init__(default, *aliases, **flags)
         self.low = low
         self.high = high
         self.clamp = clamp
 
     def read_number(self, text: str) -> int | None:
-        """Return the number in `text`, or None if it is malformed."""
+        """Parse `text` as a decimal integer, without checking the setting's bounds. Return None if it is malformed."""
         return parse_int(to_bytes(text))
 
     def format_bound(self, value: int) -> str:
@@ -180,6 +201,10 @@ class Int(Setting[int]):
         return str(value)
 
     def parse_one(self, text: str) -> int:
+        """Parse `text` as the setting's number, and limit it to the `clamp` range if the setting has one.
+
+        Raises: SettingError if it is malformed or outside the setting's bounds.
+        """
         value = self.read_number(text)
         if value is None:
             raise SettingError(self.parse_error)
@@ -189,13 +214,14 @@ class Int(Setting[int]):
         return value
 
     def check_bounds(self, value: int) -> None:
-        """Raise SettingError if `value` is out of bounds."""
+        """Raise SettingError unless `value` is between the setting's `low` and `high`, inclusive."""
         if not self.low <= value <= self.high:
             raise SettingError(
                 f"argument must be between {self.format_bound(self.low)} and {self.format_bound(self.high)} inclusive"
             )
 
     def describe_type(self) -> str:
+        """Return the type and the accepted range for the settings reference, such as "integer 0..65535"."""
         return f"{self.type_description} {self.format_bound(self.low)}..{self.format_bound(self.high)}"
 
 
@@ -206,12 +232,15 @@ class Octal(Int):
     parse_error = "argument couldn't be parsed as an octal number"
 
     def read_number(self, text: str) -> int | None:
+        """Parse `text` as an octal integer. Return None if it is malformed."""
         return strtoll(text, 8)
 
     def format_bound(self, value: int) -> str:
+        """Format the lower or upper bound `value` in octal, for error messages and the documentation."""
         return f"{value:o}"
 
     def format(self, value: int) -> str:
+        """Format `value` in octal without a prefix, such as "755", as CONFIG GET prints it."""
         return f"{value:o}"
 
 
@@ -222,15 +251,19 @@ class MemorySize(Int):
     parse_error = "argument must be a memory value"
 
     def __init__(self, default: int, *aliases: str, low: int = 0, high: int = LLONG_MAX, **flags: Any) -> None:
+        """Declare a setting that is a size of `low` to `high` bytes, and accepts units (`100mb`). `flags` go to `Int`."""
         super().__init__(default, *aliases, low=low, high=high, **flags)
 
     def read_number(self, text: str) -> int | None:
+        """Parse a size with an optional unit, such as `100mb`, to a number of bytes. Return None if it is malformed."""
         return parse_memory(text)
 
     def format_config_lines(self, value: int) -> list[tuple[str, bool]]:
+        """Return the one line for CONFIG REWRITE, as (`value` with a unit such as "64mb", whether it is not the default)."""
         return [(format_memory(value), value != self.default)]
 
     def describe_type(self) -> str:
+        """Return the type and the range in bytes for the settings reference, such as "size 0.." if there is no maximum."""
         high = "" if self.high in (LLONG_MAX, ULLONG_MAX) else str(self.high)
         return f"{self.type_description} {self.low}..{high}"
 
@@ -239,6 +272,7 @@ class SignedMemorySize(MemorySize):
     """A size that may also be negative, for settings where -1 has a special meaning."""
 
     def read_number(self, text: str) -> int | None:
+        """Parse a size such as `100mb` to bytes, or a negative integer without a unit. Return None if it is malformed."""
         if text.startswith("-"):
             return parse_int(to_bytes(text))
         return parse_memory(text)
@@ -251,6 +285,10 @@ class MemoryOrPercent(MemorySize):
     parse_error = "argument must be a memory or percent value"
 
     def parse_one(self, text: str) -> int:
+        """Parse a size such as `100mb` to bytes, or a percentage to a negative number: `5%` gives -5.
+
+        Raises: SettingError if `text` is malformed or out of range.
+        """
         if text.endswith("%"):
             share = parse_int(to_bytes(text[:-1]))
             if share is None or share < 0:
@@ -261,9 +299,11 @@ class MemoryOrPercent(MemorySize):
         return super().parse_one(text)
 
     def format(self, value: int) -> str:
+        """Format `value` as CONFIG GET prints it: a number of bytes, or a percentage if it is negative (-5 is "5%")."""
         return f"{-value}%" if value < 0 else str(value)
 
     def format_config_lines(self, value: int) -> list[tuple[str, bool]]:
+        """Return the one line for CONFIG REWRITE, as (text such as "64mb" or "5%", whether `value` is not the default)."""
         return [(f"{-value}%" if value < 0 else format_memory(value), value != self.default)]
 
 
@@ -276,6 +316,10 @@ class Choice(Setting[str]):
     type_description = "one of"
 
     def __init__(self, default: str, choices: str, *aliases: str, also: str = "", **flags: Any) -> None:
+        """Declare a setting whose value is one of the space-separated words in `choices`.
+
+        `also` holds further accepted words, which the error message does not list. `flags` are passed on to `Setting`.
+        """
         super().__init__(default, *aliases, **flags)
         self.choices = choices.split()
         self.also = also.split()
@@ -292,9 +336,14 @@ class Choice(Setting[str]):
         raise SettingError(f"argument(s) must be one of the following: {', '.join(self.choices)}")
 
     def parse_one(self, text: str) -> str:
+        """Return the declared spelling of the choice that `text` names, ignoring case.
+
+        Raises: SettingError if it is not one of the choices.
+        """
         return self.match_choice(text)
 
     def describe_type(self) -> str:
+        """Return the accepted values for the settings reference, such as "one of always, everysec, no"."""
         return f"{self.type_description} {', '.join((*self.choices, *self.also))}"
 
 
@@ -305,6 +354,13 @@ class MultiChoice(Choice):
     multi_argument = True
 
     def parse(self, args: Sequence[str], current: str, accumulate: bool = False) -> str:
+        """Return the choices named in `args` as one space-separated string, in their declared order.
+
+        The first declared choice stands for the empty set, and is dropped if others are named. `current` and
+        `accumulate` are ignored.
+
+        Raises: SettingError if `args` is empty, names an unknown choice, or fails the setting's `check`.
+        """
         selected = {self.match_choice(text) for text in args or ("",)}
         value = " ".join(choice for choice in (*self.choices[1:], *self.also) if choice in selected) or self.choices[0]
         if self.check is not None and (reason := self.check(value)) is not None:
@@ -316,13 +372,18 @@ class Text(Setting[str]):
     """A string. Unless `empty` is true, the empty string means "unset", and CONFIG REWRITE removes the setting's line."""
 
     def __init__(self, default: str = "", *aliases: str, empty: bool = False, **flags: Any) -> None:
+        """Declare a string setting. If `empty` is true, "" is a real value; otherwise it means that the setting is unset."""
         super().__init__(default, *aliases, **flags)
         self.empty = empty
 
     def parse_one(self, text: str) -> str:
+        """Return `text` unchanged: every string is a valid value."""
         return text
 
     def format_config_lines(self, value: str) -> list[tuple[str, bool]]:
+        """Return the one line for CONFIG REWRITE, as (quoted `value`, whether it is not the default), or
+        [] if it is unset.
+        """
         if not value and not self.empty:
             return []
         return [(quote(value), value != self.default)]

@@ -45,6 +45,10 @@ class ThresholdLog:
     """
 
     def __init__(self, limit: int, length: int) -> None:
+        """Create an empty log, like SLOWLOG, for requests whose duration or size is at least `limit`.
+
+        It keeps the latest `length` entries. A `limit` of -1 disables it.
+        """
         self.limit = limit
         self.entries: deque[CommandLogEntry] = deque()
         self.count = self.total = self.worst = 0
@@ -54,11 +58,11 @@ class ThresholdLog:
 
     @property
     def threshold(self) -> int:
-        """The smallest value that is logged; `LLONG_MAX` if the log is disabled."""
+        """The smallest duration or size at which a request is logged; `LLONG_MAX` if the log is disabled."""
         return LLONG_MAX if self.limit < 0 or not self._length else self.limit
 
     def reset_stats(self) -> None:
-        """Reset the totals (CONFIG RESETSTAT). The entries stay."""
+        """Reset the count, sum and maximum of the logged values (CONFIG RESETSTAT). The log's entries stay."""
         self.count = self.total = self.worst = 0
 
     def set_length(self, length: int) -> None:
@@ -66,7 +70,11 @@ class ThresholdLog:
         self._length = length
 
     def add(self, time_s: int, value: int, args: Args, client: Client) -> None:
-        """Log a request, and drop the oldest entries beyond the maximum length."""
+        """Log the request `args` of `client`, and drop the oldest entries beyond the maximum length.
+
+        `time_s` is the Unix time, and `value` the request's duration in microseconds or a size in bytes. The caller
+        checks the threshold.
+        """
         self.entries.appendleft(
             CommandLogEntry(self._next_id, time_s, value, truncate_request(args), client.address, client.name)
         )
@@ -96,7 +104,11 @@ class NativeCommandLog(Protocol):
     def set_log_thresholds(
         self, slow_ns: int, request_bytes: int, reply_bytes: int, counts_spans: bool, together: int
     ) -> None:
-        """Set the logging thresholds, whether to update latency histograms, and how many requests may be timed together."""
+        """Set the duration and sizes at which the native engine reports a request for SLOWLOG or COMMANDLOG.
+
+        `counts_spans` says whether it updates the per-command latency histograms. Up to `together` consecutive fast
+        requests may share one clock reading.
+        """
 
 
 class CommandLog:
@@ -107,6 +119,10 @@ class CommandLog:
     """
 
     def __init__(self, node: Node, without_passwords: Callable[[Args], Args]) -> None:
+        """Create the node's slow, large-request and large-reply logs, which follow their settings from now on.
+
+        `without_passwords` redacts the passwords in a request before it is logged.
+        """
         config = node.config
         self._node, self._without_passwords = node, without_passwords
         self.slow = ThresholdLog(config.slowlog_log_slower_than, config.slowlog_max_len)
@@ -126,7 +142,7 @@ class CommandLog:
         self._on_setting_changed(None)
 
     def attach_native(self, native: NativeCommandLog) -> None:
-        """Register the native engine, and keep its thresholds up to date from now on."""
+        """Pass the logging thresholds to the native engine `native`, now and whenever their settings change."""
         self._native = native
         self._on_setting_changed(None)
 
@@ -149,10 +165,10 @@ class CommandLog:
             )
 
     def record(self, client: Client, command: Command, args: Args, ns: int, size: int = -1, replied: int = -1) -> None:
-        """Add a request to each log whose threshold it reaches, and report a slow one to the latency monitor.
+        """Add a request to the slow, large-request and large-reply logs whose thresholds it reaches.
 
-        `ns` is its duration, `size` its size and `replied` the size of its reply. -1 means that the value is reported
-        separately.
+        A slow request is also reported to the latency monitor. `ns` is its duration, `size` its size in bytes and
+        `replied` that of its reply. Pass -1 for a value that another call reports.
         """
         if ns >= self.slow_ns:
             self._node.latency.record("fast-command" if command.flags & Flag.FAST else "command", ns // _NS_PER_MS)
@@ -163,17 +179,23 @@ class CommandLog:
                 log.add(self._node.now_ms // 1000, value, self._without_passwords(args), client)
 
     def record_large_requests(self, client: Client, requests: Sequence[Args]) -> None:
-        """Log those of `requests` that reach the request size threshold."""
+        """Add to COMMANDLOG's large-request log those of `requests` that reach `commandlog-request-larger-than` bytes."""
         for args in requests:
             self._record_if_large(client, args, size=compute_request_size(args))
 
     def record_large_replies(self, client: Client, requests: Sequence[Args], replies: Sequence[bytes]) -> None:
-        """Log the requests whose replies reach the reply size threshold. `replies` belong to the last of `requests`."""
+        """Add to COMMANDLOG's large-reply log each request whose reply reaches `commandlog-reply-larger-than` bytes.
+
+        If there are fewer `replies` than `requests`, they answer the final requests.
+        """
         for args, reply in zip(reversed(requests), reversed(replies), strict=False):
             self._record_if_large(client, args, replied=len(reply))
 
     def _record_if_large(self, client: Client, args: Args, size: int = -1, replied: int = -1) -> None:
-        """Log a request if its `size` or the size of its reply (`replied`) reaches the threshold."""
+        """Add the request `args` to COMMANDLOG if its `size` or its reply's size (`replied`) reaches that log's threshold.
+
+        Both are in bytes, and -1 skips that check. Unknown commands are not logged.
+        """
         if size >= self.request_bytes or replied >= self.reply_bytes:
             with suppress(CommandError):  # Unknown commands are not logged.
                 self.record(client, self._node.commands.resolve(args), args, -1, size, replied)

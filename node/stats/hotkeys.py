@@ -30,10 +30,11 @@ class _KeyTotals:
     """A bounded table of running totals by key."""
 
     def __init__(self) -> None:
+        """Create an empty table that sums an amount, such as CPU time, per key, and keeps only the largest few thousand."""
         self._by_key: dict[bytes, int] = {}
 
     def add(self, key: bytes, amount: int) -> None:
-        """Add `amount` to the total of `key`. If the table is full, keep only its larger half."""
+        """Add `amount` to the total of `key`. Above 4096 keys, drop all but the 2048 with the largest totals."""
         sums = self._by_key
         sums[key] = sums.get(key, 0) + amount
         if len(sums) > _KEYS_MAX:
@@ -68,6 +69,7 @@ class _Cost(Struct):
     size: int = 0
 
     def add(self, ns: int, size: int) -> None:
+        """Add `ns` nanoseconds of CPU time and `size` bytes of network traffic to the running totals."""
         self.ns += ns
         self.size += size
 
@@ -97,21 +99,22 @@ class HotKeys:
     """Collects and reports a node's HOTKEYS statistics."""
 
     def __init__(self, node: Node) -> None:
+        """Create the HOTKEYS tracker of `node`. It measures nothing until `start` is called."""
         self._node = node
         self._session: _HotKeysSession | None = None
 
     @property
     def is_active(self) -> bool:
-        """Whether a collection is running."""
+        """Whether requests are being measured: HOTKEYS START was called, and tracking has not stopped since."""
         return self in self._node.meters
 
     def start(self, options: HotKeysOptions) -> None:
-        """Start a new collection, discarding the previous results."""
+        """Start measuring the CPU time and network traffic per key (HOTKEYS START), discarding the previous results."""
         self._session = _HotKeysSession(options, self._node.now_ms, _read_cpu_times())
         self._set_active(True)
 
     def stop(self) -> bool:
-        """Stop collecting and keep the results. Return False if no collection was running."""
+        """Stop measuring requests and keep the results (HOTKEYS STOP). Return False if tracking was not active."""
         session = self._session
         if session is None or not self.is_active:
             return False
@@ -124,14 +127,14 @@ class HotKeys:
         self._session = None
 
     def _set_active(self, on: bool) -> None:
-        """Register or unregister as one of the node's meters."""
+        """Start (`on`) or stop receiving the cost of every request, by joining or leaving the list `node.meters`."""
         meters = self._node.meters
         if on != self.is_active:
             (meters.append if on else meters.remove)(self)
         self._node.set_slow_path_flag(SlowPathFlags.MEASURED, bool(meters))
 
     def tick(self) -> None:
-        """Stop the collection if its duration has elapsed. Called ten times per second."""
+        """Stop tracking once the DURATION given to HOTKEYS START has elapsed. Called ten times per second."""
         session = self._session
         if session is None or not session.options.duration_ms or not self.is_active:
             return
@@ -139,7 +142,11 @@ class HotKeys:
             self.stop()
 
     def record_request(self, command: Command, args: Args, slot: int, ns: int, bytes_out: int) -> None:
-        """Add a request's cost to the totals. If it is selected and sampled, split the cost evenly among its keys."""
+        """Add a request's CPU time (`ns`) and traffic (its own size plus `bytes_out`) to the HOTKEYS totals.
+
+        If `slot` passes the SLOTS filter and the request is picked by the SAMPLE ratio, both are also split evenly
+        among its keys.
+        """
         session = self._session
         assert session is not None
         options, size = session.options, compute_request_size(args) + bytes_out

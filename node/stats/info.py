@@ -49,6 +49,7 @@ _ENGINE: InfoFields = {"engine": "native"} if NATIVE else {"engine": "python", "
 
 
 def _build_server_section(node: Node) -> InfoFields:
+    """Return the fields of INFO server: versions, process, port, uptime and listeners."""
     identity, config = node.identity, node.config
     uptime_s = (node.now_ms - node.started_ms) // 1000
     system = platform.uname()
@@ -100,6 +101,7 @@ def _build_listener_fields(node: Node) -> InfoFields:
 
 
 def _build_clients_section(node: Node) -> InfoFields:
+    """Return the fields of INFO clients: counts of connected, blocked and tracking clients, and the pause state."""
     clients = [client for client in node.clients.values() if not client.is_replica or client.is_monitor]
     return {
         "connected_clients": len(clients),
@@ -141,6 +143,7 @@ def _build_pause_fields(node: Node) -> InfoFields:
 
 
 def _build_memory_section(node: Node) -> InfoFields:
+    """Return the fields of INFO memory: used, peak and resident memory, and the shares of scripts, clients and buffers."""
     usage, config, total = build_memory_report(node), node.config, read_total_memory_bytes()
     lua, library_bytes = node.script_runner.memory_used, sum(map(len, node.libraries.list_sources()))
     script_bytes = sum(len(script.text) for script in node.scripts.by_name.values())
@@ -196,11 +199,12 @@ def _build_size_fields(name: str, size: int) -> InfoFields:
 
 
 def _build_ratio_fields(name: str, more: int, less: int) -> InfoFields:
-    """Return the fields `name_ratio` (`more` / `less`) and `name_bytes` (their difference)."""
+    """Return two INFO fields: `<name>_ratio`, which is `more` / `less`, and `<name>_bytes`, which is `more` - `less`."""
     return {f"{name}_ratio": f"{more / max(1, less):.2f}", f"{name}_bytes": more - less}
 
 
 def _build_persistence_section(node: Node) -> InfoFields:
+    """Return the fields of INFO persistence: the state of loading, of RDB saves and of the AOF."""
     saving, loading, aof = node.rdb_saver, node.load_progress, node.aof
     replica_side = node.replication.replica_side
     rewriting_s = -1 if aof.current_rewrite is None else (node.now_ms - aof.current_rewrite.started_ms) // 1000
@@ -272,6 +276,7 @@ _DENIED = {
 
 
 def _build_stats_section(node: Node) -> InfoFields:
+    """Return the fields of INFO stats: counters of connections, commands, traffic, expiry, eviction and errors."""
     stats, slow = node.stats, node.command_log.slow
     exceeded_ms, exceeded_now_ms = node.memory.get_exceeded_times_ms()
     return {
@@ -357,10 +362,12 @@ def _build_event_loop_fields(node: Node) -> InfoFields:
 
 
 def _build_replication_section(node: Node) -> InfoFields:
+    """Return the fields of INFO replication: the node's role, its primary or replicas, and its offsets."""
     return dict(node.replication.info())
 
 
 def _build_cpu_section(node: Node) -> InfoFields:
+    """Return the fields of INFO cpu: the user and system CPU seconds used so far."""
     if resource is None:
         times = os.times()
         return {"used_cpu_sys": f"{times.system:.6f}", "used_cpu_user": f"{times.user:.6f}"}
@@ -378,6 +385,7 @@ def _build_cpu_section(node: Node) -> InfoFields:
 
 
 def _build_hotkeys_section(node: Node) -> InfoFields:
+    """Return the fields of INFO hotkeys: whether HOTKEYS is tracking, and the CPU time measured. Empty without results."""
     return node.hotkeys.build_info_fields()
 
 
@@ -391,11 +399,13 @@ def list_modules() -> list[dict[bytes, object]]:
 
 
 def _build_modules_section(node: Node) -> InfoFields:
+    """Return INFO modules: one `module:name=...` line per built-in module, joined into a single key whose value is None."""
     template = "module:name={},ver={},api=1,filters=0,usedby=[],using=[],options=[]"
     return {"\r\n".join(template.format(*module) for module in MODULES.items()): None}
 
 
 def _build_commandstats_section(node: Node) -> InfoFields:
+    """Return the fields of INFO commandstats: calls, time and failures for each command that has been used."""
     fields: InfoFields = {}
     for command in node.commands.iter_with_subcommands():
         if command.calls or command.rejected or command.failed:
@@ -408,6 +418,7 @@ def _build_commandstats_section(node: Node) -> InfoFields:
 
 
 def _build_latencystats_section(node: Node) -> InfoFields:
+    """Return the fields of INFO latencystats: each used command's latency percentiles. Empty if tracking is off."""
     percentiles = node.config.latency_tracking_info_percentiles
     if not node.config.latency_tracking or not percentiles:
         return {}
@@ -421,10 +432,12 @@ def _build_latencystats_section(node: Node) -> InfoFields:
 
 
 def _build_errorstats_section(node: Node) -> InfoFields:
+    """Return the fields of INFO errorstats: the number of error replies for each error code, such as ERR."""
     return {f"errorstat_{code}": f"count={count}" for code, count in sorted(node.stats.errors.items())}
 
 
 def _build_cluster_section(node: Node) -> InfoFields:
+    """Return the only field of INFO cluster: `cluster_enabled`, 1 or 0."""
     return {"cluster_enabled": int(node.clustered)}
 
 

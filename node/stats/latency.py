@@ -45,11 +45,12 @@ class LatencySeries:
     """The recent samples and the all-time maximum of one event type."""
 
     def __init__(self) -> None:
+        """Create an empty history of the latest 160 latency samples of one event type, and its all-time maximum."""
         self.samples: deque[LatencySample] = deque(maxlen=_SAMPLES)
         self.worst_ms = 0
 
     def add(self, time_s: int, ms: int) -> None:
-        """Add a sample of `ms`, keeping only the worst one per second."""
+        """Record a latency of `ms` milliseconds at the Unix time `time_s`. Only the worst sample of each second is kept."""
         self.worst_ms = max(self.worst_ms, ms)
         if self.samples and self.samples[-1].time_s == time_s:
             ms = max(ms, self.samples.pop().ms)
@@ -60,6 +61,7 @@ class LatencyMonitor:
     """A node's latency samples, by event name."""
 
     def __init__(self, node: Node) -> None:
+        """Create the store behind the LATENCY commands of `node`, with no events recorded yet."""
         self._node = node
         self.events: dict[str, LatencySeries] = {}
 
@@ -114,13 +116,16 @@ def _format_summary(series: LatencySeries) -> str:
 
 
 def _scale_height(part: int, whole: int) -> int:
-    """Scale the fraction `part` / `whole` to a graph column height, from 0 to the number of steps minus one."""
+    """Scale the fraction `part` / `whole` to the height of a LATENCY GRAPH column, from 0 to 11."""
     steps = _ROWS * len(_HEIGHTS)
     return min(part * steps // whole, steps - 1)
 
 
 def _get_graph_character(height: int, row: int) -> str:
-    """Return the character that a column of `height` shows in `row`, counting rows from the bottom."""
+    """Return the character to draw in `row` (0 is the bottom) of a LATENCY GRAPH column of `height`.
+
+    That is a space above the column, one of `_o#` at its top, and `|` below that. Each row spans three units of height.
+    """
     above = height - row * len(_HEIGHTS)
     if above < 0:
         return " "

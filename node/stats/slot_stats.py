@@ -35,6 +35,7 @@ class SlotStats:
     """A node's per-slot counters, since it acquired the slot or since CONFIG RESETSTAT."""
 
     def __init__(self, node: Node) -> None:
+        """Create the CLUSTER SLOT-STATS counters of `node`, which count while `cluster-slot-stats-enabled` is on."""
         self._node = node
         self.reset()
         node.config.on_change("cluster-slot-stats-enabled", self._set_enabled)
@@ -42,14 +43,17 @@ class SlotStats:
 
     @property
     def enabled(self) -> bool:
-        """Whether statistics are being collected."""
+        """Whether per-slot CPU time and traffic are counted, which requires cluster mode and
+        `cluster-slot-stats-enabled`.
+        """
         return self._node.clustered and self._node.config.cluster_slot_stats_enabled
 
     @property
     def counters(self) -> tuple[array[int], array[int], array[int]] | None:
         """The arrays of CPU ns, bytes in and bytes out per slot, for the native engine to update directly.
 
-        None unless this is the only meter, because the native engine cannot serve the others.
+        None if slot statistics are off, or if something else (HOTKEYS) also measures requests, which the native engine
+        cannot do.
         """
         return (self._cpu_ns, self._bytes_in, self._bytes_out) if self._node.meters == [self] else None
 
@@ -72,7 +76,10 @@ class SlotStats:
             self._bytes_out[slot] += bytes_out
 
     def reset_lost_slots(self, slots: int) -> None:
-        """Reset the counters of every slot missing from the bitmap `slots`, so that they start at zero if it returns."""
+        """Reset the counters of every slot that this node does not own, so that they start at zero if it regains the slot.
+
+        `slots` is a bitmap of the slots that it owns.
+        """
         if not self.enabled:
             return
         for slot in range(SLOT_COUNT):
@@ -80,7 +87,10 @@ class SlotStats:
                 self._cpu_ns[slot] = self._bytes_in[slot] = self._bytes_out[slot] = 0
 
     def get_metrics(self, slots: Sequence[int]) -> dict[bytes, list[int]]:
-        """Return, for each metric name, its value for each of `slots`."""
+        """Return a mapping from each CLUSTER SLOT-STATS metric name to its values, in the order of `slots`.
+
+        It has only `key-count` while slot statistics are disabled.
+        """
         keys = self._node.databases[0].slots
         metrics = {b"key-count": [len(keys[slot]) for slot in slots]}
         if self.enabled:
@@ -90,7 +100,10 @@ class SlotStats:
         return metrics
 
     def _set_enabled(self, enabled: bool) -> str | None:
-        """Apply `cluster-slot-stats-enabled`: allocate the counters, and register or unregister as a meter."""
+        """Start or stop counting per-slot CPU time and traffic when `cluster-slot-stats-enabled` changes to `enabled`.
+
+        Always returns None, which tells CONFIG SET that the change is accepted.
+        """
         if enabled and not self._cpu_ns:
             self.reset()
         meters = self._node.meters

@@ -81,14 +81,16 @@ class Argument(Struct):
 
     @property
     def flags(self) -> list[str]:
-        """The flags as COMMAND DOCS lists them."""
+        """The names of the flags that are set, for COMMAND DOCS: any of "optional", "multiple" and "multiple_token"."""
         chosen = (("optional", self.optional), ("multiple", self.multiple), ("multiple_token", self.multiple_token))
         return [name for name, is_set in chosen if is_set]
 
 
 @lru_cache(maxsize=1024)
 def parse_syntax(syntax: str, words: int = 1) -> tuple[Argument, ...]:
-    """Parse a syntax line into arguments, skipping the command name, which is its first `words` words.
+    """Parse a syntax line such as "SET key value [NX | XX]" into the tree of arguments that COMMAND DOCS reports.
+
+    The first `words` words are the command's name, and are skipped.
 
     Raises: ValueError if brackets do not match.
     """
@@ -101,6 +103,7 @@ class _SyntaxParser:
     """A recursive-descent parser over the tokens of a syntax line."""
 
     def __init__(self, tokens: list[str], syntax: str) -> None:
+        """Prepare to parse `tokens`: the words and brackets that follow the command's name in the line `syntax`."""
         self._tokens = tokens
         self._position = 0
         self._syntax = syntax
@@ -119,7 +122,7 @@ class _SyntaxParser:
         self._position += 1
 
     def parse_sequence(self, ends: frozenset[str]) -> list[Argument]:
-        """Parse arguments up to a token in `ends`, which is not consumed."""
+        """Parse and return consecutive arguments, up to the end of the line or a token in `ends`, which is not consumed."""
         arguments: list[Argument] = []
         starts: list[int] = []
         while (token := self._peek()) and token not in ends:
@@ -160,7 +163,10 @@ class _SyntaxParser:
         return Argument(_make_group_name(parts), "oneof", arguments=parts)
 
     def _parse_argument(self, ends: frozenset[str]) -> Argument:
-        """Parse one named argument or token. A token also takes the argument that follows it, unless that is in `ends`."""
+        """Parse and return one argument name (`key`), one keyword (`NX`), or a keyword with its value (`EX seconds`).
+
+        A keyword does not take a token in `ends` as its value.
+        """
         word = self._peek()
         self._position += 1
         if word == _EMPTY:
@@ -182,11 +188,12 @@ class _SyntaxParser:
         return inner
 
     def _parse_repetition(self, arguments: list[Argument], starts: list[int], began: int) -> bool:
-        """If the bracket just opened repeats what precedes it, as in "key value [key value ...]", consume it and return
-        True.
+        """Consume the bracket just opened and return True if it repeats what precedes it, as in "key value [key value
+        ...]".
 
-        The repeated part of `arguments` is marked as `multiple`, and becomes one block if it is several arguments.
-        `starts` holds the token position of each argument, and `start` that of the bracket.
+        The repeated part of `arguments` is then marked in place as `multiple`, and becomes one block if it is several
+        arguments. `starts` holds the token position of each argument, and `began` that of the bracket. Otherwise
+        nothing is consumed, and the result is False.
         """
         depth, pos = 1, self._position
         while depth:
@@ -227,12 +234,15 @@ def _is_token(word: str) -> bool:
 
 
 def _make_group_name(parts: list[Argument]) -> str:
-    """Return a name for a `oneof` group, made from the names of its first two alternatives."""
+    """Return a name for a group of alternatives (`parts`) from the names of the first two, such as "nx-or-xx"."""
     return "-or-".join(part.name for part in parts[:2])
 
 
 def _make_block(arguments: list[Argument]) -> Argument:
-    """Combine `arguments` into one `block` argument. A single argument is returned as it is."""
+    """Combine `arguments` into one argument of the COMMAND DOCS type `block`. A single argument is returned as it is.
+
+    Raises: ValueError if `arguments` is empty.
+    """
     if len(arguments) == 1:
         return arguments[0]
     if not arguments:

@@ -53,6 +53,7 @@ def compile_glob(pattern: bytes, nocase: bool = False) -> Matcher:
 
 
 def _is_empty(text: bytes) -> bool:
+    """Return whether `text` is empty. This is the matcher for the empty glob pattern."""
     return not text
 
 
@@ -80,9 +81,9 @@ def _split_at_stars(pattern: bytes, nocase: bool) -> list[list[bytes]]:
 
 
 def _translate_bracket(pattern: bytes, pos: int, nocase: bool) -> tuple[bytes, int]:
-    """Translate the bracket expression whose contents start at `pos`.
+    """Translate the `[...]` in the glob `pattern` whose contents start at `pos` to a regular expression.
 
-    Return its regular expression and the position after it.
+    Return that expression and the position after the closing bracket. `nocase` makes it ignore ASCII case.
     """
     size = len(pattern)
     negated = pos < size and pattern[pos] == _CARET

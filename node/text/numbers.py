@@ -148,7 +148,7 @@ def _has_nonzero_digit(text: bytes) -> bool:
 
 
 def _has_nonzero_hex_digit(match: re.Match[bytes]) -> bool:
-    """Return whether the mantissa in a `_HEX_TEXT` match has a nonzero digit."""
+    """Return whether the hexadecimal float in `match`, such as `0x1.8p3`, has a nonzero digit before its exponent."""
     return bool(((match.group(2) or b"") + (match.group(3) or b"")).strip(b"0"))
 
 

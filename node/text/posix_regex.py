@@ -43,6 +43,7 @@ class _RegexTranslator:
     """A recursive-descent parser that translates a TRE pattern to RE2 syntax."""
 
     def __init__(self, pattern: bytes) -> None:
+        """Prepare to translate the POSIX extended regular expression `pattern` to RE2 syntax, starting at its first byte."""
         self._pattern = pattern
         self._position = 0
         self._group_count = 0
@@ -79,7 +80,12 @@ class _RegexTranslator:
         return output
 
     def _translate_repetitions(self, atom: bytes) -> bytes:
-        """Return the translated `atom` with the repetition operators that follow it (`*`, `+`, `?`, `{m,n}`)."""
+        """Consume the repetition operators that come next (`*`, `+`, `?`, `{m,n}`), and return `atom` with them applied.
+
+        Both `atom` and the result are in RE2 syntax.
+
+        Raises: RegexError if the operators are invalid.
+        """
         while (char := self._peek()) and char in _REPETITIONS:
             self._position += 1
             times = self._translate_bound() if char == b"{" else char
@@ -91,7 +97,12 @@ class _RegexTranslator:
         return atom
 
     def _translate_bound(self) -> bytes:
-        """Translate the rest of a `{m,n}` bound. TRE's approximate-matching parameters are accepted and ignored."""
+        """Consume a `{m,n}` repetition count after its opening brace, and return it in RE2 syntax.
+
+        The approximate-matching parameters of TRE, the regex library that Redis uses, are accepted and ignored.
+
+        Raises: RegexError if the count is malformed or above 255.
+        """
         match = _BOUND.match(self._pattern, self._position)
         assert match is not None, "_BOUND matches any text"
         low, comma, high, rest, end = match.groups()
@@ -110,7 +121,10 @@ class _RegexTranslator:
         return b"{%d}" % minimum if not comma else b"{%d,%b}" % (minimum, high)
 
     def _translate_atom(self, depth: int) -> bytes:
-        """Translate the next atom: a group, a bracket expression, an escape, an anchor or a literal byte."""
+        """Consume the next group, bracket expression, escape, anchor or literal byte, and return it in RE2 syntax.
+
+        `depth` is the number of groups that enclose it.
+        """
         char = self._peek()
         if char in _REPETITIONS:  # A repetition operator with nothing before it repeats the empty string.
             return b""
@@ -124,7 +138,12 @@ class _RegexTranslator:
         return char if char in (b".", b"^", b"$") else _escape_literal(char)
 
     def _translate_group(self, depth: int) -> bytes:
-        """Translate a group, a `(?flags)` directive or a `(?#comment)`, after its opening parenthesis."""
+        """Consume a group, `(?flags)` or `(?#comment)` after its opening parenthesis, and return it in RE2 syntax.
+
+        `depth` is the number of groups that enclose it.
+
+        Raises: RegexError if it is malformed or not closed.
+        """
         head = b"("
         if self._pattern.startswith(b"?#", self._position):
             end = self._pattern.find(b")", self._position)
@@ -149,7 +168,10 @@ class _RegexTranslator:
         return head + inner + b")"
 
     def _translate_escape(self) -> bytes:
-        """Translate an escape sequence, after its backslash. A back reference is only recorded."""
+        """Consume an escape sequence after its backslash, and return it in RE2 syntax.
+
+        A back reference gives b"" and is recorded, so that `translate` rejects the pattern at the end.
+        """
         char = self._peek()
         if not char:
             raise RegexError("Trailing backslash")
@@ -217,10 +239,12 @@ class _RegexTranslator:
 
 
 def _translate_flags(on: bytes, off: bytes) -> bytes:
-    """Translate the TRE group flags that are switched `on` and `off` to an RE2 flag string such as `i-s`."""
+    """Return the RE2 flag string, such as `i-s`, for a group `(?on-off)` that switches these flag letters `on` and `off`."""
 
     def translate(letters: bytes) -> bytes:
-        """Return the RE2 equivalents of the TRE flags in `letters`."""
+        """Return the RE2 flag letters for the `(?inrU)` flag `letters`: `i` stays, `n` becomes `m`, and the rest are
+        dropped.
+        """
         return b"".join(_FLAGS[letters[index : index + 1]] for index in range(len(letters)))
 
     lines = b"s" if b"n" in on else b""  # A dot matches a newline, except in newline-sensitive mode.
@@ -230,7 +254,10 @@ def _translate_flags(on: bytes, off: bytes) -> bytes:
 
 @lru_cache(maxsize=128)
 def compile_regex(pattern: bytes, ignore_case: bool) -> Callable[[bytes], Any]:
-    """Compile a TRE `pattern` to a function that searches a text and returns the match or None.
+    """Compile a POSIX extended regular expression (ARGREP) to a function that searches a text and returns the match or
+    None.
+
+    `pattern` may use the extensions of TRE, the regex library that Redis uses.
 
     Raises: RegexError if the pattern is invalid, BackReferenceError if it has a back reference, ImportError if RE2 is
         not installed.

@@ -25,6 +25,9 @@ class FilterError(ValueError):
     """The filter expression is invalid. `near` is the text from the error onwards, or the whole expression."""
 
     def __init__(self, near: str) -> None:
+        """Create the error for an invalid VSIM FILTER expression. `near` is the text from the error
+        onwards, or all of it.
+        """
         super().__init__(near)
         self.near = near
 
@@ -122,6 +125,7 @@ class _FilterParser:
     """Parses a filter expression into a function, with the shunting-yard algorithm."""
 
     def __init__(self, text: str) -> None:
+        """Prepare to parse the VSIM FILTER expression `text`, starting at its first character."""
         self._text = text
         self._position = 0
         self._terms: list[Term] = []
@@ -162,9 +166,11 @@ class _FilterParser:
         return FilterError(self._text[self._position :] or self._text)
 
     def _parse_operand(self, after_term: bool) -> Term | None:
-        """Parse a literal or an attribute selector. Return None if an operator comes next.
+        """Consume a literal or a `.name` selector, and return a function that computes its value from an element's
+        attributes.
 
-        A minus sign starts a number only if it does not follow an operand (`after_term`).
+        Return None, consuming nothing, if an operator comes next. A minus sign starts a number only if it does not
+        follow an operand (`after_term`).
         """
         text, pos = self._text, self._position
         first = text[pos]
@@ -263,7 +269,10 @@ class _FilterParser:
         operators.append(name)
 
     def _apply_operator(self, name: str) -> None:
-        """Replace the top operands on the stack with a term that applies the operator `name` to them."""
+        """Pop the operands of the operator `name` off the parser's stack, and push a function that evaluates the operation.
+
+        Raises: FilterError if there are too few operands.
+        """
         terms = self._terms
         if len(terms) < (2 if name in _BINARY_OPERATORS else 1):
             raise FilterError(self._text)

@@ -22,6 +22,7 @@ class Array:
     __slots__ = ("_is_wide", "_slice_numbers", "_slices", "count", "cursor", "length")
 
     def __init__(self) -> None:
+        """Create an empty sparse array (the value type of the AR* commands), whose next ARINSERT writes at index 0."""
         self._slices: dict[int, dict[int, bytes]] = {}
         self._slice_numbers: list[int] = []
         self._is_wide = False
@@ -32,6 +33,7 @@ class Array:
         self.cursor = 0
 
     def __len__(self) -> int:
+        """Return the number of indexes that hold a value, not counting the gaps between them."""
         return self.count
 
     def copy(self) -> Array:
@@ -78,12 +80,14 @@ class Array:
         return True
 
     def _drop_slice(self, slice_number: int) -> None:
-        """Remove the empty slice `slice_number`."""
+        """Remove the storage of slice `slice_number`, a group of 4096 consecutive indexes that no longer holds any value."""
         del self._slices[slice_number]
         del self._slice_numbers[bisect_left(self._slice_numbers, slice_number)]
 
     def _update_length(self, index: int) -> None:
-        """Recompute `length` after the value at `index` was removed, if it was the last one."""
+        """Recompute `length` (the highest used index plus one) after the value at `index` was removed, if that was the
+        highest.
+        """
         if index + 1 < self.length:
             return
         if not self._slice_numbers:
@@ -142,7 +146,10 @@ class Array:
     # The cursor ---------------------------------------------------------------------------------------------------
 
     def insert(self, values: Sequence[bytes]) -> int | None:
-        """Write `values` starting at the cursor. Return the last index written, or None if they would pass `INDEX_MAX`."""
+        """Write `values` at consecutive indexes from the array's insert position (`cursor`), and advance it (ARINSERT).
+
+        Return the last index written, or None, without writing anything, if it would exceed `INDEX_MAX`.
+        """
         last = self.cursor + len(values) - 1
         if last > INDEX_MAX:
             return None
@@ -152,9 +159,10 @@ class Array:
         return last
 
     def insert_in_ring(self, size: int, values: Sequence[bytes]) -> int:
-        """Write `values` starting at the cursor, wrapping around after `size` elements. Return the last index written.
+        """Write `values` from the insert position on, using the first `size` indexes as a ring buffer (ARRING).
 
-        If the ring had a different size before, the most recent values that fit are first moved to the start, in order.
+        Return the last index written. If the ring had a different size before, the most recent values that fit are
+        first moved to the start, in order.
         """
         length = self.length
         if length and (size < length or (size > length and 0 < self.cursor < length)):
@@ -167,7 +175,11 @@ class Array:
         return index
 
     def _unroll_ring(self, limit: int) -> None:
-        """Keep only the most recent contiguous values, at most `limit`, and move them to the start of the array."""
+        """Rebuild the array from only its most recently inserted values, oldest at index 0, before a ring buffer is
+        resized.
+
+        It keeps at most `limit` values, going backwards from the insert position and stopping at an empty index.
+        """
         recent: list[bytes] = []
         index = (self.cursor or self.length) - 1
         for _ in range(limit):
@@ -181,7 +193,10 @@ class Array:
         self.insert(recent[::-1])
 
     def get_latest(self, count: int) -> list[bytes | None]:
-        """Return up to `count` entries before the cursor, most recent first, wrapping around. Empty indexes give None."""
+        """Return the values at up to `count` indexes before the insert position (`cursor`), most recently inserted first.
+
+        After index 0 it continues from the end of the array. An empty index gives None.
+        """
         index = (self.cursor or self.length) - 1
         entries: list[bytes | None] = []
         for _ in range(min(count, self.count)):
@@ -192,11 +207,14 @@ class Array:
     # Structure, for ARINFO --------------------------------------------------------------------------------------------
 
     def get_slice_sizes(self) -> list[int]:
-        """Return the number of values in each slice, in index order."""
+        """Return the number of values in each non-empty slice (group of 4096 indexes), in index order, for ARINFO."""
         return [len(self._slices[slice_number]) for slice_number in self._slice_numbers]
 
     def get_directory_size(self) -> tuple[int, int]:
-        """Return the capacity that Redis's slice directory would have, and its number of blocks (0 for a flat directory)."""
+        """Return (capacity, number of blocks) of the directory in which Redis would index this array's storage, for ARINFO.
+
+        The number of blocks is 0 if Redis would use a flat, single-level directory.
+        """
         if not self._is_wide:
             return 1 << self._slice_numbers[-1].bit_length(), 0
         blocks = len({slice_number >> _BLOCK_BITS for slice_number in self._slice_numbers})

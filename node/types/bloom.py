@@ -68,6 +68,12 @@ class BloomLayer:
     __slots__ = ("bits", "capacity", "count", "error_rate", "hashes", "legacy", "size")
 
     def __init__(self, capacity: int, error_rate: float, legacy: bool = False) -> None:
+        """Create an empty fixed-size Bloom filter, sized for `capacity` items at the false-positive rate `error_rate`.
+
+        `legacy` selects the bit positions of early hashslot versions instead of RedisBloom's.
+
+        Raises: FilterTooLarge if its bits would exceed the size limit for a value.
+        """
         self.capacity = capacity
         self.error_rate = error_rate
         self.legacy = legacy
@@ -131,6 +137,12 @@ class Bloom:
     __slots__ = ("expansion", "layers", "legacy")
 
     def __init__(self, capacity: int, error_rate: float, expansion: int = DEFAULT_EXPANSION) -> None:
+        """Create an empty Bloom filter for `capacity` items at the false-positive rate `error_rate` (BF.RESERVE).
+
+        When full, it adds a sub-filter that is `expansion` times larger; with 0 it never grows.
+
+        Raises: FilterTooLarge if it would exceed the size limit for a value.
+        """
         error_rate = min(error_rate, ERROR_RATE_MAX)
         if expansion:
             error_rate *= _TIGHTENING
@@ -146,13 +158,14 @@ class Bloom:
         return start, murmur64(item, start)
 
     def __contains__(self, item: bytes) -> bool:
+        """Return whether `item` may have been added. False is certain; True can be a false positive."""
         start, step = self._hash_item(item)
         return any(layer.has_item(start, step) for layer in reversed(self.layers))
 
     def add(self, item: bytes) -> bool:
-        """Add `item`. Return False if it appears to be present already.
+        """Add `item` and return True, or return False if it appears to be present already.
 
-        Raises: FilterFull or FilterTooLarge if a new layer is needed and cannot be added.
+        Raises: FilterFull or FilterTooLarge if the filter is at capacity and cannot grow.
         """
         start, step = self._hash_item(item)
         for layer in reversed(self.layers):
@@ -165,7 +178,7 @@ class Bloom:
         return True
 
     def _grow(self) -> BloomLayer:
-        """Append and return a new layer with more capacity and half the error rate.
+        """Append and return a new sub-filter with `expansion` times the capacity and half the error rate of the last one.
 
         Raises: FilterFull if the filter does not scale, FilterTooLarge if it would exceed the limits.
         """
@@ -184,12 +197,12 @@ class Bloom:
 
     @property
     def items(self) -> int:
-        """The number of items added that appeared to be new."""
+        """The number of items inserted, as BF.INFO reports it. Items that appeared to be present already are not counted."""
         return sum([layer.count for layer in self.layers])
 
     @property
     def capacity(self) -> int:
-        """The number of items that fit without adding a layer."""
+        """The total number of items that the filter's current sub-filters are sized for. Beyond that, it has to grow."""
         return sum([layer.capacity for layer in self.layers])
 
     @property
@@ -199,7 +212,7 @@ class Bloom:
 
     @property
     def memory(self) -> int:
-        """The size that BF.INFO reports."""
+        """The filter's memory usage in bytes, as BF.INFO reports it: its bit arrays plus RedisBloom's overhead."""
         return _FILTER_BYTES + len(self.layers) * _LAYER_BYTES + self.bit_array_bytes
 
     def copy(self) -> Bloom:
@@ -239,12 +252,12 @@ class Bloom:
 
     @property
     def options(self) -> int:
-        """The option bits for the dump header."""
+        """RedisBloom's option flags for this filter, as stored in dumps. Only `NEVER_GROWS` (NONSCALING) varies."""
         return EXACT_SIZE | HASH_OF_64_BITS | (0 if self.expansion else NEVER_GROWS)
 
     @classmethod
     def from_parameters(cls, options: int, expansion: int, layers: list[BloomLayer]) -> Bloom:
-        """Build a filter from the fields of a RedisBloom header and its `layers`.
+        """Build a filter from loaded sub-filters (`layers`) and a RedisBloom dump's `options` flags and growth factor.
 
         Raises: BadDump if the fields are invalid, FilterTooLarge if the layers exceed the size limit.
         """
@@ -261,7 +274,9 @@ class Bloom:
 
     @classmethod
     def from_header(cls, text: bytes, *, empty: bool = True) -> Bloom:
-        """Build a filter from the dump header `text`. Its bit arrays are zeroed, or left unallocated if `empty` is False.
+        """Build a filter from `text`, the first chunk of BF.SCANDUMP, which holds its parameters but not its bits.
+
+        If `empty` is true, the bit arrays are allocated and zeroed; otherwise the caller must supply them.
 
         Raises: BadDump if the header is invalid, FilterTooLarge if the filter exceeds the size limit.
         """
@@ -273,7 +288,10 @@ class Bloom:
 
     @classmethod
     def _from_redisbloom_header(cls, text: bytes) -> Bloom:
-        """Build a filter without bit arrays from a dump header in RedisBloom's format."""
+        """Build a filter from a BF.SCANDUMP header in RedisBloom's format, leaving its bit arrays unallocated.
+
+        Raises: BadDump if the header is invalid, FilterTooLarge if the filter exceeds the size limit.
+        """
         try:
             _, count, options, expansion = _HEADER.unpack_from(text)
             rows = list(_LAYER.iter_unpack(text[_HEADER.size :]))
@@ -286,7 +304,10 @@ class Bloom:
 
     @classmethod
     def _from_legacy_header(cls, text: bytes) -> Bloom:
-        """Build a filter without bit arrays from a dump header in hashslot's legacy format."""
+        """Build a filter from a BF.SCANDUMP header in early hashslot versions' format, leaving its bit arrays unallocated.
+
+        Raises: BadDump if the header is invalid, FilterTooLarge if the filter exceeds the size limit.
+        """
         start = len(_LEGACY_MAGIC) + _LEGACY_HEADER.size
         try:
             expansion, count, _ = _LEGACY_HEADER.unpack_from(text, len(_LEGACY_MAGIC))
@@ -303,7 +324,10 @@ class Bloom:
         return bloom
 
     def dump_chunk(self, cursor: int) -> tuple[int, bytes]:
-        """Return the next cursor and the BF.SCANDUMP chunk at `cursor` (1 after the header), or (0, b"") at the end."""
+        """Return (next cursor, chunk of the filter's bits) for BF.SCANDUMP, or (0, b"") if no bits remain.
+
+        `cursor` is the byte offset at which the chunk starts, plus 1.
+        """
         offset = cursor - 1
         start = 0
         for layer in self.layers:
@@ -314,9 +338,10 @@ class Bloom:
         return 0, b""
 
     def load_chunk(self, cursor: int, data: bytes) -> None:
-        """Store a chunk that `dump_chunk` returned together with `cursor` (BF.LOADCHUNK).
+        """Copy `data`, a chunk from BF.SCANDUMP, into the filter's bits at the position that its `cursor` gives
+        (BF.LOADCHUNK).
 
-        Raises: BadDump if it does not fit inside one layer.
+        Raises: BadDump if it does not fit inside one sub-filter.
         """
         offset = cursor - 1 - len(data)
         for layer in self.layers:
@@ -330,7 +355,10 @@ class Bloom:
 def restore_layer(
     capacity: int, count: int, error_rate: float, size: int, hashes: int, *, legacy: bool = False
 ) -> BloomLayer:
-    """Build a layer without a bit array from untrusted header fields.
+    """Validate the dumped parameters of one Bloom sub-filter and build it, leaving its bit array for the caller to fill.
+
+    It holds `count` items in `size` bits, with `hashes` hash functions. `legacy` selects the bit positions of early
+    hashslot versions.
 
     Raises: BadDump if a field is out of range.
     """

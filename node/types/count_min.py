@@ -35,8 +35,9 @@ class CountMinOverflow(Exception):
 
 
 def compute_dimensions(error: float, probability: float) -> tuple[int, int]:
-    """Return the width and depth at which estimates are off by more than `error` times the total with the given
-    `probability`.
+    """Return the (width, depth) that a count-min sketch needs for the given accuracy (CMS.INITBYPROB).
+
+    An estimate is then too high by more than `error` times the total count with at most the given `probability`.
     """
     return math.ceil(2 / error), math.ceil(math.log10(probability) / math.log10(0.5))
 
@@ -50,6 +51,10 @@ class CountMin:
     __slots__ = ("cells", "depth", "legacy", "total", "width")
 
     def __init__(self, width: int, depth: int) -> None:
+        """Create an empty count-min sketch with `depth` rows of `width` counters.
+
+        Raises: CountMinTooLarge if that is more than `CELLS_MAX` counters.
+        """
         if width * depth > CELLS_MAX:
             raise CountMinTooLarge
         self.width = width

@@ -57,6 +57,13 @@ class Cuckoo:
         max_iterations: int = DEFAULT_MAX_ITERATIONS,
         expansion: int = DEFAULT_EXPANSION,
     ) -> None:
+        """Create an empty cuckoo filter for about `capacity` items, with `bucket_size` entries per bucket (CF.RESERVE).
+
+        If an insertion fails after `max_iterations` relocations, a sub-filter `expansion` times larger is added; with 0
+        it never grows.
+
+        Raises: FilterTooLarge if it would exceed the size limit for a value.
+        """
         buckets = _round_up_to_power_of_two(capacity // bucket_size)
         if buckets * bucket_size > VALUE_BYTES_MAX:
             raise FilterTooLarge
@@ -91,10 +98,13 @@ class Cuckoo:
         return total
 
     def __contains__(self, item: bytes) -> bool:
+        """Return whether `item` may be in the filter. True can be a false positive."""
         return self._find_fingerprint(item) is not None
 
     def _find_fingerprint(self, item: bytes) -> tuple[bytearray, int] | None:
-        """Return the layer and offset at which the fingerprint of `item` is stored, or None."""
+        """Return the sub-filter and the offset in it at which the fingerprint of `item` is stored, or
+        None if it is absent.
+        """
         size = self.bucket_size
         for layer in reversed(self.layers):
             fingerprint, first_bucket, second_bucket = self._find_buckets(layer, item)
@@ -107,7 +117,7 @@ class Cuckoo:
     def add(self, item: bytes) -> None:
         """Add `item`, even if it is already present.
 
-        Raises: FilterFull or FilterTooLarge if a new layer is needed and cannot be added.
+        Raises: FilterFull or FilterTooLarge if there is no space for it and the filter cannot grow.
         """
         if not any(self._insert_if_free(layer, item) for layer in reversed(self.layers)) and not self._insert_by_relocation(
             item
@@ -140,9 +150,9 @@ class Cuckoo:
         return False
 
     def _insert_by_relocation(self, item: bytes) -> bool:
-        """Insert `item` in the newest layer by relocating other fingerprints.
+        """Insert `item` in the newest sub-filter by moving other fingerprints to their alternate buckets, and return True.
 
-        On failure, undo the moves and return False.
+        If `max_iterations` moves free no entry, undo them and return False.
         """
         layer, size = self.layers[-1], self.bucket_size
         mask = len(layer) // size - 1
@@ -162,7 +172,7 @@ class Cuckoo:
         return False
 
     def _grow(self) -> bytearray:
-        """Append and return a new empty layer.
+        """Append and return an empty sub-filter that is `expansion` times as large as the last one.
 
         Raises: FilterFull if the filter does not scale, FilterTooLarge if it would exceed the limits.
         """
@@ -177,17 +187,17 @@ class Cuckoo:
 
     @property
     def bucket_bytes(self) -> int:
-        """The total size of all layers, in bytes."""
+        """The total size of the buckets of all sub-filters, in bytes."""
         return sum(map(len, self.layers))
 
     @property
     def buckets(self) -> int:
-        """The number of buckets in the first layer."""
+        """The number of buckets in the first sub-filter, which is the one that the filter was created with."""
         return len(self.layers[0]) // self.bucket_size
 
     @property
     def memory(self) -> int:
-        """The size that CF.INFO reports."""
+        """The filter's memory usage in bytes, as CF.INFO reports it: its buckets plus RedisBloom's overhead."""
         return _FILTER_BYTES + self.bucket_bytes
 
     def copy(self) -> Cuckoo:
@@ -211,7 +221,9 @@ class Cuckoo:
 
     @classmethod
     def from_header(cls, text: bytes) -> tuple[Cuckoo, list[int]]:
-        """Parse the dump header `text`. Return a filter without layers, and the size of each layer in bytes.
+        """Parse `text`, the first chunk of CF.SCANDUMP, and return the filter and the size in bytes of each sub-filter.
+
+        The caller must allocate the sub-filters (`layers`).
 
         Raises: BadDump if the header is invalid, FilterTooLarge if the filter exceeds the size limit.
         """
@@ -241,9 +253,12 @@ class Cuckoo:
     def from_parameters(
         cls, bucket_size: int, max_iterations: int, expansion: int, items: int, deleted: int, sizes: list[int]
     ) -> Cuckoo:
-        """Build a filter without layers from untrusted header fields. `sizes` are the layer sizes in bytes.
+        """Validate the dumped parameters of a cuckoo filter and build it, leaving its sub-filters for the caller to
+        allocate.
 
-        Raises: BadDump if a field is invalid, FilterTooLarge if the layers exceed the size limit.
+        `items` and `deleted` are its counts of stored and deleted items, and `sizes` the sub-filter sizes in bytes.
+
+        Raises: BadDump if a field is invalid, FilterTooLarge if the sub-filters exceed the size limit.
         """
         if not 1 <= len(sizes) <= LAYERS_MAX or not expansion <= EXPANSION_MAX:
             raise BadDump
@@ -262,7 +277,10 @@ class Cuckoo:
         return cuckoo
 
     def dump_chunk(self, cursor: int) -> tuple[int, bytes]:
-        """Return the next cursor and the CF.SCANDUMP chunk at `cursor` (1 after the header), or (0, b"") at the end."""
+        """Return (next cursor, chunk of the filter's buckets) for CF.SCANDUMP, or (0, b"") if no buckets remain.
+
+        `cursor` is the byte offset at which the chunk starts, plus 1.
+        """
         offset = cursor - 1
         for layer in self.layers:
             if 0 <= offset < len(layer):
@@ -272,9 +290,9 @@ class Cuckoo:
         return 0, b""
 
     def load_chunk(self, cursor: int, data: bytes) -> None:
-        """Store a chunk that `dump_chunk` returned together with `cursor` (CF.LOADCHUNK).
+        """Copy `data`, a chunk from CF.SCANDUMP, into the buckets at the position that its `cursor` gives (CF.LOADCHUNK).
 
-        Raises: BadDump if it does not fit inside one layer.
+        Raises: BadDump if it does not fit inside one sub-filter.
         """
         offset = cursor - 1 - len(data)
         for layer in self.layers:

@@ -27,10 +27,16 @@ def set_table_class(table_class: Callable[[AnyFieldTable], AnyFieldTable]) -> No
 
 
 def to_table(entries: AnyFieldTable) -> AnyFieldTable:
-    """Return `entries` as the table class in use for large collections, copying them only if the class differs."""
+    """Return `entries` as the mapping class used for large hashes and sets: dict, or the native engine's `FieldTable`.
+
+    They are copied only if they are not of that class already.
+    """
     return entries if type(entries) is _table_class else _table_class(entries)
 
 
 def create_table(count: int) -> AnyFieldTable:
-    """Return an empty table suitable for `count` entries: a dict if they are few, otherwise the large-table class."""
+    """Return an empty mapping for a hash or set of `count` entries.
+
+    It is a dict, unless `count` is above 512 and the native engine provides its more compact `FieldTable`.
+    """
     return to_table({}) if count > _PACKABLE_MAX else {}

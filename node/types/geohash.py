@@ -76,7 +76,7 @@ def _gather_bits(value: int) -> int:
 
 
 def _deinterleave(bits: int) -> tuple[int, int]:
-    """Split a geohash into its column and row."""
+    """Split the interleaved `bits` of a geohash into its grid column (longitude) and row (latitude)."""
     return _gather_bits(bits >> 1), _gather_bits(bits)
 
 
@@ -112,14 +112,14 @@ def encode(point: GeoPoint) -> int:
 
 
 def _cast_score_to_bits(score: float) -> int:
-    """Convert a score to geohash bits. Scores that GEOADD did not produce are converted as C would."""
+    """Convert a sorted set `score` to an unsigned 64-bit geohash, truncating and overflowing as a C cast does on x86."""
     if not -_OUT_OF_RANGE <= score < 2 * _OUT_OF_RANGE:
         return _OUT_OF_RANGE
     return int(score) & _WORD
 
 
 def decode(score: float) -> GeoPoint:
-    """Return the center of the cell that `score` encodes."""
+    """Return the longitude and latitude that a geohash `score` stands for: the center of its grid cell."""
     area = _compute_cell_area(Cell(_cast_score_to_bits(score), STEP_MAX))
     longitude = (area.west + area.east) / 2
     latitude = (area.south + area.north) / 2
@@ -168,12 +168,12 @@ class Circle(Struct, frozen=True):
 
     @property
     def half_size_m(self) -> tuple[float, float]:
-        """Half of the width and half of the height, in metres."""
+        """Half of the width and half of the height of the circle's bounding box, in metres. Both equal the radius."""
         return self.radius * self.unit_m, self.radius * self.unit_m
 
     @property
     def reach_m(self) -> float:
-        """The greatest distance from the center, in metres."""
+        """The circle's radius in metres: the farthest that a point inside it can be from the center."""
         return self.radius * self.unit_m
 
     def distance_m(self, point: GeoPoint) -> float | None:
@@ -232,7 +232,7 @@ class Polygon(Struct, frozen=True):
 
     @property
     def area(self) -> _Area:
-        """The bounding rectangle."""
+        """The polygon's bounding rectangle, as its west, east, south and north edges in degrees. Not its surface area."""
         longitudes, latitudes = zip(*self.vertices, strict=True)
         return _Area(min(longitudes), max(longitudes), min(latitudes), max(latitudes))
 
@@ -280,8 +280,9 @@ def _compute_bounding_box(shape: Shape) -> _Area:
 
 
 def _estimate_step(radius_m: float, latitude: float) -> int:
-    """Return the finest grid step at which 3 by 3 cells cover a shape that extends `radius_m` from a
-    center at `latitude`.
+    """Estimate the finest geohash precision, in bits per coordinate, at which 3 by 3 grid cells cover a search area.
+
+    The area extends `radius_m` from a center at `latitude`.
     """
     if radius_m == 0:
         return STEP_MAX
@@ -312,7 +313,7 @@ _NEIGHBOUR_OFFSETS = ((0, 0), (0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1),
 
 
 def _neighbours_cover(cell: Cell, bounds: _Area) -> bool:
-    """Return whether the neighbours of `cell` reach `bounds` in every direction. A NaN bound counts as reached."""
+    """Return whether the 3 by 3 grid cells centered on `cell` cover the rectangle `bounds`. A NaN edge counts as covered."""
     return not (
         _compute_cell_area(_find_neighbour(cell, 0, 1)).north < bounds.north
         or _compute_cell_area(_find_neighbour(cell, 0, -1)).south > bounds.south
@@ -322,7 +323,10 @@ def _neighbours_cover(cell: Cell, bounds: _Area) -> bool:
 
 
 def iter_score_ranges(shape: Shape) -> Iterator[tuple[int, int]]:
-    """Yield the half-open score ranges that contain all points of `shape`, in Redis's search order."""
+    """Yield the ranges of geohash scores, as (minimum, exclusive maximum), to scan for points inside `shape`.
+
+    They come in Redis's search order, and may also contain points outside the shape.
+    """
     longitude, latitude = shape.center
     bounds = _compute_bounding_box(shape)
     middle = _find_cell(longitude, latitude, _estimate_step(shape.reach_m, latitude))

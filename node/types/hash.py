@@ -33,10 +33,14 @@ class HashLimits(Protocol):
     """The settings up to which (inclusive) a hash is a listpack."""
 
     @property
-    def hash_max_listpack_entries(self) -> int: ...
+    def hash_max_listpack_entries(self) -> int:
+        """The most fields that a hash may have in the listpack encoding (`hash-max-listpack-entries`)."""
 
     @property
-    def hash_max_listpack_value(self) -> int: ...
+    def hash_max_listpack_value(self) -> int:
+        """The longest field or value, in bytes, that a hash may have in the listpack encoding
+        (`hash-max-listpack-value`).
+        """
 
 
 class FieldExpiries:
@@ -50,6 +54,9 @@ class FieldExpiries:
     __slots__ = ("_queue", "by_field", "scheduled_ms")
 
     def __init__(self, by_field: dict[bytes, int]) -> None:
+        """Start tracking the expiry times of one hash's fields. Takes ownership of `by_field`, which maps fields to
+        Unix ms.
+        """
         self.by_field = by_field
         self.scheduled_ms: int | None = None
         self._queue = [(expiry_ms, field) for field, expiry_ms in by_field.items()]
@@ -111,10 +118,12 @@ class Hash(RandomSampling):
         self.store: Store = _pack_fields(fields) if fields else _EMPTY_PACK
 
     def __len__(self) -> int:
+        """Return the number of fields, including expired ones that have not been removed yet."""
         store = self.store
         return store.count(_VALUE) if isinstance(store, bytes) else len(store)
 
     def __contains__(self, field: bytes) -> bool:
+        """Return whether the hash has `field`. Its expiry time is not checked."""
         store = self.store
         if not isinstance(store, bytes):
             return field in store
@@ -183,9 +192,10 @@ class Hash(RandomSampling):
     # Encoding -----------------------------------------------------------------------------------------------------
 
     def is_hashtable(self, limits: HashLimits) -> bool:
-        """Return whether the encoding is hashtable.
+        """Return whether OBJECT ENCODING is hashtable rather than listpack.
 
-        For a hash that was just loaded, first choose the encoding from `limits`.
+        A hash that was just loaded has no encoding yet: this chooses one from the size `limits`, and converts the hash
+        if needed.
         """
         if self.table is None:
             self.table = not fits_listpack(self.as_mapping(), limits)
@@ -200,7 +210,7 @@ class Hash(RandomSampling):
         return "listpack" if self.expiries is None else "listpackex"
 
     def _convert_to_table(self) -> AnyFieldTable:
-        """Convert `store` to a table and return it."""
+        """Switch the hash's storage from a single bytes object to a hash table, and return that table."""
         store = self.store = to_table(self.as_mapping())
         return store
 
@@ -231,9 +241,11 @@ class Hash(RandomSampling):
         return True
 
     def _put_packed(self, store: bytes, field: bytes, value: bytes, limits: HashLimits) -> bool:
-        """Set `field` in the packed `store`, and convert to a table if it grows too large.
+        """Set `field` to `value` in a small hash whose contents are the single bytes object `store`.
 
-        Return True if the field is new.
+        Return True if it is new.
+
+        The hash switches to a hash table if it grows too large.
         """
         needle = b"\xc1%b\xc0" % (field if field.isascii() else _escape(field))
         escaped = value if value.isascii() else _escape(value)
@@ -302,9 +314,9 @@ class Hash(RandomSampling):
         return None if self.expiries is None else self.expiries.by_field.get(field)
 
     def expire_at(self, field: bytes, expiry_ms: int) -> None:
-        """Set the expiry time of an existing field.
+        """Set the expiry time of the existing `field` to `expiry_ms`, in Unix milliseconds.
 
-        The caller must then have the database track this hash's expiring fields.
+        This does not schedule its removal: the caller must then register the hash with its database for active expiry.
         """
         if self.expiries is None:
             self.expiries = FieldExpiries({})
@@ -344,7 +356,9 @@ class Hash(RandomSampling):
     # Random sampling --------------------------------------------------------------------------------------------------
 
     def sample_fields(self, count: int, random: RandomSource) -> list[bytes]:
-        """Return `count` random fields, possibly with repeats. Takes O(1) each once a large hash has its sampling index."""
+        """Return `count` random field names, possibly with repeats. On a large hash, each takes O(1)
+        after the first call.
+        """
         store = self.store
         if not isinstance(store, bytes):
             return self._sample(store, count, random)
@@ -364,14 +378,14 @@ class Hash(RandomSampling):
 
 
 def _escape(value: bytes) -> bytes:
-    """Escape the marker bytes in `value`, so that it can be stored in a packed hash."""
+    """Return `value` with the bytes that delimit fields and values in a small hash's compact form replaced by escapes."""
     for plain, escape in _ESCAPED:
         value = value.replace(plain, escape)
     return value
 
 
 def _unescape(value: bytes) -> bytes:
-    """Restore the marker bytes in `value`, which was read from a packed hash."""
+    """Return `value`, read from a small hash's compact form, with its escaped delimiter bytes restored. Undoes `_escape`."""
     if _ESCAPE in value:
         for plain, escape in reversed(_ESCAPED):
             value = value.replace(escape, plain)
@@ -379,7 +393,10 @@ def _unescape(value: bytes) -> bytes:
 
 
 def _pack_fields(fields: AnyFieldTable) -> Store:
-    """Return `fields` in the packed representation, or as a table if they are too large for it."""
+    """Return `fields` joined into one delimited bytes object, the compact form of a small hash.
+
+    Above 512 fields or 32 KiB, return them as a hash table instead.
+    """
     if len(fields) > _PACKED_FIELDS_MAX:
         return to_table(fields)
     items = [b"%b\xc0%b" % pair for pair in fields.items()]

@@ -50,7 +50,9 @@ class CorruptedError(Exception):
 
 
 def hash_element(element: bytes) -> tuple[int, int]:
-    """Return the index of the register that `element` maps to, and the minimum value that it sets there."""
+    """Hash `element` and return (HyperLogLog register index, value): adding it raises that register to
+    at least the value.
+    """
     hashed = murmur64(element, _SEED)
     pattern = hashed >> _INDEX_BITS | 1 << _HASH_BITS
     return hashed & REGISTERS - 1, (pattern & -pattern).bit_length()
@@ -178,7 +180,11 @@ def _raise_dense_register(buffer: bytearray, index: int, value: int) -> bool:
 
 
 def merge_registers(buffer: bytearray, values: bytes, sparse_max: int) -> None:
-    """Raise each register to at least its entry in `values`, in ascending order as PFMERGE does."""
+    """Merge `values` (one byte per register) into the HyperLogLog `buffer` in place, keeping the maximum of each register.
+
+    Registers are updated in ascending order, as PFMERGE does. A sparse buffer becomes dense if it would exceed
+    `sparse_max` bytes.
+    """
     if not is_sparse(buffer):
         set_dense(buffer, bytes(map(max, decode_registers(buffer), values)))
         return
@@ -210,6 +216,10 @@ class SparseWriter:
     """
 
     def __init__(self, buffer: bytearray, sparse_max: int) -> None:
+        """Prepare to update the registers of the sparse HyperLogLog `buffer` in place, in ascending order.
+
+        The buffer is converted to the dense encoding if it would grow beyond `sparse_max` bytes.
+        """
         self._buffer = buffer
         self._sparse_max = sparse_max
         self._resume = (HEADER_SIZE, 0)

@@ -47,6 +47,9 @@ class JsonError(Exception):
     """Invalid JSON, or an operation that the value does not allow. `text` is RedisJSON's message, without an error code."""
 
     def __init__(self, text: str) -> None:
+        """Create the error for invalid JSON or an invalid operation. `text` is RedisJSON's message,
+        without an error code.
+        """
         super().__init__(text)
         self.text = text
 
@@ -57,6 +60,7 @@ class Json:
     __slots__ = ("root",)
 
     def __init__(self, root: Any) -> None:
+        """Create the value of a JSON key from `root`, the parsed document, which is not copied."""
         self.root = root
 
     def encoding(self, limits: object) -> str:
@@ -156,9 +160,9 @@ def count_values(value: Any) -> int:
 
 
 def count_values_up_to(value: Any, limit: int) -> int:
-    """Count the values in `value`, stopping early. The result exceeds `limit` if there are more, or if it nests deeply.
+    """Return the number of JSON values in `value`, including itself, or some number above `limit` if there are more.
 
-    Takes O(limit).
+    Nesting of 64 levels or more also gives a number above `limit`. Takes O(limit).
     """
     level, count = [value], 1
     for _ in range(_SHALLOW_MAX):
@@ -189,10 +193,10 @@ def serialize_chunks(value: Any) -> Iterator[bytes]:
 
 
 def _group_children(value: Any) -> Iterator[tuple[Any, list[tuple[Any, Any]]]]:
-    """Split a container's children, in order, into batches for `serialize_chunks`.
+    """Split the children of the JSON array or object `value`, in order, into batches that are each quick to serialize.
 
-    Yields: a container of small children, and a list that is empty or holds the (key, value) of the large child after
-        them.
+    Yields: (batch, large). `batch` is a list or dict of consecutive small children. `large` is empty, or holds the
+        (key, child) that follows them and is too large for a batch.
     """
     is_object = type(value) is dict
     batch: Any = {} if is_object else []

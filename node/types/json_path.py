@@ -39,6 +39,10 @@ class PathError(Exception):
     """The path is invalid, or visits too many values."""
 
     def __init__(self, text: str) -> None:
+        """Create the error for a JSONPath that is invalid or too expensive to evaluate.
+
+        `text` is the message for the client.
+        """
         super().__init__(text)
         self.text = text
 
@@ -53,6 +57,7 @@ class JsonMatch:
     __slots__ = ("key", "parent", "value")
 
     def __init__(self, value: Any, key: str | int, parent: JsonMatch | None) -> None:
+        """Record that a JSONPath found `value` under the name or index `key` in the match `parent` (None for the root)."""
         self.value = value
         self.key = key
         self.parent = parent
@@ -73,6 +78,7 @@ class PathEvaluation:
     __slots__ = ("_root", "_root_results", "_visits_left")
 
     def __init__(self, root: Any) -> None:
+        """Start one evaluation of a JSONPath on the document `root`, with a budget of `VISITS_MAX` values to visit."""
         self._root = root
         self._visits_left = VISITS_MAX
         self._root_results: dict[int, Any] = {}
@@ -87,7 +93,11 @@ class PathEvaluation:
             raise PathError(f"the path visits more than {VISITS_MAX} values")
 
     def find_matches(self, steps: tuple[Step, ...], value: Any) -> list[JsonMatch]:
-        """Return the matches of `steps`, starting from `value`."""
+        """Apply the JSONPath segments `steps` in order, starting at `value`, and return the values found with their
+        locations.
+
+        Raises: PathError if the evaluation visits too many values.
+        """
         results = [JsonMatch(value, "", None)]
         for step in steps:
             results = step(results, self)
@@ -95,12 +105,14 @@ class PathEvaluation:
         return results
 
     def find_single(self, steps: tuple[Step, ...], value: Any) -> Any:
-        """Return the value that `steps` find starting from `value`, or `NOTHING` unless there is exactly one."""
+        """Return the one value that the JSONPath segments `steps` select in `value`, or `NOTHING` if there are none or
+        several.
+        """
         results = self.find_matches(steps, value)
         return results[0].value if len(results) == 1 else NOTHING
 
     def find_single_from_root(self, steps: tuple[Step, ...]) -> Any:
-        """Return `find_single` for the document's root.
+        """Return the one value that the JSONPath segments `steps` select from the root, or `NOTHING` if none or several.
 
         The result is cached, since the document does not change meanwhile.
         """
@@ -176,7 +188,7 @@ class JsonPath(Struct, frozen=True):
         return self.text == "$"
 
     def compile(self) -> CompiledPath:
-        """Return the compiled path, from the cache if it is short.
+        """Parse the path into a `CompiledPath` that can be evaluated on documents. Results for short paths are cached.
 
         Raises: PathError if the syntax is invalid.
         """
@@ -231,10 +243,15 @@ _compile_path_cached = lru_cache(maxsize=256)(compile_path)
 
 
 def make_keys_step(keys: tuple[str | int, ...]) -> Step:
-    """Return the step for `.name`, `[2]` or `["a", "b"]`. Negative indexes count from the end."""
+    """Return a function that evaluates the JSONPath segment `.name`, `[2]` or `["a", "b"]` on a list of matches.
+
+    It selects the children with the member names or array indexes in `keys`. Negative indexes count from the end.
+    """
 
     def step(matches: list[JsonMatch], evaluation: PathEvaluation) -> list[JsonMatch]:
-        """Return the children of `matches` that have one of `keys`."""
+        """Return the children of each of `matches` whose member name or array index is in the enclosing
+        function's `keys`.
+        """
         results = []
         for match in matches:
             value = match.value
@@ -258,10 +275,10 @@ def _clamp_index(number: int, count: int) -> int:
 
 
 def make_slice_step(start: int | None, stop: int | None, stride: int) -> Step:
-    """Return the step for an array slice such as `[1:3]`, `[:-1]` or `[::2]`."""
+    """Return a function that evaluates the JSONPath array slice `[start:stop:stride]` on a list of matches."""
 
     def step(matches: list[JsonMatch], evaluation: PathEvaluation) -> list[JsonMatch]:
-        """Return the elements in the slice of each array in `matches`."""
+        """Return the elements `[start:stop:stride]` of each array in `matches`. Matches that are not arrays are skipped."""
         results = []
         for match in matches:
             value = match.value
@@ -287,7 +304,7 @@ def _iter_children(match: JsonMatch) -> Iterator[JsonMatch]:
 
 
 def select_children(matches: list[JsonMatch], evaluation: PathEvaluation) -> list[JsonMatch]:
-    """Apply the `*` step: return all members and elements of `matches`."""
+    """Evaluate the JSONPath wildcard `*`: return every member or element of each object or array in `matches`."""
     results: list[JsonMatch] = []
     for match in matches:
         if type(match.value) in _CONTAINERS:
@@ -297,7 +314,7 @@ def select_children(matches: list[JsonMatch], evaluation: PathEvaluation) -> lis
 
 
 def select_descendants(matches: list[JsonMatch], evaluation: PathEvaluation) -> list[JsonMatch]:
-    """Apply the `..` step: return each match and all arrays and objects below it, parents before children."""
+    """Evaluate JSONPath's `..`: return each of `matches` and all arrays and objects below it, parents before children."""
     results = []
     for match in matches:
         stack = [match]
@@ -316,7 +333,10 @@ def select_descendants(matches: list[JsonMatch], evaluation: PathEvaluation) -> 
 
 
 def make_filter_step(test: Predicate) -> Step:
-    """Return the step for `[?(...)]`, which selects the children that pass `test`. A scalar is tested itself."""
+    """Return a function that evaluates the JSONPath filter `[?(...)]` on a list of matches.
+
+    It selects the children of arrays and objects that pass `test`. A scalar match is tested itself.
+    """
 
     def step(matches: list[JsonMatch], evaluation: PathEvaluation) -> list[JsonMatch]:
         """Return the children of `matches` that pass `test`, and the scalar matches that pass it."""
@@ -336,24 +356,30 @@ def make_filter_step(test: Predicate) -> Step:
 
 
 def make_relative_term(steps: tuple[Step, ...]) -> Term:
-    """Return the filter term for `@` followed by `steps`: a path relative to the value being tested."""
+    """Return a function that evaluates a JSONPath filter operand such as `@.a.b` on the value being tested.
+
+    `steps` are the segments after `@`. The function returns `NOTHING` unless they select exactly one value.
+    """
     if not steps:
         return lambda value, evaluation: value
     return lambda value, evaluation: evaluation.find_single(steps, value)
 
 
 def make_absolute_term(steps: tuple[Step, ...]) -> Term:
-    """Return the filter term for `$` followed by `steps`: a path from the document's root."""
+    """Return a function that evaluates a JSONPath filter operand such as `$.a.b` from the document's root.
+
+    `steps` are the segments after `$`. The function returns `NOTHING` unless they select exactly one value.
+    """
     return lambda value, evaluation: evaluation.find_single_from_root(steps)
 
 
 def make_literal_term(literal: Any) -> Term:
-    """Return a filter term that always evaluates to `literal`."""
+    """Return a function that evaluates a constant operand in a JSONPath filter: it always returns `literal`."""
     return lambda value, evaluation: literal
 
 
 def make_exists_test(term: Term) -> Predicate:
-    """Return the test for a term without an operator, which passes if `term` finds exactly one value."""
+    """Return the predicate for a JSONPath filter such as `?(@.a)`: true if the operand `term` finds exactly one value."""
     return lambda value, evaluation: term(value, evaluation) is not NOTHING
 
 
@@ -441,6 +467,8 @@ OPERATORS: dict[str, Callable[[Any, Any], bool]] = {
 
 
 def make_comparison_test(left: Term, operator: str, right: Term) -> Predicate:
-    """Return a test that compares the values of two terms with `operator`."""
+    """Return the predicate for a JSONPath filter that compares the operands `left` and `right` with `operator`, such as
+    `<`.
+    """
     compare = OPERATORS[operator]
     return lambda value, evaluation: compare(left(value, evaluation), right(value, evaluation))

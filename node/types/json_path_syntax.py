@@ -34,12 +34,16 @@ class JsonPathParser:
     """A recursive-descent parser for one path. Its methods read from `position` and raise PathError on a syntax error."""
 
     def __init__(self, text: str) -> None:
+        """Prepare to parse the JSONPath `text`, starting at its first character."""
         self.text = text
         self.position = 0
         self._nesting = 0
 
     def parse(self) -> CompiledPath:
-        """Parse the whole text and return the compiled path."""
+        """Parse the whole JSONPath and return it in the form that can be evaluated on documents.
+
+        Raises: PathError if the syntax is invalid.
+        """
         self._expect("$")
         steps, fixed = self._parse_steps()
         if self.position < len(self.text):
@@ -93,9 +97,9 @@ class JsonPathParser:
     # Steps ------------------------------------------------------------------------------------------------------------
 
     def _parse_steps(self) -> tuple[tuple[Step, ...], tuple[str | int, ...] | None]:
-        """Parse all following steps.
+        """Parse consecutive path segments such as `.a[0]`, and return (a function that evaluates each one, their keys).
 
-        Return them, and their keys if every step is a single name or index (otherwise None).
+        The keys are the name or index of each segment, or None unless every segment is a single name or index.
         """
         steps: list[Step] = []
         fixed: list[str | int] | None = []
@@ -118,14 +122,19 @@ class JsonPathParser:
                 fixed += keys
 
     def _parse_name_step(self) -> tuple[Step, tuple[str | int, ...] | None]:
-        """Parse the name or `*` after a dot. Return the step and its keys (None for `*`)."""
+        """Parse the member name or `*` after a dot. Return (function that evaluates it, tuple of the
+        name or None for `*`).
+        """
         if self._accept("*"):
             return json_path.select_children, None
         keys = (self._read_token(_NAME, "a name, '*' or '['"),)
         return json_path.make_keys_step(keys), keys
 
     def _parse_bracket_step(self) -> tuple[Step, tuple[str | int, ...] | None]:
-        """Parse a bracketed step, from after its `[` through its `]`. Return the step and its keys, if it selects by key."""
+        """Parse a `[...]` path segment after its opening bracket, and return (function that evaluates it, keys).
+
+        The keys are the names and indexes that it lists, or None for a wildcard, a slice or a filter.
+        """
         keys: tuple[str | int, ...] | None = None
         step: Step
         if self._accept("*"):
@@ -156,7 +165,10 @@ class JsonPathParser:
         return int(self._read_token(_INTEGER, "an index, a slice, a quoted name, '*' or '?'"))
 
     def _parse_slice(self, start: int | None) -> Step:
-        """Parse the rest of an array slice from its first colon. `start` is the index before the colon, if there was one."""
+        """Parse an array slice such as `1:5:2` from its first colon, and return the function that evaluates it.
+
+        `start` is the index before the colon, if there was one.
+        """
         self._expect(":")
         stop = None if self._peek() in (":", "]") else int(self._read_token(_INTEGER, "an index"))
         stride = 1
@@ -198,7 +210,7 @@ class JsonPathParser:
         return test
 
     def _parse_comparison(self) -> Predicate:
-        """Parse two terms with an operator between them, or a single term as an existence test."""
+        """Parse a filter comparison such as `@.a < 3`, or a lone operand as an existence test, and return its predicate."""
         term = self._parse_term()
         self._peek()
         match = _OPERATOR.match(self.text, self.position)

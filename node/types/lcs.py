@@ -21,6 +21,7 @@ class LcsMatch(NamedTuple):
 
     @property
     def length(self) -> int:
+        """The number of bytes in this run of bytes that both strings have in common."""
         return self.first_end - self.first_start + 1
 
 
@@ -72,7 +73,10 @@ def find_subsequence(first: bytes, second: bytes) -> tuple[bytes, list[LcsMatch]
 
 
 def _iter_rows(first: bytes, second: bytes) -> Iterator[int]:
-    """Yield the table row for each byte of `first`. Bit j is 0 if the subsequence length increases at byte j of `second`."""
+    """Yield each row of the longest-common-subsequence table as a bit mask, one row per byte of `first`.
+
+    Bit j is 0 if the subsequence length increases at byte j of `second`.
+    """
     backwards = second[::-1]
     mask = (1 << len(second)) - 1
     positions: dict[int, int] = {}

@@ -54,6 +54,7 @@ class List:
     __slots__ = ("_block_ends", "_open_inner_block", "_version_token", "blocks", "count", "fill", "loaded", "packed", "size")
 
     def __init__(self) -> None:
+        """Create an empty Redis list in the listpack encoding."""
         self.packed: bytes | None = _EMPTY_PACK
         self.blocks: list[ListBlock] = _NO_BLOCKS
         self.count = 0
@@ -67,9 +68,9 @@ class List:
 
     @staticmethod
     def from_nodes(nodes: list[ListBlock], *, stays_quicklist: bool = False) -> List:
-        """Build a list from the non-empty `nodes` of an RDB file.
+        """Build a list from the non-empty quicklist `nodes` of an RDB file, taking ownership of them.
 
-        A single node becomes a listpack unless `stays_quicklist`.
+        A single node gives the listpack encoding unless `stays_quicklist` is true.
         """
         result = List()
         result.count = sum(map(len, nodes))
@@ -88,6 +89,7 @@ class List:
         return self.count
 
     def __iter__(self) -> Iterator[bytes]:
+        """Iterate over the elements from head to tail."""
         return iter(self.elements()) if self.packed is not None else chain.from_iterable(self.blocks)
 
     def get_version_token(self) -> bytes:
@@ -154,7 +156,7 @@ class List:
         self.fill = fill
 
     def _convert_to_listpack(self) -> None:
-        """Convert a quicklist that has exactly one block to a listpack."""
+        """Switch a list that consists of exactly one quicklist node to the listpack encoding."""
         block = self.blocks[0]
         self.fill = None
         self.size = block.size
@@ -164,7 +166,7 @@ class List:
             self.blocks = _NO_BLOCKS
 
     def try_convert_to_listpack(self, limits: ListLimits) -> None:
-        """Convert to a listpack if a single node remains and it is within half of `limits`.
+        """Switch a quicklist to the listpack encoding if it has one node left, at most half of `list-max-listpack-size`.
 
         Call this after removing elements.
         """
@@ -175,11 +177,14 @@ class List:
             self._convert_to_listpack()
 
     def _edit_listpack(self) -> list[bytes]:
-        """Return the elements of a listpack as a mutable list. Pass it to `_store_listpack` after modifying it."""
+        """Return the elements of a listpack-encoded list as a Python list to modify. Save changes with `_store_listpack`."""
         return self.elements() if self.packed is not None else self.blocks[0].unseal()
 
     def _store_listpack(self, elements: list[bytes], size_delta: int) -> None:
-        """Store `elements` as the listpack's contents. `size_delta` is the change in its size in bytes."""
+        """Save `elements`, obtained from `_edit_listpack` and then modified, as the contents of a listpack-encoded list.
+
+        `size_delta` is the resulting change in the listpack's size, in bytes.
+        """
         self.count = len(elements)
         self.size += size_delta
         self._version_token = None
@@ -216,7 +221,10 @@ class List:
             block.size += size + 2 if size < 64 and value >= ABOVE_INTEGERS else compute_entry_size(value)
 
     def _add_end_block(self, head: bool) -> ListBlock:
-        """Add and return an empty block at the head or the tail, and seal the block that is now far enough from that end."""
+        """Add an empty block (quicklist node) at the head if `head` is true, otherwise at the tail, and return it.
+
+        To save memory, the block that is now third from that end is packed into one bytes object.
+        """
         block = ListBlock(size=LISTPACK_OVERHEAD, backwards=head)
         blocks = self.blocks
         blocks.insert(0 if head else len(blocks), block)
@@ -225,7 +233,11 @@ class List:
         return block
 
     def _unseal_block(self, block_index: int) -> list[bytes]:
-        """Return the mutable elements of the block at `block_index`, sealing the inner block that was unsealed before."""
+        """Unpack the block (quicklist node) at `block_index`, and return its elements as a list to modify in place.
+
+        To save memory, only one block away from the list's ends stays unpacked, so the previous such block is packed
+        again.
+        """
         block = self.blocks[block_index]
         previous = self._open_inner_block
         if previous is not block and OPEN_END_BLOCKS <= block_index < len(self.blocks) - OPEN_END_BLOCKS:
@@ -260,7 +272,8 @@ class List:
     def pop(self, head: bool, limits: ListLimits) -> bytes:
         """Remove and return the first element if `head` is true, otherwise the last. Takes O(1).
 
-        The caller must call `try_convert_to_listpack` afterwards.
+        The list must not be empty. The caller must call `try_convert_to_listpack` afterwards, in case it is now small
+        enough.
         """
         if self.loaded:
             self.normalize_encoding(limits)
@@ -345,7 +358,11 @@ class List:
     # Operations at any index ------------------------------------------------------------------------------------------
 
     def _locate(self, index: int) -> tuple[int, int]:
-        """Return the block index and the offset in that block of the element at `index` (0 to count - 1)."""
+        """Return which block (quicklist node) holds the element at the list `index`, and the element's offset in that
+        block.
+
+        `index` must be from 0 to the list's length minus 1.
+        """
         blocks = self.blocks
         if index < len(blocks[0]):
             return 0, index
@@ -385,7 +402,10 @@ class List:
         return elements
 
     def replace(self, index: int, value: bytes, limits: ListLimits) -> None:
-        """Replace the element at `index` (0 to count - 1) with `value`. Call `prepare_to_add` first."""
+        """Replace the element at the non-negative `index` with `value` (LSET).
+
+        Call `prepare_to_add` first, which switches to the quicklist encoding if `value` would not fit in a listpack.
+        """
         if self.fill is None:
             elements = self._edit_listpack()
             size_delta = compute_entry_size(value) - compute_entry_size(elements[index])
@@ -404,9 +424,11 @@ class List:
         self.try_convert_to_listpack(limits)
 
     def insert(self, pivot: bytes, value: bytes, after: bool) -> bool:
-        """Insert `value` before or `after` the first occurrence of `pivot`. Return False if there is none. Takes O(N).
+        """Insert `value` next to the first occurrence of `pivot`: after it if `after` is true, otherwise before it
+        (LINSERT).
 
-        Call `prepare_to_add` first.
+        Return False if `pivot` is not in the list. Takes O(N). Call `prepare_to_add` first, which switches to the
+        quicklist encoding if `value` would not fit in a listpack.
         """
         if self.fill is None:
             elements = self._edit_listpack()
@@ -455,8 +477,9 @@ class List:
             self._merge_around(block_index if after else block_index + 1)
 
     def _merge_around(self, center: int) -> None:
-        """Merge the blocks around index `center` where they fit in one node, in the order of Redis's
-        `_quicklistMergeNodes`.
+        """Merge the blocks (quicklist nodes) up to two positions from index `center`, wherever two neighbours fit in one.
+
+        The order is that of Redis's `_quicklistMergeNodes`.
         """
         if center >= 2 and self._merge(center - 2):
             center -= 1

@@ -30,11 +30,12 @@ class ListLimits(Protocol):
     """The `list-max-listpack-size` setting: a number of elements, or -1 to -5 for a size of 4 to 64 KiB."""
 
     @property
-    def list_max_listpack_size(self) -> int: ...
+    def list_max_listpack_size(self) -> int:
+        """The size limit of a listpack or quicklist node: a number of elements, or -1 to -5 for 4 to 64 KiB."""
 
 
 def get_node_limits(fill: int) -> tuple[int, int]:
-    """Return the maximum bytes and elements of a node when `list-max-listpack-size` is `fill`."""
+    """Return the (maximum bytes, maximum elements) of a quicklist node when `list-max-listpack-size` is `fill`."""
     if fill >= 0:
         return _NO_LIMIT, max(fill, 1)
     return _SIZE_LIMITS[min(-fill, len(_SIZE_LIMITS)) - 1], _NO_LIMIT
@@ -44,7 +45,11 @@ class _CapacityTable(dict[int, tuple[int, int]]):
     """Caches, for each `list-max-listpack-size`, the bytes and elements beyond which nothing is added to a node."""
 
     def __missing__(self, fill: int) -> tuple[int, int]:
-        """Compute and cache the capacity for `fill`. An element-count limit also implies Redis's 8 KiB safety limit."""
+        """Compute, cache and return a quicklist node's (maximum bytes, maximum elements) for `list-max-listpack-size` =
+        `fill`.
+
+        An element-count limit also implies Redis's 8 KiB safety limit.
+        """
         size_max, count_max = get_node_limits(fill)
         capacity = self[fill] = min(size_max, _SAFE_SIZE) if fill >= 0 else size_max, count_max
         return capacity
@@ -101,6 +106,11 @@ class ListBlock:
     __slots__ = ("_count", "backwards", "items", "packed", "size")
 
     def __init__(self, elements: Iterable[bytes] = (), size: int = 0, *, backwards: bool = False) -> None:
+        """Create a block (quicklist node) that holds a copy of `elements`.
+
+        `size` is their size as a listpack, in bytes; it is computed if 0. `backwards` means that they are given and
+        stored in reverse order, which makes pushing at the head cheap.
+        """
         self.items: list[bytes] | None = list(elements)
         self.backwards = backwards
         self.packed = b""
@@ -112,6 +122,7 @@ class ListBlock:
         return self._count if items is None else len(items)
 
     def __iter__(self) -> Iterator[bytes]:
+        """Iterate over the block's elements in list order, from head to tail."""
         return iter(self.elements())
 
     def elements(self) -> list[bytes]:
@@ -122,9 +133,9 @@ class ListBlock:
         return items[::-1] if self.backwards else items
 
     def unseal(self) -> list[bytes]:
-        """Open the block and return its elements as a mutable list in forward order.
+        """Unpack the block if `seal` has packed it, and return its own list of elements, head first, to modify in place.
 
-        The caller must keep `size` up to date.
+        The caller must keep `size`, the block's listpack size in bytes, up to date.
         """
         items = self.items
         if items is None:
@@ -136,7 +147,11 @@ class ListBlock:
         return items
 
     def seal(self) -> None:
-        """Pack the elements into one bytes object to save memory, unless the node is plain or an element has a zero byte."""
+        """Pack the block's elements into one bytes object to save memory, until `unseal` is called.
+
+        Does nothing if an element contains a zero byte, or if the block is a plain quicklist node (one element without
+        a listpack).
+        """
         items = self.elements() if self.items else None
         if items and self.size != PLAIN:
             packed = b"\0".join((b"", *items, b""))
@@ -144,6 +159,7 @@ class ListBlock:
                 self.packed, self._count, self.items, self.backwards = packed, len(items), None, False
 
     def copy(self) -> ListBlock:
+        """Return an independent copy."""
         clone = ListBlock(self.items or (), self.size, backwards=self.backwards)
         if self.items is None:
             clone.packed, clone._count, clone.items = self.packed, self._count, None
@@ -166,14 +182,16 @@ class ListBlock:
         return slice_packed(self.packed, self._count, start, min(stop, self._count))
 
     def can_insert(self, element: bytes, fill: int) -> bool:
-        """Return whether Redis would add `element` to this node when `list-max-listpack-size` is `fill`."""
+        """Return whether this quicklist node has space for `element` when `list-max-listpack-size` is `fill`, as Redis
+        judges it.
+        """
         return not exceeds_node_limit(fill, self.size + len(element) + ENTRY_OVERHEAD_ESTIMATE, len(self) + 1)
 
 
 def slice_packed(packed: bytes, count: int, start: int, stop: int) -> list[bytes]:
-    """Return elements `start` up to but not including `stop` of `packed`, which has `count` elements.
+    """Return the elements from index `start` up to but not including `stop` of `packed`. Requires start < stop.
 
-    Requires start < stop.
+    `packed` holds `count` elements delimited by zero bytes, as `pack_elements` produces.
     """
     if stop <= count >> 1:
         return packed.split(b"\0", stop + 1)[start + 1 : stop + 1]
@@ -181,18 +199,18 @@ def slice_packed(packed: bytes, count: int, start: int, stop: int) -> list[bytes
 
 
 def pack_elements(elements: list[bytes]) -> bytes | None:
-    """Join `elements` with a zero byte before, between and after them.
+    """Return `elements` joined into one bytes object, with a zero byte before, between and after them.
 
-    Return None if one has a zero byte or the result is too long.
+    Return None if an element contains a zero byte, or if the result would exceed 8 KiB.
     """
     packed = b"\0".join((b"", *elements, b""))
     return packed if len(packed) <= PACKED_MAX and packed.count(b"\0") == len(elements) + 1 else None
 
 
 def remove_matches(block: list[bytes], value: bytes, count: int, from_tail: bool) -> int:
-    """Remove up to `count` occurrences of `value` from `block`, which must have at least one.
+    """Remove up to `count` occurrences of `value` from `block` in place, and return how many were removed.
 
-    Return how many were removed.
+    It removes the last ones if `from_tail` is true, otherwise the first. `block` must contain `value`.
     """
     if count == 1 and not from_tail:
         del block[block.index(value)]

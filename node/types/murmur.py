@@ -67,10 +67,10 @@ def murmur32(text: bytes, seed: int) -> int:
 
 
 def compute_legacy_hashes(item: bytes) -> tuple[int, int]:
-    """Return the two independent 64-bit hashes (the second is odd) that `legacy` filters and sketches use for `item`.
+    """Return the two 64-bit BLAKE2b hashes of `item` that filters and sketches from early hashslot versions use.
 
-    Those values were created before hashslot used RedisBloom's hash functions, and their stored bits depend on this
-    one.
+    They are independent, and the second is odd. Such `legacy` values predate the switch to RedisBloom's hash functions,
+    and their stored bits depend on this one.
     """
     first, second = _PAIR.unpack(blake2b(item, digest_size=16).digest())
     return first, second | 1

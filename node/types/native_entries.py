@@ -34,7 +34,10 @@ _STREAM_MAX = 8192
 
 
 def pack_hash(value: Hash, limits: HashLimits) -> bytes | None:
-    """Return the inline bytes of a small hash, or None if it cannot be stored inline."""
+    """Serialize a small hash to the bytes that the native engine stores directly in its key table.
+
+    Return None if it must stay a Python object, because it is too large or has had field expiry times.
+    """
     store = value.store
     if type(store) is bytes and value.expiries is None and not value.is_hashtable(limits):
         return store
@@ -42,14 +45,17 @@ def pack_hash(value: Hash, limits: HashLimits) -> bytes | None:
 
 
 def unpack_hash(data: bytes) -> Hash:
-    """Build a hash from its inline bytes."""
+    """Rebuild a `Hash` from `data`, the compact bytes in which the native engine stores a small hash (see `pack_hash`)."""
     value = Hash({})
     value.store = data
     return value
 
 
 def pack_set(value: Set, limits: SetLimits) -> bytes | None:
-    """Return the inline bytes of a small set, or None if it cannot be stored inline."""
+    """Serialize a small set to the bytes that the native engine stores directly in its key table.
+
+    Return None if it must stay a Python object, because it is a hashtable or a member contains a zero byte.
+    """
     if value.loaded:
         value.normalize_encoding(limits)
     store = value.store
@@ -59,12 +65,18 @@ def pack_set(value: Set, limits: SetLimits) -> bytes | None:
 
 
 def unpack_set(data: bytes) -> Set:
-    """Build a set from its inline bytes. A listpack starts with a zero byte, and an intset with its array typecode."""
+    """Rebuild a `Set` from `data`, the compact bytes in which the native engine stores a small set (see `pack_set`).
+
+    A listpack starts with a zero byte, and an intset with its array typecode.
+    """
     return Set(array(chr(data[0]), data[1:]) if data[0] else data)
 
 
 def pack_list(value: List, limits: ListLimits) -> bytes | None:
-    """Return the inline bytes of a small list, or None if it cannot be stored inline."""
+    """Serialize a small list to the bytes that the native engine stores directly in its key table.
+
+    Return None if it must stay a Python object, because it is too large or an element contains a zero byte.
+    """
     if value.loaded:
         value.normalize_encoding(limits)
     if value.packed is None or value.fill is not None:
@@ -73,7 +85,7 @@ def pack_list(value: List, limits: ListLimits) -> bytes | None:
 
 
 def unpack_list(data: bytes) -> List:
-    """Build a list from its inline bytes."""
+    """Rebuild a `List` from `data`, the compact bytes in which the native engine stores a small list (see `pack_list`)."""
     value = List()
     value.count, value.size = _LIST_HEAD.unpack_from(data)
     value.packed = data[_LIST_HEAD.size :]
@@ -81,7 +93,10 @@ def unpack_list(data: bytes) -> List:
 
 
 def pack_zset(value: ZSet, limits: ZSetLimits) -> bytes | None:
-    """Return the inline bytes of a small sorted set, or None if it cannot be stored inline."""
+    """Serialize a small sorted set to the bytes that the native engine stores directly in its key table.
+
+    Return None if it must stay a Python object, because it is too large or a member contains a zero byte.
+    """
     value.normalize_encoding(limits)
     packed = value.packed
     if packed is None or value.skiplist:
@@ -95,7 +110,9 @@ def pack_zset(value: ZSet, limits: ZSetLimits) -> bytes | None:
 
 
 def unpack_zset(data: bytes) -> ZSet:
-    """Build a sorted set from its inline bytes."""
+    """Rebuild a `ZSet` from `data`, the compact bytes in which the native engine stores a small sorted set (see
+    `pack_zset`).
+    """
     value = ZSet()
     (count,) = _ZSET_HEAD.unpack_from(data)
     packed = data[_ZSET_HEAD.size :]
@@ -108,7 +125,11 @@ def unpack_zset(data: bytes) -> ZSet:
 
 
 def pack_stream(value: Stream, limits: StreamLimits) -> bytes | None:
-    """Return the inline bytes of a stream, or None unless it is one small node without groups or idempotent producers."""
+    """Serialize a small stream to the bytes that the native engine stores directly in its key table.
+
+    Return None if it must stay a Python object: it is not a single listpack within 8 KiB, or it has consumer groups or
+    state for idempotent XADD.
+    """
     if value.groups or value.producers is not None or value.node_count() != 1:
         return None
     node = value.nodes()[0]
@@ -120,7 +141,9 @@ def pack_stream(value: Stream, limits: StreamLimits) -> bytes | None:
 
 
 def unpack_stream(data: bytes) -> Stream:
-    """Build a stream from its inline bytes."""
+    """Rebuild a `Stream` from `data`, the compact bytes in which the native engine stores a small stream (see
+    `pack_stream`).
+    """
     value = Stream()
     *halves, value.entries_added, count, deleted, start, _, head, body = _STREAM_HEAD.unpack_from(data)
     ids = [high << MS_SHIFT | low for low, high in zip(halves[::2], halves[1::2], strict=True)]
@@ -136,7 +159,11 @@ def unpack_stream(data: bytes) -> Stream:
 
 
 def register() -> None:
-    """Register the pack and unpack functions with the native engine, and switch to its tables, hashes and vector code."""
+    """Connect the Python value types to the native engine.
+
+    The engine gets the functions that convert small collections to and from bytes. The types switch to its C versions
+    of hash tables, MurmurHash and vector search.
+    """
     field_tables.set_table_class(core.FieldTable)
     murmur.set_implementations(core.murmur64, core.murmur32)
     vector_set.set_implementations(core.NativeVectorGraph, core.encode_vector, core.project_vector)

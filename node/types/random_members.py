@@ -26,11 +26,14 @@ class _SamplingIndex:
     __slots__ = ("names", "removed")
 
     def __init__(self, names: Iterable[bytes]) -> None:
+        """Copy a collection's keys (`names`) to a list, so that a random one can be picked in O(1)."""
         self.names = list(names)
         self.removed: set[bytes] = set()
 
     def add(self, name: bytes) -> None:
-        """Add `name`, or unmark it if it is still in the list."""
+        """Make the key `name` available for sampling: append it to the list, or clear its mark if it is
+        marked as removed.
+        """
         if name in self.removed:
             self.removed.discard(name)
         else:
@@ -71,20 +74,26 @@ class RandomSampling:
     __slots__ = ("_sampling_index",)
 
     def __init__(self) -> None:
+        """Start without a sampling index: the list of keys for O(1) random picks is built only when it is first needed."""
         self._sampling_index: _SamplingIndex | None = None
 
     @property
     def has_sampling_index(self) -> bool:
-        """Whether there is a sampling index, which `on_added` and `on_removed` must keep up to date."""
+        """Whether a list of the keys for O(1) random picks exists, which `on_added` and `on_removed`
+        must keep up to date.
+        """
         return self._sampling_index is not None
 
     def on_added(self, name: bytes) -> None:
-        """Update the sampling index after `name` was added to the collection."""
+        """Add the collection's new key `name` to the list that random keys are picked from, if that list has been built."""
         if self._sampling_index is not None:
             self._sampling_index.add(name)
 
     def on_removed(self, name: bytes) -> None:
-        """Update the sampling index after `name` was removed, and drop the index if more than half of it is stale."""
+        """Mark the key `name` as removed in the list that random keys are picked from, if that list has been built.
+
+        The list is discarded once more than half of it is marked.
+        """
         index = self._sampling_index
         if index is not None:
             index.removed.add(name)
@@ -92,14 +101,17 @@ class RandomSampling:
                 self._sampling_index = None
 
     def _ensure_sampling_index(self, entries: dict[bytes, Any]) -> _SamplingIndex:
-        """Return the sampling index, building it from `entries` if there is none."""
+        """Return the list of keys that random picks use (`_SamplingIndex`), building it from `entries` if there is none."""
         index = self._sampling_index
         if index is None:
             index = self._sampling_index = _SamplingIndex(entries)
         return index
 
     def _sample(self, entries: AnyFieldTable, count: int, random: RandomSource) -> list[bytes]:
-        """Return `count` random keys of `entries`, possibly with repeats. Takes O(1) each once the index is built."""
+        """Return `count` random keys of `entries`, possibly with repeats.
+
+        On a large table, each takes O(1) after the first call.
+        """
         if not isinstance(entries, dict):
             size = len(entries)
             return [entries.get_key_at(int(random.random() * size)) for _ in range(count)]

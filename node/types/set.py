@@ -33,13 +33,16 @@ class SetLimits(Protocol):
     """The settings up to which (inclusive) a set is an intset or a listpack."""
 
     @property
-    def set_max_intset_entries(self) -> int: ...
+    def set_max_intset_entries(self) -> int:
+        """The most members that a set of integers may have in the intset encoding (`set-max-intset-entries`)."""
 
     @property
-    def set_max_listpack_entries(self) -> int: ...
+    def set_max_listpack_entries(self) -> int:
+        """The most members that a set may have in the listpack encoding (`set-max-listpack-entries`)."""
 
     @property
-    def set_max_listpack_value(self) -> int: ...
+    def set_max_listpack_value(self) -> int:
+        """The longest member, in bytes, that a set may have in the listpack encoding (`set-max-listpack-value`)."""
 
 
 class Set(RandomSampling):
@@ -54,6 +57,11 @@ class Set(RandomSampling):
     __slots__ = ("loaded", "store", "table")
 
     def __init__(self, store: Store, *, table: bool = False, loaded: bool = False) -> None:
+        """Create a Redis set that takes ownership of `store`: a sorted integer array, zero-delimited bytes, or a mapping.
+
+        `table` means that its encoding is hashtable. `loaded` means that it came from a file, so its encoding still has
+        to be checked against the size limits.
+        """
         self._sampling_index = None
         self.store = store
         self.table = table
@@ -77,7 +85,10 @@ class Set(RandomSampling):
 
     @staticmethod
     def from_listpack(members: list[bytes], *, loaded: bool = False) -> Set:
-        """Return a set in the listpack encoding with these distinct `members`."""
+        """Return a set in the listpack encoding with these distinct `members`.
+
+        `loaded` means that they came from a file, so the encoding still has to be checked against the size limits.
+        """
         result = Set(_EMPTY_PACK, loaded=loaded)
         result._pack(members)
         return result
@@ -128,7 +139,10 @@ class Set(RandomSampling):
 
     @property
     def current_encoding(self) -> str:
-        """The OBJECT ENCODING name of the set as it is stored, without normalizing a loaded set first."""
+        """The set's encoding as it is stored now: "intset", "listpack" or "hashtable".
+
+        Unlike `encoding`, this does not first apply the size limits to a set that was just loaded from a file.
+        """
         if self.table:
             return "hashtable"
         return "intset" if isinstance(self.store, array) else "listpack"
@@ -168,7 +182,7 @@ class Set(RandomSampling):
                 self._convert_to_table()
 
     def try_convert_to_intset(self, limits: SetLimits) -> None:
-        """Convert a set whose members are all integers to an intset, unless it has too many."""
+        """Convert the set to an intset, unless it exceeds `set-max-intset-entries`. All members must be integers."""
         if isinstance(self.store, array) or len(self) > min(limits.set_max_intset_entries, _INTSET_ENTRIES_MAX):
             return
         numbers = sorted(map(int, self.members()))
@@ -181,7 +195,10 @@ class Set(RandomSampling):
         return members
 
     def _pack(self, members: Iterable[bytes]) -> None:
-        """Store `members` as a listpack: packed, or as a dict if one contains a zero byte."""
+        """Replace the contents with `members`, joined by zero bytes into one bytes object.
+
+        A dict is used instead if a member contains a zero byte. Both forms count as the listpack encoding.
+        """
         packed = b"\0".join((b"", *members, b""))
         members = list(members)
         fits = packed.count(b"\0") == len(members) + 1
@@ -322,7 +339,7 @@ class Set(RandomSampling):
     # Random sampling --------------------------------------------------------------------------------------------------
 
     def sample_members(self, count: int, random: RandomSource) -> list[bytes]:
-        """Return `count` random members, possibly with repeats. Takes O(1) each once a large set has its sampling index."""
+        """Return `count` random members, possibly with repeats. On a large set, each takes O(1) after the first call."""
         store = self.store
         if not isinstance(store, (bytes, array)):
             return self._sample(store, count, random)
@@ -341,7 +358,7 @@ class Set(RandomSampling):
         return members[:count]
 
     def pop_random(self, random: RandomSource, limits: SetLimits) -> bytes:
-        """Remove and return a uniformly random member. Takes O(1) once a large set has its sampling index."""
+        """Remove and return a uniformly random member (SPOP). On a large set, this takes O(1) after the first call."""
         if self.loaded:
             self.normalize_encoding(limits)
         store = self.store

@@ -47,7 +47,11 @@ class SortedIndex:
         )
 
     def replace_blocks(self, members: list[list[bytes]], scores: list[array[float]]) -> None:
-        """Replace the contents with these parallel blocks. A block may be empty only if it is the only one."""
+        """Replace the index's contents with already sorted blocks: `members[i]` and `scores[i]` are the contents of
+        block i.
+
+        The lists are not copied. A block may be empty only if it is the only one.
+        """
         self.size = sum(map(len, members))
         self._scores, self._members = scores, members
         self._last_scores = array("d", [block[-1] for block in scores if block])
@@ -144,8 +148,10 @@ class SortedIndex:
         return removed
 
     def _rebalance_block(self, block_index: int) -> None:
-        """Repair a block after a range was removed from it: update its last entry, then join it if small or drop it if
-        empty.
+        """Repair the block at `block_index` after members were removed from it.
+
+        Its cached last member and score are updated. It is merged with a neighbour if it has become small, and dropped
+        if it is empty.
         """
         scores = self._scores[block_index]
         if scores:
@@ -210,7 +216,11 @@ class SortedIndex:
         return self._count_below(bisect, self._last_members, self._members, member)
 
     def _count_below(self, bisect: Bisect, lasts: Any, blocks: list[Any], bound: Any) -> int:
-        """Return the rank at which `bisect` would insert `bound` into `blocks`, whose last entries are `lasts`."""
+        """Return the number of entries in the sorted `blocks` that come before `bound`.
+
+        `bisect_left` as `bisect` excludes entries equal to `bound`, and `bisect_right` includes them. `lasts` holds
+        each block's last entry.
+        """
         block_index = bisect(lasts, bound)
         if block_index == len(lasts):
             return self.size
@@ -242,7 +252,9 @@ class SortedIndex:
         return members, scores
 
     def copy_blocks(self, stop: int) -> list[tuple[list[bytes], array[float]]]:
-        """Return copies of the blocks, as (members, scores), that hold the ranks below `stop`."""
+        """Return copies of the `stop` lowest-ranked members and their scores, as one (members, scores) pair per storage
+        block.
+        """
         copies: list[tuple[list[bytes], array[float]]] = []
         for members, scores in zip(self._members, self._scores, strict=True):
             if stop <= 0:
@@ -269,8 +281,9 @@ class SortedIndex:
         return sampled
 
     def _find_block_among_ties(self, block_index: int, score: float, member: bytes) -> int:
-        """Return the index of the block for `member` when one or more blocks, starting at `block_index`, end with its
-        `score`.
+        """Return the index of the block where `member` belongs, breaking a tie in `score` by comparing members bytewise.
+
+        `block_index` is the first of the one or more consecutive blocks whose last score equals `score`.
         """
         last_scores = self._last_scores
         end = bisect_right(last_scores, score, block_index)
@@ -358,6 +371,7 @@ class SortedIndexBuilder:
     __slots__ = ("_index", "_members", "_scores", "member_count")
 
     def __init__(self) -> None:
+        """Create an empty builder, which indexes a sorted set batch by batch while it is loaded from an RDB file."""
         self.member_count = 0
         """The number of members added so far."""
         self._members: list[list[bytes]] = []
@@ -382,9 +396,10 @@ class SortedIndexBuilder:
                 self._index.add(score, member)
 
     def _can_prepend(self, members: list[bytes], block_scores: array[float], scores: dict[bytes, float]) -> bool:
-        """Return whether a batch is sorted and precedes all earlier batches. Members with equal scores are sorted in place.
+        """Return whether a batch of `members` is in ascending order and sorts before all batches collected so far.
 
-        `members` and `block_scores` are the batch; `scores` maps every member to its score.
+        `block_scores` are the batch's scores, and `scores` maps every member to its score. Members with equal scores
+        are sorted in place.
         """
         if not all(map(le, block_scores, islice(block_scores, 1, None))):
             return False
@@ -392,7 +407,9 @@ class SortedIndexBuilder:
         return not self._members or (block_scores[-1], members[-1]) < (self._scores[-1][0], self._members[-1][0])
 
     def _build_index(self) -> SortedIndex:
-        """Return an index made of the blocks collected so far."""
+        """Return a `SortedIndex` of the sorted batches of members collected so far, each of which becomes one of its
+        blocks.
+        """
         order = SortedIndex({})
         if self._members:
             order.replace_blocks(self._members[::-1], self._scores[::-1])

@@ -38,14 +38,19 @@ class StreamLimits(Protocol):
     """The settings that limit the size of a stream node. 0 means no limit."""
 
     @property
-    def stream_node_max_entries(self) -> int: ...
+    def stream_node_max_entries(self) -> int:
+        """The most entries that one listpack of a stream may hold (`stream-node-max-entries`). 0 means no limit."""
 
     @property
-    def stream_node_max_bytes(self) -> int: ...
+    def stream_node_max_bytes(self) -> int:
+        """The most bytes that one listpack of a stream may take (`stream-node-max-bytes`). 0 means no limit."""
 
 
 def _get_node_bytes_limit(setting: int) -> int:
-    """Return the effective size limit of a node for the `stream-node-max-bytes` value `setting`."""
+    """Return the byte limit of a stream's listpack for the `stream-node-max-bytes` value `setting`.
+
+    A `setting` of 0, or one above 1 GiB, gives 1 GiB.
+    """
     return setting if 0 < setting <= NODE_BYTES_MAX else NODE_BYTES_MAX
 
 
@@ -71,6 +76,7 @@ class Stream:
     )
 
     def __init__(self) -> None:
+        """Create an empty stream with no consumer groups, whose last ID is 0-0."""
         self._nodes: list[StreamNode] = []
         self._start = 0
         """The nodes before this index have been removed."""
@@ -90,6 +96,7 @@ class Stream:
         """The state for idempotent XADD; None until it is first used."""
 
     def __len__(self) -> int:
+        """Return the number of entries, excluding deleted ones (XLEN)."""
         return self.length
 
     def copy(self) -> Stream:
@@ -107,28 +114,31 @@ class Stream:
         return "stream"
 
     def count_allocations(self) -> int:
-        """Return the number of nodes plus pending entries, as an estimate of the cost of freeing the stream."""
+        """Return the number of listpack nodes plus pending entries, as an estimate of the cost of freeing the stream."""
         return len(self._nodes) + sum(len(group) for group in self.groups.values())
 
     # Nodes --------------------------------------------------------------------------------------------------------
 
     def nodes(self) -> list[StreamNode]:
-        """Return the nodes in order."""
+        """Return a new list of the stream's nodes (listpacks of consecutive entries), from oldest to newest."""
         return self._nodes[self._start :]
 
     def node_count(self) -> int:
-        """Return the number of nodes."""
+        """Return the number of nodes (listpacks of consecutive entries) that the stream is stored in."""
         return len(self._nodes) - self._start
 
     def load_node(self, node: StreamNode) -> None:
-        """Append a loaded `node`. The caller must update `length` and the other counters."""
+        """Append `node`, a listpack of entries, while the stream is being deserialized.
+
+        The caller must update the stream's `length`, IDs and other counters.
+        """
         self._radix = None
         self._nodes.append(node)
 
     def _remove_front(self, count: int) -> None:
-        """Remove the first `count` nodes.
+        """Remove the stream's `count` oldest nodes (listpacks of entries), without updating its length.
 
-        The list is compacted once half of it is unused, so this takes amortized O(count).
+        The list of nodes is compacted once half of it is unused, so this takes amortized O(count).
         """
         start = self._start
         if self._radix is not None:
@@ -141,7 +151,7 @@ class Stream:
             self._start = 0
 
     def _remove_node(self, node_index: int) -> None:
-        """Remove the node at `node_index`."""
+        """Remove the node (listpack of entries) at `node_index`, without updating the stream's length."""
         if node_index == self._start:
             self._remove_front(1)
             return
@@ -151,7 +161,10 @@ class Stream:
         del self._nodes[node_index]
 
     def _get_first_ids(self, begin: int, end: int) -> list[int | None]:
-        """Return the first ID of each node from index `begin` up to `end`, with None where there is no node."""
+        """Return the first entry ID of each listpack node at the indexes `begin` up to but not including `end`.
+
+        An index at which there is no node gives None.
+        """
         nodes = self._nodes
         return [
             nodes[node_index].first if self._start <= node_index < len(nodes) else None for node_index in range(begin, end)
@@ -210,7 +223,9 @@ class Stream:
             self.first_id = entry_id
 
     def _append_node(self, node: StreamNode) -> StreamNode:
-        """Append the new `node`, update the radix node count, and return the node."""
+        """Append `node`, a new listpack for entries, to the stream and return it. XINFO's radix tree
+        node count is updated.
+        """
         self._nodes.append(node)
         if self._radix is not None:
             first_ids = self._get_first_ids(len(self._nodes) - 3, len(self._nodes) + 1)
@@ -220,8 +235,8 @@ class Stream:
     # Removing -----------------------------------------------------------------------------------------------------
 
     def _find(self, entry_id: int) -> tuple[int, int] | None:
-        """Return the node index of the live entry `entry_id` and its index within that node, or None if there is no
-        such entry.
+        """Return (index of the listpack node, index within it) of the entry `entry_id`, or None if it is
+        absent or deleted.
         """
         node_index = bisect_right(self._nodes, entry_id, self._start, key=_first) - 1
         if node_index < self._start:
@@ -250,9 +265,9 @@ class Stream:
         return True
 
     def is_within_maxlen(self, max_length: int, whole_nodes: bool) -> bool:
-        """Return whether trimming to `max_length` would remove nothing, in O(1).
+        """Return whether trimming to `max_length` entries would remove nothing, in O(1).
 
-        `whole_nodes` means approximate trimming.
+        `whole_nodes` selects approximate trimming (`MAXLEN ~`), which removes only whole listpacks.
         """
         length = self.length
         return length <= max_length or (whole_nodes and length - self._nodes[self._start].count < max_length)
@@ -280,7 +295,8 @@ class Stream:
     def trim_before(self, min_id: int, whole_nodes: bool, limit: int) -> int:
         """Remove the entries whose IDs are below `min_id` (MINID), and return how many were removed.
 
-        `whole_nodes` and `limit` are as in `trim_to_length`.
+        With `whole_nodes`, only whole listpacks are removed (the `~` option). `limit` caps the number of entries
+        removed; 0 means no cap.
         """
         removed = nodes = 0
         for node in self._iter_nodes():
@@ -298,7 +314,8 @@ class Stream:
     def find_trimmable_ids(self, max_length: int | None, min_id: int, limit: int, keep: Callable[[int], bool]) -> list[int]:
         """Return the IDs that trimming would remove, skipping entries for which `keep` is true. Nothing is removed.
 
-        Trims to `max_length` entries, or to `min_id` if `max_length` is None. `limit` is as in `trim_to_length`.
+        Trims to `max_length` entries, or to `min_id` if `max_length` is None. `limit` caps the number of IDs; 0 means
+        no cap.
         """
         ids: list[int] = []
         for node in self._iter_nodes():
@@ -320,7 +337,7 @@ class Stream:
         return any(entry_id > group.last_id or entry_id in group.pending.entries for group in self.groups.values())
 
     def _iter_nodes(self) -> Iterator[StreamNode]:
-        """Yield the nodes from oldest to newest, without copying the list."""
+        """Yield the stream's nodes (listpacks of consecutive entries) from oldest to newest, without copying the list."""
         for node_index in range(self._start, len(self._nodes)):
             yield self._nodes[node_index]
 
@@ -332,8 +349,9 @@ class Stream:
         return count
 
     def _finish_trim(self, node_count: int, removed: int) -> int:
-        """Drop the first `node_count` nodes, update `length` and `first_id` for the `removed` entries, and return
-        `removed`.
+        """Complete a trim: drop the `node_count` oldest listpack nodes, and update the stream's `length` and `first_id`.
+
+        `removed` is the total number of entries that the trim removed, and is returned unchanged.
         """
         if node_count:
             self._remove_front(node_count)
@@ -343,25 +361,25 @@ class Stream:
         return removed
 
     def first_valid_id(self) -> int:
-        """Return the ID of the first live entry, or 0 if there is none."""
+        """Return the ID of the oldest entry that has not been deleted, or 0 if there is none."""
         for node in self._iter_nodes():
             if node.count:
                 return node.get_id(node.start)
         return 0
 
     def first_stored_id(self) -> int:
-        """Return the ID of the first entry, including tombstones, or `ID_MAX` if there is none."""
+        """Return the ID of the oldest stored entry, even if it is marked as deleted, or `ID_MAX` if there is none."""
         node = next(self._iter_nodes(), None)
         return ID_MAX if node is None else node.get_id(0)
 
     def last_stored_id(self) -> int:
-        """Return the ID of the last entry, including tombstones, or -1 if there is none."""
+        """Return the ID of the newest stored entry, even if it is marked as deleted, or -1 if there is none."""
         return self._nodes[-1].get_id(-1) if self._nodes else -1
 
     # Reading ------------------------------------------------------------------------------------------------------
 
     def last_valid_id(self) -> int:
-        """Return the ID of the last live entry, or 0 if there is none."""
+        """Return the ID of the newest entry that has not been deleted, or 0 if there is none."""
         for node_index in range(len(self._nodes) - 1, self._start - 1, -1):
             node = self._nodes[node_index]
             if node.count:
@@ -369,11 +387,14 @@ class Stream:
         return 0
 
     def __contains__(self, entry_id: int) -> bool:
+        """Return whether the stream has an entry with this ID that has not been deleted."""
         return self._find(entry_id) is not None
 
     def iter_spans(self, low: int, high: int, reverse: bool = False) -> Iterator[tuple[StreamNode, int, int]]:
-        """Yield (node, start, stop) for each node whose entries `start` up to `stop` have IDs from `low` to `high`
-        inclusive.
+        """Yield where the entries with IDs from `low` to `high` inclusive are stored, as (listpack node, start, stop).
+
+        `start` and the exclusive `stop` are indexes in the node, and may span deleted entries. Nodes come oldest first,
+        or newest first if `reverse`.
         """
         nodes = self._nodes
         begin = max(bisect_right(nodes, low, self._start, key=_first) - 1, self._start)
@@ -387,8 +408,10 @@ class Stream:
                 yield node, start, stop
 
     def render_range(self, low: int, high: int, count: int, render: Render, reverse: bool = False) -> list[bytes]:
-        """Return `render` applied to each live entry with an ID from `low` to `high` inclusive, at most `count` (0 for
-        all).
+        """Return the entries with IDs from `low` to `high` inclusive, each encoded for a reply by the function `render`.
+
+        Returns at most `count` entries (0 for all): oldest first, or newest first if `reverse`. Deleted entries are
+        skipped.
         """
         rendered: list[bytes] = []
         for node, start, stop in self.iter_spans(low, high, reverse):
@@ -407,13 +430,16 @@ class Stream:
         return rendered
 
     def _track_cached_node(self, node: StreamNode) -> None:
-        """Record that `node` caches its rendered entries, and clear the oldest cache if too many nodes have one."""
+        """Record that `node` is about to cache the encoded replies of its entries.
+
+        Only two nodes per stream may have such a cache, so the oldest one is cleared if necessary.
+        """
         self._cached_nodes.append(node)
         if len(self._cached_nodes) > _CACHED_NODES_MAX:
             self._cached_nodes.pop(0).rendered = None
 
     def render_entry(self, entry_id: int, render: Render) -> bytes | None:
-        """Return `render` applied to the entry `entry_id`, or None if there is no such entry."""
+        """Return the entry `entry_id` encoded for a reply by the function `render`, or None if there is no such entry."""
         rendered = self.render_range(entry_id, entry_id, 1, render)
         return rendered[0] if rendered else None
 
@@ -436,8 +462,9 @@ class Stream:
     # Consumer group progress ------------------------------------------------------------------------------------------
 
     def has_tombstones_from(self, start: int) -> bool:
-        """Return whether an entry with the ID `start` or later was deleted, so that entries after `start` cannot be
-        counted.
+        """Return whether the stream is not empty and an entry with the ID `start` or later was deleted (XDEL).
+
+        If so, a consumer group's lag from `start` cannot be computed from the stream's counters.
         """
         deleted = self.max_deleted_id
         return bool(self.length and deleted and start <= deleted)

@@ -28,6 +28,9 @@ class Delivery:
     __slots__ = ("consumer", "count", "time_ms")
 
     def __init__(self, consumer: Consumer, time_ms: int, count: int) -> None:
+        """Record that a stream entry is pending for `consumer`: delivered `count` times, most recently at the Unix time
+        `time_ms`.
+        """
         self.consumer = consumer
         self.time_ms = time_ms
         self.count = min(count, DELIVERIES_MAX)
@@ -53,6 +56,9 @@ class PendingEntries:
     __slots__ = ("_sorted_ids", "_start", "entries")
 
     def __init__(self) -> None:
+        """Create an empty pending entries list (PEL): the entries delivered to a group or consumer but not yet
+        acknowledged.
+        """
         self.entries: dict[int, Delivery] = {}
         self._sorted_ids: list[int] = []
         self._start = 0
@@ -62,11 +68,13 @@ class PendingEntries:
         return len(self.entries)
 
     def get(self, entry_id: int) -> Delivery | None:
-        """Return the delivery of the entry, or None if it is not pending."""
+        """Return the record of a pending entry (its consumer, delivery time and count), or None if `entry_id` is not
+        pending.
+        """
         return self.entries.get(entry_id)
 
     def add(self, entry_id: int, delivery: Delivery) -> None:
-        """Store `delivery` for `entry_id`, replacing any existing one."""
+        """Make `entry_id` pending with `delivery` (its consumer, delivery time and count), replacing any earlier record."""
         sorted_ids = self._sorted_ids
         if not sorted_ids or entry_id > sorted_ids[-1]:
             sorted_ids.append(entry_id)
@@ -78,7 +86,10 @@ class PendingEntries:
         self.entries[entry_id] = delivery
 
     def remove(self, entry_id: int) -> None:
-        """Remove the delivery of `entry_id`, which must be pending."""
+        """Remove `entry_id` from this pending entries list.
+
+        Raises: KeyError if it is not pending.
+        """
         del self.entries[entry_id]
         sorted_ids, entries = self._sorted_ids, self.entries
         start = self._start
@@ -127,6 +138,10 @@ class Consumer:
     __slots__ = ("active_ms", "name", "pending", "seen_ms")
 
     def __init__(self, name: bytes, seen_ms: int, active_ms: int = NEVER) -> None:
+        """Create a consumer of a stream group, with no pending entries.
+
+        `seen_ms` is the Unix time of its last request, and `active_ms` that of the last delivery to it, or `NEVER`.
+        """
         self.name = name
         self.seen_ms = seen_ms
         self.active_ms = active_ms
@@ -145,6 +160,11 @@ class ConsumerGroup:
     __slots__ = ("_idle_heap", "_nack_count", "consumers", "entries_read", "last_id", "nack_consumer", "pending")
 
     def __init__(self, last_id: int, entries_read: int = UNKNOWN) -> None:
+        """Create a consumer group without consumers, which will deliver the entries after `last_id`.
+
+        `entries_read` is the number of entries ever added up to `last_id`, or `UNKNOWN`. The group's lag is computed
+        from it.
+        """
         self.last_id = last_id
         self.entries_read = entries_read
         self.pending = PendingEntries()
@@ -167,7 +187,10 @@ class ConsumerGroup:
         return clone
 
     def nack(self, entry_id: int, count: int) -> Delivery:
-        """Release a pending entry from its consumer (XNACK), set its delivery `count`, and return the delivery."""
+        """Release a pending entry from its consumer (XNACK), so that it has no owner and is the first to be claimed.
+
+        Its delivery count is set to `count`. Return its updated `Delivery` record.
+        """
         self._nack_count += 1
         return self.assign(entry_id, self.nack_consumer, _NACKED_BASE_MS + self._nack_count, count)
 
@@ -177,7 +200,10 @@ class ConsumerGroup:
         return sorted(entries, key=lambda entry_id: entries[entry_id].time_ms)
 
     def assign(self, entry_id: int, consumer: Consumer, time_ms: int, count: int) -> Delivery:
-        """Make the entry pending for `consumer` with this delivery time and count, taking it from its previous owner."""
+        """Make the entry pending for `consumer`, taking it from any previous owner, and return its `Delivery` record.
+
+        `time_ms` and `count` become its last delivery time and its delivery count.
+        """
         delivery = self.pending.get(entry_id)
         if delivery is None:
             delivery = Delivery(consumer, time_ms, count)
@@ -199,8 +225,9 @@ class ConsumerGroup:
     def pop_longest_idle(self, latest_ms: int, count: int, exists: Callable[[int], bool]) -> list[int]:
         """Return up to `count` (0 for all) pending IDs that were delivered at or before `latest_ms`, longest idle first.
 
-        Entries for which `exists` is false have left the stream and are skipped. The returned IDs are removed from the
-        idle heap, so the caller must `assign` them again. Takes O(log N) each once the heap is built.
+        IDs for which `exists` is false have left the stream and are skipped. The returned entries stay pending, but are
+        taken off the heap that orders entries by idle time, so the caller must `assign` each again. Takes O(log N) each
+        once the heap is built.
         """
         ids: list[int] = []
         while (
@@ -247,4 +274,5 @@ class ConsumerGroup:
         return len(consumer.pending)
 
     def __len__(self) -> int:
+        """Return the number of the group's pending entries (not of its consumers)."""
         return len(self.pending)

@@ -54,7 +54,10 @@ def parse_id(text: bytes, missing_sequence: int = 0) -> int | None:
 
 
 def parse_bound(text: bytes, missing_sequence: int = 0) -> int | None:
-    """Parse a range bound: "-" for the lowest ID, "+" for the highest, otherwise as `parse_id`."""
+    """Parse an XRANGE bound to an integer ID: "-" is the lowest ID and "+" the highest. Return None if it is invalid.
+
+    An ID without a sequence number gets `missing_sequence`.
+    """
     if text == b"-":
         return 0
     if text == b"+":

@@ -103,6 +103,11 @@ class StreamNode:
     __slots__ = ("_entry_head_limit", "body", "count", "deleted", "fields", "first", "head", "offsets", "rendered", "start")
 
     def __init__(self, first: int, fields: list[bytes], head: bytes = b"") -> None:
+        """Create an empty listpack node for stream entries, whose IDs are stored relative to the ID `first`.
+
+        `fields` are the field names that its entries can share (Redis's master entry). `head` is their listpack
+        encoding, which is computed if empty.
+        """
         self.first = first
         self._entry_head_limit = min(len(_ENTRY_HEADS), SEQUENCE_MASK + 1 - (first & SEQUENCE_MASK))
         """An ID less than this far above `first` has the same millisecond, and its leading bytes are in `_ENTRY_HEADS`."""
@@ -119,7 +124,11 @@ class StreamNode:
 
     @classmethod
     def from_parts(cls, first: int, head: bytes, body: bytes, offsets: bytes) -> StreamNode:
-        """Build a node from the raw bytes of its `head`, `body` and `offsets`. The caller must set the entry counters."""
+        """Rebuild a stream's listpack node from its serialized parts. The caller must set `count`, `deleted` and `start`.
+
+        `first` is the node's base ID, `head` its encoded shared field names, `body` its encoded entries, and `offsets`
+        the raw 32-bit array of each entry's position in `body`.
+        """
         fields = []
         size, pos = read_int(head, 0)
         for _ in range(size):
@@ -141,7 +150,7 @@ class StreamNode:
         return _LISTPACK_OVERHEAD + len(self._encode_counters()) + len(self.head) + len(self.body)
 
     def _encode_counters(self) -> bytes:
-        """Return the live and deleted counts as two listpack elements."""
+        """Return the node's numbers of live and of deleted entries, encoded as the first two elements of its listpack."""
         return encode_int_entry(self.count) + encode_int_entry(self.deleted)
 
     def copy(self) -> StreamNode:
@@ -202,7 +211,7 @@ class StreamNode:
             self._skip_deleted()
 
     def _skip_deleted(self) -> None:
-        """Advance `start` past deleted entries.
+        """Advance `start`, the index of the node's first live entry, past entries that are marked as deleted.
 
         Each is passed only once, so trimming one entry at a time is amortized O(1).
         """
@@ -214,7 +223,7 @@ class StreamNode:
     # Reading ------------------------------------------------------------------------------------------------------
 
     def is_deleted(self, index: int) -> bool:
-        """Return whether the entry at `index` is a tombstone."""
+        """Return whether the entry at `index` is marked as deleted. Such an entry stays stored until its node is removed."""
         return bool(self.body[self.offsets[index]] & DELETED)
 
     def get_id(self, index: int) -> int:
@@ -224,7 +233,7 @@ class StreamNode:
         return self._resolve_id(ms, sequence)
 
     def _resolve_id(self, ms: int, sequence: int) -> int:
-        """Return the absolute ID for `ms` and `sequence` deltas, which are relative to `first`."""
+        """Return an entry's full ID from `ms` and `sequence`, its stored differences from the node's first ID."""
         first = self.first
         ms = (first >> MS_SHIFT) + ms & SEQUENCE_MASK
         return ms << MS_SHIFT | (first & SEQUENCE_MASK) + sequence & SEQUENCE_MASK
@@ -273,7 +282,10 @@ class StreamNode:
         return flags, self._resolve_id(ms, sequence), items
 
     def render_range(self, start: int, stop: int, render: Render) -> list[bytes]:
-        """Return `render` applied to each live entry from index `start` up to `stop`, caching the results."""
+        """Return the entries from index `start` up to but not including `stop`, each encoded for a reply by `render`.
+
+        Deleted entries are skipped. The results are cached in the node.
+        """
         rendered = self.rendered
         if rendered is None:
             rendered = self.rendered = [None] * len(self.offsets)

@@ -21,7 +21,10 @@ _MASK = (1 << 64) - 1
 
 
 def compute_message_id(fields: Sequence[bytes], values: Sequence[bytes]) -> bytes:
-    """Derive a message ID by hashing its field-value pairs. The result does not depend on the order of the pairs."""
+    """Return the 16-byte ID by which idempotent XADD recognizes a repeated message: a hash of its field-value pairs.
+
+    The result does not depend on the order of the pairs.
+    """
     low = high = xor_low = xor_high = 0
     for field, value in zip(fields, values, strict=True):
         hash_low, hash_high = digest128(field + len(field).to_bytes(8, "little") + value)
@@ -45,6 +48,10 @@ class Producers:
     __slots__ = ("added", "by_name", "duplicates", "duration_s", "messages_max")
 
     def __init__(self, duration_s: int = DURATION_S, messages_max: int = MESSAGES_MAX) -> None:
+        """Create a stream's empty record of recent messages, which idempotent XADD uses to detect retries.
+
+        It remembers each message for `duration_s` seconds, and at most `messages_max` messages per producer.
+        """
         self.duration_s = duration_s
         self.messages_max = messages_max
         self.added = self.duplicates = 0
@@ -56,12 +63,15 @@ class Producers:
 
     @property
     def is_unused(self) -> bool:
-        """Whether the settings are the defaults and no message was ever recorded."""
+        """Whether idempotent XADD has left no state on this stream: default settings, and no message ever recorded."""
         is_default = (self.duration_s, self.messages_max) == (DURATION_S, MESSAGES_MAX)
         return is_default and not (self.added or self.duplicates or self.by_name)
 
     def configure(self, duration_s: int, messages_max: int) -> bool:
-        """Set the retention time and the per-producer limit. If either changes, forget all messages and return True."""
+        """Set how long, and how many per producer, messages are remembered for detecting XADD retries.
+
+        If either value changes, forget all messages and return True. Otherwise return False.
+        """
         if (duration_s, messages_max) == (self.duration_s, self.messages_max):
             return False
         self.duration_s, self.messages_max = duration_s, messages_max
@@ -69,13 +79,19 @@ class Producers:
         return True
 
     def find(self, producer: bytes, message: bytes, now_ms: int) -> int | None:
-        """Return the entry ID recorded for a producer's `message` ID, or None if it is unknown or has expired."""
+        """Return the ID of the stream entry that `producer` already added under the idempotency ID `message`.
+
+        Return None if there is no such record or it has expired at `now_ms`, in which case the XADD is not a retry.
+        """
         messages = self.by_name.get(producer)
         entry_id = None if messages is None else messages.get(message)
         return None if entry_id is None or self._is_expired(entry_id, now_ms) else entry_id
 
     def record(self, producer: bytes, message: bytes, entry_id: int, now_ms: int) -> None:
-        """Record that a producer's `message` was added as `entry_id`, and drop old records."""
+        """Remember that `producer` added the stream entry `entry_id` under the idempotency ID `message`, to detect retries.
+
+        The producer's oldest record is dropped if it has too many, and so are producers whose records have all expired.
+        """
         messages = self.by_name.setdefault(producer, OrderedDict())
         self.by_name.move_to_end(producer)
         messages.pop(message, None)
@@ -86,7 +102,9 @@ class Producers:
         self._expire_producers(now_ms)
 
     def count_tracked(self, now_ms: int) -> tuple[int, int]:
-        """Drop expired records, then return the number of producers and of messages that remain."""
+        """Return how many (producers, messages) are remembered for detecting XADD retries, after
+        dropping expired records.
+        """
         self._expire_producers(now_ms)
         for messages in self.by_name.values():
             self._expire_messages(messages, now_ms)
@@ -100,7 +118,7 @@ class Producers:
         return clone
 
     def _is_expired(self, entry_id: int, now_ms: int) -> bool:
-        """Return whether the record for `entry_id` is older than the retention time."""
+        """Return whether the timestamp in `entry_id` is at least `duration_s` old, so that its message can be forgotten."""
         return (entry_id >> MS_SHIFT) + self.duration_s * 1000 <= now_ms
 
     def _expire_producers(self, now_ms: int) -> None:

@@ -23,7 +23,9 @@ def _count_common_bytes(first: int | None, second: int | None) -> int:
 
 
 def _make_branch(key: int, depth: int) -> Branch:
-    """Return the tree position that is `depth` bytes along `key`."""
+    """Return the radix tree position after the first `depth` bytes of the 128-bit `key`, as (depth,
+    prefix as an integer).
+    """
     return depth, key >> _BITS - 8 * depth
 
 
@@ -33,6 +35,9 @@ class RadixNodeCounter:
     __slots__ = ("_branches", "_child_branches", "_count")
 
     def __init__(self, keys: Sequence[int]) -> None:
+        """Count the nodes that Redis's radix tree would have for the sorted 128-bit stream IDs `keys`,
+        without building it.
+        """
         self._branches: dict[Branch, int] = {}
         """For each branch, the number of adjacent key pairs that diverge there."""
         self._child_branches: dict[Branch, int] = {}
@@ -41,10 +46,11 @@ class RadixNodeCounter:
         self.replace_keys([None, None], [None, *keys, None])
 
     def __len__(self) -> int:
+        """Return the number of nodes in the radix tree, which is 1 (the root) if it has no keys."""
         return self._count or 1
 
     def replace_keys(self, before: Sequence[int | None], after: Sequence[int | None]) -> None:
-        """Update the count after the run of adjacent keys `before` was replaced by `after`.
+        """Update the radix tree's node count after the run of adjacent keys `before` was replaced by `after`.
 
         The first and last items of both are unchanged neighbours that only give context. None stands for a missing key.
         """
@@ -52,7 +58,10 @@ class RadixNodeCounter:
         self._count_keys(after, 1)
 
     def _count_keys(self, keys: Sequence[int | None], sign: int) -> None:
-        """Add (`sign` 1) or subtract (`sign` -1) the nodes due to `keys`, whose first and last items only give context."""
+        """Add to the count (`sign` 1) or subtract from it (`sign` -1) the radix tree nodes that the adjacent `keys` need.
+
+        The first and last of `keys` are not counted: they are neighbours that determine the shared prefixes.
+        """
         for index in range(1, len(keys) - 1):
             key = keys[index]
             if key is None:
@@ -63,7 +72,12 @@ class RadixNodeCounter:
                 self._count_branch(_make_branch(key, common_with_next), sign)
 
     def _count_branch(self, branch: Branch, sign: int) -> None:
-        """Add (`sign` 1) or remove (`sign` -1) one pair of adjacent keys that diverge at `branch`, and update the count."""
+        """Update the radix tree's node count for one more (`sign` 1) or one fewer (-1) pair of keys that diverge at
+        `branch`.
+
+        `branch` is a (depth, key prefix) position. The count changes only with the first pair to diverge there, or the
+        last to go.
+        """
         pairs = self._branches.get(branch, 0)
         self._branches[branch] = pairs + sign
         if pairs + sign and pairs:

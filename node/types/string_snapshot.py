@@ -22,6 +22,11 @@ class StringSnapshot:
     __slots__ = ("__weakref__", "_position", "_saved_chunks", "_size", "_text")
 
     def __init__(self, text: bytes | bytearray) -> None:
+        """Take a copy-on-write snapshot of `text`, to be read in chunks while commands may modify the string in place.
+
+        Nothing is copied now: a `bytearray` is registered so that `before_overwrite` saves the chunks that are about to
+        change.
+        """
         self._text = text
         self._size = len(text)
         self._position = 0
@@ -31,7 +36,10 @@ class StringSnapshot:
             key = id(text)
 
             def unregister(reference: ref[StringSnapshot]) -> None:
-                """Remove a garbage-collected snapshot from the registry."""
+                """Remove the dead weak `reference` to a snapshot from the module's table of live snapshots.
+
+                Called on garbage collection.
+                """
                 _snapshots[key].remove(reference)
                 if not _snapshots[key]:
                     del _snapshots[key]
@@ -39,10 +47,11 @@ class StringSnapshot:
             _snapshots.setdefault(key, []).append(ref(self, unregister))
 
     def __len__(self) -> int:
+        """Return the string's length in bytes at the time of the snapshot."""
         return self._size
 
     def read_chunk(self) -> bytes:
-        """Return the next chunk, or b"" at the end."""
+        """Return the next 64 KiB of the string as it was when the snapshot was taken, or b"" at the end."""
         offset, self._position = self._position, min(self._position + CHUNK_BYTES, self._size)
         saved = self._saved_chunks.pop(offset, None)
         return self._copy_chunk(offset) if saved is None else saved
@@ -54,13 +63,16 @@ class StringSnapshot:
                 self._saved_chunks[offset] = self._copy_chunk(offset)
 
     def _copy_chunk(self, offset: int) -> bytes:
-        """Return a copy of the string's current chunk at `offset`."""
+        """Return a copy of up to 64 KiB of the string's current bytes, starting at `offset`."""
         with memoryview(self._text) as view:
             return bytes(view[offset : min(offset + CHUNK_BYTES, self._size)])
 
 
 def before_overwrite(text: bytearray, start: int, end: int) -> None:
-    """Let all snapshots of `text` save bytes `start` up to `end`. Call this before overwriting them."""
+    """Have each copy-on-write snapshot of `text` copy the bytes from `start` up to `end`, unless it has already read them.
+
+    Call this before overwriting those bytes, so that the snapshots keep the old contents.
+    """
     for reference in _snapshots.get(id(text), ()) if _snapshots else ():
         snapshot = reference()
         if snapshot is not None:

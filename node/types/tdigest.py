@@ -42,6 +42,10 @@ class DigestView:
     __slots__ = ("centres", "high", "low", "means", "total", "weight_below", "weights")
 
     def __init__(self, means: array[float], weights: array[int], low: float, high: float) -> None:
+        """Prepare a t-digest's centroids, given as ascending `means` and their `weights`, for rank and quantile queries.
+
+        `low` and `high` are the smallest and the largest observation.
+        """
         self.means = means
         self.weights = weights
         self.low = low
@@ -149,7 +153,10 @@ def merge_centroids(means: list[float], weights: list[int], compression: int) ->
 
 
 def _compute_quantile_limit(quantile: float, scale: float) -> float:
-    """Return the highest quantile that a centroid starting at `quantile` may extend to (one unit of the k1 scale)."""
+    """Return the highest quantile that a t-digest centroid starting at `quantile` may extend to when absorbing neighbours.
+
+    That is one unit further on the scale function k1. `scale` is the digest's compression divided by 2 pi.
+    """
     k = scale * math.asin(2 * quantile - 1) + 1
     return 1.0 if k >= scale * math.pi / 2 else (math.sin(k / scale) + 1) / 2
 
@@ -177,6 +184,10 @@ class TDigest:
     )
 
     def __init__(self, compression: int = DEFAULT_COMPRESSION) -> None:
+        """Create an empty t-digest for estimating quantiles. A higher `compression` is more accurate and takes more memory.
+
+        Raises: DigestTooLarge if `compression` exceeds `COMPRESSION_MAX`.
+        """
         if compression > COMPRESSION_MAX:
             raise DigestTooLarge
         self.compression = compression
@@ -195,12 +206,12 @@ class TDigest:
 
     @property
     def capacity(self) -> int:
-        """The maximum number of centroids, including unmerged ones."""
+        """The number of centroids plus buffered observations that the digest holds before it merges them."""
         return 6 * self.compression + 10
 
     @property
     def memory(self) -> int:
-        """The memory usage that TDIGEST.INFO reports."""
+        """The digest's memory usage in bytes, as TDIGEST.INFO reports it. It depends only on the compression."""
         return _HEAD_BYTES + self.capacity * _NODE_BYTES
 
     def add(self, value: float, weight: int = 1) -> None:
@@ -238,7 +249,7 @@ class TDigest:
         return merge_centroids([pair[0] for pair in pairs], [pair[1] for pair in pairs], self.compression)
 
     def _compress(self) -> None:
-        """Merge the buffered observations into the centroids, and count the compression."""
+        """Merge the buffered observations into the centroids, empty the buffer, and increment the `compressions` counter."""
         self.means, self.weights = self._merge_centroids()
         self.unmerged, self.unmerged_weights = array("d"), array("q")
         self.compressions = min(self.compressions + 1, WEIGHT_MAX)

@@ -46,6 +46,13 @@ class TopK:
     __slots__ = ("counts", "decay", "depth", "fingerprints", "heap", "k", "legacy", "rng_state", "top", "width")
 
     def __init__(self, k: int, width: int, depth: int, decay: float) -> None:
+        """Create an empty sketch that tracks the `k` most frequent items with `depth` rows of `width` counters
+        (TOPK.RESERVE).
+
+        A colliding item decrements a counter with the probability `decay` ** count.
+
+        Raises: TopKTooLarge if `k` or `width * depth` exceeds its limit.
+        """
         if k > K_MAX or width * depth > CELLS_MAX:
             raise TopKTooLarge
         self.k = k
@@ -78,7 +85,9 @@ class TopK:
 
     @staticmethod
     def compute_fingerprint(item: bytes) -> int:
-        """Return the fingerprint of `item` in a sketch that is not `legacy`."""
+        """Return the 32-bit hash that identifies `item` in a bucket, as in RedisBloom. Sketches marked `legacy` use
+        another.
+        """
         return murmur32(item, _FINGERPRINT_SEED)
 
     def _find_buckets(self, item: bytes) -> tuple[int, list[int]]:
@@ -132,7 +141,11 @@ class TopK:
         return 0
 
     def _update_top(self, item: bytes, count: int) -> bytes | None:
-        """Enter `item` in the top k with `count` if it qualifies. Return the item that it displaced, or None."""
+        """Record `count` for `item` in the top k, if the item is there already, a place is free, or it reaches the
+        lowest count.
+
+        Return the item that it displaced, or None.
+        """
         top, heap = self.top, self.heap
         if item in top:
             top[item] = max(top[item], count)

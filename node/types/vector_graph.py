@@ -53,14 +53,18 @@ def decode_floats(data: bytes) -> array[float]:
 
 
 def compute_vector_size(quantization: int, dimensions: int) -> int:
-    """Return the number of bytes that a stored vector takes."""
+    """Return the number of bytes that a vector of `dimensions` takes with this `quantization` (`FLOATS`, `BYTES` or
+    `BITS`).
+    """
     if quantization == BITS:
         return (dimensions + 63) // 64 * 8
     return dimensions * 4 if quantization == FLOATS else dimensions + 4
 
 
 def read_int8_range(vector: bytes, dimensions: int) -> float:
-    """Return the magnitude that 127 represents in an int8-quantized `vector`."""
+    """Return the scale of an int8-quantized `vector`: the float that the value 127 stands for, stored
+    after its components.
+    """
     magnitude: float = _FLOAT32.unpack_from(vector, dimensions)[0]
     return magnitude
 
@@ -122,6 +126,11 @@ class HnswGraph:
     __slots__ = ("_dimensions", "_links", "_max_links", "_quantization", "_vectors", "entry")
 
     def __init__(self, quantization: int, dimensions: int, max_links: int) -> None:
+        """Create an empty HNSW graph for nearest-neighbour search over vectors of `dimensions` components.
+
+        `quantization` is how they are stored (`FLOATS`, `BYTES` or `BITS`). Each has up to `max_links` neighbours per
+        layer, and twice that in layer 0.
+        """
         self._quantization = quantization
         self._dimensions = dimensions
         self._max_links = max_links
@@ -132,6 +141,7 @@ class HnswGraph:
         """The ID of a vector in the top layer, where every search starts. 0 if the graph is empty."""
 
     def __len__(self) -> int:
+        """Return the number of vectors in the graph."""
         return len(self._vectors)
 
     def copy(self) -> HnswGraph:
@@ -173,8 +183,9 @@ class HnswGraph:
         return self._search_layer(vector, self._descend(vector, 0), 0, effort, accepts, tries)
 
     def _descend(self, vector: bytes, level: int) -> list[Neighbour]:
-        """Search greedily through the layers above `level`, and return the nearest vector found as the starting point
-        for it.
+        """Search greedily for `vector` from the top layer down to the one above `level`, to find where to start in `level`.
+
+        Return the nearest vector found, as a list of one (distance, ID) pair.
         """
         nearest = [(self.distances(vector, [self.entry])[0], self.entry)]
         for upper_level in range(len(self._links[self.entry]) - 1, level, -1):
@@ -190,9 +201,11 @@ class HnswGraph:
         accepts: IdFilter | None = None,
         tries: int = 0,
     ) -> list[Neighbour]:
-        """Return up to `effort` nearest neighbours of `vector` in layer `level`, by best-first search from `start`.
+        """Return up to `effort` (distance, ID) pairs nearest to `vector` in layer `level`, by best-first search from
+        `start`.
 
-        `accepts` and `tries` are as in `search`.
+        If `accepts` is given, only IDs that pass it are returned, and the search stops after visiting about `tries`
+        vectors.
         """
         seen = {candidate for _, candidate in start}
         frontier = list(start)

@@ -76,6 +76,10 @@ class VectorElement:
     __slots__ = ("attributes", "id", "name", "norm")
 
     def __init__(self, element_id: int, name: bytes, norm: float, attributes: bytes = b"") -> None:
+        """Create the record of one vector set element. Its vector is stored separately, in the graph, under `element_id`.
+
+        `norm` is the length of the vector before it was normalized, and `attributes` its JSON attributes, or b"".
+        """
         self.id = element_id
         self.name = name
         self.norm = norm
@@ -105,6 +109,11 @@ class VectorSet:
     )
 
     def __init__(self, quantization: int, dimensions: int, max_links: int = DEFAULT_WIDTH, matrix: bytes = b"") -> None:
+        """Create an empty vector set that stores vectors of `dimensions` components as `FLOATS`, `BYTES` or `BITS`.
+
+        `max_links` is the number of graph links per element and layer (VADD's M). `matrix` projects incoming vectors to
+        `dimensions` (REDUCE), or is b"" for no projection.
+        """
         self.quantization = quantization
         self.dimensions = dimensions
         self.max_links = max_links
@@ -122,12 +131,12 @@ class VectorSet:
 
     @property
     def input_dimensions(self) -> int:
-        """The number of dimensions before projection, or 0 if the set has no projection."""
+        """The number of dimensions that clients send if the set reduces its vectors (VADD REDUCE), otherwise 0."""
         return len(self.matrix) // 4 // self.dimensions
 
     @property
     def max_level(self) -> int:
-        """The index of the graph's top layer."""
+        """The number of the highest layer in the set's HNSW graph, where 0 is the bottom layer."""
         return len(self.graph.links(self.graph.entry)) - 1
 
     def copy(self) -> VectorSet:
@@ -170,7 +179,7 @@ class VectorSet:
     # Searching ----------------------------------------------------------------------------------------------------
 
     def _is_small(self) -> bool:
-        """Return whether the set is small enough to search exhaustively."""
+        """Return whether the elements take at most about 1 MiB, so that comparing with all of them beats a graph search."""
         return (
             len(self.by_id) * (compute_vector_size(self.quantization, self.dimensions) + _ELEMENT_OVERHEAD)
             <= _EXACT_SEARCH_BYTES

@@ -201,7 +201,11 @@ def _hash128_17_to_240(text: bytes, size: int) -> tuple[int, int]:
     low, high = size * _PRIME64_1 & _MASK, 0
 
     def mix(first_offset: int, second_offset: int, secret_offset: int) -> None:
-        """Mix two 16-byte blocks of the input into `low` and `high`."""
+        """Mix the 16 input bytes at each of `first_offset` and `second_offset` into the enclosing `low` and `high`
+        accumulators.
+
+        It uses 32 bytes of XXH3's secret, starting at `secret_offset`.
+        """
         nonlocal low, high
         low = (
             low + _mix_16_bytes(text, first_offset, secret_offset) & _MASK

@@ -34,10 +34,12 @@ class ZSetLimits(Protocol):
     """The settings up to which (inclusive) a sorted set is a listpack."""
 
     @property
-    def zset_max_listpack_entries(self) -> int: ...
+    def zset_max_listpack_entries(self) -> int:
+        """The most members that a sorted set may have in the listpack encoding (`zset-max-listpack-entries`)."""
 
     @property
-    def zset_max_listpack_value(self) -> int: ...
+    def zset_max_listpack_value(self) -> int:
+        """The longest member, in bytes, that a sorted set may have in the listpack encoding (`zset-max-listpack-value`)."""
 
 
 class ScoreRange(NamedTuple):
@@ -96,6 +98,7 @@ class ZSet:
     __slots__ = ("_count", "_index", "_packed", "_scores", "skiplist")
 
     def __init__(self) -> None:
+        """Create an empty sorted set in the listpack encoding."""
         self._packed: bytes | None = _EMPTY_PACK
         self._count = 0
         """The number of members while the set is packed."""
@@ -105,10 +108,11 @@ class ZSet:
 
     @classmethod
     def from_loaded(cls, scores: dict[bytes, float], *, listpack: bool, index: SortedIndex | None = None) -> ZSet:
-        """Build a sorted set loaded from a file, leaving its encoding undecided. It takes ownership of `scores` and
+        """Build a sorted set from the member-to-score mapping `scores` of an RDB file, taking ownership of it and of
         `index`.
 
-        `listpack` says whether the file stored it as a listpack.
+        `listpack` says whether the file stored it as a listpack, and `index` is its rank index if that is already
+        built. The encoding stays undecided until `normalize_encoding` is called.
         """
         zset = cls()
         zset._index = index
@@ -128,8 +132,10 @@ class ZSet:
         return zset
 
     def _store_scores(self, scores: dict[bytes, float]) -> None:
-        """Replace the contents with `scores`: packed if the set is a listpack and they can be packed,
-        otherwise as a dict.
+        """Replace the contents with the member-to-score mapping `scores`.
+
+        They are packed into one bytes object if the encoding is listpack and they fit; otherwise the dict itself is
+        kept.
         """
         if not self.skiplist and len(scores) <= _PACKED_MEMBERS_MAX:
             entries = sorted(zip(scores.values(), scores, strict=True))
@@ -141,7 +147,9 @@ class ZSet:
         self._store_as_dict(scores)
 
     def _store_as_dict(self, scores: dict[bytes, float]) -> None:
-        """Use the dict `scores` as the contents, and build the index if it is large."""
+        """Use the dict `scores` itself as the contents. Above 1024 members, also build the index for rank and range
+        lookups.
+        """
         self._packed, self._scores = None, scores
         if len(scores) > INDEXED_ABOVE and self._index is None:
             self._index = SortedIndex(scores)
@@ -161,7 +169,10 @@ class ZSet:
 
     @property
     def packed(self) -> bytes | None:
-        """The packed contents, or None if the set is not packed. Every change replaces this object."""
+        """A small set's scores and members as one bytes object, or None if they are in a dict.
+
+        Every change replaces this object.
+        """
         return self._packed
 
     # Encoding -----------------------------------------------------------------------------------------------------
@@ -187,7 +198,10 @@ class ZSet:
 
     @property
     def is_compact(self) -> bool:
-        """Whether the set is saved as a listpack. This also works before `normalize_encoding`."""
+        """Whether the set is saved in RDB files as a listpack rather than a skiplist.
+
+        This also works before `normalize_encoding`.
+        """
         return not self.skiplist if self.skiplist is not None else self._packed is not None
 
     def encoding(self, limits: ZSetLimits) -> str:
@@ -198,9 +212,9 @@ class ZSet:
     # The packed representation ----------------------------------------------------------------------------------------
 
     def _try_pack(self, members: list[bytes], scores: array[float]) -> bool:
-        """Store the sorted `members` and their `scores` in packed form.
+        """Replace the contents with the sorted `members` and their `scores`, packed into one bytes object, and return True.
 
-        Return False if they are too large or have a zero byte.
+        Return False, changing nothing, if they are too large for that or a member contains a zero byte.
         """
         count = len(members)
         names = b"\0".join((b"", *members, b""))
@@ -214,27 +228,33 @@ class ZSet:
         return True
 
     def _decode_packed(self, packed: bytes) -> tuple[list[bytes], array[float]]:
-        """Return the members and the scores in `packed`, in rank order."""
+        """Return the members and the scores, in rank order, from `packed`, the bytes object that holds this small set."""
         size = self._count * _SCORE_BYTES
         scores = array("d")
         scores.frombytes(packed[:size])
         return (packed[size + 1 : -1].split(b"\0") if size else []), scores
 
     def _decode_members(self, packed: bytes) -> list[bytes]:
-        """Return the members in `packed`, in rank order."""
+        """Return the members, in rank order, from `packed`, the bytes object that holds this small set."""
         count = self._count
         return packed[count * _SCORE_BYTES + 1 : -1].split(b"\0") if count else []
 
     def set_packed(self, packed: bytes, count: int) -> None:
-        """Replace the contents with the `packed` bytes of a sorted set that has `count` members."""
+        """Replace a small set's contents with `packed`: `count` 8-byte scores, then the members delimited by zero bytes."""
         self._packed, self._count = packed, count
 
     def _repack(self, members: list[bytes], scores: array[float]) -> None:
-        """Pack the sorted `members` and their `scores` without checks. They must come from this set's packed form."""
+        """Store the sorted `members` and their `scores` as this small set's single bytes object, after a removal.
+
+        Size and zero bytes are not checked, so they must come from the set's previous packed contents.
+        """
         self.set_packed(scores.tobytes() + b"\0".join((b"", *members, b"")), len(members))
 
     def _put_packed(self, packed: bytes, member: bytes, old_score: float | None, score: float) -> None:
-        """Add `member` to the `packed` set or move it to its new `score`. `old_score` is None if it is new."""
+        """Add `member` with `score`, or move it to that score, in a small set whose contents are the bytes object `packed`.
+
+        `old_score` is its current score, or None if it is new.
+        """
         count = self._count
         size = count * _SCORE_BYTES
         scores = array("d")
@@ -269,7 +289,7 @@ class ZSet:
     def add(self, member: bytes, score: float, limits: ZSetLimits) -> bool | None:
         """Set the score of `member`. Return True if it is new, False if its score changed, and None if nothing changed.
 
-        A loaded set needs `normalize_encoding` first.
+        On a set that was loaded from a file, call `normalize_encoding` first.
         """
         if self._packed is not None or not self.skiplist:
             old_score = self.get(member)
@@ -294,7 +314,7 @@ class ZSet:
     def put(self, member: bytes, old_score: float | None, score: float, limits: ZSetLimits) -> None:
         """Set the score of `member`, whose current score the caller has looked up as `old_score` (None if it is absent).
 
-        A loaded set needs `normalize_encoding` first.
+        On a set that was loaded from a file, call `normalize_encoding` first.
         """
         if not self.skiplist:
             if old_score is None and (
@@ -372,7 +392,9 @@ class ZSet:
         return score
 
     def _find_packed_rank(self, packed: bytes, member: bytes) -> int | None:
-        """Return the rank of `member` in `packed`, or None if it is absent."""
+        """Return the 0-based rank of `member` in `packed`, the bytes object that holds this small set, or None if it is
+        absent.
+        """
         start = self._count * _SCORE_BYTES
         pos = packed.find(b"\0%b\0" % member, start)
         if pos < 0 or b"\0" in member or not self._count:
@@ -388,7 +410,11 @@ class ZSet:
         return None if score is None else self._ensure_index().rank(score, member)
 
     def _ensure_index(self) -> SortedIndex:
-        """Return the index of a set that is not packed, building it if necessary. It is maintained from then on."""
+        """Return the `SortedIndex` for rank and range lookups, building it on first use. It is kept up to date from
+        then on.
+
+        The set must be stored as a dict, not packed into bytes.
+        """
         index = self._index
         if index is None:
             index = self._index = SortedIndex(self._scores)
@@ -410,7 +436,9 @@ class ZSet:
         return members[start:stop], scores[start:stop].tolist()
 
     def copy_blocks(self, stop: int) -> list[tuple[list[bytes], array[float]]]:
-        """Return the members and scores of the ranks below `stop`, in order, as copied blocks of a few hundred each."""
+        """Return copies of the `stop` lowest-ranked members and their scores, in (members, scores)
+        chunks of a few hundred.
+        """
         packed = self._packed
         if packed is None:
             return self._ensure_index().copy_blocks(stop)
@@ -461,7 +489,7 @@ class ZSet:
     # Random sampling --------------------------------------------------------------------------------------------------
 
     def sample_members(self, count: int, random: RandomSource) -> list[bytes]:
-        """Return `count` random members, possibly with repeats. Takes O(1) each once the index exists."""
+        """Return `count` random members, possibly with repeats. On a large set, each takes O(1) after the first call."""
         size = len(self)
         packed = self._packed
         if packed is not None:
@@ -494,7 +522,7 @@ _NO_SCORES: dict[bytes, float] = {}
 
 
 def _normalize_negative_zeros(scores: dict[bytes, float]) -> None:
-    """Replace each score of -0 with 0, as happens in a listpack, which stores it as an integer."""
+    """Replace each score of -0 in `scores` with 0, in place, as happens in a listpack, which stores it as an integer."""
     for member, score in scores.items():
         if score == 0.0:
             scores[member] = 0.0
