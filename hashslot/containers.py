@@ -65,6 +65,11 @@ class HashslotClusterContainer(ClusterEndpoint, DockerContainer):
         network: Network | None = None,
         **more: Any,
     ) -> None:
+        """Configure a Docker cluster of `nodes` nodes, with `replicas` per primary; nothing runs until `start`.
+
+        With `apart`, each node gets its own container. `settings` are redis.conf settings for all nodes, and `more`
+        goes to `DockerContainer`.
+        """
         if apart:
             more["hostname"] = "node-0"
         super().__init__(image, network=network, **more)
@@ -139,6 +144,10 @@ class HashslotClusterContainer(ClusterEndpoint, DockerContainer):
         return True
 
     def _get_entry_address(self) -> tuple[str, int]:
+        """Return the published host and port of the first node, which new clients connect to.
+
+        Raises: NotStarted if the cluster is not running.
+        """
         if not self.addresses:
             raise NotStarted("The cluster is not running. Use it in a `with` statement, or call start().")
         return self.addresses[0]
@@ -161,7 +170,10 @@ class HashslotClusterContainer(ClusterEndpoint, DockerContainer):
             connections.close()
 
     def _announce_and_check(self, connections: BlockingConnectionPool) -> str:
-        """Send each node its published address, then return why the cluster is not usable yet, or "" if it is."""
+        """Make each node announce its Docker-published address (CONFIG SET), then check the cluster once.
+
+        Returns why the cluster is not usable yet, or "" if it is.
+        """
         try:
             for host, port in self.addresses:
                 announced = ["cluster-announce-client-ipv4", host, "cluster-announce-client-port", port]

@@ -291,6 +291,7 @@ def _close_client_after(test: Callable[..., Any], client: Any) -> Callable[..., 
 
     @functools.wraps(test)
     async def run(*args: Any, **kwargs: Any) -> Any:
+        """Await the wrapped test and return its result, closing the Redis client even if the test fails."""
         try:
             return await test(*args, **kwargs)
         finally:

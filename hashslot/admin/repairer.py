@@ -27,7 +27,7 @@ _ADDSLOTS_BATCH = 1024
 
 
 def introduce_nodes(cluster: RemoteCluster, meetings: Sequence[PlannedMeet]) -> None:
-    """Run the planned CLUSTER MEETs, and wait until each initiator knows its target.
+    """Run CLUSTER MEET for each pair of nodes in `meetings`, and wait until the first node knows the second.
 
     Raises: AdminError if that fails or times out.
     """
@@ -35,7 +35,7 @@ def introduce_nodes(cluster: RemoteCluster, meetings: Sequence[PlannedMeet]) -> 
         send_meet(cluster, meeting.initiator, meeting.target)
 
     def all_met(observed: ObservedCluster) -> bool:
-        """Return whether every initiator knows its target."""
+        """Return whether every node that ran CLUSTER MEET now lists the node it was to meet in CLUSTER NODES."""
         views = {member.id: member.view for member in observed.reachable_nodes}
         return all(
             (view := views.get(meeting.initiator)) is not None and meeting.target in view.nodes for meeting in meetings
@@ -63,13 +63,18 @@ class Repairer:
         progress: ProgressReporter,
         interrupt: InterruptHandler,
     ) -> None:
+        """Prepare to repair open or ownerless slots of `cluster`; nothing is sent until `run`.
+
+        `migrate_options` control how keys are moved, `progress` is told of finished slots and keys, and `interrupt` is
+        polled for Ctrl-C between batches.
+        """
         self._cluster = cluster
         self._transfer = migrate_options
         self._progress = progress
         self._interrupt = interrupt
 
     def run(self, repairs: Sequence[SlotRepair]) -> None:
-        """Execute `repairs`: first give ownerless slots an owner, then move keys and close open slots.
+        """Execute `repairs`: first give ownerless slots an owner, then move stray keys and end half-done migrations.
 
         Raises: AdminError if a step fails, or Interrupted on Ctrl-C.
         """
@@ -116,9 +121,9 @@ class Repairer:
                 raise AdminError(f"{reason}. {remaining}") from None
 
     def _assign_with_addslots(self, repair: SlotRepair, slots: Sequence[int]) -> None:
-        """Assign ownerless `slots`, which no other node has open or holds keys of, with ADDSLOTS.
+        """Give the ownerless `slots` to `repair.new_owner` with CLUSTER ADDSLOTS. Gossip informs the other nodes.
 
-        Gossip informs the other nodes.
+        Only for slots that no node is importing or migrating, and of which no other node holds keys.
         """
         view = self._cluster.observed.members[repair.new_owner].view
         assert view is not None
@@ -133,7 +138,10 @@ class Repairer:
         self._progress.advance(len(slots), 0)
 
     def _assign_with_setslot(self, repair: SlotRepair, slots: Sequence[int]) -> None:
-        """Assign ownerless `slots`, which other nodes have open or hold keys of, with SETSLOT NODE on every primary."""
+        """Give the ownerless `slots` to `repair.new_owner` with CLUSTER SETSLOT NODE on every primary.
+
+        For slots that other nodes are importing or migrating, or hold keys of. Those keys are not moved yet.
+        """
         for source in repair.key_sources:
             # With the slots marked importing, the node keeps their keys when it learns of the new owner.
             _, foreign = self._split_by_ownership(source, slots)
@@ -145,7 +153,10 @@ class Repairer:
             self._progress.advance(len(slots), 0)
 
     def _move_keys_and_assign(self, repair: SlotRepair, slots: Sequence[int]) -> None:
-        """Move all keys of `slots` to their new owner, announce that owner to all primaries, and close the slots."""
+        """Migrate all keys of `slots` to `repair.new_owner`, and make every primary record it as their owner.
+
+        Then clear the slots' IMPORTING and MIGRATING state on all nodes.
+        """
         self._gather_keys(repair, slots)
         self._finalize_on_new_owner(repair, slots)
         # NODE must come before STABLE. A source that is only closed would accept writes again, and nothing would move
@@ -166,7 +177,10 @@ class Repairer:
         send_setslot(self._cluster.connection_to(node), slots, *args)
 
     def _gather_keys(self, repair: SlotRepair, slots: Sequence[int]) -> None:
-        """Open `slots` on the nodes that hold their keys, and migrate those keys to the new owner."""
+        """Migrate the keys of `slots` from every node that holds some to `repair.new_owner`.
+
+        The slots are first set to MIGRATING or IMPORTING on these nodes, and are left in that state.
+        """
         if not repair.key_sources:
             return
         _, foreign = self._split_by_ownership(repair.new_owner, slots)
@@ -191,7 +205,7 @@ class Repairer:
             key_mover.close()
 
     def _finalize_on_new_owner(self, repair: SlotRepair, slots: Sequence[int]) -> None:
-        """Make the new owner claim `slots`, and clear their migration state there."""
+        """Make `repair.new_owner` claim `slots` with CLUSTER SETSLOT NODE, and clear their migration state there."""
         new_owner = repair.new_owner
         view = self._cluster.observed.members[new_owner].view
         assert view is not None
@@ -202,12 +216,18 @@ class Repairer:
         self._setslot(new_owner, slots, "STABLE")
 
     def _close_on_other_nodes(self, repair: SlotRepair, slots: Sequence[int]) -> None:
-        """Run SETSLOT STABLE for `slots` on every node of `repair` other than the new owner."""
+        """Run CLUSTER SETSLOT STABLE for `slots` on the nodes that were migrating or importing them or held their keys.
+
+        The new owner, `repair.new_owner`, is skipped.
+        """
         for node in sorted({*repair.open_on, *repair.key_sources} - {repair.new_owner}):
             # NODE does not clear an importing mark when another node gets the slot.
             self._setslot(node, slots, "STABLE")
 
 
 def _can_use_addslots(repair: SlotRepair) -> bool:
-    """Return whether the slots of `repair` are ownerless, open on no node, and have no keys outside their new owner."""
+    """Return whether CLUSTER ADDSLOTS alone is enough to carry out `repair`.
+
+    It is if the slots have no owner, no node is importing or migrating them, and only the new owner holds keys of them.
+    """
     return repair.ownerless and not repair.key_sources and not repair.open_on

@@ -20,7 +20,10 @@ from hashslot.gossip.messages import SLOT_COUNT
 
 
 def build_move_options(method: str, pipeline: int, migrate_timeout: float, replace: bool) -> MoveOptions:
-    """Return the `MoveOptions` for the values of --method, --pipeline, --migrate-timeout and --replace."""
+    """Bundle the command-line values of --method, --pipeline, --migrate-timeout and --replace as `MoveOptions`.
+
+    With `replace`, a key that has another value on the target is overwritten; otherwise it stops the move.
+    """
     conflict = OnConflict.SOURCE if replace else OnConflict.STOP
     return MoveOptions(method, MigrateOptions(pipeline, migrate_timeout, conflict))
 
@@ -39,9 +42,9 @@ def require_healthy(cluster: RemoteCluster) -> None:
 
 
 def find_primary(observed: ObservedCluster, name: str) -> ObservedNode:
-    """Return the primary identified by `name`.
+    """Return the primary that `name` refers to: a node ID or ID prefix, HOST:PORT, a port or a hostname.
 
-    Raises: NodeLookupError if there is no such node, or AdminError if it is a replica.
+    Raises: NodeLookupError if no node or several match, or AdminError if the node is a replica.
     """
     member = observed.find_node(name)
     if not member.is_primary:
@@ -53,7 +56,10 @@ def find_primary(observed: ObservedCluster, name: str) -> ObservedNode:
 def confirm_and_move(
     cluster: RemoteCluster, moves: Sequence[Move], options: MoveOptions, *, yes: bool, dry_run: bool
 ) -> bool:
-    """Print `moves`, ask for confirmation, run them and wait until all nodes agree. Return False after a dry run.
+    """Print the slot `moves`, ask the user to confirm, run them and wait until all nodes agree on the new owners.
+
+    `yes` skips the question; if the user declines, the process exits with status 1. Returns True if the moves were run,
+    or False if `dry_run` only printed them.
 
     Raises: AdminError if a move fails, or Interrupted on Ctrl-C.
     """

@@ -41,6 +41,7 @@ class _StallDetector:
     """Detects an atomic move that makes no progress."""
 
     def __init__(self) -> None:
+        """Start the timer that measures how long an atomic slot migration's status stays unchanged."""
         self._last: object = None
         self._since = time.monotonic()
 
@@ -56,8 +57,10 @@ class _AtomicMoveFailed(Exception):
 
 
 def choose_protocol(cluster: RemoteCluster, move: Move, method: str) -> str:
-    """Return the protocol for `move`: BY_SOURCE or BY_TARGET if both nodes support it and `method` allows it, or else
-    CLASSIC.
+    """Return the migration protocol for `move`: an atomic one if both nodes support it, or else CLASSIC.
+
+    BY_SOURCE is CLUSTER MIGRATESLOTS, BY_TARGET is CLUSTER MIGRATION IMPORT, and CLASSIC is SETSLOT with MIGRATE. If
+    `method` is "classic", the result is always CLASSIC.
 
     Raises: AdminError if `method` is "atomic" and the nodes share no atomic protocol.
     """
@@ -81,6 +84,10 @@ class SlotMover:
     def __init__(
         self, cluster: RemoteCluster, options: MoveOptions, progress: ProgressReporter, interrupt: InterruptHandler
     ) -> None:
+        """Prepare to move slots between the nodes of `cluster` as `options` specify; nothing is sent until `run`.
+
+        `progress` is told of finished slots and keys, and `interrupt` is polled for Ctrl-C between steps.
+        """
         self._cluster = cluster
         self._options = options
         self._progress = progress
@@ -194,7 +201,9 @@ class SlotMover:
         return f"the atomic move from {name(move.source)} to {name(move.target)} {state}{detail}"
 
     def _poll_until_interrupted(self, node: NodeId, *cancel: CommandArg) -> Iterator[None]:
-        """Yield once per polling interval, forever. On Ctrl-C, run `CLUSTER <cancel>` on `node`.
+        """Yield every 50 ms, forever, so that the caller can poll a running slot migration.
+
+        On Ctrl-C, cancel the migration by running `CLUSTER <cancel>` on `node`.
 
         Raises: Interrupted after cancelling, or AdminError if cancelling fails.
         """

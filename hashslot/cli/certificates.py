@@ -65,7 +65,7 @@ def ensure_certificates(directory: Path, hosts: Iterable[str], name: str = "hash
 
 
 def _is_fresh(certificate: Path) -> bool:
-    """Return whether `certificate` exists and is not due for renewal."""
+    """Return whether the file `certificate` exists and stays valid for at least 30 more days."""
     return certificate.exists() and not _run_openssl(
         "x509", "-checkend", str(_RENEW_BEFORE_S), "-noout", "-in", str(certificate)
     )

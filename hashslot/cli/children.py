@@ -21,6 +21,11 @@ class ChildNode(SupervisedProcess):
     """A node process that the launcher manages. `is_joining` marks a new node that must be added to an existing cluster."""
 
     def __init__(self, address: Address, directory: Path, id: str = "", is_joining: bool = False) -> None:
+        """Describe a node that will listen on `address` and keep its files in `directory`. No process is started.
+
+        `id` is its cluster node ID, or "" if unknown. `is_joining` marks a new node that must still be added to an
+        existing cluster.
+        """
         super().__init__(format_address(address), str(directory / LOG_FILE))
         self.address = address
         self.directory = directory
@@ -31,6 +36,7 @@ class ChildNode(SupervisedProcess):
         self.restart_at = 0.0
 
     def poll(self) -> int | None:
+        """Return the process's exit status (the negated signal number if it was killed), or None while it is running."""
         return super().poll() if self.process is None else self.process.poll()
 
 

@@ -72,7 +72,7 @@ class StoredMembership(Struct, frozen=True):
 
 
 def read_manifest(directory: Path) -> ClusterManifest | None:
-    """Return the manifest in `directory`, or None if there is none.
+    """Return the cluster's stored options and initial members from `directory`/cluster.json, or None if absent.
 
     Raises: CorruptManifestError if it cannot be parsed; OSError if it cannot be read.
     """
@@ -99,7 +99,9 @@ def read_manifest(directory: Path) -> ClusterManifest | None:
 
 
 def write_manifest(directory: Path, manifest: ClusterManifest) -> None:
-    """Write `manifest` atomically, readable only by its owner because the options may include a password.
+    """Write `manifest`, the cluster's options and initial members, atomically to `directory`/cluster.json.
+
+    Only the owner can read the file, because the options may include a password.
 
     Raises: OSError if the file cannot be written.
     """
@@ -147,9 +149,10 @@ def load_membership(directory: Path, manifest: ClusterManifest) -> StoredMembers
 
 
 def _rebuild_state_for(state: SavedState, node: NodeId) -> SavedState:
-    """Return a copy of another member's `state` as the nodes.conf state of the member with ID `node`.
+    """Return a nodes.conf state for the node with ID `node`, which has lost its own, from another node's `state`.
 
-    That member's voting history is lost, so it is recorded as having voted in the current epoch.
+    The `myself` flag moves to `node`. Its voting history is lost, so it is recorded as having voted in the current
+    epoch.
     """
     nodes = tuple(
         replace(saved, flags=saved.flags | NodeFlag.MYSELF if saved.id == node else saved.flags & ~NodeFlag.MYSELF)
@@ -173,7 +176,10 @@ def _find_myself(state: SavedState) -> SavedNode:
 
 
 def _make_member(node: SavedNode, directory: Path | None) -> StoredMember:
-    """Build a `StoredMember` from a nodes.conf entry."""
+    """Return the ID, address and slot count of the nodes.conf entry `node` as a `StoredMember`.
+
+    `directory` holds the node's files, or is None if the node runs elsewhere.
+    """
     slot_count = sum(last - first + 1 for first, last in bitmap_to_ranges(node.slots))
     return StoredMember(node.id, node.address, directory, slot_count)
 

@@ -91,7 +91,7 @@ def _send_reply(**fields: Any) -> None:
 
 
 def _describe_nodes(launcher: Launcher) -> list[dict[str, Any]]:
-    """Return the ID, host, port and PID of each node, for a reply."""
+    """Return one JSON-ready dict per node of `launcher`, with the keys "id", "host", "port" and "pid"."""
     return [
         {"id": child.id, "host": child.address.ip, "port": child.address.port, "pid": child.pid}
         for child in launcher.children
@@ -99,7 +99,7 @@ def _describe_nodes(launcher: Launcher) -> list[dict[str, Any]]:
 
 
 def _read_commands(launcher: Launcher) -> Iterator[dict[str, Any]]:
-    """Yield the commands from stdin until it is closed, the parent process exits, or a stop is requested."""
+    """Yield each line of stdin, parsed as a JSON command, until stdin is closed or `launcher` should stop."""
     while not launcher.should_stop:
         if os.name == "posix" and not select.select([sys.stdin], [], [], _POLL_INTERVAL_S)[0]:
             continue
@@ -110,11 +110,11 @@ def _read_commands(launcher: Launcher) -> Iterator[dict[str, Any]]:
 
 
 def _execute_command(launcher: Launcher, do: str, node: int = 0) -> dict[str, Any]:
-    """Execute the command `do` on the node with index `node`, and return the fields of the reply.
+    """Execute the control command `do` on the node with index `node`, and return the fields of the JSON reply.
 
-    The commands are "add", "kill", "start", "stop" (SIGSTOP), "continue", "keep" (store every node's RDB file as its
-    baseline) and "renew" (restart all nodes from their baselines). If a node was started, the reply includes its
-    command line.
+    The commands are "add", "kill", "start", "stop" (SIGSTOP), "continue", "keep" (copy every node's RDB file to
+    kept.rdb) and "renew" (restart all nodes from those copies). The reply has "nodes", the list of all nodes, and
+    "command", the command line of a node that was added or started.
 
     Raises: LaunchError if the command is unknown or fails.
     """
@@ -146,7 +146,10 @@ def _execute_command(launcher: Launcher, do: str, node: int = 0) -> dict[str, An
 
 
 def _reset_node_directory(directory: Path) -> None:
-    """Delete everything in a node's `directory` except its log and baseline, then restore its RDB file from the baseline."""
+    """Reset a stopped node's `directory` to the data that was saved earlier as kept.rdb.
+
+    Deletes everything except that file and the log, then copies it, if it exists, to dump.rdb.
+    """
     for path in directory.iterdir():
         if path.is_dir():
             shutil.rmtree(path)

@@ -89,6 +89,10 @@ class Launcher(NodeSupervisor):
     """Starts, supervises and stops the nodes of one cluster."""
 
     def __init__(self, requested: LaunchOptions) -> None:
+        """Set up a launcher for the local cluster that `requested` describes. Call `prepare` and `start` to run it.
+
+        Creates a temporary directory for the cluster unless `requested.directory` is set.
+        """
         self._requested = replace(requested, options=cluster_dir.make_aclfile_absolute(requested.options))
         self._temporary = requested.directory is None
         self.directory = requested.directory or Path(tempfile.mkdtemp(prefix="hashslot-"))
@@ -108,6 +112,7 @@ class Launcher(NodeSupervisor):
 
     @property
     def nodes(self) -> tuple[SupervisedProcess, ...]:
+        """The processes of all nodes that this launcher manages, running or not."""
         return tuple(self.children)
 
     # Preparation ------------------------------------------------------------------------------------------------------
@@ -140,9 +145,10 @@ class Launcher(NodeSupervisor):
         return notices
 
     def _merge_manifest(self, stored: ClusterManifest) -> ClusterManifest:
-        """Return the `stored` manifest with the requested node options and TLS setting applied on top.
+        """Return a copy of the `stored` cluster.json contents with this run's node options and TLS setting applied.
 
-        Raises: LaunchError if the requested replicas, port or bind address differ, or fewer nodes are requested.
+        Raises: LaunchError if the requested replicas, port or bind address differ from the stored ones, or fewer nodes
+            are requested.
         """
         requested = self._requested
         pairs = ((requested.replicas, stored.replicas), (requested.port, stored.port), (requested.bind, stored.bind))
@@ -196,7 +202,7 @@ class Launcher(NodeSupervisor):
             raise LaunchError(f"Cannot load the TLS files ({error}). Check them, and use absolute paths.") from error
 
     def _open_directory(self) -> ClusterManifest | None:
-        """Create and lock the cluster directory, and return its manifest, or None if the cluster is new.
+        """Create and lock the cluster directory, and return its parsed cluster.json, or None if the cluster is new.
 
         Raises: LaunchError if the directory is locked, inaccessible or corrupt, or holds unrelated files.
         """
@@ -227,7 +233,12 @@ class Launcher(NodeSupervisor):
         return manifest
 
     def _plan_new_cluster(self) -> list[str]:
-        """Assign addresses, roles and slots for a new cluster, and write each node's nodes.conf. Return notices (none)."""
+        """Assign addresses, roles and slots for a new cluster, and write each node's nodes.conf.
+
+        Returns the notices for the user, as `_load_existing_cluster` does; for a new cluster the list is empty.
+
+        Raises: LaunchError if the topology is invalid or the ports are unavailable.
+        """
         manifest = self._manifest
         try:
             planned = plan_topology(
@@ -250,16 +261,17 @@ class Launcher(NodeSupervisor):
         return []
 
     def _write_topology(self) -> None:
-        """Write the initial topology to each node's nodes.conf."""
+        """Overwrite each node's nodes.conf with the roles and slots that were planned when the cluster was created."""
         for child in self.children:
             child.directory.mkdir(exist_ok=True)
             text = format_nodes_conf(build_saved_state(self._planned, NodeId(child.id)))
             write_atomically(child.directory / cluster_dir.NODES_CONF, text, fsync=not self._temporary)
 
     def _load_existing_cluster(self) -> list[str]:
-        """Fill `children` with the stored members and any additional nodes requested. Return notices for the user.
+        """Fill `self.children` with the nodes stored in the cluster directory, plus new ones if `--nodes` has grown.
 
-        If no node has a nodes.conf any more, a new cluster is planned instead.
+        Returns notices for the user about nodes that have left the cluster or lost their files. If no node has a
+        nodes.conf any more, a new cluster is planned instead.
         """
         manifest = self._manifest
         members = cluster_dir.load_membership(self.directory, manifest)
@@ -504,7 +516,11 @@ class Launcher(NodeSupervisor):
     # Supervision ------------------------------------------------------------------------------------------------------
 
     def supervise(self) -> None:
-        """Supervise the nodes until they stop. Unless `--restart` is set, exec the minimal supervisor to release memory."""
+        """Block and watch the nodes until all have exited or a stop is requested, then shut the cluster down.
+
+        Unless `--restart` is set, this process first execs a small supervisor program to release memory, and the call
+        never returns.
+        """
         if hasattr(os, "fork") and not self._requested.restart and self._lock is not None:
             port_descriptors = [] if self._free_ports is None else self._free_ports.file_descriptors
             self.exec_minimal_supervisor(IMPORT_ROOT, [self._alive_writer, self._lock.fileno(), *port_descriptors])

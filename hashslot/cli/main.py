@@ -21,9 +21,11 @@ class _LazyGroup(click.Group):
     """A command group that imports each subcommand on first use, so that starting a node does not pay for them."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
+        """Return the names of all subcommands, including those that have not been imported yet."""
         return [*super().list_commands(ctx), "aof", "cluster", "lab", "rdb", "simulate"]
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        """Return the subcommand `cmd_name`, importing its module if necessary, or None if there is no such command."""
         if cmd_name == "cluster":
             from hashslot.admin.cli import cluster
 

@@ -48,6 +48,7 @@ class PortReservation:
     """Picks free ports. On Linux they stay reserved until `close`, even while no node is listening on them."""
 
     def __init__(self, ip: str) -> None:
+        """Start an empty reservation of ports on the address `ip`; `reserve` picks the ports."""
         self._ip = ip
         self._held: list[socket.socket] = []
 

@@ -19,7 +19,10 @@ class StatusProbe:
     """A lazily opened connection to a node that may not be listening yet."""
 
     def __init__(self, host: str, port: int, login: Sequence[str] = (), tls: ssl.SSLContext | None = None) -> None:
-        """`login` holds the arguments of AUTH: empty, a password, or a user and a password."""
+        """Set up a status query of the node at `host`:`port`. It connects on first use, with TLS if `tls` is given.
+
+        `login` holds the arguments of AUTH: empty, a password, or a user and a password.
+        """
         self._address = (host, port)
         self._tls = tls
         self._login = [credential.encode("utf-8", "surrogateescape") for credential in login]
@@ -49,8 +52,11 @@ class StatusProbe:
         return {**fields, "slots": " ".join(own_line[8:]), "nodes": nodes}
 
     def _connect(self) -> None:
-        """Connect directly to the IP address. A name lookup on every attempt would take longer than the
-        rest of the probe.
+        """Open the connection to the node, with TLS if configured and a timeout of one second.
+
+        The host must be an IP address: a name lookup on every attempt would take longer than the rest of the probe.
+
+        Raises: OSError if connecting fails.
         """
         self._socket = socket.socket(socket.AF_INET6 if ":" in self._address[0] else socket.AF_INET)
         self._socket.settimeout(1.0)

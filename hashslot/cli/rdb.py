@@ -35,13 +35,16 @@ class _CountingReader(io.RawIOBase):
     """Wraps a binary file and counts the bytes read from it, for the progress bar."""
 
     def __init__(self, file: IO[bytes]) -> None:
+        """Wrap `file` so that the bytes read from it are counted in `bytes_read`."""
         self._file = file
         self.bytes_read = 0
 
     def readable(self) -> bool:
+        """Return True, because this stream supports reading."""
         return True
 
     def readinto(self, buffer: Any) -> int:
+        """Read from the wrapped file into `buffer`, add the byte count to `bytes_read`, and return that count."""
         data = self._file.read(len(buffer))
         buffer[: len(data)] = data
         self.bytes_read += len(data)
@@ -218,7 +221,7 @@ def _escape_unprintable(text: str) -> str:
 
 
 def _format_key(key: bytes) -> str:
-    """Return `key` as printable text, truncated to `_KEY_SHOWN_MAX` bytes."""
+    """Return `key` as printable text: its first 60 bytes, escaped, followed by "..." if it is longer."""
     text = _escape_unprintable(key[:_KEY_SHOWN_MAX].decode("utf-8", "backslashreplace"))
     return f"{text}..." if len(key) > _KEY_SHOWN_MAX else text
 

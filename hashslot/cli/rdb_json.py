@@ -60,6 +60,7 @@ def _zset_to_json(value: ZSet) -> list[list[Any]]:
 
 
 def _format_stream_id(entry_id: int) -> str:
+    """Return a stream entry ID, packed into one integer, as "<milliseconds>-<sequence>"."""
     return f"{entry_id >> MS_SHIFT}-{entry_id & SEQUENCE_MASK}"
 
 
@@ -84,6 +85,7 @@ def _group_to_json(name: bytes, group: ConsumerGroup) -> dict[str, Any]:
 
 
 def _stream_to_json(value: Stream) -> dict[str, Any]:
+    """Return a stream as a JSON-ready dict with "entries", "last_id", "entries_added" and "groups"."""
     return {
         "entries": [[_format_stream_id(entry_id), _pairs_to_json(fields)] for entry_id, fields in value.entries()],
         "last_id": _format_stream_id(value.last_id),

@@ -43,7 +43,7 @@ class RdbSummary:
     """Whether the file had a checksum and it was correct."""
 
     def add(self, record: RdbRecord) -> None:
-        """Update the statistics with the next record."""
+        """Add one record of the RDB file (a key, the header, an aux field, a function or the end) to the statistics."""
         if type(record) is KeyRecord:
             self._add_key(record)
         elif type(record) is RdbHeader:

@@ -36,6 +36,11 @@ class ReadinessCheck:
         login: Sequence[str],
         tls: ssl.SSLContext | None = None,
     ) -> None:
+        """Set up the polling of the `local` nodes, which the launcher has started, until they are ready.
+
+        `external` are the members that run elsewhere; those that own slots must be listening too. `login` holds the
+        arguments of AUTH, and `tls` is the context to connect with, if any.
+        """
         self._waiting = {format_address(node): StatusProbe(node.ip, node.port, login, tls) for node in local}
         self._external_owners = [node for node in external if node.slot_count]
         self.statuses: dict[str, StatusFields] = {}

@@ -28,6 +28,11 @@ class SupervisedProcess:
     """A node's process as its parent sees it. `name` identifies the node in messages."""
 
     def __init__(self, name: str, log_path: str, pid: int = 0, command: str = "") -> None:
+        """Track the child process `pid` (0 if not running) of a node that is called `name` in messages.
+
+        If it exits, the report quotes the last line of the log at `log_path` and the shell `command` that starts it
+        again.
+        """
         self.name = name
         self.log_path = log_path
         self.pid = pid
@@ -74,7 +79,9 @@ class NodeSupervisor:
     def __init__(
         self, nodes: tuple[SupervisedProcess, ...] = (), temporary_directory: str = "", parent_pid: int = 0
     ) -> None:
-        """`temporary_directory` is deleted on shutdown. If `parent_pid` is not 0, the cluster stops when that process
+        """Set up the supervision of the node processes in `nodes`; `supervise` runs it.
+
+        `temporary_directory` is deleted on shutdown. If `parent_pid` is not 0, the cluster stops when that process
         exits.
         """
         self._nodes = nodes
@@ -88,8 +95,9 @@ class NodeSupervisor:
         return self._nodes
 
     def request_stop(self, number: int = 0, frame: object = None) -> None:
-        """Request a stop. This is a signal handler, so it sets a flag: an exception raised inside a
-        callback could be lost.
+        """Set `stop_requested`, so that the supervising loop stops all nodes. Serves as a signal handler.
+
+        It only sets a flag, because an exception raised inside a callback could be lost. The arguments are ignored.
         """
         self.stop_requested = True
 
@@ -101,7 +109,7 @@ class NodeSupervisor:
         return self.stop_requested
 
     def supervise(self) -> None:
-        """Report node exits until no node is left or a stop is requested, then shut down."""
+        """Block and print each node's exit until none is left or a stop is requested, then stop all that remain."""
         while self.has_live_nodes() and not self.should_stop:
             for line in self.poll_nodes():
                 _print_line(line)
@@ -197,7 +205,10 @@ def _print_line(line: str) -> None:
 
 
 def main() -> None:
-    """Run the minimal supervisor, with the state that `exec_minimal_supervisor` has left in the environment."""
+    """Supervise the running nodes of `hashslot up` until they stop, after the launcher has exec'd this module.
+
+    The nodes' PIDs and names come from an environment variable that `exec_minimal_supervisor` has set.
+    """
     directory, parent, name, nodes = marshal.loads(bytes.fromhex(os.environ[_STATE_VARIABLE]))
     supervisor = NodeSupervisor(tuple(SupervisedProcess(*node) for node in nodes), directory, parent)
     for number in _STOP_SIGNALS:

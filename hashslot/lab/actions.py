@@ -42,6 +42,12 @@ class LabActions:
         nodes: LabCluster | None,
         may_change: bool,
     ) -> None:
+        """Set up the actions (kill, partition, move slots and so on) that the lab's user can run on the cluster.
+
+        `watcher` supplies the cluster's state, `client` generates the load, and `access` holds the credentials. `nodes`
+        is the cluster that the lab started, or None for an existing cluster, whose topology can be changed only if
+        `may_change`.
+        """
         self._monitor = watcher
         self._load_generator = client
         self._access = access
@@ -104,7 +110,7 @@ class LabActions:
     # Actions on nodes that the lab started ----------------------------------------------------------------------------
 
     def _find_owned_node(self, node: str) -> tuple[LabCluster, int]:
-        """Return the lab's cluster and the port of the node with ID `node`.
+        """Return the `LabCluster` that controls the process of the node with ID `node`, and that node's port.
 
         Raises: ActionError if the lab did not start that node.
         """
@@ -145,7 +151,10 @@ class LabActions:
         return await self._apply_partition()
 
     async def _apply_partition(self) -> str:
-        """Send each responding node the peers that it must not reach on the bus. Return the equivalent shell commands."""
+        """Enforce the current set of partitioned nodes, and return the equivalent redis-cli commands.
+
+        Sends each responding node REHEARSE CUT BUS with the peers that it must not reach on the cluster bus.
+        """
         sample, commands = self._monitor.sample, []
         for node, node_sample in sample.nodes.items():
             if node_sample.is_responding:

@@ -79,6 +79,7 @@ def lab(access: ConnectOptions, entry: HostPort | None, recording: Path | None, 
     open_browser = not flags["no_open"] and sys.stdout.isatty() and _has_display()
 
     def echo(text: str) -> None:
+        """Print the status message `text`: to stderr with `--json`, which needs stdout, and otherwise to stdout."""
         click.echo(text, err=flags["as_json"])
 
     try:
@@ -151,9 +152,9 @@ def _parse_page_address(text: str, is_disabled: bool) -> tuple[str, int] | None:
 
 
 def _make_frame_listener(watch: bool, as_json: bool, exit_stack: ExitStack) -> Callable[[Frame], None] | None:
-    """Return the callback that prints each frame for `--watch` or `--json`, or None if neither is set.
+    """Return a callback that outputs each frame (a snapshot of the cluster's metrics), or None if no flag is set.
 
-    The terminal view is closed by `exit_stack`.
+    With `watch` it redraws a terminal view, which `exit_stack` closes. With `as_json` it prints a line of JSON.
     """
     if watch:
         from hashslot.lab.terminal import TerminalView

@@ -27,6 +27,7 @@ class LabConnection:
     """A connection to one node, opened on first use and reopened after a failure. Concurrent callers take turns."""
 
     def __init__(self, address: Address, access: ConnectOptions) -> None:
+        """Set up a connection to the node at `address`, with the login and TLS options in `access`. Opens on first use."""
         self.address = address
         self._access = access
         self._streams: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
@@ -112,6 +113,10 @@ class LabConnectionPool:
     """Up to `connections_per_node` connections to each node. A socket is opened only when concurrent use requires it."""
 
     def __init__(self, access: ConnectOptions, connections_per_node: int = 1) -> None:
+        """Create an empty pool that opens up to `connections_per_node` connections to each node, as they are needed.
+
+        `access` holds the login and TLS options.
+        """
         self._access = access
         self._connections_per_node = connections_per_node
         self._connections: dict[Address, list[LabConnection]] = {}

@@ -66,6 +66,7 @@ class LoadSpec(Struct, frozen=True):
     split: int = 1
 
     def __str__(self) -> str:
+        """Return the load in `--load` syntax, such as "zipf:1.1,rate=2000", or "none" if the rate is 0."""
         if not self.rate:
             return "none"
         defaults = LoadSpec()
@@ -110,6 +111,7 @@ class RequestSampler:
     """Generates random GET and SET requests with the key distribution of a `LoadSpec`."""
 
     def __init__(self, load: LoadSpec, source: random.Random) -> None:
+        """Prepare to generate GET and SET requests with the key distribution of `load`, using `source` for randomness."""
         self._load = load
         self._source = source
         self._cumulative_weights = list(accumulate((rank + 1) ** -load.skew for rank in range(load.keys)))
@@ -126,7 +128,7 @@ class RequestSampler:
         return f"{PREFIX}{rank}"
 
     def next_request(self) -> tuple[str | bytes | int, ...]:
-        """Return the arguments of one random request."""
+        """Return the arguments of one random GET or SET, following the load's key popularity and share of reads."""
         rank = bisect(self._cumulative_weights, self._source.random() * self._cumulative_weights[-1])
         key = self.make_key(min(rank, self._load.keys - 1))
         if self._source.random() < self._load.reads:
@@ -151,6 +153,10 @@ class LoadGenerator:
     """
 
     def __init__(self, connections: LabConnectionPool, load: LoadSpec, source: random.Random) -> None:
+        """Set up a client that sends the requests that `load` describes over `connections`, once `set_load` is called.
+
+        `source` supplies the randomness.
+        """
         self._connections = connections
         self._source = source
         self._tasks: list[asyncio.Task[None]] = []
@@ -173,7 +179,7 @@ class LoadGenerator:
         self._owners = [owner if owner in addresses else None for owner in self._owners]
 
     def set_load(self, load: LoadSpec) -> None:
-        """Switch to `load` and restart the workers."""
+        """Start generating `load` (its request rate and key distribution), cancelling the tasks of the previous load."""
         self.load = load
         self._sampler = RequestSampler(load, self._source)
         for task in self._tasks:
@@ -181,7 +187,7 @@ class LoadGenerator:
         self._tasks = [asyncio.create_task(self._run_worker(index)) for index in range(WORKERS)] if load.rate else []
 
     async def close(self) -> None:
-        """Cancel the workers and wait for them to finish."""
+        """Stop generating load: cancel the tasks that send requests, and wait for them to finish."""
         tasks = [*self._tasks, *([self._refresh_task] if self._refresh_task is not None else [])]
         for task in tasks:
             task.cancel()
@@ -260,7 +266,11 @@ class LoadGenerator:
             self.set_slot_owners({(start, end): (address[0] if name in ("", "?") else name, port)})
 
     def finish_interval(self) -> dict[str, float | None]:
-        """Close the current one-second interval. Return its counts, the totals, and latency percentiles of the last ten."""
+        """Return the load generator's statistics for the past second, and start counting the next second.
+
+        The dict has that second's request, error, MOVED and ASK counts, the redirect and error totals since the start,
+        and latency percentiles in ms over the last ten seconds.
+        """
         current = self._intervals[-1]
         latencies = sorted(latency for interval in self._intervals for latency in interval.latencies)
 

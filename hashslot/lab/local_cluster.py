@@ -38,6 +38,7 @@ class LabCluster:
     """A local cluster that is started by the lab and stops with it."""
 
     def __init__(self) -> None:
+        """Create a handle for a local cluster that is not running yet; `start` launches it."""
         self._launcher: asyncio.subprocess.Process | None = None
         self._lock = asyncio.Lock()
         self._processes: list[LabNodeProcess] = []
@@ -62,7 +63,9 @@ class LabCluster:
         return self._processes[0].host, self._processes[0].port
 
     async def send_command(self, do: str, port: int = 0) -> str:
-        """Run the launcher command `do` (such as "kill") on the node at `port`. Return the equivalent shell command.
+        """Have the launcher process apply `do` ("kill", "stop", "continue", "start" or "add") to the node at `port`.
+
+        Returns the equivalent shell command, for display.
 
         Raises: LabStartError if the launcher reports an error or has exited.
         """

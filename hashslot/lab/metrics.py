@@ -44,6 +44,7 @@ class LabMetrics:
     """Accumulates metrics across samples and builds frames from them."""
 
     def __init__(self) -> None:
+        """Start the lab's metrics (request rates, slot activity, outages and keys moved) with nothing recorded."""
         self._outages = OutageTracker()
         self._heat = SlotHeatMap()
         self._node_stats: dict[str, tuple[float, NodeStats, int | None]] = {}
@@ -79,10 +80,10 @@ class LabMetrics:
         self._heat.update(slot, keys, usec)
 
     def build_frame(self, sample: ClusterSample, events: Iterable[LabEvent], with_heat: bool) -> Frame:
-        """Return the frame that describes `sample` and `events`.
+        """Return a frame: the JSON-ready dict of nodes, slots, `events` and metrics that the lab shows for `sample`.
 
-        `with_heat` adds the slot heat map. It is large, so it is sent only to new viewers and after the slot statistics
-        have been refreshed.
+        `with_heat` adds the heat map of how busy each slot is. It is large, so it is sent only to new viewers and after
+        the slot statistics have been refreshed.
         """
         frame: Frame = {
             "t": round(sample.at_s, 2),
@@ -101,7 +102,7 @@ class LabMetrics:
         return frame
 
     def _describe_node(self, sample: ClusterSample, node: str) -> Frame:
-        """Return the frame entry for the node with ID `node`."""
+        """Return the JSON-ready dict that the lab displays for the node with ID `node`: its role, state and statistics."""
         node_sample, rate = sample.nodes[node], self._rates.get(node, NodeRates())
         _, stats, _ = self._node_stats.get(node, (0.0, NodeStats(), None))
         return {
@@ -120,7 +121,7 @@ class LabMetrics:
         return max(0, self._node_stats[primary][1].offset - stats.offset)
 
     def _summarize_cluster(self, sample: ClusterSample) -> dict[str, float | None]:
-        """Return the cluster-wide metrics of a frame: load imbalance, keys moved, outages and bus traffic."""
+        """Return the cluster-wide metrics that the lab displays: load imbalance, keys moved, outages and bus traffic."""
         loads = [
             self._rates.get(node, NodeRates()).requests for node in sample.slot_counts if sample.nodes[node].is_responding
         ]
@@ -149,13 +150,17 @@ class SlotHeatMap:
     """Tracks how busy each slot is: CPU time since the previous poll if nodes report it, otherwise the key count."""
 
     def __init__(self) -> None:
+        """Start with a key count and CPU time of zero for every slot."""
         self.keys = [0] * SLOT_COUNT
         self._recent_usec = [0] * SLOT_COUNT
         self._total_usec: dict[int, int] = {}
 
     @property
     def unit(self) -> str:
-        """The quantity that the values from `encode` measure. The string is stored in recordings."""
+        """What the heat map measures: "processor time" if nodes report CPU time per slot, otherwise "keys".
+
+        The string is stored in recordings.
+        """
         return "processor time" if self._total_usec else "keys"
 
     def update(self, slot: int, keys: int, usec: int | None) -> None:

@@ -63,6 +63,11 @@ class ClusterMonitor:
         load_generator: LoadGenerator,
         on_frame: Callable[[Frame], None],
     ) -> None:
+        """Set up the polling of the cluster that the node at `entry` belongs to; `connect` and `run` start it.
+
+        After each poll, `on_frame` receives a dict of the cluster's state and metrics, which include those of
+        `load_generator`.
+        """
         self._entry = entry
         self._connections = connections
         self._load_generator = load_generator
@@ -93,11 +98,11 @@ class ClusterMonitor:
         return time.monotonic() - self._started_at
 
     def add_event(self, kind: str, text: str) -> None:
-        """Add an event to the timeline, stamped with the current time."""
+        """Add the line `text` to the lab's event timeline, stamped with the current time. `kind` selects its color."""
         self._record_events([LabEvent(round(self.now_s, 2), kind, text)])
 
     def _record_events(self, events: Iterable[LabEvent]) -> None:
-        """Add `events` to the timeline and to the next frame."""
+        """Append `events` to the timeline's history, and queue them for the next update that viewers receive."""
         for event in events:
             self._new_events.append(event)
             self._events.append(event)
@@ -109,11 +114,14 @@ class ClusterMonitor:
         return entry.host, entry.port
 
     def build_full_frame(self) -> Frame:
-        """Return a frame with the event history and the heat map, for a viewer that has just connected."""
+        """Return a dict of the cluster's state with the event history and slot heat map, for a newly connected viewer."""
         return self._build_frame(self._events, True)
 
     def _build_frame(self, events: Iterable[LabEvent], with_heat: bool) -> Frame:
-        """Return a frame of the current sample, `events` and the load statistics. `with_heat` adds the slot heat map."""
+        """Return the JSON-ready dict that viewers display: the latest cluster state, `events` and the load statistics.
+
+        `with_heat` adds the heat map of how busy each slot is.
+        """
         frame = self._metrics.build_frame(self.sample, events, with_heat)
         return frame | {
             "load": asdict(self._load_generator.load) | {"text": str(self._load_generator.load)},
@@ -123,9 +131,11 @@ class ClusterMonitor:
     # Polling ----------------------------------------------------------------------------------------------------------
 
     async def connect(self) -> None:
-        """Discover the cluster from the entry node, take the first sample, and give the load generator its slot map.
+        """Discover the cluster through the node given at construction, and poll all its nodes for the first time.
 
-        Raises: ClusterNotFoundError if the entry node does not respond or is not a cluster node.
+        Also gives the load generator the nodes' addresses and the slot map.
+
+        Raises: ClusterNotFoundError if that node does not respond or is not a cluster node.
         """
         for _ in range(2):  # The first pass polls only the entry node, which lists the others.
             self.sample = await self._take_sample(_REQUEST_TIMEOUT_S)
@@ -140,7 +150,7 @@ class ClusterMonitor:
         )
 
     async def run(self) -> None:
-        """Sample the cluster and publish frames until the task is cancelled."""
+        """Poll the cluster five times a second and pass its state to the `on_frame` callback, until cancelled."""
         pollers = [asyncio.create_task(poller) for poller in (self._watch_slot_stats(), self._watch_migrations())]
         try:
             count, due = 0, time.monotonic()
@@ -166,7 +176,10 @@ class ClusterMonitor:
                 task.cancel()
 
     async def _refresh(self, briefly: bool) -> None:
-        """Take a new sample and record the events since the previous one. With `briefly`, only PING the known nodes."""
+        """Poll all nodes, replace `self.sample` with the result, and add what has changed to the event timeline.
+
+        With `briefly`, nodes whose CLUSTER NODES reply is cached get only a PING.
+        """
         before, self.sample = self.sample, await self._take_sample(briefly=briefly)
         if before.nodes.keys() != self.sample.nodes.keys():
             self._load_generator.set_members({self.get_address(node) for node in self.sample.nodes})
@@ -174,10 +187,10 @@ class ClusterMonitor:
         self._record_events(self._metrics.on_sample(before, self.sample))
 
     async def _take_sample(self, silent_s: float = _UNRESPONSIVE_TIMEOUT_S, *, briefly: bool = False) -> ClusterSample:
-        """Poll all known nodes concurrently and return a new sample.
+        """Query all known nodes concurrently with CLUSTER NODES and CLUSTER INFO, and return the merged cluster state.
 
-        `silent_s` is the timeout for nodes that missed the previous sample. With `briefly`, a node that answers a PING
-        is assumed to have an unchanged view.
+        `silent_s` is the timeout for nodes that did not respond last time. With `briefly`, a node that answers a PING
+        is assumed to have the same replies as before.
         """
         timeouts = {
             self.get_address(node): _REQUEST_TIMEOUT_S if item.is_responding else silent_s

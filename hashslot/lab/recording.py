@@ -15,13 +15,15 @@ class InvalidRecordingError(Exception):
 
 
 def write_frame(frame: Frame, file: IO[str]) -> None:
-    """Write `frame` as one line, and flush so that a concurrent reader sees it at once."""
+    """Write `frame`, one snapshot of the cluster, as a line of JSON, and flush so that a reader sees it at once."""
     file.write(json.dumps(frame, separators=(",", ":"), ensure_ascii=False) + "\n")
     file.flush()
 
 
 def read_frames(path: Path) -> Iterator[Frame]:
-    """Yield the frames of the recording at `path`. A truncated last line, as left by a killed lab, is skipped.
+    """Yield the frames (snapshots of the cluster, one per line of JSON) of the lab recording at `path`.
+
+    A truncated last line, as left by a killed lab, is skipped.
 
     Raises: InvalidRecordingError if another line is invalid or there are no frames; OSError if the file cannot be read.
     """

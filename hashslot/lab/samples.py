@@ -193,7 +193,10 @@ def build_sample(
 
 
 def parse_slot_migrations(reply: Any) -> dict[int, tuple[str, str]]:
-    """Parse a reply to one of `MIGRATION_QUERIES`. Return the source and target IDs of each slot that is being exported."""
+    """Parse a CLUSTER GETSLOTMIGRATIONS or CLUSTER MIGRATION STATUS `reply` into {slot: (source ID, target ID)}.
+
+    Only unfinished migrations away from the replying node are included.
+    """
     moving: dict[int, tuple[str, str]] = {}
     for job in reply:
         fields = reply_to_dict(job)

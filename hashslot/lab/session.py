@@ -52,9 +52,9 @@ class LabOptions(Struct):
 
 
 async def run_lab(options: LabOptions, echo: Callable[[str], None], on_frame: Callable[[Frame], None] | None) -> None:
-    """Run the lab until the task is cancelled.
+    """Run `hashslot lab` until cancelled: start or attach to a cluster, generate load, and publish its live state.
 
-    `echo` prints status messages. `on_frame`, if given, receives every frame.
+    `echo` prints status messages. `on_frame`, if given, receives every snapshot of the cluster's state and metrics.
 
     Raises: LabStartError if the nodes cannot be started; ClusterNotFoundError if `options.entry` is not a cluster node;
         OSError if the page or the recording cannot be opened.
@@ -104,15 +104,20 @@ def _broadcast(frame: Frame, listeners: Iterable[Callable[[Frame], None]]) -> No
 def _make_thread_safe_callbacks(
     loop: asyncio.AbstractEventLoop, monitor: ClusterMonitor, actions: LabActions, connections: LabConnectionPool
 ) -> tuple[Callable[[], Frame], PostHandler]:
-    """Return the HTTP server's two callbacks: one gets a full frame, the other handles a POST.
+    """Return the lab web server's two callbacks: one returns the cluster's full state, the other handles a POST.
 
     Both are called from HTTP threads, run their work on `loop`, and block until it is done.
     """
 
     async def get_full_frame() -> Frame:
+        """Return the cluster's state, event history and allowed actions, for a browser that has just connected."""
         return monitor.build_full_frame() | {"whole": True, "actions": actions.available}
 
     async def handle_post(request: dict[str, Any]) -> dict[str, Any]:
+        """Handle the page's POST `request`: look up where its "key" is served, or else perform its "action".
+
+        An action returns {"command": the equivalent shell command}, or {"error": message} if it fails.
+        """
         if "key" in request:
             return dict(await explain_key(str(request["key"]), monitor, connections))
         action = str(request.pop("action", ""))
@@ -122,6 +127,7 @@ def _make_thread_safe_callbacks(
             return {"error": str(error)}
 
     def run_on_loop(coroutine: Coroutine[Any, Any, dict[str, Any]]) -> dict[str, Any]:
+        """Run `coroutine` on the event loop from another thread, block for up to ten minutes, and return its result."""
         return asyncio.run_coroutine_threadsafe(coroutine, loop).result(_ACTION_TIMEOUT_S)
 
     return lambda: run_on_loop(get_full_frame()), lambda request: run_on_loop(handle_post(request))
@@ -137,7 +143,8 @@ def serve_page(
 ) -> Iterator[LabHttpServer]:
     """Serve the lab's web page at `address` for the duration of the context, and print its URL with `echo`.
 
-    A non-loopback address is protected by a random token in the URL.
+    `get_full_frame` supplies the cluster's state to a newly connected browser, and `handle_post` answers its POST
+    requests. A non-loopback address is protected by a random token in the URL.
 
     Raises: OSError if the address cannot be bound.
     """
@@ -164,9 +171,10 @@ def replay(
     frames: Iterable[Frame], page: Address | None, open_browser: bool, echo: Callable[[str], None],
     on_frame: Callable[[Frame], None] | None, speed: float = 1.0,
 ) -> None:  # fmt: skip
-    """Replay recorded `frames` at `speed` times their original pace, to the web page at `page` and to `on_frame`.
+    """Play back `frames`, a recording's cluster snapshots, at `speed` times their original pace.
 
-    With a page, this keeps serving after the last frame until the user interrupts it.
+    Each goes to `on_frame` and to a web page served at the address `page`, if given. With a page, this keeps serving
+    after the last frame until the user interrupts it.
 
     Raises: InvalidRecordingError if reading `frames` fails; OSError if the page cannot be served.
     """
@@ -179,6 +187,7 @@ def replay(
         return latest | {"events": list(past_events), "whole": True, "actions": []}
 
     def reject_post(request: dict[str, Any]) -> dict[str, Any]:
+        """Answer any POST from the page with an error, because a replay has no cluster to act on."""
         return {"error": "Actions are not available in a replay."}
 
     with ExitStack() as exit_stack:

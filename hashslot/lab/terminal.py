@@ -33,6 +33,7 @@ class TerminalView:
     """Displays frames in the terminal, each replacing the previous one."""
 
     def __init__(self, console: Console | None = None) -> None:
+        """Set up a live display of the cluster on `console` (default: stdout). Entering the context starts it."""
         self._console = console or Console()
         self._live = Live(console=self._console, refresh_per_second=5)
         self._events: deque[Text] = deque(maxlen=_EVENT_LINES_RANGE[1])
@@ -40,18 +41,23 @@ class TerminalView:
         self._heat = bytes(SLOT_COUNT)
 
     def __enter__(self) -> TerminalView:
+        """Start redrawing the display in the terminal, and return `self`."""
         self._live.start()
         return self
 
     def __exit__(self, *error: object) -> None:
+        """Stop redrawing the display."""
         self._live.stop()
 
     def show(self, frame: Frame) -> None:
-        """Display `frame`."""
+        """Replace the terminal display with the cluster state and metrics in `frame`."""
         self._live.update(self.render(frame))
 
     def render(self, frame: Frame) -> Group:
-        """Record the events of `frame` and return the whole screen, with as many recent events as fit."""
+        """Return the terminal screen for the cluster snapshot `frame`: nodes, slot map, metrics and recent events.
+
+        Remembers the frame's events for later screens, and shows as many as fit.
+        """
         for node in frame["nodes"]:
             if node["role"] == "primary":
                 self._colors.setdefault(node["id"], _COLORS[len(self._colors) % len(_COLORS)])

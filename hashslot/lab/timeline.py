@@ -156,6 +156,7 @@ class OutageTracker:
     """Measures how long slots have no serving owner. The precision is limited by the sampling interval."""
 
     def __init__(self) -> None:
+        """Start tracking slot outages, with every slot considered available."""
         self._since: dict[int, float] = {}
         """The unavailable slots, each with the time of the last sample in which it was still served."""
         self._last_sample_s = 0.0
@@ -169,7 +170,10 @@ class OutageTracker:
         return len(self._since)
 
     def on_sample(self, sample: ClusterSample) -> list[LabEvent]:
-        """Update the outages from `sample`, and return an event for each group of slots that is served again."""
+        """Record which slots have no serving owner in `sample`, the latest poll of the cluster.
+
+        Returns a timeline event, with the outage's duration, for each group of slots that is served again.
+        """
         previous_s, self._last_sample_s = self._last_sample_s or sample.at_s, sample.at_s
         down = [(start, end) for start, end, owner in sample.ranges if not sample.is_serving(owner)]
         if not down and not self._since:
@@ -196,11 +200,16 @@ class RedirectTracker:
     """
 
     def __init__(self) -> None:
+        """Start counting the load generator's MOVED and ASK redirects from zero."""
         self._reported = self._last = (0, 0)
         self._seconds = 0
 
     def on_counts(self, at_s: float, moved: int, ask: int) -> list[LabEvent]:
-        """Record the total MOVED and ASK counts, and return an event if a batch is complete. Call this once per second."""
+        """Record the load generator's total `moved` and `ask` redirect counts at time `at_s`. Call once per second.
+
+        Returns one timeline event that sums up the new redirects once they have paused for a second or lasted ten;
+        otherwise an empty list.
+        """
         current = (moved, ask)
         before, self._last = self._last, current
         self._seconds = self._seconds + 1 if current != self._reported else 0

@@ -47,6 +47,7 @@ class FrameBroadcaster:
     """Distributes frames from the event loop to the HTTP threads that stream them to browsers."""
 
     def __init__(self) -> None:
+        """Create a thread-safe broadcaster of cluster snapshots to browsers, with no subscribers yet."""
         self._lock = threading.Lock()
         self._subscribers: set[queue.Queue[Frame | None]] = set()
 
@@ -60,9 +61,9 @@ class FrameBroadcaster:
                     self._subscribers.discard(subscriber)
 
     def subscribe(self) -> queue.Queue[Frame | None] | None:
-        """Return a queue that receives all future frames, and None at shutdown.
+        """Return a new queue that receives every frame (cluster snapshot) published from now on, and None at shutdown.
 
-        Return None if there are too many subscribers.
+        Returns None instead of a queue if there are too many subscribers.
         """
         subscriber: queue.Queue[Frame | None] = queue.Queue(_MAX_QUEUED_FRAMES)
         with self._lock:
@@ -72,7 +73,7 @@ class FrameBroadcaster:
         return subscriber
 
     def is_subscribed(self, subscriber: queue.Queue[Frame | None]) -> bool:
-        """Return whether `subscriber` still receives frames."""
+        """Return whether the queue `subscriber` is still registered; one that has filled up is dropped by `publish`."""
         return subscriber in self._subscribers
 
     def unsubscribe(self, subscriber: queue.Queue[Frame | None]) -> None:
@@ -103,6 +104,11 @@ class LabHttpServer(ThreadingHTTPServer):
         self, address: tuple[str, int], token: str, frames: FrameBroadcaster, get_full_frame: Callable[[], Frame],
         handle_post: PostHandler,
     ) -> None:  # fmt: skip
+        """Listen on `address` for the lab's page, which streams the cluster snapshots that are published to `frames`.
+
+        `get_full_frame` supplies the first snapshot of each stream, and `handle_post` answers POST requests. Both kinds
+        of request must carry `token`, which is "" on a loopback address.
+        """
         self.address_family = socket.AF_INET6 if ":" in address[0] else socket.AF_INET
         super().__init__(address, _LabRequestHandler)
         self.token = token
@@ -139,7 +145,7 @@ class _LabRequestHandler(BaseHTTPRequestHandler):
         log.debug(format, *args)
 
     def do_GET(self) -> None:
-        """Serve a static file or the frame stream."""
+        """Serve one of the page's static files or, at /frames, the live stream of cluster snapshots."""
         path = self.path.partition("?")[0]
         if path in _FILES:
             if self._check_host():
@@ -172,7 +178,10 @@ class _LabRequestHandler(BaseHTTPRequestHandler):
         self._send(HTTPStatus.OK, json.dumps(self.server.handle_post(request)).encode(), "application/json")
 
     def _check_host(self) -> bool:
-        """Return whether the Host header names this server or a token is in use. If not, send a 421 (DNS rebinding)."""
+        """Return True if the Host header names this server or a token is required. Otherwise send a 421 and return False.
+
+        This prevents DNS rebinding.
+        """
         host = re.sub(r":\d*$", "", self.headers.get("Host", "").lower())
         if host in self.server.get_allowed_hosts() or self.server.token:
             return True
@@ -201,7 +210,7 @@ class _LabRequestHandler(BaseHTTPRequestHandler):
         self.wfile.write(body)
 
     def _stream_frames(self) -> None:
-        """Stream frames as lines of JSON until the browser disconnects. An empty object is sent as a keepalive."""
+        """Stream cluster snapshots to the browser as lines of JSON until it disconnects. `{}` is sent as a keepalive."""
         frames = self.server.frames
         subscriber = frames.subscribe()
         if subscriber is None:

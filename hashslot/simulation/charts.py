@@ -40,6 +40,11 @@ class _Axis:
     """A linear or logarithmic scale that maps `values` to the pixels from `first_px` to `last_px`."""
 
     def __init__(self, values: Sequence[float], first_px: float, last_px: float, *, from_zero: bool = False) -> None:
+        """Choose a scale and round ticks that cover `values`, mapped onto the pixels from `first_px` to `last_px`.
+
+        The scale is logarithmic if the values are positive and differ by a factor of 20 or more. `from_zero` makes a
+        linear scale start at 0.
+        """
         lowest, highest = min(values), max(values)
         self.is_log = lowest > 0 and highest / lowest >= LOG_SCALE_RATIO
         if self.is_log:
@@ -119,7 +124,10 @@ class _ChartCanvas:
     """An SVG drawing that is laid out from top to bottom: title, legend, plot area."""
 
     def __init__(self, title: str, names: Sequence[str], colours: Sequence[str] = COLOURS, *, marks: bool = False) -> None:
-        """Draw the title and a legend of `names`. `marks` gives each legend entry its own marker shape."""
+        """Start an SVG chart by drawing its `title` and a legend of the series `names` in `colours`.
+
+        `marks` gives each legend entry its own marker shape.
+        """
         self.parts: list[str] = []
         self.top = 8.0
         self._title = title

@@ -77,7 +77,7 @@ def simulate(
 
 
 def _list_scenarios() -> None:
-    """Print the name and question of each built-in scenario."""
+    """Print the name of each built-in simulation scenario, with the one-line question that it answers."""
     from hashslot.simulation.scenario import READY, load_scenario
 
     for name in READY:
@@ -100,6 +100,9 @@ def _run_and_report(
     name: str, settings: tuple[str, ...], seeds: range, files: tuple[Path, ...], figure: str, jobs: int
 ) -> None:
     """Run the scenario `name` with the `PARAMETER=VALUE` pairs in `settings`, print the report, and write `files`.
+
+    Each combination of values runs once per seed, in `jobs` processes (0: one per CPU). A file's suffix selects SVG,
+    CSV or JSON Lines, and `figure` names the metric to plot.
 
     Raises: ScenarioError for invalid input or an output file that cannot be written.
     """
@@ -141,7 +144,7 @@ def _create_progress_bar() -> Any:
 
 
 def _print_report(report: Report) -> None:
-    """Print the report: the question, the fixed parameters, the results table, the timeline and any text results."""
+    """Print a simulation's `report`: its title, fixed parameters, results table, timeline and text results."""
     from rich.console import Console
     from rich.table import Table
     from rich.text import Text
@@ -151,6 +154,7 @@ def _print_report(report: Report) -> None:
     console = Console(highlight=False, width=None if sys.stdout.isatty() else _WIDTH)
 
     def print_line(text: str) -> None:
+        """Print `text` to the console as it is, without interpreting Rich markup or wrapping lines."""
         console.print(text, markup=False, soft_wrap=True)
 
     print_line(report.scenario.question)

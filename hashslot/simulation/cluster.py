@@ -89,6 +89,13 @@ class SimulatedCluster(World):
         wait: int = 0,
         tells: bool = True,
     ) -> None:
+        """Build a simulated cluster of `nodes` hosts, run it until it has converged, and start its clients' writes.
+
+        `latency`, `loss` and `disk` set the network delay, packet loss and fsync time. Clients send `writes` writes per
+        second to each shard, and WAIT for `wait` replicas. `tells` records a timeline of events.
+
+        Raises: ScenarioError if a parameter is invalid.
+        """
         super().__init__(seed, timeout_ms=parse_duration_ms(node_timeout, "node timeout"))
         if self.timeout_ms < 100:
             raise ScenarioError(f"A node timeout of {self.timeout_ms} ms is too short. Use 100ms or more.")
@@ -140,13 +147,13 @@ class SimulatedCluster(World):
         return self.now_ms - self._started_ms
 
     def run(self, duration: Any) -> None:
-        """Advance the simulated time by `duration`."""
+        """Advance the simulation by `duration`: milliseconds, or a string with a unit such as "2s"."""
         super().run(parse_duration_ms(duration))
 
     def run_until_served(self, limit: Any = None) -> bool:
-        """Run until every slot is served, then 200 ms longer. Return whether that happened within `limit`.
+        """Run the simulation until every slot has a serving primary or the duration `limit` passes, then 200 ms longer.
 
-        The default limit is 20 node timeouts.
+        Returns whether all slots were served within the limit, which defaults to 20 node timeouts.
         """
         limit_ms = UNTIL_SERVED_TIMEOUTS * self.timeout_ms if limit is None else parse_duration_ms(limit)
         deadline_ms = self.now_ms + limit_ms
@@ -167,7 +174,7 @@ class SimulatedCluster(World):
     # Fault injection --------------------------------------------------------------------------------------------------
 
     def find_hosts(self, who: str | Iterable[str]) -> list[SimulatedHost]:
-        """Return the hosts that `who` names; "all" selects every host.
+        """Return the hosts that `who` names: a name such as "p1", a comma-separated or iterable list, or "all".
 
         Raises: ScenarioError for an unknown name.
         """
@@ -178,26 +185,38 @@ class SimulatedCluster(World):
         return [hosts[resolve_name(name, list(hosts), "host")] for name in names]
 
     def kill(self, who: str | Iterable[str], lasts: Any = None) -> None:
-        """Kill the processes on `who`, as `kill -9` does. Their data is lost, and their peers see the connections close."""
+        """Kill the nodes named in `who` (such as "p1"), as `kill -9` does, and restart them after the duration `lasts`.
+
+        Their data is lost, and their peers see the connections close. Without `lasts`, they stay down.
+        """
         hosts = [host for host in self.find_hosts(who) if host.running]
         self._inject_fault("is killed", hosts, SimulatedHost.kill, lasts, "is started", _start_if_down)
 
     def power_off(self, who: str | Iterable[str], lasts: Any = None) -> None:
-        """Cut the power of `who`. Peers see no connection close, and data still in flight is lost."""
+        """Cut the power of the hosts named in `who` (such as "p1"), and restart them after the duration `lasts`.
+
+        Peers see no connection close, and data still in flight is lost. Without `lasts`, the hosts stay down.
+        """
         hosts = [host for host in self.find_hosts(who) if host.running]
         self._inject_fault("loses power", hosts, SimulatedHost.power_off, lasts, "is started", _start_if_down)
 
     def start(self, who: str | Iterable[str]) -> None:
-        """Restart the stopped processes on `who` from their nodes.conf, without data."""
+        """Restart the stopped nodes named in `who` (such as "p1") from their nodes.conf, without data."""
         self._inject_fault("is started", [host for host in self.find_hosts(who) if not host.running], _start_if_down)
 
     def pause(self, who: str | Iterable[str], lasts: Any = None) -> None:
-        """Freeze the processes on `who`, like SIGSTOP or a suspended machine. Their input is queued."""
+        """Freeze the nodes named in `who` (such as "p1") like SIGSTOP, for the duration `lasts` or until `heal`.
+
+        Their input is queued meanwhile.
+        """
         hosts = [host for host in self.find_hosts(who) if host.running and host.paused_events is None]
         self._inject_fault("is paused", hosts, SimulatedHost.pause, lasts, "is resumed", _resume_if_paused)
 
     def cut(self, who: str | Iterable[str], lasts: Any = None) -> None:
-        """Partition `who` from all other hosts. Clients can still reach both sides."""
+        """Partition the hosts named in `who` (such as "p1") from all others, for the duration `lasts` or until `heal`.
+
+        Clients can still reach both sides.
+        """
         hosts = self.find_hosts(who)
         names = {host.name for host in hosts}
         before = set(self.network.partitioned_pairs)
@@ -205,17 +224,22 @@ class SimulatedCluster(World):
         added_pairs = self.network.partitioned_pairs - before
 
         def heal_partition(_: SimulatedHost) -> None:
+            """Reconnect the pairs of hosts that this `cut` call separated, leaving earlier partitions in place."""
             self.network.partitioned_pairs -= added_pairs
 
         self._inject_fault("is partitioned", hosts, None, lasts, "is reconnected", heal_partition)
 
     def slow(self, who: str | Iterable[str], by: Any = SLOW_MS, lasts: Any = None) -> None:
-        """Delay all messages to and from `who` by the additional duration `by`."""
+        """Delay all messages to and from the hosts named in `who` by the additional duration `by`.
+
+        The delay ends after the duration `lasts`, or at `heal`.
+        """
         hosts, by_ms = self.find_hosts(who), parse_duration_ms(by)
         pairs = {(host.name, other.name) for host in hosts for other in self.hosts if host is not other}
         pairs |= {(receiver, sender) for sender, receiver in pairs}
 
         def remove_delay(_: SimulatedHost) -> None:
+            """Remove the extra network delay between the pairs of hosts that this `slow` call affected."""
             for pair in pairs:
                 self.network.extra_delay_ms.pop(pair, None)
 
@@ -223,7 +247,10 @@ class SimulatedCluster(World):
         self._inject_fault(f"has {by_ms} ms of extra latency", hosts, None, lasts, "has normal latency", remove_delay)
 
     def lose(self, share: Any, lasts: Any = None) -> None:
-        """Make the network lose the packets of the fraction `share` of all messages, given as "1%" or 0.01."""
+        """Make the network lose the packets of the fraction `share` of all messages, given as "1%" or 0.01.
+
+        TCP retransmits them after a delay. The loss ends after the duration `lasts`, or at `heal`.
+        """
         faults = NetworkFaults(loss=_parse_loss_rate(share), delay_ms=self._baseline_faults.delay_ms)
         self.set_network_faults(faults)
         self._record_event("", f"packet loss is {faults.loss:.1%}")
@@ -276,6 +303,7 @@ class SimulatedCluster(World):
             return
 
         def undo() -> None:
+            """End the injected fault: call `end` on each affected host, and record that in the timeline."""
             for host in hosts:
                 end(host)
                 self._record_event(host.name, end_description)
@@ -311,9 +339,10 @@ class SimulatedCluster(World):
         self.clock.call_at(self._started_ms + self._writes_sent * 1000 // self._writes_per_second, self._send_client_write)
 
     def on_write_reply(self, host: SimulatedHost, value: int, kept: bool) -> None:
-        """Count the outcome of the write `value`, or first WAIT for replicas if clients are configured to.
+        """Handle `host`'s answer to the simulated client write identified by `value`.
 
-        `kept` is True if `host` replied OK, and False if it closed the connection, which leaves the outcome unknown.
+        If `kept`, the host replied OK, and the write counts as acknowledged (after a WAIT, if clients use it).
+        Otherwise the host closed the connection, and the write counts as unknown.
         """
         if not kept:
             self.unknown += 1
@@ -323,14 +352,14 @@ class SimulatedCluster(World):
             self._acknowledge(value)
 
     def _acknowledge(self, value: int) -> None:
-        """Record the write `value` as acknowledged, and update its shard's longest outage."""
+        """Record the client write identified by `value` as acknowledged, and update its shard's longest write outage."""
         shard = self._find_shard(value)
         self._longest_gap_ms[shard] = self.longest_outage_ms(shard)
         self._last_ack_ms[shard] = self.now_ms
         self.acknowledged.append(value)
 
     def _find_shard(self, value: int) -> int:
-        """Return the index of the shard that the write `value` belongs to."""
+        """Return the index of the shard that initially owned the slot of the write `value` (`value` modulo 16384)."""
         return bisect(self._first_slots, value % SLOT_COUNT) - 1
 
     def longest_outage_ms(self, shard: int) -> int:
@@ -389,10 +418,12 @@ def _build_network_faults(latency: Any, loss: Any) -> NetworkFaults:
 
 
 def _start_if_down(host: SimulatedHost) -> None:
+    """Start the node process on the simulated `host`, unless it is already running."""
     if not host.running:
         host.start()
 
 
 def _resume_if_paused(host: SimulatedHost) -> None:
+    """Unfreeze the node process on the simulated `host` if it is paused; otherwise do nothing."""
     if host.running and host.paused_events is not None:
         host.resume()

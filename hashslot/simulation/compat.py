@@ -135,9 +135,10 @@ def _import_with_old_names(
     fromlist: Sequence[str] | None = (),
     level: int = 0,
 ) -> ModuleType:
-    """Replace `__import__`: return stand-ins for the modules in `_OLD_MODULES`, and import all others normally.
+    """Import a module like `__import__`, but also accept the former hashslot module names in `_OLD_MODULES`.
 
-    A user's own module called `cluster`, for example, can therefore still be imported.
+    Those resolve to stand-ins for the current modules, so that users' older scenario files still run. All other names
+    are imported normally, including a user's own module called `cluster`.
     """
     if level == 0 and name in _OLD_MODULES:
         return _create_stand_in(name if fromlist else name.partition(".")[0])
@@ -157,6 +158,10 @@ def _create_stand_in(old_name: str) -> ModuleType:
         vars(stand_in).update({old: current[new] for old, new in renamed.items()})
 
     def get_submodule(name: str) -> ModuleType:
+        """Return the stand-in for the submodule `name` of a renamed hashslot package; serves as its `__getattr__`.
+
+        Raises: AttributeError if the package had no such submodule.
+        """
         submodule = f"{old_name}.{name}"
         if submodule not in _OLD_MODULES and submodule not in _OLD_PACKAGES:
             raise AttributeError(f"module {old_name!r} has no attribute {name!r}")
@@ -167,7 +172,10 @@ def _create_stand_in(old_name: str) -> ModuleType:
 
 
 def with_old_names(cls: type[T]) -> type[T]:
-    """Add the aliases that `_OLD_MEMBERS` lists for `cls`, and return it. Usable as a class decorator."""
+    """Add the former names of the renamed methods and attributes of `cls` as aliases, and return `cls`.
+
+    This keeps users' older scenario files working. `_OLD_MEMBERS` lists the names. Usable as a class decorator.
+    """
     for old_name, current_name in _OLD_MEMBERS[cls.__name__].items():
         member = getattr(cls, current_name, None)
         setattr(cls, old_name, member if inspect.isfunction(member) else _forward_attribute(current_name))

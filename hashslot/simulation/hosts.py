@@ -27,6 +27,10 @@ class SimReplicationLink:
     """
 
     def __init__(self, primary: SimulatedHost, replica: SimulatedHost) -> None:
+        """Open a simulated replication connection from `primary` to `replica`, which has already done its full sync.
+
+        The link lasts only until either process restarts.
+        """
         self.primary = primary
         self.replica = replica
         self.log = primary.writes
@@ -37,7 +41,10 @@ class SimReplicationLink:
 
     @property
     def is_up(self) -> bool:
-        """Whether the two processes that opened the link are still running, and the primary still has the same log."""
+        """Whether both processes that opened this replication link are still running, without a restart.
+
+        Also False once the primary's data has been replaced, as by a full sync.
+        """
         ends = (self._connection.a, self._connection.b)
         return (
             all(end.host.running and end.host.incarnation == end.incarnation for end in ends)
@@ -50,7 +57,7 @@ class SimReplicationLink:
         return self.replica.stream is self and self.replica.following[0] == self.primary.id
 
     def send(self) -> None:
-        """Send everything that is in the primary's log now to the replica."""
+        """Send the primary's writes so far over the simulated network; on arrival, the replica applies those it lacks."""
         until = len(self.log)
         self._transmit(self._connection.a, lambda: self._apply_log(until))
 
@@ -59,6 +66,10 @@ class SimReplicationLink:
         until = len(self.log)
 
         def send_ack() -> None:
+            """On the replica, handle a GETACK: apply the writes that preceded it, and send the offset to the primary.
+
+            Does nothing if the replica no longer follows this link.
+            """
             if self._is_current:
                 self._apply_log(until)
                 offset = len(self.replica.writes)
@@ -77,7 +88,7 @@ class SimReplicationLink:
         network.transmit_reliably(self._connection, source, lambda target: target.host.receive(action))
 
     def _apply_log(self, until: int) -> None:
-        """Append the primary's log, up to the offset `until`, to the replica's data."""
+        """Bring the replica's data up to the primary's first `until` writes, if it still follows this link."""
         replica = self.replica
         if self._is_current and len(replica.writes) < until:
             replica.writes += self.log[len(replica.writes) : until]
@@ -93,6 +104,7 @@ class SimulatedHost(ServingNode):
     world: SimulatedCluster
 
     def __init__(self, world: SimulatedCluster, name: str, ip: str, settings: MachineSettings) -> None:
+        """Create a stopped host called `name` at `ip` in the simulated cluster `world`, with no replication links yet."""
         super().__init__(world, name, ip, settings)
         self.stream: SimReplicationLink | None = None
         self.followers: list[SimReplicationLink] = []
@@ -103,12 +115,15 @@ class SimulatedHost(ServingNode):
     # Lifecycle --------------------------------------------------------------------------------------------------------
 
     def start(self, saved: SavedState | None = None) -> None:
-        """Start the process, which is initially not blocked on its disk."""
+        """Start the simulated node from the cluster state `saved`, or else from its nodes.conf, or else as a new node.
+
+        An fsync that was blocking the previous process no longer counts.
+        """
         self._busy_until_ms = 0
         super().start(saved)
 
     def step(self, event: events.Event) -> None:
-        """Feed `event` to the state machine, after any fsync that blocks the process."""
+        """Feed `event` to the node's cluster state machine: now, or once a simulated fsync stops blocking the process."""
         if not self._defer_if_disk_busy(lambda: self.step(event)):
             super().step(event)
 
@@ -122,6 +137,7 @@ class SimulatedHost(ServingNode):
             return False
 
         def run_deferred() -> None:
+            """Run the `action` that waited for the disk, unless the process has restarted in the meantime."""
             if self.incarnation == incarnation:
                 action()
 
@@ -129,7 +145,10 @@ class SimulatedHost(ServingNode):
         return True
 
     def _persist(self, lasting: bool) -> None:
-        """Save nodes.conf. An fsync blocks the process and its outgoing messages for the cluster's `disk` time."""
+        """Save the simulated nodes.conf, with an fsync if `lasting` is true.
+
+        An fsync blocks the process and its outgoing messages for the cluster's `disk` time.
+        """
         super()._persist(lasting)
         if self.world.disk_ms and lasting:
             self._busy_until_ms = max(self._busy_until_ms, self.world.now_ms) + self.world.disk_ms
@@ -163,10 +182,14 @@ class SimulatedHost(ServingNode):
     # Data ---------------------------------------------------------------------------------------------------------
 
     def get_slot(self, value: int) -> int:
+        """Return the hash slot of a simulated client write, which is encoded in its integer `value` (modulo 16384)."""
         return value % SLOT_COUNT
 
     def handle_client_write(self, value: int) -> bool:
-        """Handle the client write `value`, after any fsync that blocks the process. Return False if it is refused."""
+        """Execute or queue the simulated client write identified by `value`. Return False if the node refuses it.
+
+        While an fsync blocks the process, the write is deferred and True is returned.
+        """
         return self._defer_if_disk_busy(lambda: self.retry_writes([value])) or super().handle_client_write(value)
 
     def on_write_logged(self, slot: int, value: int) -> None:
@@ -175,7 +198,7 @@ class SimulatedHost(ServingNode):
             link.send()
 
     def reply_to_client(self, value: int, confirmed: bool) -> None:
-        """Report the outcome of the write `value` to the cluster's simulated clients."""
+        """Tell the simulated clients how the write `value` ended: OK if `confirmed`, else a closed connection."""
         self.world.on_write_reply(self, value, confirmed)
 
     def wait_for_replicas(self, replicas: int, done: Callable[[], None]) -> None:
@@ -183,7 +206,13 @@ class SimulatedHost(ServingNode):
         incarnation, until, confirmed = self.incarnation, len(self.writes), set[str]()
 
         def make_ack_handler(name: str) -> Callable[[int], None]:
+            """Return the callback that counts an ACK from the replica called `name` towards this WAIT."""
+
             def on_ack(offset: int) -> None:
+                """Count this replica once if its acknowledged `offset` covers the writes; call `done` when enough have.
+
+                Ignored if the primary has stopped or restarted since the WAIT began.
+                """
                 if self.running and self.incarnation == incarnation and offset >= until and name not in confirmed:
                     confirmed.add(name)
                     if len(confirmed) == replicas:
@@ -234,7 +263,12 @@ class SimulatedHost(ServingNode):
         self.cluster.on_getack_sent()
 
         def make_ack_handler(replica: SimulatedHost) -> Callable[[int], None]:
+            """Return the callback that reports the offset acknowledged by `replica` to this primary's state machine."""
+
             def on_ack(offset: int) -> None:
+                """Report the replica's acknowledged `offset` to the state machine, unless this primary stopped or
+                restarted.
+                """
                 if self.running and self.incarnation == incarnation:
                     self.cluster.stream_end = len(self.writes)
                     self.apply_effects(self.cluster.on_replica_ack(replica.ip, self.settings.port, offset, self.now_ms))

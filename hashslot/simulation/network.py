@@ -44,6 +44,7 @@ class SimClock:
     """A simulated clock that runs scheduled actions in time order, and simultaneous ones in the order of scheduling."""
 
     def __init__(self, now_ms: int) -> None:
+        """Create a simulated clock that reads `now_ms` and has nothing scheduled. Only `run_until` advances it."""
         self.now_ms = now_ms
         self._times: list[int] = []
         """A heap of the distinct times in `_due`. Grouping by time is faster, as thousands of messages
@@ -101,6 +102,7 @@ class SimConnection:
     closed: bool = False
 
     def other_end(self, end: ConnectionEnd) -> ConnectionEnd:
+        """Return the end of this connection that is opposite to `end`."""
         return self.b if end is self.a else self.a
 
 

@@ -34,14 +34,15 @@ class HeldWriteReplies:
     """Replies to writes that are withheld until the writes are confirmed. Stands in for a connection waiting at the gate."""
 
     def __init__(self, answer: Callable[[int, bool], None]) -> None:
+        """Start an empty list of simulated client writes whose replies are withheld until write confirmation.
+
+        On release, `answer` is called for each with the write's ID and whether it was confirmed.
+        """
         self.values: list[int] = []
         self._answer = answer
 
     def on_released(self, confirmed: bool) -> None:
-        """Release all withheld replies.
-
-        If `confirmed` is False, the connection is closed instead.
-        """
+        """Answer all withheld client writes: with OK if `confirmed`, otherwise by closing the connection."""
         values, self.values = self.values, []
         for value in values:
             self._answer(value, confirmed)
@@ -61,6 +62,10 @@ class SimNode:
     """
 
     def __init__(self, world: World, name: str, ip: str, settings: MachineSettings) -> None:
+        """Create a simulated host called `name` at `ip` in `world`, with no data. Its node runs once `start` is called.
+
+        `settings` configure its cluster state machine.
+        """
         self.world = world
         self.name = name
         self.ip = ip
@@ -101,6 +106,7 @@ class SimNode:
 
     @property
     def id(self) -> NodeId:
+        """The node's cluster ID, as CLUSTER MYID would report it."""
         return self.cluster.myself.id
 
     @property
@@ -133,7 +139,10 @@ class SimNode:
         self.world.clock.call_later(self.random.randrange(TICK_MS), self._make_tick_callback(self.incarnation))
 
     def _load_data_file(self, now_ms: int) -> None:
-        """Start loading the data that a durable node has on disk, and report its shard and offset to the state machine."""
+        """Simulate loading the data that this node has persisted, which takes `load_ms`, at a restart.
+
+        Reports the data's shard ID and replication offset to the cluster state machine.
+        """
         self.loaded_ms = now_ms + self.load_ms
         self.cluster.loading = self.load_ms > 0
         self.cluster.on_data_loaded(self.file_shard, len(self.writes))
@@ -160,9 +169,16 @@ class SimNode:
             self.step(event)
 
     def _make_tick_callback(self, incarnation: int) -> Callable[[], None]:
-        """Return a callback that ticks the node every `TICK_MS` for as long as the process of this `incarnation` runs."""
+        """Return a self-rescheduling callback that sends the node's state machine a `Tick` every 100 simulated ms.
+
+        It stops when the process is killed or its start count is no longer `incarnation`.
+        """
 
         def tick() -> None:
+            """Replicate and send the state machine a `Tick` (unless paused), then schedule the next tick.
+
+            Does nothing once the process has stopped or restarted.
+            """
             if self.running and self.incarnation == incarnation:
                 if self.paused_events is None:
                     self._report_replication_state()
@@ -174,7 +190,7 @@ class SimNode:
     # Data ---------------------------------------------------------------------------------------------------------
 
     def write(self, slot: int, value: int) -> bool:
-        """Append a client's write to the log if this node currently serves `slot`. Return whether it did."""
+        """Append the simulated client write `value` to the node's data if it serves `slot` now. Return whether it did."""
         if not self.running or self.paused_events is not None or self.paused_writes or not self.cluster.served_slots[slot]:
             return False
         self.writes.append(value)
@@ -186,7 +202,10 @@ class SimNode:
         self.apply_effects(self.cluster.on_writes(self.now_ms))
 
     def check_lease(self) -> None:
-        """Make the state machine check its lease, because a client is waiting at the write guard."""
+        """Make the state machine recheck whether this primary may still serve, and apply the resulting effects.
+
+        Called while a client's write or reply is waiting for the lease or for write confirmation.
+        """
         self.cluster.stream_end = len(self.writes)
         self.apply_effects(self.cluster.check_lease(self.now_ms))
 
@@ -201,14 +220,18 @@ class SimNode:
                 )
 
     def _make_getack_callback(self, replica: SimNode, replica_incarnation: int, incarnation: int) -> Callable[[], None]:
-        """Return the callback for a GETACK's arrival at `replica`, which catches up and sends its ACK.
+        """Return the callback for a REPLCONF GETACK's arrival at `replica`, which catches up and sends its ACK.
 
-        The exchange is dropped if either process has restarted since the given incarnations, or is paused or
-        unreachable.
+        `incarnation` and `replica_incarnation` are the start counts of the two processes. The exchange is dropped if
+        either has restarted since, or is paused or unreachable.
         """
         can_connect = self.world.network.can_connect
 
         def on_ack() -> None:
+            """Report the replica's offset to the primary's state machine when its REPLCONF ACK arrives.
+
+            The ACK is dropped if the primary has stopped, restarted or paused, or is partitioned from the replica.
+            """
             if (
                 self.running
                 and self.incarnation == incarnation
@@ -220,6 +243,10 @@ class SimNode:
                 self.apply_effects(effects)
 
         def on_arrival() -> None:
+            """Handle a GETACK on the replica: catch up with the primary, and schedule the ACK's arrival there.
+
+            Nothing is sent if the replica has stopped, restarted or paused, or its replication link is down.
+            """
             if (
                 replica.running
                 and replica.incarnation == replica_incarnation
@@ -281,6 +308,9 @@ class SimNode:
         incarnation = self.incarnation
 
         def report_paused() -> None:
+            """Tell the state machine that writes are paused, and at which offset, unless the process
+            stopped or restarted.
+            """
             if self.incarnation == incarnation and self.running:
                 self.apply_effects(self.cluster.on_writes_paused(len(self.writes), self.now_ms))
 
@@ -349,7 +379,7 @@ class SimNode:
                 self.logs.append(effect.text)
 
     def _persist(self, lasting: bool) -> None:
-        """Save the state machine's state as nodes.conf. Only an fsynced version survives a power failure."""
+        """Save the cluster state as the simulated nodes.conf. `lasting` fsyncs it, so that it survives a power failure."""
         self.saved = self.cluster.saved_state()
         self.synced = self.saved if lasting else self.synced
 

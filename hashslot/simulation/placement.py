@@ -37,14 +37,17 @@ class HashedKeys:
     """A list of keys whose slots and hashes are computed once and shared by all schemes."""
 
     def __init__(self, names: Sequence[bytes]) -> None:
+        """Wrap the key `names`, so that their slots and hashes are computed once, on first use."""
         self.names = names
 
     @cached_property
     def slots(self) -> list[int]:
+        """The Redis Cluster hash slot of each key, in the order of `names`."""
         return list(map(key_slot, self.names))
 
     @cached_property
     def hashes(self) -> list[int]:
+        """A 64-bit hash of each key, or of its hash tag if it has one, in the order of `names`."""
         return [hash64(hash_tag(name)) for name in self.names]
 
 
@@ -52,6 +55,7 @@ class PlacementScheme(ABC):
     """A rule that assigns keys to a changing set of nodes."""
 
     def __init__(self, nodes: Sequence[str]) -> None:
+        """Start a scheme that assigns keys to the nodes named in `nodes`. The list is copied."""
         self.nodes = list(nodes)
 
     @abstractmethod
@@ -59,7 +63,7 @@ class PlacementScheme(ABC):
         """Return the name of the node that owns each of `keys`."""
 
     def add(self, node: str) -> None:
-        """Add `node` to the scheme."""
+        """Add the node named `node`, so that later calls of `place` assign keys to it too."""
         self.nodes.append(node)
 
     def remove(self, node: str) -> None:
@@ -74,10 +78,12 @@ class HashSlotScheme(PlacementScheme):
     """Redis Cluster's scheme: 16,384 slots with explicit owners, of which as few as possible move when the nodes change."""
 
     def __init__(self, nodes: Sequence[str]) -> None:
+        """Divide the 16,384 hash slots among `nodes` in equal, contiguous ranges."""
         super().__init__(nodes)
         self._owner = [nodes[slot * len(nodes) // SLOT_COUNT] for slot in range(SLOT_COUNT)]
 
     def place(self, keys: HashedKeys) -> list[str]:
+        """Return, for each of `keys`, the name of the node that owns its hash slot."""
         return [self._owner[slot] for slot in keys.slots]
 
     def add(self, node: str) -> None:
@@ -91,6 +97,7 @@ class HashSlotScheme(PlacementScheme):
         super().remove(node)
 
     def _group_slots_by_node(self) -> dict[NodeId, list[int]]:
+        """Return the slots that each node owns, by node name. A node without slots gets an empty list."""
         slots: dict[NodeId, list[int]] = {NodeId(node): [] for node in self.nodes}
         for slot, node in enumerate(self._owner):
             slots[NodeId(node)].append(slot)
@@ -107,6 +114,7 @@ class RingScheme(PlacementScheme):
     """Consistent hashing: each node has many points on a ring, and a key belongs to the next point after its hash."""
 
     def place(self, keys: HashedKeys) -> list[str]:
+        """Return the node name for each of `keys` by consistent hashing: the next point on the ring after its hash."""
         points = sorted((hash64(f"{node}-{index}".encode()), node) for node in self.nodes for index in range(VIRTUAL_NODES))
         hashes = [point for point, _ in points]
         return [points[bisect(hashes, key_hash) % len(points)][1] for key_hash in keys.hashes]
@@ -116,6 +124,7 @@ class RendezvousScheme(PlacementScheme):
     """Rendezvous hashing: each node computes a pseudo-random weight for the key, and the highest weight wins."""
 
     def place(self, keys: HashedKeys) -> list[str]:
+        """Return the node name for each of `keys` by rendezvous hashing: the node with the highest hash for that key."""
         seeds = [(hash64(node.encode()), node) for node in self.nodes]
         return [max([(mix64(key_hash ^ seed), node) for seed, node in seeds])[1] for key_hash in keys.hashes]
 
@@ -124,6 +133,7 @@ class JumpHashScheme(PlacementScheme):
     """Jump consistent hashing (Lamping and Veach): nodes are numbered, and keys move only to newly added nodes."""
 
     def place(self, keys: HashedKeys) -> list[str]:
+        """Return the node name for each of `keys`, chosen by jump consistent hashing over the list of nodes."""
         return [self.nodes[jump_hash(key_hash, len(self.nodes))] for key_hash in keys.hashes]
 
 
@@ -141,6 +151,7 @@ class ModuloScheme(PlacementScheme):
     """Assigns each key by its hash modulo the number of nodes."""
 
     def place(self, keys: HashedKeys) -> list[str]:
+        """Return the node name for each of `keys`, chosen by the key's hash modulo the number of nodes."""
         return [self.nodes[key_hash % len(self.nodes)] for key_hash in keys.hashes]
 
 
@@ -148,10 +159,12 @@ class CustomScheme(PlacementScheme):
     """A user's scheme: `function` receives a key and the names of all nodes, and returns one of the names."""
 
     def __init__(self, nodes: Sequence[str], function: Callable[[bytes, list[str]], str]) -> None:
+        """Set up a user-defined placement on `nodes`: `function(key, node_names)` returns the name of the key's node."""
         super().__init__(nodes)
         self._function = function
 
     def place(self, keys: HashedKeys) -> list[str]:
+        """Return the node name that the user's placement function chooses for each of `keys`."""
         return [self._function(key, self.nodes) for key in keys.names]
 
 

@@ -12,11 +12,13 @@ class RunProgressBar:
     """A progress bar that is called with the numbers of finished and total runs. For a single run it is indeterminate."""
 
     def __init__(self) -> None:
+        """Create a progress bar on stderr that counts simulation runs. It appears when this object is first called."""
         columns = (TextColumn("runs"), BarColumn(), MofNCompleteColumn(), TimeRemainingColumn())
         self._progress = Progress(*columns, console=Console(stderr=True), transient=True)
         self._task = self._progress.add_task("runs", total=None)
 
     def __call__(self, done: int, total: int) -> None:
+        """Show that `done` of `total` simulation runs have finished. A single run gets an indeterminate bar."""
         self._progress.start()
         self._progress.update(self._task, completed=done, total=total if total > 1 else None)
 
@@ -24,4 +26,5 @@ class RunProgressBar:
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
+        """Remove the progress bar from the terminal."""
         self._progress.stop()

@@ -81,7 +81,7 @@ class Report:
         return min(values), median(values), max(values)
 
     def group_runs(self) -> dict[tuple[Any, ...], list[ScenarioRun]]:
-        """Group the runs that differ only in their seed, keyed by the values of the swept parameters."""
+        """Group the runs that differ only in their seed, keyed by the values of the parameters that vary between runs."""
         grouped: dict[tuple[Any, ...], list[ScenarioRun]] = {}
         for run in self.runs:
             grouped.setdefault(tuple(run.parameters[name] for name in self.swept), []).append(run)
@@ -139,9 +139,10 @@ class Report:
     # Charts -------------------------------------------------------------------------------------------------------
 
     def svg(self, figure: str = "") -> str:
-        """Return an SVG chart of the metric `figure` (by default the scenario's own) over the swept parameters.
+        """Return an SVG chart of the metric `figure` against the parameters that vary between runs.
 
-        For a single cluster run without `figure`, the chart is a timeline of the hosts' states.
+        The scenario chooses the default metric. For a single cluster run without `figure`, the chart is a timeline of
+        the hosts' states.
 
         Raises: ScenarioError if there is no such metric.
         """
@@ -176,7 +177,10 @@ class Report:
         )
 
     def _choose_x_parameter(self) -> str:
-        """Return the swept parameter for the x-axis: the scenario's choice, else the first numeric one, else the first."""
+        """Return the name of the parameter to plot on the x-axis, among those that vary between runs; "" if none does.
+
+        Prefers the one that the scenario names, then the first numeric one, then the first.
+        """
         if self.scenario.chart.x in self.swept:
             return self.scenario.chart.x
         numbers = [name for name in self.swept if isinstance(self.runs[0].parameters[name], int | float)]

@@ -92,7 +92,7 @@ class Scenario:
         return "cluster" in inspect.signature(self.function).parameters
 
     def resolve_parameters(self, given: Mapping[str, Any]) -> dict[str, list[Any]]:
-        """Return the list of values to sweep for every parameter, with `given` overriding the defaults.
+        """Return the list of values to simulate for each scenario parameter, with `given` overriding the defaults.
 
         Raises: ScenarioError for an unknown parameter or an invalid value.
         """
@@ -128,7 +128,10 @@ def _name_if_callable(value: Any) -> Any:
 
 
 def _raise_not_pickled() -> NoReturn:
-    """Stand in for the function of a user's scenario after unpickling."""
+    """Raise ScenarioError, explaining that an unpickled scenario cannot run because its code was not pickled.
+
+    Stands in for the function of a user's scenario after unpickling.
+    """
     raise ScenarioError("A pickled report does not include its scenario's code. Pass the scenario to simulate.run again.")
 
 
@@ -166,7 +169,11 @@ def load_scenario(source: str | Path | Callable[..., Any]) -> Scenario:
 
 
 def scenario_from_function(function: Callable[..., Any], module: Any = None, source: str = "") -> Scenario:
-    """Wrap `function` as a scenario. If `module` is given, its docstring, `CHART` and `HERE` apply too."""
+    """Return a `Scenario` that runs `function`, with the function's parameters and defaults as its own.
+
+    If `module` is given, it supplies the title (its docstring), the chart's axes (`CHART`) and whether to run without
+    worker processes (`HERE`). `source` is the name or path from which workers can load the scenario.
+    """
     docstring = inspect.getdoc(module if module is not None else function) or function.__name__.replace("_", " ")
     parameters = inspect.signature(function).parameters
     defaults = dict(DEFAULTS) if "cluster" in parameters else {}
@@ -178,9 +185,9 @@ def scenario_from_function(function: Callable[..., Any], module: Any = None, sou
 
 
 def _scenario_from_module(module: Any, source: str) -> Scenario:
-    """Return the scenario that `module` defines.
+    """Return a `Scenario` that runs the function `scenario` of `module`, which was loaded from `source`.
 
-    Raises: ScenarioError if it has no function `scenario`.
+    Raises: ScenarioError if the module has no such function.
     """
     function = getattr(module, "scenario", None)
     if not callable(function):
@@ -232,6 +239,7 @@ def _load_toml_scenario(path: Path) -> Scenario:
     )
 
     def scenario(cluster: SimulatedCluster) -> None:
+        """Schedule each fault of the TOML file on `cluster` at its start time, and run for the file's duration."""
         for at_ms, begin in faults:
             cluster.clock.call_later(at_ms, lambda begin=begin: begin(cluster))  # type: ignore[misc]
         cluster.run(lasts_ms)
@@ -241,13 +249,17 @@ def _load_toml_scenario(path: Path) -> Scenario:
 
 
 def _parse_chart_spec(table: Any) -> ChartSpec:
-    """Parse the `chart` table of a TOML scenario."""
+    """Parse a TOML scenario's `chart` table, which names the metric `y` and the parameters `x` and `by` to plot.
+
+    Raises: ScenarioError if it is not a table, or has other keys or values that are not strings.
+    """
     if not isinstance(table, dict) or not set(table) <= {"x", "y", "by"} or not _are_strings(list(table.values())):
         raise ScenarioError('Invalid chart. Example: chart = { y = "lost", x = "node-timeout", by = "nodes" }')
     return ChartSpec(**{axis: name.replace("-", "_") for axis, name in table.items()})
 
 
 def _are_strings(items: list[Any]) -> bool:
+    """Return whether every one of `items` is a `str`."""
     return all(isinstance(item, str) for item in items)
 
 
@@ -273,6 +285,10 @@ def _parse_fault(table: Any, number: int) -> tuple[int, Callable[[SimulatedClust
         raise ScenarioError(f'Fault {number}: {actions[0]} = {who!r} is not a host name. Use "p1" or "p1, r1".')
 
     def begin(cluster: SimulatedCluster) -> None:
+        """Inject this fault by calling the method of `cluster` that it names, such as `kill`, with its options.
+
+        Raises: ScenarioError if that method does not accept the options.
+        """
         try:
             getattr(cluster, actions[0])(who, **options)
         except TypeError:

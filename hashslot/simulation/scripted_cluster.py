@@ -32,6 +32,11 @@ class ScriptedCluster:
     """
 
     def __init__(self, count: int, *, replicas: int = 1, timeout_ms: int = 2000, seed: int = 1) -> None:
+        """Simulate `count` nodes of which only the first runs the real state machine, to measure its bus traffic.
+
+        The others are stubs that ping it and answer its pings. `replicas` is per primary, and `timeout_ms` is the node
+        timeout.
+        """
         random = self._random = Random(f"{seed} crowd")
         layout = plan_topology(
             [Address(f"10.0.{index // 250}.{index % 250 + 1}", PORT, BUS_PORT) for index in range(count)], replicas, random
@@ -77,11 +82,14 @@ class ScriptedCluster:
             self._step(events.Tick())
 
     def _step(self, event: events.Event) -> None:
-        """Feed `event` to the real node and apply its effects."""
+        """Feed `event` to the one node that runs the real state machine (its peers are stubs), and apply its effects."""
         self._apply_effects(self.cluster.step(event, self.now_ms))
 
     def _apply_effects(self, effects: Sequence[events.Effect]) -> None:
-        """Open the real node's connections at once, count its messages, and respond to its pings."""
+        """Carry out the `effects` of the one fully simulated node, whose peers are stubs.
+
+        Its connections open at once, its messages are counted, and its PINGs are answered. Other effects are ignored.
+        """
         for effect in effects:
             if isinstance(effect, events.Connect):
                 self._step(events.LinkOpened(effect.link))
@@ -92,7 +100,10 @@ class ScriptedCluster:
                     self._on_ping_sent(effect.link)
 
     def _on_ping_sent(self, link: int) -> None:
-        """Answer the real node's PING on `link` with a PONG, and make the next peer in turn send it a PING."""
+        """Make a stub peer answer the PING that the fully simulated node has sent on `link`.
+
+        Also makes the next stub peer in turn send that node a PING, so that it receives as many as it sends.
+        """
         member = self.cluster.member_of_link(link)
         if member is None or member.id in self.silent:
             return
@@ -110,7 +121,10 @@ class ScriptedCluster:
             )
 
     def _build_gossip_section(self) -> tuple[GossipEntry, ...]:
-        """Return gossip entries about a few random members, about as old as what the real node knows itself."""
+        """Return the gossip entries, about a few random members, for a stub peer's PING or PONG.
+
+        Their last-PONG times are about as old as those that the fully simulated node knows itself.
+        """
         everyone = self.cluster.gossip.members.all_members
         entries = []
         for member in self._random.sample(everyone, self._gossip_count):

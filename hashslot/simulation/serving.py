@@ -26,6 +26,7 @@ class ServingNode(SimNode, ABC):
     """
 
     def __init__(self, world: World, name: str, ip: str, settings: MachineSettings) -> None:
+        """Create a stopped simulated host called `name` at `ip` that will serve client writes, subject to its lease."""
         super().__init__(world, name, ip, settings)
         self.queued: list[int] = []
         self.held: list[int] = []
@@ -36,42 +37,52 @@ class ServingNode(SimNode, ABC):
 
     @abstractmethod
     def get_slot(self, value: int) -> int:
-        """Return the slot of the client write `value`."""
+        """Return the hash slot of the simulated client write that the integer `value` identifies."""
 
     @abstractmethod
     def on_write_logged(self, slot: int, value: int) -> None:
-        """Handle the write `value` to `slot`, which has been appended to the log but not yet answered."""
+        """React to the write `value` in `slot` having been executed but not yet answered, such as by replicating it.
+
+        Subclasses implement this hook.
+        """
 
     @abstractmethod
     def reply_to_client(self, value: int, confirmed: bool) -> None:
         """Acknowledge the write `value` to its client or, if `confirmed` is False, close the connection."""
 
     def accepts_writes(self, slot: int) -> bool:
-        """Return whether writes to `slot`, which this node serves, are currently accepted."""
+        """Return whether client writes to `slot` may run now: True unless a manual failover has paused all writes."""
         return not self.paused_writes
 
     # The guard ----------------------------------------------------------------------------------------------------
 
     @property
     def guard(self) -> LeaseGuard:
-        """The write guard, refreshed if the state machine has stepped since it was last used."""
+        """The `LeaseGuard`, which holds back writes and replies while the lease or write confirmation is missing.
+
+        It is refreshed first if the state machine has stepped since it was last used.
+        """
         if self._is_guard_stale:
             self._is_guard_stale = False
             self._guard.refresh()
         return self._guard
 
     def refresh_guard(self) -> None:
-        """Mark the guard as stale after a step, and refresh it at once if clients are waiting on it."""
+        """Make the `LeaseGuard` reread the state machine's lease: now if clients are waiting, else on its next use."""
         self._is_guard_stale = True
         if self._guard.has_waiters:
             self._is_guard_stale = False
             self._guard.refresh()
 
     def _create_guard(self) -> LeaseGuard:
-        """Create a write guard for the current process, driven by the simulated clock."""
+        """Return a new `LeaseGuard` on the simulated clock; it holds back client writes while the lease is in doubt."""
         incarnation = self.incarnation
 
         def check() -> None:
+            """Make the state machine recheck its lease for the `LeaseGuard`, then refresh the guard.
+
+            Does nothing if the process has stopped, restarted or paused.
+            """
             if self.running and self.incarnation == incarnation and self.paused_events is None:
                 self.check_lease()
                 if self._is_guard_stale:
@@ -79,6 +90,7 @@ class ServingNode(SimNode, ABC):
                     self._guard.refresh()
 
         def recheck() -> None:
+            """Fire the `LeaseGuard`'s timer, which rechecks waiting clients, unless the process has stopped or restarted."""
             if self.running and self.incarnation == incarnation:
                 self._guard._recheck()
 
@@ -90,13 +102,13 @@ class ServingNode(SimNode, ABC):
         )
 
     def start(self, saved: SavedState | None = None) -> None:
-        """Start the process with a new write guard."""
+        """Start the simulated node from `saved` or its nodes.conf, with a new `LeaseGuard` for its client writes."""
         super().start(saved)
         self._guard = self._create_guard()
         self._is_guard_stale = False
 
     def apply_effects(self, effects: Sequence[events.Effect], cause: events.Event | None = None) -> None:
-        """Apply the state machine's `effects`, then refresh the write guard."""
+        """Apply the state machine's `effects`, then update the `LeaseGuard`, which may release waiting client writes."""
         super().apply_effects(effects, cause)
         self.refresh_guard()
 
@@ -128,9 +140,10 @@ class ServingNode(SimNode, ABC):
         return True
 
     def _send_or_hold_reply(self, value: int) -> None:
-        """Acknowledge the executed write `value`, or withhold the reply until the guard confirms it.
+        """Acknowledge the executed client write `value`, or withhold the reply while it lacks write confirmation.
 
-        This mirrors what a real connection does at the end of an event-loop iteration.
+        If the `LeaseGuard` refuses it, the connection is closed instead. This mirrors what a real connection does at
+        the end of an event-loop iteration.
         """
         now_ns, incarnation = self.now_ms * 1_000_000, self.incarnation
         if now_ns >= self.guard.report_writes_at_ns:
@@ -145,11 +158,14 @@ class ServingNode(SimNode, ABC):
             self.reply_to_client(value, verdict is GuardVerdict.PROCEED)
 
     def retry_writes(self, values: list[int]) -> None:
-        """Handle client writes that were queued or held back."""
+        """Call `handle_client_write` again for each of `values`, writes that had to wait for a pause or the lease."""
         for value in values:
             self.handle_client_write(value)
 
     def on_released(self, confirmed: bool) -> None:
-        """Retry the held writes, once the guard has decided whether this node may serve."""
+        """Retry the client writes that waited for the lease, now that the `LeaseGuard` has released them.
+
+        `confirmed` is ignored: each write is checked again.
+        """
         held, self.held = self.held, []
         self.retry_writes(held)

@@ -77,6 +77,7 @@ def _run_in_workers(scenario: Scenario, planned: list[tuple[dict[str, Any], int]
         idle.put(worker)
 
     def run_on_idle_worker(planned_run: tuple[dict[str, Any], int]) -> ScenarioRun:
+        """Execute the (parameters, seed) pair `planned_run` on the next free worker process, and return its result."""
         worker = idle.get()
         try:
             return worker.run_once(scenario.source, *planned_run)
@@ -100,6 +101,7 @@ class SweepWorker:
     """
 
     def __init__(self) -> None:
+        """Start a Python subprocess that runs the simulation scenarios that `run_once` sends it over a pipe."""
         from hashslot.node.runtime.process import build_hashslot_command
 
         _, environment = build_hashslot_command([])

@@ -48,6 +48,7 @@ class TimelineRecorder:
     """Records the log lines and host states of `cluster` by installing its `watch` and `after_step` hooks."""
 
     def __init__(self, cluster: SimulatedCluster) -> None:
+        """Start recording the log lines and host states of `cluster`, by setting its `watch` and `after_step` hooks."""
         self._cluster = cluster
         self.timeline = Timeline()
         for host in cluster.hosts:
@@ -65,7 +66,7 @@ class TimelineRecorder:
         self.timeline.events.append(TimelineEvent(self._cluster.time_ms, name, text))
 
     def record_state(self, host: SimNode) -> None:
-        """Add the current state of `host` to its lane, if the state has changed."""
+        """Record the current state of `host` (serving, replica, down and so on) in the timeline, if it has changed."""
         lane, state = self.timeline.lanes[host.name], _classify_host(host)
         if lane[-1][1] != state:
             lane.append((self._cluster.time_ms, state))

@@ -19,7 +19,10 @@ class ScenarioError(Exception):
 
 
 def parse_value(given: Any) -> ParameterValue:
-    """Parse `given` as a number with an optional unit, or return it as a string if it is not one."""
+    """Parse `given` as a number with an optional unit, or return it as a string if it is not one.
+
+    Durations become milliseconds ("2s" is 2000) and percentages become fractions ("1%" is 0.01).
+    """
     if isinstance(given, int | float):
         return given
     text = str(given).strip()

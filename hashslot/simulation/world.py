@@ -29,6 +29,10 @@ class World:
     """
 
     def __init__(self, seed: int, *, timeout_ms: int = 2000, on_the_wire: bool = False) -> None:
+        """Create a simulation with a clock and a network but no hosts yet. `seed` determines all randomness.
+
+        `timeout_ms` is the node timeout. `on_the_wire` encodes and decodes every bus message, to exercise the codec.
+        """
         self.seed = seed
         self.timeout_ms = timeout_ms
         self.on_the_wire = on_the_wire
@@ -51,10 +55,12 @@ class World:
         """A hook called with the node that has just applied the effects of a step."""
 
     def __str__(self) -> str:
+        """Return "seed N at T ms", which identifies the run and its simulated time in failure messages."""
         return f"seed {self.seed} at {self.age_ms} ms"
 
     @property
     def now_ms(self) -> int:
+        """The current simulated time as a Unix timestamp in milliseconds."""
         return self.clock.now_ms
 
     @property
@@ -165,6 +171,10 @@ class World:
         incarnation = source.incarnation
 
         def on_arrival() -> None:
+            """Finish the simulated connection attempt once it has crossed the network: connect, refuse, or time out later.
+
+            Does nothing if the source has stopped, restarted or dropped the link meanwhile.
+            """
             target = self.find_host(effect.ip) if effect.bus_port == BUS_PORT else None
             if not source.running or source.incarnation != incarnation or effect.link not in source.cluster.gossip.links:
                 return
@@ -176,6 +186,7 @@ class World:
                 self._establish_connection(source, effect.link, target)
 
         def refuse() -> None:
+            """Tell the connecting node that its attempt has failed (`LinkClosed`), unless it has restarted meanwhile."""
             if source.incarnation == incarnation:
                 source.step(events.LinkClosed(effect.link))
 
@@ -209,6 +220,7 @@ class World:
         incarnation = other_host.incarnation
 
         def notify_peer() -> None:
+            """Deliver `LinkClosed` to the host at the other end, unless it has restarted or already dropped the link."""
             if other_host.incarnation == incarnation and other_host.ends.pop(other.link, None) is not None:
                 other_host.step(events.LinkClosed(other.link))
 

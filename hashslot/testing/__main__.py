@@ -4,7 +4,7 @@ from hashslot.__main__ import enter
 
 
 def main() -> None:
-    """Serve the control channel on standard input and output until the test process closes it."""
+    """Run a test cluster's nodes, taking JSON commands on stdin and replying on stdout until stdin is closed."""
     enter()
     from hashslot.cli.control import main as run
 

@@ -49,6 +49,11 @@ class Cluster(ClusterEndpoint, ManagedServers):
         load: DataLoader | None = None,
         **settings: object,
     ) -> None:
+        """Configure a local test cluster of `nodes` nodes; nothing runs until `start` or the `with` statement.
+
+        `replicas` is per primary, `port` is the first node's (0 picks free ports), `load` is a function that writes the
+        initial data through a client, and `settings` are redis.conf settings for all nodes.
+        """
         super().__init__(nodes=nodes, replicas=replicas, port=port, load=load, settings=settings)
         self._settings = {**_NO_AUTOMATIC_FAILOVER, **self._settings}
         self._primary_count = nodes // (1 + resolve_replica_count(nodes, replicas))
@@ -63,6 +68,7 @@ class Cluster(ClusterEndpoint, ManagedServers):
             numbers.clear()
 
     def _get_initial_primaries(self) -> list[NodeHandle]:
+        """Return the nodes that were primaries when the cluster started, whatever their roles are now."""
         return self.nodes[: self._primary_count]
 
     # Topology ---------------------------------------------------------------------------------------------------------
@@ -347,6 +353,7 @@ class _NodesLine:
     """
 
     def __init__(self, fields: list[str]) -> None:
+        """Extract the slot ranges and the primary's ID from `fields`, one line of CLUSTER NODES split at spaces."""
         ranges = [field.partition("-") for field in fields[8:] if not field.startswith("[")]
         self.slots = tuple((int(low), int(high or low)) for low, _, high in ranges)
         self.primary_id = fields[3].strip("-")

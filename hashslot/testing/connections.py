@@ -17,6 +17,10 @@ class BlockingConnection:
     """A blocking RESP connection to one node, authenticated with `password` if one is given."""
 
     def __init__(self, host: str, port: int, password: str = "") -> None:
+        """Connect to the node at `host`:`port`, and send AUTH if there is a `password`.
+
+        Raises: OSError if connecting or authenticating fails.
+        """
         self._socket = socket.create_connection((host, port), _SOCKET_TIMEOUT_S)
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._reader = hiredis.Reader()
@@ -58,6 +62,7 @@ class BlockingConnectionPool:
     """One connection per node address, opened on first use."""
 
     def __init__(self, password: str) -> None:
+        """Create an empty pool that connects to each node on first use, and sends AUTH if there is a `password`."""
         self._password = password
         self._connections: dict[tuple[str, int], BlockingConnection] = {}
 

@@ -26,6 +26,10 @@ class ExternalCluster(ClusterEndpoint):
     def __init__(
         self, host: str = "127.0.0.1", port: int = 7000, password: str = "", load: DataLoader | None = None
     ) -> None:
+        """Connect to an already running cluster through the node at `host`:`port`, for use by the test fixtures.
+
+        `load` is a function that receives a client and writes data after each `reset`.
+        """
         self._address = host, port
         self.password = password
         self._load = load
@@ -34,6 +38,7 @@ class ExternalCluster(ClusterEndpoint):
         self._client = self.get_client()
 
     def _get_entry_address(self) -> tuple[str, int]:
+        """Return the host and port that were given to the constructor, which new clients connect to."""
         return self._address
 
     @property

@@ -24,6 +24,10 @@ class LauncherProcess:
     """
 
     def __init__(self, **plan: Any) -> None:
+        """Start the subprocess that will run a test cluster's nodes; `start_nodes` then makes it launch them.
+
+        `plan` holds fields of `LaunchOptions`, such as `nodes` and `port`.
+        """
         self._plan = plan
         self._process = subprocess.Popen(COMMAND, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
 

@@ -74,6 +74,11 @@ class ManagedServers(ClientEndpoint):
     def __init__(
         self, *, nodes: int, replicas: int | None, port: int, load: DataLoader | None, settings: Mapping[str, object]
     ) -> None:
+        """Store the configuration of `nodes` local test servers; nothing runs until `start`.
+
+        `replicas` is per primary, `port` is the first node's (0 picks free ports), `load` is a function that writes the
+        initial data through a client, and `settings` are redis.conf settings for all nodes.
+        """
         self._settings = format_settings(settings)
         self._plan = {"nodes": nodes, "replicas": replicas, "port": port, "clustered": self._clustered}
         self._load = load
@@ -126,21 +131,25 @@ class ManagedServers(ClientEndpoint):
             process.close()
 
     def __enter__(self) -> Self:
+        """Start the nodes, wait until they are usable, and return `self`."""
         return self.start()
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
+        """Stop all nodes and remove their files."""
         self.close()
 
     async def __aenter__(self) -> Self:
+        """Start the nodes in a thread, so that the event loop is not blocked, and return `self` once they are usable."""
         return await asyncio.to_thread(self.start)
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        """Stop all nodes and remove their files, in a thread so that the event loop is not blocked."""
         await asyncio.to_thread(self.close)
 
     def _update_nodes(self, nodes: list[dict[str, Any]]) -> None:
-        """Replace `self.nodes` with handles built from the launcher's node list."""
+        """Replace `self.nodes` with `NodeHandle`s built from `nodes`, the ID, host, port and PID of each process."""
         self.nodes = [NodeHandle(number, **fields) for number, fields in enumerate(nodes)]
 
     def _require_launcher(self) -> LauncherProcess:
@@ -153,18 +162,25 @@ class ManagedServers(ClientEndpoint):
         return self._process
 
     def _send_launcher_command(self, do: str, node: int = 0) -> None:
-        """Run the launcher command `do` on the node with index `node`, and refresh `self.nodes` from the reply."""
+        """Have the subprocess that runs the nodes apply `do` (such as "kill" or "start") to the node with index `node`.
+
+        Updates `self.nodes` from its reply.
+        """
         self._update_nodes(self._require_launcher().send_command(do, node))
 
     # Connecting -------------------------------------------------------------------------------------------------------
 
     def _get_entry_address(self) -> tuple[str, int]:
+        """Return the host and port that new clients connect to: the first reachable node's, or else the first node's.
+
+        Raises: NotStarted if the nodes are not running.
+        """
         self._require_launcher()
         return (self._reachable_nodes or self.nodes)[0].address
 
     @property
     def _reachable_nodes(self) -> list[NodeHandle]:
-        """The nodes that are expected to respond."""
+        """The nodes that are expected to respond: all of them. `Cluster` leaves out killed, paused and partitioned ones."""
         return self.nodes
 
     @property
@@ -229,8 +245,10 @@ class ManagedServers(ClientEndpoint):
         return self.nodes[:1]
 
     def _restore_data(self) -> list[Any]:
-        """Restore the loaded data on the primaries and their replicas. Return the cluster state that
-        each primary reports.
+        """Reset the primaries and their replicas to the data of the last `load` (or none), with REHEARSE RESET.
+
+        Returns each primary's reply, such as its replica count and epoch. A different reply than last time means that
+        the topology has changed.
         """
         return self._execute(self._get_initial_primaries(), ["REHEARSE", "RESET"])
 
@@ -287,8 +305,9 @@ class ManagedServers(ClientEndpoint):
         self._inject_fault(self.node(key), key, times, "DELAY", max(1, round(seconds * 1000)))
 
     def _inject_fault(self, node: NodeHandle, key: Key, times: int, *fault: str | int) -> None:
-        """Send REHEARSE ANSWER to `node`, applying `fault` (its remaining arguments) to the next `times` requests for
-        `key`.
+        """Make `node` apply `fault`, such as ("ERROR", text) or ("DELAY", ms), to the next `times` requests for `key`.
+
+        Uses the test-only command REHEARSE ANSWER.
         """
         self._execute([node], ["REHEARSE", "ANSWER", key, times, *fault])
 
@@ -315,6 +334,10 @@ class Server(ManagedServers):
     _clustered = False
 
     def __init__(self, *, port: int = 0, load: DataLoader | None = None, **settings: object) -> None:
+        """Configure a standalone test server on `port` (0: a free one); nothing runs until `start` or `with`.
+
+        `load` is a function that writes the initial data through a client, and `settings` are redis.conf settings.
+        """
         super().__init__(nodes=1, replicas=0, port=port, load=load, settings=settings)
 
     def get_client(self, **options: Any) -> Any:

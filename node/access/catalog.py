@@ -40,6 +40,7 @@ class CommandCatalog:
     """
 
     def __init__(self, table: CommandTable) -> None:
+        """Prepare to look up the commands of `table` by name or category for ACL rules, ignoring `rename-command`."""
         self._declared = table.declared
         self._interned_sets: WeakValueDictionary[int, frozenset[Command]] = WeakValueDictionary()
 

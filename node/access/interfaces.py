@@ -11,4 +11,5 @@ from hashslot.node.engine.client import Client
 class Node(interfaces.Node, Protocol):
     """The node as seen by the ACL code."""
 
-    def describe_client(self, client: Client) -> str: ...
+    def describe_client(self, client: Client) -> str:
+        """Return the CLIENT LIST line for `client`, which ACL LOG entries include."""

@@ -34,7 +34,7 @@ class AclLogEntry(Struct):
     count: int = 1
 
     def is_duplicate_of(self, other: AclLogEntry) -> bool:
-        """Return whether `other` records the same denial within the grouping window."""
+        """Return whether `other` has the same reason, context, object and user, and is within 60 seconds of this entry."""
         own_key = (self.reason, self.context, self.object_name, self.user)
         other_key = (other.reason, other.context, other.object_name, other.user)
         return own_key == other_key and abs(self.updated_ms - other.updated_ms) <= _GROUPING_WINDOW_MS
@@ -59,6 +59,7 @@ class AclLog:
     """The most recent ACL LOG entries, newest first."""
 
     def __init__(self) -> None:
+        """Create an empty ACL LOG, whose entry IDs start at 0."""
         self.entries: deque[AclLogEntry] = deque()
         self._next_id = 0
 

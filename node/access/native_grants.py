@@ -30,9 +30,11 @@ class GrantSpec(NamedTuple):
 
 
 def build_grant_spec(selector: Selector, commands: Iterable[Command]) -> GrantSpec | None:
-    """Return the requests that `selector` certainly allows, or None if it restricts databases.
+    """Return the commands and key patterns of the ACL `selector` that the native engine can check without Python.
 
-    `commands` is the set of all commands; it is used if the selector allows every command.
+    That is the allowed commands with simple key positions, and the patterns that are a literal key or a prefix. Returns
+    None if the selector restricts databases. `commands` is the set of all commands; it is used if the selector allows
+    every command.
     """
     if selector.databases is not None:
         return None

@@ -58,6 +58,7 @@ class SelectorPermissions:
     """One selector, with its key patterns compiled for matching."""
 
     def __init__(self, selector: Selector) -> None:
+        """Compile the key patterns of the ACL `selector`, so that requests can be checked against it quickly."""
         self._selector = selector
         self._commands, self._channels = selector.commands, selector.channels
         self._keys: list[tuple[int, Matcher]] | None = None

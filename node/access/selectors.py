@@ -54,6 +54,10 @@ class Selector:
     __slots__ = ("allowed_first_args", "channels", "commands", "databases", "keys", "rules", "starts_with_all")
 
     def __init__(self, *, all_channels: bool = False) -> None:
+        """Create an ACL selector that allows no commands and no keys, in any database.
+
+        It allows all pub/sub channels if `all_channels`, and otherwise none.
+        """
         self.commands: frozenset[Command] | None = frozenset()
         self.allowed_first_args: dict[Command, set[bytes]] = {}
         """First arguments with which an otherwise forbidden command may run (`+select|0`)."""
@@ -143,6 +147,10 @@ class Selector:
         self.keys[pattern] = self.keys.get(pattern, 0) | access
 
     def _add_channel_pattern(self, pattern: bytes) -> None:
+        """Allow the pub/sub channels that match `pattern` (the ACL rule `&pattern`).
+
+        Raises: AclRuleError if all channels are already allowed, or `pattern` contains whitespace.
+        """
         if self.channels is None:
             raise AclRuleError(_ALL_CHANNELS)
         if has_spaces(pattern):
@@ -194,7 +202,10 @@ class Selector:
         self.commands = catalog.intern_commands(current | changed if allow else current - changed)
 
     def _record_command_rule(self, name: bytes, allow: bool) -> None:
-        """Append a rule to `rules`, dropping earlier rules for the same name or its subcommands, which it overrides."""
+        """Append `+name` (if `allow`) or `-name` to `rules`, the command rules that ACL LIST prints.
+
+        Drops earlier rules for the same name or its subcommands, which the new one overrides.
+        """
         self.rules = [rule for rule in self.rules if rule[1:] != name and not rule[1:].startswith(name + b"|")]
         self.rules.append((b"+" if allow else b"-") + name)
 
@@ -207,19 +218,19 @@ class Selector:
 
     @property
     def key_rules(self) -> bytes:
-        """The key patterns in rule syntax."""
+        """The allowed key patterns as space-separated ACL rules, such as `~cache:* %R~log:*`; `~*` for all keys."""
         if self.keys is None:
             return b"~*"
         return b" ".join(_PREFIX_BY_ACCESS[access] + pattern for pattern, access in self.keys.items())
 
     @property
     def channel_rules(self) -> bytes:
-        """The channel patterns in rule syntax."""
+        """The allowed channel patterns as space-separated ACL rules, such as `&news.* &chat`; `&*` for all channels."""
         return b"&*" if self.channels is None else b" ".join(b"&" + pattern for pattern in self.channels)
 
     @property
     def database_rules(self) -> bytes:
-        """The allowed databases in rule syntax; empty if none is allowed."""
+        """The allowed databases as an ACL rule: `alldbs`, a list such as `db=0,1`, or empty if none is allowed."""
         if self.databases is None:
             return b"alldbs"
         return b"db=" + b",".join(b"%d" % number for number in sorted(self.databases)) if self.databases else b""

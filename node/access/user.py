@@ -31,6 +31,10 @@ class User:
     __slots__ = ("enabled", "name", "needs_no_password", "passwords", "sanitize_rule", "selectors")
 
     def __init__(self, name: str, *, all_channels: bool = False) -> None:
+        """Create the ACL user `name` as ACL SETUSER first does: disabled, with no passwords, commands or keys.
+
+        It may use all pub/sub channels if `all_channels` (`acl-pubsub-default`), and otherwise none.
+        """
         self.name = name
         self.enabled = False
         self.needs_no_password = False

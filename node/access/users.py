@@ -68,6 +68,10 @@ class Users:
     """The node's ACL users. Clients refer to their user by name."""
 
     def __init__(self, node: Node) -> None:
+        """Create the ACL users of `node` from `requirepass` and the `user` directives of its configuration.
+
+        Later changes of `requirepass` update the `default` user. The ACL file is read separately, by `load`.
+        """
         self._node = node
         self._config = node.config
         self.catalog = CommandCatalog(node.commands)
@@ -103,6 +107,7 @@ class Users:
 
     @property
     def _allows_all_channels_by_default(self) -> bool:
+        """Whether new users start with access to all pub/sub channels (`acl-pubsub-default allchannels`)."""
         return self._config.acl_pubsub_default == "allchannels"
 
     def format_acl_lines(self) -> list[bytes]:
@@ -173,7 +178,7 @@ class Users:
         self._replace_users({**self.by_name, DEFAULT_USER: user}, {DEFAULT_USER})
 
     def _replace_users(self, users: dict[str, User], changed: set[str]) -> None:
-        """Install `users`, and update the clients of the users named in `changed`.
+        """Make `users` the node's ACL users, and recheck the clients that are logged in as a user named in `changed`.
 
         Clients are disconnected if their user was deleted or they hold a subscription that is no longer allowed.
         """
@@ -205,7 +210,10 @@ class Users:
         self._refresh_client_flags(client)
 
     def _refresh_client_flags(self, client: Client) -> None:
-        """Recompute the client's ACL slow-path flags and native grant from its user."""
+        """Update `client` after its user or login changed: whether its requests need AUTH or ACL checks.
+
+        Also sets `client.grant`, the part of the user's permissions that the native engine checks by itself.
+        """
         user = self.by_name[client.user]
         client.set_slow_path_flag(SlowPathFlags.UNAUTHENTICATED, not client.authenticated)
         client.set_slow_path_flag(SlowPathFlags.RESTRICTED, not user.allows_everything)
@@ -215,14 +223,17 @@ class Users:
         )
 
     def enable_native_grants(self, create_grant: Callable[..., object]) -> None:
-        """Let the native engine check simple permissions itself.
+        """Let the native engine check simple ACL permissions (commands and key prefixes) without calling Python.
 
-        `create_grant` builds its object from the fields of a `GrantSpec`.
+        `create_grant` builds the engine's permission object for a user from the fields of a `GrantSpec`.
         """
         self._create_grant = create_grant
 
     def _get_native_grant(self, user: User) -> object:
-        """Return the cached object that lists what the native engine may run for `user` without calling Python, or None."""
+        """Return the cached object that lists which commands and keys the native engine may serve for `user` by itself.
+
+        Returns None if the native engine is not in use or the user's root selector restricts databases.
+        """
         if self._create_grant is None:
             return None
         if user.name not in self._grants:
@@ -264,7 +275,7 @@ class Users:
     # Requests -----------------------------------------------------------------------------------------------------
 
     def get_permissions(self, user: User) -> list[SelectorPermissions]:
-        """Return the compiled form of each of the user's selectors, from the cache if possible."""
+        """Return the ACL selectors of `user` with their key patterns compiled for checking requests. Cached per user."""
         compiled = self._permissions.get(user.name)
         if compiled is None:
             compiled = self._permissions[user.name] = [SelectorPermissions(selector) for selector in user.selectors]
@@ -294,7 +305,7 @@ class Users:
             transaction.selected = parse_int(args[1])
 
     def can_read_all_keys(self, client: Client, args: Args) -> bool:
-        """Return whether one selector both allows the request and grants read access to all keys.
+        """Return whether one ACL selector of the client's user both allows the request `args` and may read every key.
 
         SORT needs this for BY and GET, whose keys are not known in advance.
         """
@@ -317,7 +328,7 @@ class Users:
         return error
 
     def record_denial(self, client: Client, command: Command, args: Args, denial: Denial, context: str = "") -> str:
-        """Record a denial in ACL LOG and the statistics, and return the error message without the NOPERM prefix.
+        """Record `denial`, a failed ACL check, in ACL LOG and the statistics; return the error message without NOPERM.
 
         `context` overrides the ACL LOG context, which is otherwise "toplevel" or "multi".
         """
@@ -353,7 +364,7 @@ class Users:
 
 
 def format_denial(denial: Denial, user: str, command: Command, args: Args | None = None) -> str:
-    """Return the message for a denial.
+    """Return the error text, without NOPERM, for `denial`, the failed ACL check of `user` running `command`.
 
     The key, channel or database is named only if `args` is given, as for ACL DRYRUN. A denied client does not see the
     name.

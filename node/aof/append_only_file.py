@@ -42,6 +42,10 @@ class AppendOnlyFile:
     """The AOF of one node. `write_error` is the error reply for writes while the AOF cannot be written, otherwise ""."""
 
     def __init__(self, node: Node) -> None:
+        """Set up the AOF of `node`, disabled and with no file open, and watch `appendonly` and the fsync settings.
+
+        `start` or CONFIG SET appendonly enables it.
+        """
         self._node = node
         self.directory = AofDirectory(node.config)
         self.writer = AofWriter(node.io, self._on_writer_changed, lambda event, ms: node.latency.record(event, ms))
@@ -75,7 +79,11 @@ class AppendOnlyFile:
     # Recording the replication stream (`StreamRecorder`) --------------------------------------------------------------
 
     def record(self, data: bytes) -> None:
-        """Append `data`, the newest commands of the replication stream, preceded by annotations if any are due."""
+        """Append `data`, the newest commands of the replication stream, to the AOF, if it is recording.
+
+        An `#AT` (replication position) or `#TS` (timestamp) comment line goes first when one is needed. If too much is
+        queued for a failing disk, recording stops until a rewrite succeeds.
+        """
         if not self._is_recording:
             return
         if self.writer.error and self.writer.queued > _QUEUED_MAX:
@@ -95,7 +103,7 @@ class AppendOnlyFile:
 
     @property
     def has_unflushed_data(self) -> bool:
-        """Whether a reply produced now must wait for the disk."""
+        """Whether appended commands are not yet as durable as `appendfsync` requires, so that replies must wait."""
         return self.writer.is_holding_replies()
 
     def on_data_discarded(self) -> None:
@@ -108,23 +116,23 @@ class AppendOnlyFile:
             self._abandon_writer()
 
     def on_full_sync_loaded(self) -> None:
-        """Start writing a new base, because a full sync has replaced the dataset."""
+        """Start rewriting the AOF from scratch, if it is enabled, because a full sync has replaced the dataset."""
         if self.is_enabled:
             self.on_data_discarded()
             self._start_rewrite()
 
     def _abandon_writer(self) -> None:
-        """Close the writer's files, drop its queue, and stop holding replies for it."""
+        """Close the open AOF files, drop the data not yet written, and stop making client replies wait for the disk."""
         self.writer.gates_replies = False
         self.writer.discard()
 
     @property
     def is_full(self) -> bool:
-        """Whether so much is queued for a slow disk that a replica should stop reading from its primary."""
+        """Whether over 64 MB are queued for a slow but working disk, so that a replica should stop reading its primary."""
         return not self.writer.error and self.writer.queued > _QUEUED_MAX
 
     def _position_annotation(self, offset: int) -> bytes:
-        """Return the `#AT` annotation for `offset` in the current replication history."""
+        """Return the AOF comment line `#AT:<replication id>:<offset>:<shard>`, where a restart resumes replication."""
         cluster = self._node.cluster
         return ReplicationPosition(
             self._node.replication.id, offset, cluster.shard_name if cluster is not None else ""
@@ -151,7 +159,10 @@ class AppendOnlyFile:
         self._measure_size()
 
     def _create_first_base(self) -> None:
-        """Create the base of a new AOF. If data was loaded from an RDB file, hard-link that file and schedule a rewrite."""
+        """Create the base file of a new AOF at startup, from the data in memory.
+
+        If data was loaded from an RDB file, hard-link that file instead where possible, and schedule a rewrite.
+        """
         node, directory = self._node, self.directory
         base = directory.allocate_base()
         if not any(map(len, node.databases)) and not node.libraries.list_sources():
@@ -169,13 +180,13 @@ class AppendOnlyFile:
         log.log(NOTICE, "Using %s as the base of the append-only file", node.rdb_saver.path)
 
     def _enable(self) -> None:
-        """Start recording the replication stream."""
+        """Mark the AOF as enabled, and register it to receive every write from the replication stream."""
         self.is_enabled = self._is_recording = True
         self._update_fsync_policy()
         self._node.replication.set_recorder(self)
 
     def _append_preamble(self) -> None:
-        """Append SELECT and the `#AT` annotation, so that a loader knows the database and the replication position.
+        """Append SELECT and an `#AT` comment line, so that a loader knows the database and the replication position.
 
         Written at the start of each incremental file, and after each restart.
         """
@@ -212,7 +223,9 @@ class AppendOnlyFile:
         return None
 
     def flush_on_shutdown(self) -> None:
-        """Write and fsync everything that the AOF lacks, blocking until done. Writes a new base if the AOF is incomplete.
+        """Write and fsync all pending AOF data before the node exits, blocking until done.
+
+        If the files do not hold the whole dataset, a new base file is written instead.
 
         Raises: OSError if the disk fails.
         """
@@ -232,7 +245,10 @@ class AppendOnlyFile:
     # Settings and writer status ---------------------------------------------------------------------------------------
 
     def _update_fsync_policy(self, _value: object = None) -> str | None:
-        """Set the writer's fsync policy from `appendfsync` and `no-appendfsync-on-rewrite`."""
+        """Set the AOF writer's fsync policy from `appendfsync` and `no-appendfsync-on-rewrite`.
+
+        Also serves as a CONFIG SET listener, and always returns None, which accepts the change.
+        """
         config = self._node.config
         busy = self.current_rewrite is not None or self._node.rdb_saver.in_progress
         self.writer.policy = "no" if config.no_appendfsync_on_rewrite and busy else config.appendfsync
@@ -284,7 +300,7 @@ class AppendOnlyFile:
         self.current_rewrite.start()
 
     def _switch_increment(self, increment: IncrementFile, offset: int) -> None:
-        """Append to `increment`, the new file of the current rewrite, from replication offset `offset` on."""
+        """Append writes from replication offset `offset` on to `increment`, the rewrite's new incremental AOF file."""
         assert self.current_rewrite is not None
         if self.current_rewrite.from_scratch:
             self.writer.start_without_base(increment, offset)
@@ -316,13 +332,14 @@ class AppendOnlyFile:
         log.log(NOTICE, "Background AOF rewrite finished successfully")
 
     def _abort_rewrite(self) -> None:
+        """Cancel the background AOF rewrite and log that, if one is running. It does not count as a failure."""
         rewrite, self.current_rewrite = self.current_rewrite, None
         if rewrite is not None:
             rewrite.abort()
             log.log(NOTICE, "Background AOF rewrite aborted")
 
     def _measure_size(self) -> None:
-        """Measure the files on disk and take that as the baseline for automatic rewrites."""
+        """Measure the AOF's files on disk, and store the total as `base_size`, against which growth triggers a rewrite."""
         self._measured_size, self._written_at_measurement = self.directory.total_size(), self.writer.written
         self.base_size = self.size
 
@@ -354,7 +371,12 @@ class AppendOnlyFile:
             self._start_rewrite()
 
     def _is_rewrite_due(self, now_ms: int) -> bool:
-        """Return whether to rewrite now: the AOF needs a new base, a rewrite is scheduled, or the AOF has grown enough."""
+        """Return whether to start an automatic AOF rewrite at `now_ms`.
+
+        True if the files lack part of the dataset, a rewrite is scheduled, or the AOF has outgrown
+        `auto-aof-rewrite-percentage` and `auto-aof-rewrite-min-size`. False while the data cannot be saved, or during
+        the delay after a failed rewrite.
+        """
         needs_base = not self._is_complete or self.writer.needs_new_base
         if not self._node.rdb_saver.can_save:
             return False

@@ -36,6 +36,7 @@ class AofDirectory:
     """The AOF directory of one node. Methods that touch the disk may raise OSError."""
 
     def __init__(self, config: Config) -> None:
+        """Represent the AOF directory that `config` names (`dir`/`appenddirname`). Nothing is read or created yet."""
         self._config = config
         self._last_sequence = 0
         self._manifest_was_read = False
@@ -61,6 +62,7 @@ class AofDirectory:
 
     @property
     def manifest_path(self) -> Path:
+        """The path of the AOF's manifest file: `<appendfilename>.manifest` in the AOF directory."""
         return self.path / f"{self._base_name}.manifest"
 
     def file_path(self, entry: ManifestEntry) -> Path:
@@ -68,7 +70,9 @@ class AofDirectory:
         return self.path / entry.name
 
     def open_for_loading(self) -> Manifest | None:
-        """Upgrade a legacy AOF, delete stale temporary files, and return the manifest, or None if there is no AOF.
+        """Prepare the AOF directory for loading, and return its manifest, or None if there is no AOF.
+
+        Moves a single-file AOF from before Redis 7 into the directory, and deletes stale temporary files.
 
         Raises: ManifestError if the manifest is invalid.
         """
@@ -92,8 +96,9 @@ class AofDirectory:
         return self.manifest
 
     def ensure_manifest_read(self) -> None:
-        """Read the manifest unless that was done at startup, so that a rewrite keeps an existing AOF
-        until it is replaced.
+        """Read the AOF manifest from disk unless that has been done, ignoring errors.
+
+        A rewrite needs it in order not to overwrite the files of an existing AOF before the new one is complete.
         """
         if not self._manifest_was_read:
             try:
@@ -132,7 +137,10 @@ class AofDirectory:
         fsync_directory(old.parent)
 
     def write_manifest(self, manifest: Manifest, is_wanted: Callable[[], bool] = lambda: True) -> None:
-        """Durably replace the manifest, unless `is_wanted()`, checked under the lock, returns False."""
+        """Atomically replace the manifest file with `manifest` and fsync it. Safe to call from a thread.
+
+        Nothing is written if `is_wanted()`, which is called while holding the write lock, returns False.
+        """
         with self._lock:
             if is_wanted():
                 self.ensure_exists()
@@ -174,7 +182,10 @@ class AofDirectory:
         return total
 
     def replace_with_base(self, base: ManifestEntry) -> None:
-        """Write a manifest in which the existing file `base` is the only data file, and all others are history."""
+        """Write a manifest in which the existing file `base` is the only data file.
+
+        All other files are listed as history, which marks them for deletion.
+        """
         manifest = self.manifest.with_new_base(base, ()).with_unused(self.unused)
         self.write_manifest(manifest)
         self.unused.clear()
@@ -189,7 +200,10 @@ class AofDirectory:
         return increment
 
     def remove_history(self, manifest: Manifest) -> None:
-        """Delete the history files of `manifest`, which must be on disk, and then drop them from the manifest."""
+        """Delete the obsolete AOF files that `manifest` lists as history, then rewrite the manifest without them.
+
+        `manifest` must already be on disk, and is not rewritten if a newer one has replaced it. I/O errors are ignored.
+        """
         for entry in manifest.history:
             with suppress(OSError):
                 self.file_path(entry).unlink(missing_ok=True)

@@ -26,12 +26,15 @@ class ReplicationPosition(Struct, frozen=True):
     shard: str
 
     def format_annotation(self) -> bytes:
-        """Return the `#AT` line. Redis and Valkey skip such a line if it is shorter than 128 bytes."""
+        """Return this position as the AOF comment line `#AT:<replication id>:<offset>:<shard>`.
+
+        Redis and Valkey skip such a line if it is shorter than 128 bytes.
+        """
         return b"%b%b:%d:%b\r\n" % (POSITION_PREFIX, self.replid.encode(), self.offset, self.shard.encode())
 
 
 def parse_position(line: bytes) -> ReplicationPosition | None:
-    """Parse an `#AT` annotation. Return None if `line` is anything else."""
+    """Parse the AOF comment line `#AT:<replication id>:<offset>:<shard>`. Return None if `line` is anything else."""
     fields = line[len(POSITION_PREFIX) :].strip().decode("latin-1").split(":")
     if not line.startswith(POSITION_PREFIX) or len(fields) != 3 or len(fields[0]) != 40 or not fields[1].isdigit():
         return None
@@ -39,7 +42,10 @@ def parse_position(line: bytes) -> ReplicationPosition | None:
 
 
 def find_first_position(start: bytes) -> tuple[ReplicationPosition, int] | None:
-    """Return the first position annotated in `start`, a file's first bytes, and the offset after its line; or None."""
+    """Find the first `#AT` comment line (a replication position) in `start`, the first bytes of an AOF file.
+
+    Returns that position and the byte offset just after the line, or None if there is no such line.
+    """
     parser = StreamParser()
     parser.feed(start)
     offset = 0

@@ -12,4 +12,5 @@ class Node(interfaces.Node, Protocol):
     """The node whose writes are appended to the AOF."""
 
     @property
-    def replication(self) -> Replication: ...
+    def replication(self) -> Replication:
+        """The node's replication state, whose stream of writes the AOF records."""

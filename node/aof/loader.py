@@ -60,6 +60,10 @@ class AofLoader:
     """Loads an AOF into a node's databases. `on_done` is called once, with the error or None."""
 
     def __init__(self, node: Node, directory: AofDirectory, on_done: Callable[[LoadError | None], None]) -> None:
+        """Set up the loading of the AOF in `directory` into `node`; `prepare` and `start` run it.
+
+        `on_done` is called once, with the error or None.
+        """
         self._node = node
         self._directory = directory
         self._on_done = on_done
@@ -109,7 +113,10 @@ class AofLoader:
         return True
 
     def start(self) -> None:
-        """Start loading in time slices. Call `prepare` first."""
+        """Start loading the AOF on the event loop, a few milliseconds at a time. Call `prepare` first.
+
+        Returns at once. The result, or an error that `prepare` met, goes to the `on_done` callback.
+        """
         if self._error is not None:
             self._clean_up_and_report(self._error)
             return
@@ -124,9 +131,10 @@ class AofLoader:
     # Replication position ---------------------------------------------------------------------------------------------
 
     def _estimate_offset(self) -> None:
-        """Estimate the replication offset at the end of the AOF from an `#AT` annotation and the file's size.
+        """Set the node's replication offset to an estimate of where the AOF ends, before it is loaded.
 
-        `_restore_replication_state` sets the exact value after loading.
+        The estimate is the offset in the `#AT` comment line at the start of the newest file that has one, plus the
+        bytes after it. `_restore_replication_state` sets the exact value after loading.
         """
         for path in reversed(self._paths):
             with path.open("rb") as file:
@@ -210,6 +218,7 @@ class AofLoader:
         return os.fstat(self._file.fileno()).st_size - self._file.tell()
 
     def _read_chunk(self, size: int) -> bytes:
+        """Read and return up to `size` bytes of the current AOF file, and add them to the loading progress."""
         assert self._file is not None
         chunk = self._file.read(size)
         self.bytes_read += len(chunk)
@@ -248,7 +257,10 @@ class AofLoader:
     # Requests -----------------------------------------------------------------------------------------------------
 
     def _apply_requests(self) -> bool:
-        """Apply a batch of requests natively, or one request or annotation. Return False if more input is needed."""
+        """Execute the next buffered AOF commands: a batch in the native engine, or one command or comment in Python.
+
+        Returns False if the buffer holds no complete command, so that more of the file must be read.
+        """
         client, parser, native_apply = self._client, self._parser, self._node.replication.native_apply
         assert client is not None
         if native_apply is not None and client.transaction is None:
@@ -273,7 +285,10 @@ class AofLoader:
         return True
 
     def _count_applied_bytes(self, size: int) -> None:
-        """Advance the offsets past `size` bytes of applied requests."""
+        """Advance the file offset and the replication byte count by `size` bytes of commands that have been executed.
+
+        Outside a transaction, also advance the offset at which an incomplete file would be truncated.
+        """
         self._file_offset += size
         self._bytes_since_position += size
         if self._client is not None and self._client.transaction is None:
@@ -366,7 +381,10 @@ class AofLoader:
         self._clean_up_and_report(None)
 
     def _clean_up_and_report(self, error: LoadError | None) -> None:
-        """Release the file and the loading client, leave the loading state if `error` is None, and call `on_done`."""
+        """Finish loading: close the file, remove the client that replayed the commands, and call `on_done(error)`.
+
+        If `error` is None, the node also leaves the loading state and resets its command statistics.
+        """
         node = self._node
         if self._file is not None:
             self._file.close()

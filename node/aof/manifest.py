@@ -32,7 +32,7 @@ class ManifestEntry(Struct, frozen=True):
     extra_fields: tuple[bytes, ...] = ()
 
     def format_line(self) -> bytes:
-        """Return this entry's line of the manifest."""
+        """Return this entry's line of the AOF manifest, such as `file appendonly.aof.2.base.rdb seq 2 type b`."""
         name = self.name.encode("utf-8", "surrogateescape")
         plain = name.isascii() and all(0x20 < byte < 0x7F and byte not in b"\"'\\" for byte in name)
         tokens = [
@@ -74,7 +74,7 @@ class Manifest(Struct, frozen=True):
         return replace(self, increments=(*self.increments, increment))
 
     def with_new_base(self, base: ManifestEntry, increments: tuple[ManifestEntry, ...]) -> Manifest:
-        """Return a manifest of `base` and `increments`, in which all other files become history."""
+        """Return a copy whose data files are `base` and `increments`; all others become history, to be deleted."""
         obsolete = tuple(
             replace(entry, kind=HISTORY, extra_fields=()) for entry in self.data_files if entry not in increments
         )
@@ -85,7 +85,7 @@ class Manifest(Struct, frozen=True):
         return replace(self, history=(*self.history, *(replace(entry, kind=HISTORY, extra_fields=()) for entry in entries)))
 
     def without_history(self) -> Manifest:
-        """Return a copy without the history entries."""
+        """Return a copy without the history entries, which list obsolete files that await deletion."""
         return replace(self, history=())
 
 

@@ -56,6 +56,12 @@ class AofRewrite:
         on_increment_ready: Callable[[IncrementFile, int], None],
         on_done: Callable[[str], None],
     ) -> None:
+        """Set up one rewrite of the AOF of `node` in `directory`; `start` runs it.
+
+        With `needs_increment`, later writes go to a new incremental file, which is passed to `on_increment_ready` with
+        the replication offset. `from_scratch` means that no valid AOF exists for that file to extend. `on_done` is
+        called once, with the error message or "".
+        """
         self.from_scratch = from_scratch
         self.succeeded = False
         self.started_ms = node.now_ms
@@ -74,7 +80,7 @@ class AofRewrite:
         self._aborted = self._thread_busy = False
 
     def start(self) -> None:
-        """Start the rewrite. The remaining steps schedule themselves."""
+        """Start the AOF rewrite in the background and return at once. The `on_done` callback receives the result."""
         if self._increments:
             self._thread_busy = True
             self._run_in_thread(self._create_increment, self._start_snapshot)
@@ -102,7 +108,7 @@ class AofRewrite:
     # Steps ------------------------------------------------------------------------------------------------------------
 
     def _create_increment(self) -> None:
-        """Create the incremental file and, unless starting from scratch, add it to the manifest. Runs in a thread."""
+        """Create the new incremental AOF file and, if it extends a valid AOF, add it to the manifest. Runs in a thread."""
         entry = self._increments[0]
         self._increment = self._directory.create_increment(entry)
         if not self.from_scratch:
@@ -136,7 +142,10 @@ class AofRewrite:
         self._snapshot_slice()
 
     def _snapshot_slice(self) -> None:
-        """Encode one slice of the snapshot. Hand the collected slices to a thread when there are enough."""
+        """Encode the next batch of keys for the new AOF base file, and schedule the next step.
+
+        After 32 batches, or the last one, a thread writes them to the file.
+        """
         if self._aborted:
             return
         assert self._snapshot is not None and self._file is not None
@@ -153,7 +162,10 @@ class AofRewrite:
             self._node.io.call_later(0, self._snapshot_slice)
 
     def _write_slices(self) -> None:
-        """Write the collected slices, and commit the base after the last one. Runs in a thread."""
+        """Write the buffered RDB data to the new AOF base file. Runs in a thread.
+
+        If the snapshot is finished, also fsync the file and list it in the manifest.
+        """
         assert self._snapshot is not None and self._file is not None
         for data in self._slices:
             self._file.write(data)
@@ -162,7 +174,7 @@ class AofRewrite:
             self._commit_base()
 
     def _on_slices_written(self) -> None:
-        """Continue with the next slice, or finish if the rewrite is complete, has failed or was aborted."""
+        """Resume the snapshot after a thread has written its data, or end the rewrite if done, failed or aborted."""
         assert self._snapshot is not None
         if self._snapshot.finished or self._error or self._aborted:
             self._finish()
@@ -179,7 +191,10 @@ class AofRewrite:
         self._manifest, self.succeeded = manifest, True
 
     def _finish(self) -> None:
-        """Clean up and, unless aborted, report the result to `on_done`."""
+        """End the AOF rewrite: release its resources and, unless it was aborted, call `on_done` with the error or "".
+
+        After a success, the new manifest becomes the directory's current one.
+        """
         self._clean_up()
         if self._aborted:
             return
@@ -189,7 +204,11 @@ class AofRewrite:
         self._on_done(self._error)
 
     def _clean_up(self) -> None:
-        """Close the snapshot. After a failure, discard the base and mark this attempt's unneeded files as unused."""
+        """Close the snapshot and, if the rewrite failed or was aborted, discard the partly written base file.
+
+        That file, and a new incremental file that the AOF does not depend on, are added to `directory.unused`, so that
+        the next successful rewrite deletes them.
+        """
         if self._snapshot is not None:
             self._snapshot.close()
         if self.succeeded and not self._aborted:

@@ -14,7 +14,10 @@ CHART = {"y": "without_owner_ms", "x": "node_timeout"}
 
 
 def scenario(cluster: SimulatedCluster, fault: str = "kill") -> None:
-    """Kill p1 (or cut its power) at a random moment, and run until all slots are served again."""
+    """Kill the primary p1 at a random moment, and run the simulation until all slots are served again.
+
+    With `fault` "power-off", its power is cut instead, so that its peers do not see the connections close.
+    """
     cluster.run(1000 + random_below(cluster.random, cluster.timeout_ms))
     cluster.power_off("p1") if fault == "power-off" else cluster.kill("p1")
     cluster.run_until_served()

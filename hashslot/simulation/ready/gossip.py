@@ -24,10 +24,12 @@ class TrafficMeter:
     """A `before_send` hook that counts the messages and encoded bytes that hosts send."""
 
     def __init__(self) -> None:
+        """Start counting cluster bus messages (`messages`) and their encoded bytes (`size`) from zero."""
         self.messages = self.size = 0
         self._last: tuple[Message | None, int] = (None, 0)
 
     def __call__(self, node: SimNode, link: int, message: Message) -> None:
+        """Count the bus `message` that a simulated node is about to send, and add its encoded size to the byte total."""
         if self._last[0] is not message:
             self._last = (message, len(encode(message)))
         self.messages += 1
@@ -40,7 +42,10 @@ def scenario(
     node_timeout: int = 15_000,
     replicas: int = 1,
 ) -> dict[str, Any]:
-    """Return the bus traffic of one healthy node, in kB and messages per second."""
+    """Simulate a healthy, idle cluster of `nodes` nodes, and return the bus traffic that one node sends.
+
+    The metrics are `sent_kb` and `messages`, both per second.
+    """
     timeout_ms = parse_duration_ms(node_timeout)
     measured_ms = MEASURED_TIMEOUTS * timeout_ms
     if nodes > MAX_FULLY_SIMULATED_NODES:

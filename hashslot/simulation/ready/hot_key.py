@@ -32,7 +32,12 @@ def scenario(
     clients: int = 20,
     parts: int = 8,
 ) -> dict[str, Any]:
-    """Return the busiest node's share of all requests. `written` is the fraction of requests that are writes."""
+    """Compute the busiest node's percentage of all requests when key popularity has the Zipf exponent `skew`.
+
+    `cure` is the mitigation: "none", "client caching" (by `clients` clients), "replica reads" or "split key" (the
+    hottest key becomes `parts` keys). `written` is the fraction of requests that are writes. Returns the metrics
+    `busiest_percent` and `reaching_a_node_percent`.
+    """
     if cure not in CURES:
         raise ScenarioError(f"Unknown cure {cure!r}. Choose from: {', '.join(CURES)}.")
     if not 0 <= written <= 1 or min(nodes, keys, clients, parts) < 1:

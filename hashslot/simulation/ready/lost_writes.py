@@ -21,7 +21,11 @@ def scenario(
     wait: int = (0, 1),  # type: ignore[assignment]
     writes: int = 200,
 ) -> None:
-    """Inject `fault` on p1 while clients write, then heal the cluster. `wait` and `writes` configure the clients."""
+    """Inject `fault` on the primary p1 while clients write, then heal the cluster, to measure lost writes.
+
+    The cluster is created from the other two parameters: clients send `writes` writes per second to each shard, and
+    WAIT for `wait` replicas.
+    """
     timeout_ms = cluster.timeout_ms
     cluster.run(1000 + random_below(cluster.random, timeout_ms))
     if fault == "kill":

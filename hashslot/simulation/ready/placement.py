@@ -20,7 +20,11 @@ CHART = {"y": "largest_over_mean", "x": "keys", "by": "scheme"}
 def scenario(
     seed: int, keys: Any = ("uniform", "zipf", "tagged"), scheme: Any = tuple(SCHEMES), nodes: int = 10, count: int = 50_000
 ) -> dict[str, Any]:
-    """Return how unevenly `scheme` spreads the load of `keys`, and how many move when a node is added or removed."""
+    """Measure how evenly the placement `scheme` (such as "slots" or "ring") spreads `keys` over `nodes` nodes.
+
+    `keys` names a key file, a function or a generated set of `count` keys. Returns the busiest node's load relative to
+    the mean, and the percentages of keys that move when a node is added or removed.
+    """
     if nodes < 2:
         raise ScenarioError("Placement needs at least two nodes. Use nodes=2 or more.")
     weights = load_key_weights(keys, count, seed)

@@ -35,7 +35,12 @@ NEW = NodeId("new")
 
 
 def scenario(of: str = "127.0.0.1:7000", by: str = "", plan: str = PLANS, save: str = "") -> dict[str, Any]:  # type: ignore[assignment]
-    """Return the busiest node's load after `plan`, the slots and keys that it moves, and the commands for it."""
+    """Predict the effect of `plan` (such as "rebalance" or "new node") on a real cluster, without changing it.
+
+    `of` is a node's address or a file of slot statistics, `by` is the SLOT-STATS metric that counts as load, and `save`
+    is a file to store the statistics in. Returns the busiest node's share of the load, the slots and keys moved, and
+    the commands that carry out the plan.
+    """
     if plan not in PLANS:
         raise ScenarioError(f"Unknown plan {plan!r}. Choose from: {', '.join(PLANS)}.")
     loads = _get_slot_loads(of)
