@@ -39,7 +39,7 @@ class IncrementFile:
     """An incremental AOF file, open for appending. A failed write is rolled back so that only complete requests remain."""
 
     def __init__(self, path: Path) -> None:
-        """Open or create the file. Raises OSError if that fails."""
+        """Open the incremental AOF file at `path` for appending, creating it if needed. Raises OSError if that fails."""
         self.path = path
         self.active_jobs = 0
         """The number of thread jobs that are using the file."""
@@ -98,6 +98,7 @@ class _DiskJob:
         self.handled = False
 
     def __call__(self) -> None:
+        """Perform the write or fsync, and set `ended` when it is over. An OSError is stored in `error`, not raised."""
         try:
             if self.data is None:
                 self.file.sync()
@@ -110,6 +111,7 @@ class _DiskJob:
 
 
 def _ignore_latency(_event: str, _ms: int) -> None:
+    """Do nothing. This is the default for `AofWriter`'s `record_latency` callback."""
     return None
 
 
@@ -123,6 +125,11 @@ class AofWriter:
     def __init__(
         self, io: NodeIO, on_change: Callable[[], None], record_latency: Callable[[str, int], None] = _ignore_latency
     ) -> None:
+        """Create an AOF writer with the `everysec` policy. It writes nothing until `start` gives it a file.
+
+        `io` provides the clock and the threads. `on_change` is called when more data has been fsynced or `error` has
+        changed. `record_latency` is called with a latency event's name and its duration in milliseconds.
+        """
         self._record_latency = record_latency
         self.policy = "everysec"
         """The value of `appendfsync`, or "no" while fsync is suspended."""
@@ -164,7 +171,11 @@ class AofWriter:
     # Holding replies --------------------------------------------------------------------------------------------------
 
     def _safe_point(self) -> tuple[int, int]:
-        """Return the position up to which data is safe, and the replication offset up to which writes are."""
+        """Return how far writes may be acknowledged to clients, as (count of appended bytes, replication offset).
+
+        Data must be fsynced with `appendfsync always` or while an fsync is overdue; otherwise it only has to be
+        written.
+        """
         if self._base_is_missing:
             return self._safe_before_reset
         if self.policy == "always":
@@ -175,27 +186,30 @@ class AofWriter:
 
     @property
     def safe_position(self) -> int:
-        """The position up to which appended data may be acknowledged under the current policy."""
+        """How many of the bytes ever appended may be acknowledged: those fsynced or written, as `appendfsync` requires."""
         return self._safe_point()[0]
 
     def is_holding_replies(self) -> bool:
-        """Return whether some appended data is not yet safe, so that replies must wait (see `must_hold_client`)."""
+        """Return whether replies must wait until appended data is written or fsynced, as `appendfsync` requires.
+
+        `must_hold_client` says which clients this applies to.
+        """
         return self.gates_replies and self.safe_position < self.appended
 
     def must_hold_client(self, client: Client) -> bool:
-        """Return whether `client` is among those whose replies are held.
+        """Return whether the replies of `client` must wait for the AOF while `is_holding_replies` is true.
 
-        Normally all clients are, so that none sees data that could be lost. A disk error may last long, and new writes
-        are refused meanwhile, so then only clients with an unsafe write of their own are held.
+        Normally all clients wait, so that none sees data that could be lost. A disk error may last long, and new writes
+        are refused meanwhile, so then only clients whose own last write has not reached the AOF wait.
         """
         return not self.error or client.write_offset > self._safe_point()[1]
 
     def call_when_safe(self, action: Callable[[], None]) -> None:
-        """Call `action` once everything appended so far may be acknowledged."""
+        """Call `action` once everything appended so far has been written or fsynced, as `appendfsync` requires."""
         self._waiters.append((self.appended, action))
 
     def release_waiters(self) -> None:
-        """Run the `call_when_safe` callbacks whose data has become safe."""
+        """Run the `call_when_safe` callbacks whose data has now been written or fsynced, as `appendfsync` requires."""
         while self._waiters and (not self.gates_replies or self._waiters[0][0] <= self.safe_position):
             self._waiters.popleft()[1]()
 
@@ -224,14 +238,18 @@ class AofWriter:
         self.flush()
 
     def start_without_base(self, file: IncrementFile, offset: int) -> None:
-        """Start appending to `file` while its base is still being written. No new data is safe until `on_base_written`."""
+        """Drop the old files and queued data, and append to `file` while a rewrite is still writing the AOF's base file.
+
+        `offset` is the replication offset at which `file` starts. No new write may be acknowledged until
+        `on_base_written`.
+        """
         safe_point = self._safe_point()
         self._close_files()
         self._safe_before_reset, self._base_is_missing = safe_point, True
         self.start(file, offset)
 
     def on_base_written(self) -> None:
-        """Clear any error and release held replies, because the new base has made the AOF complete."""
+        """Clear any error and release held replies, because a rewrite has written the base file that the AOF was missing."""
         self._base_is_missing = self.needs_new_base = False
         self._clear_error()
         self.flush()
@@ -244,7 +262,10 @@ class AofWriter:
         self._base_is_missing = True
 
     def discard_and_require_base(self) -> None:
-        """Drop the queue because it has grown too large, and mark the AOF as needing a new base."""
+        """Close the files and drop the queued data, which has grown too large.
+
+        Set `needs_new_base` to request an AOF rewrite.
+        """
         self.discard()
         self.needs_new_base = True
 
@@ -270,7 +291,7 @@ class AofWriter:
         self._appended_offset = offset
 
     def flush(self) -> None:
-        """Write the queued data, and start an fsync if the policy or `request_sync` calls for one."""
+        """Write the queued data to the AOF, and start an fsync if `appendfsync` or `request_sync` calls for one."""
         if self._shutting_down:
             return
         while self._queue and self._write_job is None and not self.error and self._file is not None:
@@ -302,14 +323,16 @@ class AofWriter:
         return parts[0] if len(parts) == 1 else b"".join(parts)
 
     def _start_job(self, data: bytes | None, on_done: Callable[[_DiskJob], None]) -> _DiskJob:
-        """Write `data` in a thread, or fsync if it is None. Call `on_done` with the job afterwards,
-        unless it was handled.
+        """Start a thread job that writes `data` to the current file, or fsyncs it if `data` is None. Return the job.
+
+        `on_done` is called with the job when it ends, unless the job has been marked as `handled` by then.
         """
         assert self._file is not None
         job = _DiskJob(self._file, data)
         job.file.active_jobs += 1
 
         def on_thread_done() -> None:
+            """Release the finished job's file, and pass the job to `on_done` unless it is already marked as `handled`."""
             job.file.on_job_done()
             if not job.handled:
                 on_done(job)
@@ -318,7 +341,7 @@ class AofWriter:
         return job
 
     def _on_write_done(self, job: _DiskJob) -> None:
-        """Handle the result of a write that ran in a thread."""
+        """Record the result of a write that ran in a thread, write what was queued meanwhile, and release held replies."""
         job.handled = True
         self._write_job = None
         self._record_write(job.data or b"", job.bytes_written, job.error)
@@ -339,12 +362,12 @@ class AofWriter:
     # Fsync ------------------------------------------------------------------------------------------------------------
 
     def request_sync(self) -> None:
-        """Fsync everything appended so far, regardless of the policy."""
+        """Have everything appended so far fsynced in the background, regardless of `appendfsync`."""
         self._sync_requested_until = self.appended
         self.flush()
 
     def start_sync(self) -> None:
-        """Start an fsync in a thread, unless one is running or the AOF needs a new base."""
+        """Start an fsync in a thread, unless one is running or the AOF must be rewritten first (`needs_new_base`)."""
         if self._sync_job is None and self._file is not None and not self.needs_new_base:
             self._sync_started_ms = self._io.monotonic_ms()
             self._sync_target = self.written, self._written_offset
@@ -432,7 +455,10 @@ class AofWriter:
     # Errors -------------------------------------------------------------------------------------------------------
 
     def _record_error(self, error: OSError, action: str) -> None:
-        """Enter the error state, in which writes are refused. `action` is "written" or "synced", for the log."""
+        """Store and log a disk `error`, so that the node refuses write commands.
+
+        `action` is "written" or "synced", for the log.
+        """
         if not self.error:
             log.critical(
                 "The append-only file cannot be %s: %s. Writes are refused until this is resolved.", action, error.strerror

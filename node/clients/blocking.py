@@ -64,6 +64,7 @@ class BlockedClients:
     """The clients that are blocked on keys. Registered as a `KeyspaceObserver` only while there are any."""
 
     def __init__(self, node: Node) -> None:
+        """Create the empty registry of the clients of `node` that are blocked on keys, as by BLPOP or XREAD."""
         self._node = node
         self.observed_keys: dict[BlockingKey, dict[Client, BlockedRequest]] = {}
         """The clients blocked on each key, in the order in which they blocked."""
@@ -96,7 +97,8 @@ class BlockedClients:
     ) -> Deferred:
         """Block `client` until `request` succeeds on one of `keys`, and return its deferred reply.
 
-        After `timeout_ms` (0 waits forever) the reply is `at_timeout`. See `BlockedRequest` for `kind`.
+        The request is run again when one of the keys changes and holds a value of type `kind` (None: on any change).
+        After `timeout_ms` (0 waits forever) the reply is `at_timeout`.
         """
         command, args = request
         now_ms = self._node.now_ms
@@ -142,14 +144,16 @@ class BlockedClients:
         return client in self._by_client
 
     def _finish_without_retry(self, waiter: BlockedRequest, reply: Reply) -> None:
-        """Answer a blocked request with `reply` instead of running it again, and count it as one call."""
+        """Answer a blocked request with `reply` instead of running it again, and count one call in the
+        command statistics.
+        """
         if isinstance(reply, CommandError):
             waiter.command.failed += 1
         self._node.executor.record_call(waiter.client, waiter.command, waiter.args, 0)
         self._send_reply(waiter, reply)
 
     def _send_reply(self, waiter: BlockedRequest, reply: Reply) -> None:
-        """Unblock the request's client and resolve its deferred reply."""
+        """Unblock the client that sent the request `waiter`, and send it `reply`."""
         if isinstance(reply, CommandError):
             self._node.stats.record_error(reply.code)
         self.remove_client(waiter.client)
@@ -175,7 +179,7 @@ class BlockedClients:
             self._node.observers.remove(self)
 
     def tick(self, now_ms: int) -> None:
-        """Serve ready keys, time out expired requests, and run the retries that are due."""
+        """Retry the blocked requests whose keys have changed or whose retry time has come, and time out the expired ones."""
         self.serve_ready_keys()
         for waiter in list(self._by_client.values()):
             if waiter.deadline_ms is not None and waiter.deadline_ms <= now_ms:
@@ -230,9 +234,10 @@ class BlockedClients:
                 self._node.io.call_later(0, self._node.time_out_blocked_clients)
 
     def on_database_replaced(self, database: Database, by: Database | None) -> None:
-        """Mark as ready the keys with blocked clients that exist in the old or the new contents (FLUSHALL, SWAPDB).
+        """Schedule a retry for clients blocked on keys of `database`, which is being flushed or swapped with `by`.
 
-        The new contents may hold awaited data, and the old contents may hold a stream that a consumer depends on.
+        `by` is None for a flush. Only keys that exist in one of the two count: the new contents may hold awaited data,
+        and the old contents may hold a stream that a consumer depends on.
         """
         databases = [database] if by is None else [database, by]
         changed = [
@@ -246,7 +251,7 @@ class BlockedClients:
     # Serving ------------------------------------------------------------------------------------------------------
 
     def serve_ready_keys(self) -> None:
-        """Retry the requests blocked on ready keys, first come, first served."""
+        """Retry the requests that are blocked on changed keys (`ready_keys`), in the order in which they blocked."""
         while self.ready_keys:
             index, key = ready_key = self.ready_keys.popleft()
             for waiter in list(self.observed_keys.get(ready_key, {}).values()):
@@ -265,7 +270,7 @@ class BlockedClients:
         return matches and database.expires.get(key, now_ms + 1) > now_ms
 
     def retry_all(self) -> None:
-        """Retry every blocked request. Needed when retries were held up by something other than missing data."""
+        """Retry every blocked request as if its keys had changed. Call this when a migration stops holding up writes."""
         self.ready_keys.extend(self.observed_keys)
         self.serve_ready_keys()
 

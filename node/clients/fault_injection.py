@@ -54,7 +54,7 @@ class BaselineData(Struct, frozen=True):
 
     @property
     def has_expiring_keys(self) -> bool:
-        """Whether any key has a TTL."""
+        """Whether any key in this saved copy of the data has a TTL."""
         return any(left_ms is not None for keys in self.keys.values() for _, _, left_ms in keys.values())
 
 
@@ -62,6 +62,7 @@ class FaultInjector:
     """The state of REHEARSE: pending faults by key, the simulated partition, and the baseline that each test starts from."""
 
     def __init__(self, node: Node) -> None:
+        """Create the state of the REHEARSE test command for `node`: no faults, no partition and no saved data."""
         self._node = node
         self._faults: dict[bytes, list[InjectedFault]] = {}
         self._delayed: dict[int, bool] = {}
@@ -77,7 +78,9 @@ class FaultInjector:
         """All ACL users before the first test."""
 
     def add_fault(self, key: bytes, fault: InjectedFault) -> None:
-        """Queue a fault for requests on `key`, after the faults already queued for it."""
+        """Queue `fault` (an error, a delay or a disconnect) for requests on `key`, after the faults
+        already queued for it.
+        """
         self._faults.setdefault(key, []).append(fault)
         self._update_slow_path_flag()
 

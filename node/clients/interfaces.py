@@ -18,7 +18,11 @@ class Node(interfaces.Node, Protocol):
     pubsub: PubSub
 
     @property
-    def planned_maintenance(self) -> MaintenanceState: ...
+    def planned_maintenance(self) -> MaintenanceState:
+        """The upcoming changes to notify clients of: slots that are leaving this node, a failover, or a full sync."""
 
-    def pause_all_except(self, client: Client | None) -> None: ...
-    def time_out_blocked_clients(self) -> None: ...
+    def pause_all_except(self, client: Client | None) -> None:
+        """Pause the commands of every client except `client` (REHEARSE CUT). None ends this pause."""
+
+    def time_out_blocked_clients(self) -> None:
+        """Unblock the clients whose blocking command has timed out."""

@@ -70,6 +70,7 @@ class MaintenanceNotifier:
     """Sends maintenance notifications to the clients that have enabled them."""
 
     def __init__(self, node: Node) -> None:
+        """Create the notifier that warns clients of migrations and failovers (CLIENT MAINT_NOTIFICATIONS)."""
         self._node = node
         self.clients: dict[Client, str] = {}
         """The subscribed clients, each with its requested endpoint type."""
@@ -80,7 +81,11 @@ class MaintenanceNotifier:
         self._sequence = 0
 
     def enable(self, client: Client, endpoint_type: str) -> None:
-        """Enable notifications for `client`. Maintenance already in progress is announced after the reply."""
+        """Subscribe `client` to push messages about slot migrations and failovers.
+
+        `endpoint_type` is its MOVING-ENDPOINT-TYPE option, which decides whether MOVING messages include an address.
+        Maintenance that is already in progress is announced after the reply.
+        """
         cluster, maintenance = self._node.cluster, self._node.planned_maintenance
         if not self.clients:  # No state was tracked while there were no subscribers.
             self._is_failing_over, self._is_loading = maintenance.is_failing_over, maintenance.is_loading
@@ -99,7 +104,10 @@ class MaintenanceNotifier:
         self.clients.pop(client, None)
 
     def poll(self) -> None:
-        """Check for maintenance that has started or ended, and notify clients. Call this at least ten times per second."""
+        """Notify subscribed clients of slot moves, failovers and full syncs that have started or ended since the last call.
+
+        Call this at least ten times per second.
+        """
         if not self.clients:
             return
         maintenance, cluster = self._node.planned_maintenance, self._node.cluster
@@ -131,7 +139,10 @@ class MaintenanceNotifier:
                 self._send_moving(*maintenance.primary)
 
     def _build_in_progress_message(self) -> list[Reply]:
-        """Return the announcement of the maintenance in progress, without a sequence number; empty if there is none."""
+        """Return the SMIGRATING, FAILING_OVER or MIGRATING message for the maintenance in progress, or [] if there is none.
+
+        The message has no sequence number yet.
+        """
         if self._slot_moves.announced is not None:
             return [b"SMIGRATING", _format_slot_ranges(self._slot_moves.announced.slots)]
         if self._is_failing_over:
@@ -140,7 +151,7 @@ class MaintenanceNotifier:
 
     @property
     def _shard_list(self) -> bytes:
-        """A JSON list that holds the replication ID. Clients only log it."""
+        """The `shards` field of standalone notifications: a JSON list that holds the replication ID. Clients only log it."""
         return b'["%b"]' % self._node.replication.id.encode()
 
     # Sending ----------------------------------------------------------------------------------------------------------
@@ -189,7 +200,10 @@ class MaintenanceNotifier:
             self._send([client for _, client in group], [b"SMIGRATED", moves])
 
     def _get_address_view(self, client: Client) -> tuple[ClientProfile, str]:
-        """Return how `client` sees node addresses, and the local IP it connected to (used for unknown addresses)."""
+        """Return the `ClientProfile` of `client` and the local IP it connected to, for formatting node addresses.
+
+        That IP stands in for a node whose address is unknown.
+        """
         return get_viewer(self._node, client), client.local_address.rpartition(":")[0]
 
 

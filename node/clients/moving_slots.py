@@ -40,6 +40,7 @@ class SlotMoveTracker:
     """Compares successive slot maps and produces notifications. `owners` is each node's slot bitmap when tracking starts."""
 
     def __init__(self, owners: Mapping[NodeId, int]) -> None:
+        """Start tracking slot ownership changes from `owners`, which maps each node to the bitmap of its slots."""
         self.announced: SlotsMigrating | None = None
         """The announcement that has not yet been followed by `SlotsMigrated`."""
         self._owners = owners
@@ -50,10 +51,11 @@ class SlotMoveTracker:
     def poll(
         self, owners: Mapping[NodeId, int], leaving: int, concerned: Collection[NodeId], now_ms: int
     ) -> list[SlotNotification]:
-        """Compare `owners` with the previous slot map, and return the notifications that are due.
+        """Return the "slots migrating" and "slots migrated" notifications that are now due to clients.
 
-        `leaving` is the bitmap of slots about to leave this node. Only slots lost by the nodes in `concerned` are
-        reported: those are the nodes where this node's clients may still look for them.
+        `owners` maps each node to its slot bitmap, and is compared with that of the previous call. `leaving` is the
+        bitmap of slots about to leave this node. Only slots lost by the nodes in `concerned` are reported: those are
+        the nodes where this node's clients may still look for them.
         """
         if owners != self._owners:
             for source in concerned:
@@ -79,7 +81,10 @@ class SlotMoveTracker:
         return notifications
 
     def _pop_settled_moves(self, now_ms: int) -> tuple[tuple[NodeId, NodeId, int], ...]:
-        """Remove the moves older than `SETTLE_MS`, and return those still in effect, merged by node pair."""
+        """Remove the unreported slot moves older than `SETTLE_MS`, and return them as (source, target, slot bitmap).
+
+        Moves between the same two nodes are merged. Slots that the target no longer owns are left out.
+        """
         merged: dict[tuple[NodeId, NodeId], int] = {}
         while self._pending_moves and self._pending_moves[0][0] <= now_ms - SETTLE_MS:
             _, source, target, bits = self._pending_moves.pop(0)

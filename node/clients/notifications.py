@@ -55,6 +55,7 @@ class KeyspaceNotifier:
     """Publishes key events to this node's subscribers."""
 
     def __init__(self, node: Node) -> None:
+        """Create the publisher of the keyspace notifications of `node`. It follows the `notify-keyspace-events` setting."""
         self._node = node
         self._classes: frozenset[str] = frozenset()
         self._publishes_keyspace = self._publishes_keyevent = False
@@ -63,7 +64,7 @@ class KeyspaceNotifier:
         self._configure(node.config.notify_keyspace_events)
 
     def _configure(self, value: str) -> None:
-        """Apply a `notify-keyspace-events` value, and register as an observer only if it enables something."""
+        """Apply a `notify-keyspace-events` value, and observe the node's key changes only if it enables some event."""
         node = self._node
         self._publishes_keyspace, self._publishes_keyevent = "K" in value, "E" in value
         self._field_forms = _FIELD_FORMS & set(value)
@@ -83,11 +84,13 @@ class KeyspaceNotifier:
 
     @property
     def observed_keys(self) -> dict[tuple[int, bytes], None] | None:
-        """The keys whose changes must be reported: None (all) if there are subscribers, otherwise an empty dict."""
+        """The keys whose changes this notifier must see: None (all) if there are pub/sub subscribers, otherwise an
+        empty dict.
+        """
         return None if self._node.pubsub.channels or self._node.pubsub.patterns else {}
 
     def on_key_changed(self, database: Database, event: str, key: bytes) -> None:
-        """Publish `event` for `key` if its class is enabled."""
+        """Publish the keyspace and keyevent notifications of `event` on `key`, if `notify-keyspace-events` enables them."""
         pubsub = self._node.pubsub
         if EVENT_CLASSES.get(event, _MODULE_CLASS) not in self._classes or not (pubsub.channels or pubsub.patterns):
             return
@@ -98,9 +101,9 @@ class KeyspaceNotifier:
             pubsub.publish(b"__keyevent@%d__:%b" % (database.index, name), key)
 
     def notify_store(self, database: Database, key: bytes, value: Value, replaces: bool) -> None:
-        """Publish "new" or "overwritten" for a value that is about to be stored at `key`.
+        """Publish the keyspace event "new" or "overwritten" for a `value` that is about to be stored at `key`.
 
-        `replaces` is True if the value replaces the old one, and False if it is a modified form of it.
+        `replaces` is False if the value is only a modified form of the old one, which does not count as overwriting.
         """
         before = database.slots[database.get_slot(key)].get(key)
         if before is None:
@@ -115,7 +118,7 @@ class KeyspaceNotifier:
             self.on_key_changed(database, "type_changed", key)
 
     def notify_fields_changed(self, database: Database, event: str, key: bytes, fields: Sequence[bytes]) -> None:
-        """Publish the hash `fields` affected by `event`, in each enabled subkey format."""
+        """Publish which hash `fields` of `key` were affected by `event`, on each enabled kind of `__subkey*` channel."""
         pubsub = self._node.pubsub
         if not (pubsub.channels or pubsub.patterns):
             return

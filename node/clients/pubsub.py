@@ -28,6 +28,7 @@ class PubSub:
     """All subscriptions on one node."""
 
     def __init__(self, node: Node) -> None:
+        """Create the empty tables of the channel, pattern and shard-channel subscriptions of `node`."""
         self._node = node
         self.channels: dict[bytes, Subscribers] = {}
         self.patterns: dict[bytes, Subscribers] = {}
@@ -92,6 +93,7 @@ class PubSub:
         self._exit_subscribed_mode(client)
 
     def _exit_subscribed_mode(self, client: Client) -> None:
+        """Take `client` out of subscribed mode, after its last subscription has ended."""
         client.subscriptions = None
         client.set_slow_path_flag(SlowPathFlags.SUBSCRIBED, False)
 

@@ -11,7 +11,10 @@ if TYPE_CHECKING:
 
 
 def update_redirect_flag(node: Node, client: Client) -> None:
-    """Set the client's REDIRECTED flag if it supports redirects and this is a standalone replica, else clear it."""
+    """Set or clear the REDIRECTED flag of `client`, which makes this node redirect its commands to the primary.
+
+    The flag is set if the client sent CLIENT CAPA REDIRECT and this node is a replica outside cluster mode.
+    """
     client.set_slow_path_flag(
         SlowPathFlags.REDIRECTED,
         client.supports_redirect and not node.clustered and bool(node.slow_path_flags & SlowPathFlags.REPLICA),
@@ -20,7 +23,7 @@ def update_redirect_flag(node: Node, client: Client) -> None:
 
 
 def update_all_redirect_flags(node: Node) -> None:
-    """Recompute the REDIRECTED flag of all clients after the node's role has changed."""
+    """Recompute which clients are redirected to the primary (CLIENT CAPA REDIRECT), after this node's role has changed."""
     for client in list(node.clients.values()):
         if client.supports_redirect:
             update_redirect_flag(node, client)

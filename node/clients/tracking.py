@@ -36,11 +36,13 @@ class NativeTracking(Protocol):
     """The native engine's `NativeService`, which calls `on_native_changes` before any other Python code runs."""
 
     def adjust_tracked_count(self, key: bytes, by: int) -> None:
-        """Record that `key` has become tracked (`by` is 1) or is no longer tracked (`by` is -1)."""
+        """Notify the native engine that clients now cache `key` (`by` is 1) or no longer do (`by` is -1)."""
 
-    def clear_tracked_keys(self) -> None: ...
+    def clear_tracked_keys(self) -> None:
+        """Notify the native engine that clients no longer cache any key, so it need not report changes to them."""
+
     def set_tracked_prefixes(self, prefixes: list[bytes]) -> None:
-        """Set the BCAST prefixes under which changes must be reported."""
+        """Give the native engine the key prefixes of CLIENT TRACKING BCAST, so that it reports changes to matching keys."""
 
 
 class ClientTracking:
@@ -50,6 +52,7 @@ class ClientTracking:
     """Always empty: the native engine may change any key itself, because it reports changes afterwards."""
 
     def __init__(self, node: Node) -> None:
+        """Create the client-side caching state (CLIENT TRACKING) of `node`, with no tracking clients and no tracked keys."""
         self._node = node
         self.native: NativeTracking | None = None
         self.keys = TrackingTable(node.clustered)
@@ -100,7 +103,10 @@ class ClientTracking:
             self._node.observers.remove(self)
 
     def record_read(self, client: Client, command: Command, args: Args) -> None:
-        """Track the keys of a read-only command that `client` has just run, if its tracking mode asks for that."""
+        """Remember that `client` may cache the keys of the read-only command it has just run, to invalidate them later.
+
+        Does nothing if its tracking is off or in BCAST mode, or if OPTIN or OPTOUT excludes this command.
+        """
         options = client.tracking
         if (
             options is None
@@ -140,6 +146,7 @@ class ClientTracking:
             self._invalidate_key(next(iter(readers)))
 
     def _clear_tracking_table(self) -> None:
+        """Forget which clients have read which keys, here and in the native engine. No invalidations are sent."""
         self.keys.clear()
         if self.native is not None:
             self.native.clear_tracked_keys()
@@ -152,7 +159,10 @@ class ClientTracking:
     # Changes to the data ----------------------------------------------------------------------------------------------
 
     def on_key_changed(self, database: Database, event: str, key: bytes) -> None:
-        """Invalidate `key`, attributing the change to the running client unless the key expired or was evicted."""
+        """Send invalidation messages for the changed `key` to the clients that cache it.
+
+        For NOLOOP, the change is attributed to the running client, unless the key expired or was evicted.
+        """
         self._handle_change(key, None if event in _SERVER_EVENTS else self._node.pubsub.buffering_client)
 
     def on_native_changes(self, keys: Iterable[bytes]) -> None:
@@ -161,9 +171,9 @@ class ClientTracking:
             self._handle_change(key, None)
 
     def _handle_change(self, key: bytes, writer: Client | None) -> None:
-        """Queue `key` for BCAST listeners, and invalidate it for its readers.
+        """Send an invalidation for `key` to the clients that have read it, and queue one for matching BCAST clients.
 
-        `writer` is the client that changed it, for NOLOOP.
+        `writer` is the client that changed the key, if any. It is not notified if it uses NOLOOP.
         """
         if self.prefixes.listeners and self.prefixes.record_change(key, 0 if writer is None else writer.id):
             self._node.io.call_soon(self.flush_broadcasts)

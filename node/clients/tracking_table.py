@@ -20,6 +20,7 @@ class TrackingTable:
     """
 
     def __init__(self, clustered: bool) -> None:
+        """Create an empty table of which clients have read which keys. If `clustered`, the keys are also indexed by slot."""
         self.readers: OrderedDict[bytes, int | set[int]] = OrderedDict()
         self.slots: dict[int, set[bytes]] = {}
         self.pair_count = 0
@@ -57,6 +58,7 @@ class TrackingTable:
         return client_ids
 
     def clear(self) -> None:
+        """Forget all tracked keys and the clients that have read them."""
         self.readers.clear()
         self.slots.clear()
         self.pair_count = 0
@@ -66,6 +68,7 @@ class PrefixTable:
     """The key prefixes of BCAST clients, their listeners, and the changes not yet sent."""
 
     def __init__(self) -> None:
+        """Create an empty table of the key prefixes that CLIENT TRACKING BCAST clients listen to."""
         self.listeners: dict[bytes, dict[int, None]] = {}
         self.pending: dict[bytes, dict[bytes, int]] = {}
         """For each prefix, the changed keys and the ID of the client that last changed each (0 for none)."""
@@ -92,7 +95,11 @@ class PrefixTable:
         self._lengths = tuple({len(prefix) for prefix in self.listeners})
 
     def record_change(self, key: bytes, client: int) -> bool:
-        """Queue `key`, changed by `client`, under every matching prefix. Return whether this made the queue non-empty."""
+        """Queue an invalidation of `key` under every subscribed prefix that it starts with.
+
+        `client` is the ID of the client that changed the key, or 0. Return True if these are the first queued
+        invalidations, so that the caller must schedule sending them.
+        """
         had_pending = bool(self.pending)
         for length in self._lengths:
             prefix = key[:length]
@@ -101,7 +108,11 @@ class PrefixTable:
         return not had_pending and bool(self.pending)
 
     def pop_pending(self) -> list[tuple[list[int], dict[bytes, int]]]:
-        """Remove and return the queued changes: for each prefix, its listeners and the sorted keys with their writers."""
+        """Remove and return the queued invalidations, as one pair for each prefix.
+
+        A pair holds the IDs of the clients that listen to the prefix, and a dict from each changed key, in sorted
+        order, to the ID of the client that changed it (0 for none).
+        """
         changed, self.pending = self.pending, {}
         return [(list(self.listeners[prefix]), dict(sorted(keys.items()))) for prefix, keys in sorted(changed.items())]
 

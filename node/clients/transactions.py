@@ -22,6 +22,7 @@ class TransactionManager:
     """
 
     def __init__(self, node: Node) -> None:
+        """Create the manager of MULTI and WATCH for the clients of `node`, with no watched keys."""
         self._node = node
         self.observed_keys: dict[WatchedKey, set[Client]] = {}
         """The clients that watch each key."""
@@ -78,6 +79,7 @@ class TransactionManager:
         )
 
     def _is_expired(self, database: Database, key: bytes) -> bool:
+        """Return whether `key` has an expiry time that has passed. Does not delete the key."""
         return database.expires.get(key, self._node.now_ms + 1) <= self._node.now_ms
 
     def touch_migrated_keys(self, keys: Iterable[bytes]) -> None:

@@ -130,6 +130,7 @@ class OptionReader:
     __slots__ = ("_args", "_index")
 
     def __init__(self, args: list[bytes], first: int) -> None:
+        """Prepare to iterate over the options of the request `args`, starting at `args[first]`."""
         self._args = args
         self._index = first
 
@@ -137,6 +138,7 @@ class OptionReader:
         return self
 
     def __next__(self) -> bytes:
+        """Consume the next argument and return it in upper case, as an option name."""
         index = self._index
         if index >= len(self._args):
             raise StopIteration
@@ -159,12 +161,18 @@ class OptionReader:
         return len(self._args) - self._index
 
     def next_integer(self) -> int:
-        """Consume the argument that follows the current option and parse it as an integer."""
+        """Consume the argument that follows the current option and parse it as an integer.
+
+        Raises: CommandError if it is missing or is not an integer.
+        """
         return parse_integer(self.next_value())
 
 
 def parse_unsigned(text: bytes) -> int | None:
-    """Parse `text`, up to its first NUL byte, as C's `strtoul` does. Return None unless all of it is a number."""
+    """Parse `text`, up to its first NUL byte, as an unsigned 64-bit integer. Return None unless all of it is a number.
+
+    As with C's `strtoul`, an empty string gives 0 and a negative number wraps around.
+    """
     text = text.partition(b"\0")[0]
     if not text:
         return 0

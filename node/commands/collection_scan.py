@@ -28,7 +28,7 @@ class ScanPage(NamedTuple):
 
 
 def start_scan(ctx: Context, args: Args, kind: type[T]) -> tuple[T | None, int]:
-    """Return the collection that a scan request names (None if the key does not exist) and the parsed cursor.
+    """Return the collection that an HSCAN, SSCAN or ZSCAN names (None if the key does not exist) and the parsed cursor.
 
     Raises: CommandError if the cursor is invalid or the value is not of type `kind`.
     """
@@ -37,9 +37,12 @@ def start_scan(ctx: Context, args: Args, kind: type[T]) -> tuple[T | None, int]:
 
 
 def scan_page(ctx: Context, args: Args, cursor: int, source: AnyFieldTable | list[bytes]) -> ScanPage:
-    """Parse the scan options in `args` and return the page of `source` at `cursor`.
+    """Return the next cursor and the matching names for one HSCAN, SSCAN or ZSCAN call, with the options in `args`.
 
-    A list is returned whole and a hash table in pages. `source` is not modified.
+    `source` holds the collection's fields or members, and is not modified. A list is returned whole, and a hash table
+    in pages that start at `cursor`.
+
+    Raises: CommandError for an invalid option.
     """
     matches, count, names_only = None, _DEFAULT_COUNT, False
     options = OptionReader(args, 3)

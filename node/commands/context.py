@@ -20,4 +20,5 @@ class Context(context.Context):
     node: Node
 
     def __init__(self, node: Node, client: Client, database: Database) -> None:
+        """Create the context that command handlers receive, to run commands of `client` against `database` on `node`."""
         super().__init__(node, client, database)

@@ -34,20 +34,51 @@ class Node(interfaces.Node, Protocol):
     slot_stats: SlotStats
 
     @property
-    def shutdown(self) -> ShutdownControl: ...
-    @property
-    def users(self) -> Users: ...
+    def shutdown(self) -> ShutdownControl:
+        """The object that starts, cancels and reports on this node's shutdown."""
 
-    def flush_databases(self, databases: Sequence[Database]) -> int: ...
-    def pause_clients(self, until_ms: int, only_writes: bool) -> None: ...
-    def broadcast_message(self, channel: bytes, message: bytes, sharded: bool) -> None: ...
-    def stop_monitoring(self, client: Client) -> None: ...
-    def unpause_clients(self) -> None: ...
+    @property
+    def users(self) -> Users:
+        """This node's ACL users."""
+
+    def flush_databases(self, databases: Sequence[Database]) -> int:
+        """Remove all keys from `databases` and return how many there were. Their memory is freed incrementally."""
+
+    def pause_clients(self, until_ms: int, only_writes: bool) -> None:
+        """Pause all client commands, or only writes, until Unix time `until_ms` (CLIENT PAUSE).
+
+        An active pause is never shortened or made less strict.
+        """
+
+    def broadcast_message(self, channel: bytes, message: bytes, sharded: bool) -> None:
+        """Send a pub/sub message over the cluster bus, for other nodes' subscribers. Does nothing on a standalone server.
+
+        `sharded` is true for SPUBLISH.
+        """
+
+    def stop_monitoring(self, client: Client) -> None:
+        """Take `client` out of MONITOR mode."""
+
+    def unpause_clients(self) -> None:
+        """End the pause started by `pause_clients` (CLIENT UNPAUSE)."""
 
 
 class ShutdownControl(Ending, Protocol):
     """The part of the node's shutdown logic that SHUTDOWN and DEBUG RESTART use."""
 
-    def abort(self) -> None: ...
-    def request(self, words: Collection[str]) -> Reply: ...
-    def restart(self) -> None: ...
+    def abort(self) -> None:
+        """Cancel a shutdown that is waiting for replicas (SHUTDOWN ABORT).
+
+        Raises: CommandError if no shutdown is pending.
+        """
+
+    def request(self, words: Collection[str]) -> Reply:
+        """Shut the node down, first waiting for replicas if necessary. `words` are SHUTDOWN's options in lower case.
+
+        Return the reply for the requesting client: `NO_REPLY` if the node is exiting, or a `Deferred` while it waits.
+
+        Raises: CommandError if the shutdown fails, or if a busy script is running and "nosave" is not given.
+        """
+
+    def restart(self) -> None:
+        """Exit and restart the process (DEBUG RESTART), saving first if save points are configured."""

@@ -53,13 +53,16 @@ def _get_or_create_array(ctx: Context, key: bytes) -> Array:
 
 
 def _record_changes(ctx: Context, event: str, key: bytes, changes: int) -> None:
-    """Add `changes` to the dirty count and send the keyspace notification `event` for `key`."""
+    """Add `changes` to the count of changes since the last save, and send the keyspace notification `event` for `key`."""
     ctx.modified(event, key)
     ctx.dirty += changes - 1
 
 
 def _record_deletions(ctx: Context, event: str, key: bytes, array: Array, count: int) -> Reply:
-    """Record that `count` elements were deleted from `array`, delete the key if it is empty, and return `count`."""
+    """Finish a deletion of `count` elements from `array`, and return `count`.
+
+    Unless `count` is 0, this sends the keyspace notification `event`, and deletes `key` if the array is now empty.
+    """
     if count:
         if not len(array):
             ctx.discard(key)
@@ -83,6 +86,7 @@ def _record_deletions(ctx: Context, event: str, key: bytes, array: Array, count:
     complexity="O(N) for N values.",
 )
 def arset(ctx: Context, args: Args) -> Reply:
+    """Handle ARSET: write values at consecutive array indexes, and reply with how many of those were empty before."""
     start = parse_array_index(args[2])
     values = args[3:]
     if start + len(values) - 1 > INDEX_MAX:
@@ -101,13 +105,17 @@ def arset(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N values.",
 )
 def armset(ctx: Context, args: Args) -> Reply:
+    """Handle ARMSET: write each (index, value) pair to an array, and reply with how many indexes were empty before."""
     if len(args) % 2:
         raise arity_error("armset")
     return _write_values(ctx, "armset", args[1], [parse_array_index(text) for text in args[2::2]], args[3::2])
 
 
 def _write_values(ctx: Context, event: str, key: bytes, indexes: Sequence[int], values: Args) -> Reply:
-    """Set each of `indexes` to the matching value, and return how many of them were empty before."""
+    """Write `values` at `indexes` of the array at `key`, and return how many of those indexes were empty before.
+
+    Creates the array if needed, and sends the keyspace notification `event`.
+    """
     array = _get_or_create_array(ctx, key)
     before = len(array)
     for index, text in zip(indexes, values, strict=True):
@@ -126,6 +134,7 @@ def _write_values(ctx: Context, event: str, key: bytes, indexes: Sequence[int], 
     summary="Reads the value at an array index.",
 )
 def arget(ctx: Context, args: Args) -> Reply:
+    """Handle ARGET: reply with the value at an array index, or nil if the index is empty or the key does not exist."""
     array = ctx.read_as(args[1], Array)
     index = parse_array_index(args[2])
     return None if array is None else array.get(index)
@@ -142,6 +151,7 @@ def arget(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N indexes.",
 )
 def armget(ctx: Context, args: Args) -> Reply:
+    """Handle ARMGET: reply with the value at each of the given array indexes, with nil for the empty ones."""
     array = ctx.read_as(args[1], Array)
     indexes = [parse_array_index(text) for text in args[2:]]
     return [None if array is None else array.get(index) for index in indexes]
@@ -158,6 +168,7 @@ def armget(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N indexes.",
 )
 def ardel(ctx: Context, args: Args) -> Reply:
+    """Handle ARDEL: delete the values at the given array indexes, and reply with how many existed."""
     indexes = [parse_array_index(text) for text in args[2:]]
     array = ctx.write_as(args[1], Array)
     if array is None:
@@ -176,6 +187,7 @@ def ardel(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N deleted values, however wide the ranges are.",
 )
 def ardelrange(ctx: Context, args: Args) -> Reply:
+    """Handle ARDELRANGE: delete the values in inclusive ranges of array indexes, and reply with how many existed."""
     if len(args) % 2:
         raise arity_error("ardelrange")
     indexes = [parse_array_index(text) for text in args[2:]]
@@ -200,6 +212,7 @@ def ardelrange(ctx: Context, args: Args) -> Reply:
     summary="Reports an array's length, which is its highest non-empty index plus one.",
 )
 def arlen(ctx: Context, args: Args) -> Reply:
+    """Handle ARLEN: reply with an array's highest non-empty index plus one, or 0 if the key does not exist."""
     array = ctx.read_as(args[1], Array)
     return 0 if array is None else index_reply(array.length)
 
@@ -214,6 +227,7 @@ def arlen(ctx: Context, args: Args) -> Reply:
     summary="Counts the non-empty indexes of an array.",
 )
 def arcount(ctx: Context, args: Args) -> Reply:
+    """Handle ARCOUNT: reply with the number of non-empty indexes of an array, or 0 if the key does not exist."""
     array = ctx.read_as(args[1], Array)
     return 0 if array is None else len(array)
 
@@ -229,9 +243,10 @@ def arcount(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N slices of 4096 indexes.",
 )
 def arinfo(ctx: Context, args: Args) -> Reply:
-    """Reply with the array's statistics, using Redis's field names.
+    """Handle ARINFO: reply with a map of an array's statistics, such as its count and length, with Redis's field names.
 
-    Redis stores a slice in a dense or a sparse form. Every slice here is a hash table, so all are reported as sparse.
+    Redis stores each slice (4096 indexes) in a dense or a sparse form. Every slice here is a hash table, so all are
+    reported as sparse.
     """
     if len(args) > 2 and (len(args) > 3 or args[2].upper() != b"FULL"):
         raise CommandError(SYNTAX)
@@ -269,6 +284,10 @@ def arinfo(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N values.",
 )
 def arinsert(ctx: Context, args: Args) -> Reply:
+    """Handle ARINSERT: write values from the array's next insert index on, and reply with the last index written.
+
+    Creates the array if needed, and advances the insert index past the new values.
+    """
     array = ctx.write_as(args[1], Array)
     if array is None:
         array = _get_or_create_array(ctx, args[1])
@@ -290,7 +309,9 @@ def arinsert(ctx: Context, args: Args) -> Reply:
     complexity="O(M) for M values; O(N+M) if the size changes, where N is the larger of the two sizes.",
 )
 def arring(ctx: Context, args: Args) -> Reply:
-    """Insert values into the array as into a ring buffer of `size` elements, and reply with the last index written."""
+    """Handle ARRING: insert values into an array used as a ring buffer of a given size. Reply with the
+    last index written.
+    """
     size = parse_int(args[2])
     if size is None:
         raise CommandError("ERR invalid size")
@@ -311,6 +332,7 @@ def arring(ctx: Context, args: Args) -> Reply:
     summary="Reports the index of the insert cursor, or nil if the indexes are exhausted.",
 )
 def arnext(ctx: Context, args: Args) -> Reply:
+    """Handle ARNEXT: reply with the index that the next ARINSERT would write to, or nil if the indexes are exhausted."""
     array = ctx.read_as(args[1], Array)
     if array is None:
         return 0
@@ -327,6 +349,7 @@ def arnext(ctx: Context, args: Args) -> Reply:
     summary="Moves the insert cursor of an existing array.",
 )
 def arseek(ctx: Context, args: Args) -> Reply:
+    """Handle ARSEEK: set the index that the next ARINSERT writes to. Reply with 1, or 0 if the key does not exist."""
     index = parse_array_index(args[2], INDEX_MAX + 1)
     array = ctx.write_as(args[1], Array)
     if array is None:
@@ -347,7 +370,10 @@ def arseek(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N indexes.",
 )
 def arlastitems(ctx: Context, args: Args) -> Reply:
-    """Reply with up to `count` elements before the insert cursor, wrapping around to the end of the array."""
+    """Handle ARLASTITEMS: reply with up to `count` of the most recently inserted values, oldest first unless REV is given.
+
+    These are the values before the next insert index, wrapping around to the end of the array.
+    """
     count = parse_int(args[2])
     if count is None:
         raise CommandError("ERR invalid COUNT")

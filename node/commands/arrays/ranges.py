@@ -28,7 +28,7 @@ _RANGE_COMPLEXITY = "O(N) for N values in the range, however wide it is."
 
 
 def _parse_limit(text: bytes) -> int:
-    """Parse the value of a LIMIT option, which must be a positive integer."""
+    """Parse the value of a LIMIT option. Raises CommandError unless it is a positive integer."""
     number = parse_integer(text)
     if number <= 0:
         raise CommandError("ERR LIMIT must be positive")
@@ -46,6 +46,7 @@ def _parse_limit(text: bytes) -> int:
     complexity="O(N) for N indexes.",
 )
 def argetrange(ctx: Context, args: Args) -> Reply:
+    """Handle ARGETRANGE: reply with the value at every array index in an inclusive range, with nil for the empty ones."""
     start, end = parse_array_index(args[2]), parse_array_index(args[3])
     array = ctx.read_as(args[1], Array)
     size = abs(end - start) + 1
@@ -69,6 +70,7 @@ def argetrange(ctx: Context, args: Args) -> Reply:
     complexity=_RANGE_COMPLEXITY,
 )
 def arscan(ctx: Context, args: Args) -> Reply:
+    """Handle ARSCAN: reply with an [index, value] pair for each non-empty array index in a range, up to LIMIT."""
     start, end = parse_array_index(args[2]), parse_array_index(args[3])
     limit = 0
     if len(args) == 6:
@@ -154,7 +156,7 @@ class _GrepOptions:
     __slots__ = ("combine", "limit", "predicates", "with_values")
 
     def __init__(self, args: Args) -> None:
-        """Parse the arguments after `key start end`.
+        """Parse the predicates and options of the ARGREP request `args`, which follow `key start end`.
 
         Raises: CommandError if an option is invalid or there is no predicate.
         """
@@ -209,6 +211,10 @@ class _GrepOptions:
     complexity="O(N*C) for N values in the range and a cost of C to test one.",
 )
 def argrep(ctx: Context, args: Args) -> Reply:
+    """Handle ARGREP: reply with the array indexes in a range whose values match the given text predicates.
+
+    With WITHVALUES, the reply has [index, value] pairs.
+    """
     ends = [None if text in (b"-", b"+") else parse_array_index(text) for text in args[2:4]]
     search = _GrepOptions(args)
     array = ctx.read_as(args[1], Array)
@@ -295,7 +301,7 @@ def _sum_values(texts: Iterator[bytes]) -> Reply:
 
 
 def _make_min_max_operation(choose: Callable[..., LongDouble]) -> Callable[[Iterator[bytes]], Reply]:
-    """Return the AROP MIN or MAX operation. `choose` is the built-in `min` or `max`."""
+    """Return the function that computes AROP MIN or MAX over array values. `choose` is the built-in `min` or `max`."""
 
     def aggregate(texts: Iterator[bytes]) -> Reply:
         """Return the formatted minimum or maximum of the values that are numbers, or None if there are none."""
@@ -306,10 +312,12 @@ def _make_min_max_operation(choose: Callable[..., LongDouble]) -> Callable[[Iter
 
 
 def _make_bitwise_operation(combine: Callable[[int, int], int]) -> Callable[[Iterator[bytes]], Reply]:
-    """Return the AROP operation that reduces values with the bitwise operator `combine`."""
+    """Return the function that computes AROP AND, OR or XOR, by reducing array values with the operator `combine`."""
 
     def aggregate(texts: Iterator[bytes]) -> Reply:
-        """Combine the values that are numbers, truncated to integers. Return None if there are none."""
+        """Reduce the numbers among `texts`, truncated to integers, with the bitwise operator. Return None if there are
+        none.
+        """
         numbers = [number for text in texts if (number := _parse_truncated_int(text)) is not None]
         return reduce(combine, numbers) if numbers else None
 
@@ -351,7 +359,11 @@ _OPERATIONS: dict[bytes, Callable[[Iterator[bytes]], Reply]] = {
     complexity=_RANGE_COMPLEXITY,
 )
 def arop(ctx: Context, args: Args) -> Reply:
-    """Aggregate the values of a range. SUM, MIN, MAX, AND, OR and XOR skip values that are not numbers."""
+    """Handle AROP: reply with one aggregate of the values in a range of array indexes.
+
+    SUM, MIN, MAX, AND, OR and XOR skip values that are not numbers. USED counts all values, and MATCH those that equal
+    its argument.
+    """
     start, end = parse_array_index(args[2]), parse_array_index(args[3])
     operation = args[4].upper()
     is_count = operation in (b"MATCH", b"USED")

@@ -32,14 +32,16 @@ class _FieldType(Struct, frozen=True):
 
     @property
     def min_value(self) -> int:
+        """The lowest integer that a BITFIELD field of this width and signedness can hold."""
         return -(1 << self.bits - 1) if self.signed else 0
 
     @property
     def max_value(self) -> int:
+        """The highest integer that a BITFIELD field of this width and signedness can hold."""
         return (1 << self.bits - 1) - 1 if self.signed else (1 << self.bits) - 1
 
     def wrap(self, number: int) -> int:
-        """Return the low bits of `number`, interpreted as a value of this type."""
+        """Wrap `number` around into the range of this signed or unsigned field type, by keeping only its low bits."""
         number &= (1 << self.bits) - 1
         return number - (1 << self.bits) if self.signed and number > self.max_value else number
 
@@ -60,9 +62,10 @@ class _FieldType(Struct, frozen=True):
         buffer[first:end] = surrounding.to_bytes(end - first, "big")
 
     def resolve_overflow(self, number: int, overflow: bytes, *, too_high: bool) -> int | None:
-        """Return the value to store for an out-of-range `number` under the mode `overflow`, or None for FAIL.
+        """Return the value to store for an out-of-range `number`: wrapped (WRAP), clamped (SAT), or None (FAIL).
 
-        `too_high` says whether the number is above the maximum, as opposed to below the minimum.
+        `overflow` is one of those three modes. `too_high` says whether the number is above the maximum, as opposed to
+        below the minimum.
         """
         if overflow == b"FAIL":
             return None
@@ -160,7 +163,10 @@ def _apply_write(buffer: bytearray, operation: _FieldOperation) -> tuple[Reply, 
     complexity="O(1) per operation.",
 )
 def bitfield(ctx: Context, args: Args) -> Reply:
-    """Run the subcommands in order, after growing the string to cover every field that is written."""
+    """Handle BITFIELD: run the GET, SET and INCRBY subcommands in order, and reply with one result for each.
+
+    The string is first grown to cover every field that is written.
+    """
     operations = _parse_operations(ctx, args)
     ends = [operation.offset + operation.type.bits for operation in operations if operation.subcommand != b"GET"]
     if not ends:
@@ -192,6 +198,7 @@ def bitfield(ctx: Context, args: Args) -> Reply:
     complexity="O(1) per operation.",
 )
 def bitfield_ro(ctx: Context, args: Args) -> Reply:
+    """Handle BITFIELD_RO: reply with the value of each requested field. Subcommands other than GET are an error."""
     operations = _parse_operations(ctx, args)
     if any(operation.subcommand != b"GET" for operation in operations):
         raise CommandError("ERR BITFIELD_RO only supports the GET subcommand")

@@ -136,8 +136,10 @@ class _BitRange:
     __slots__ = ("end", "first")
 
     def __init__(self, start: int, stop: int, size: int, *, in_bits: bool) -> None:
-        """Resolve the inclusive indexes `start` and `stop` (negative ones count from the end) in a
-        string of `size` bytes.
+        """Convert the inclusive range `start` to `stop` to the bit offsets `first` (inclusive) and `end` (exclusive).
+
+        The indexes count bits if `in_bits` is set, otherwise bytes, in a string of `size` bytes. Negative ones count
+        from the end.
         """
         total = size * 8 if in_bits else size
         start = max(start + total, 0) if start < 0 else start
@@ -230,7 +232,10 @@ def _find_first_bit(text: bytes | bytearray, bit: int, first: int, end: int) -> 
     history=(("7.0.0", "Accepts `BYTE|BIT`."),),
 )
 def bitpos(ctx: Context, args: Args) -> Reply:
-    """Reply with the position of the first matching bit, counted from the start of the string, or -1 if there is none."""
+    """Handle BITPOS: reply with the position of the first 1 or 0 bit, from the start of the string, or -1 if there is none.
+
+    If the request gives no end, the string counts as followed by 0 bits.
+    """
     bit = parse_integer(args[2])
     if bit not in (0, 1):
         raise CommandError("ERR The bit argument must be 1 or 0.")
@@ -265,7 +270,7 @@ def _select_bits_set_once(numbers: Sequence[int]) -> int:
 
 
 def _invert_chunk(numbers: Sequence[int]) -> int:
-    """Return the complement of the single chunk in `numbers` (BITOP NOT)."""
+    """Return the bitwise NOT of `numbers[0]`, which is a fixed-size chunk of a string read as an integer (BITOP NOT)."""
     return numbers[0] ^ _CHUNK_MASK
 
 
@@ -282,7 +287,10 @@ _NEED_TWO_SOURCES = (b"DIFF", b"DIFF1", b"ANDOR")
 
 
 def _combine_bitmaps(texts: Sequence[bytes | bytearray], size: int, operation: Callable[[Sequence[int]], int]) -> bytearray:
-    """Apply a bitwise `operation` to the strings chunk by chunk. `size` is the length of the longest one."""
+    """Return the `size`-byte result of a bitwise `operation` on the strings `texts`, padding shorter ones with zeros.
+
+    `operation` is called chunk by chunk, with one integer for each string. `size` is the length of the longest string.
+    """
     result = bytearray()
     for offset in range(0, size, _CHUNK_BYTES):
         chunk = operation([int.from_bytes(text[offset : offset + _CHUNK_BYTES], "little") for text in texts])
@@ -301,7 +309,10 @@ def _combine_bitmaps(texts: Sequence[bytes | bytearray], size: int, operation: C
     history=(("8.2.0", "Accepts `DIFF`, `DIFF1`, `ANDOR` and `ONE`."),),
 )
 def bitop(ctx: Context, args: Args) -> Reply:
-    """Store the result at the destination key and reply with its length. An empty result deletes the destination."""
+    """Handle BITOP: store the bitwise combination of the source strings at the destination, and reply with its length.
+
+    An empty result deletes the destination.
+    """
     name, destination, keys = args[1].upper(), args[2], args[3:]
     operation = _OPERATIONS.get(name)
     if operation is None and name != b"NOT":

@@ -119,6 +119,7 @@ def subcommand_arity_error(args: Args) -> CommandError:
     hints=NONDETERMINISTIC,
 )
 def info(ctx: Context, args: Args) -> Reply:
+    """Handle CLUSTER INFO: reply with the cluster's state and bus statistics as text."""
     cluster = require_cluster(ctx)
     return Verbatim(views.format_info_reply(cluster.view(), cluster.counters))
 
@@ -133,6 +134,7 @@ def info(ctx: Context, args: Args) -> Reply:
     hints=NONDETERMINISTIC,
 )
 def nodes(ctx: Context, args: Args) -> Reply:
+    """Handle CLUSTER NODES: reply with one line of text for each node that this node knows."""
     view = require_cluster(ctx).view()
     return Verbatim(views.format_nodes_reply(view, redirection.get_viewer(ctx.node, ctx.client)))
 
@@ -150,6 +152,7 @@ def nodes(ctx: Context, args: Args) -> Reply:
     replaced_by="`CLUSTER SHARDS`",
 )
 def slots(ctx: Context, args: Args) -> Reply:
+    """Handle CLUSTER SLOTS: reply with each range of slots and the nodes that serve it."""
     view = require_cluster(ctx).view()
     return views.build_slots_reply(view, redirection.get_viewer(ctx.node, ctx.client))
 
@@ -164,6 +167,7 @@ def slots(ctx: Context, args: Args) -> Reply:
     hints=NONDETERMINISTIC,
 )
 def shards(ctx: Context, args: Args) -> Reply:
+    """Handle CLUSTER SHARDS: reply with the slots and the nodes of each shard."""
     view = require_cluster(ctx).view()
     return views.build_shards_reply(view, redirection.get_viewer(ctx.node, ctx.client))
 
@@ -178,6 +182,7 @@ def shards(ctx: Context, args: Args) -> Reply:
     hints=NONDETERMINISTIC,
 )
 def links(ctx: Context, args: Args) -> Reply:
+    """Handle CLUSTER LINKS: reply with a description of each bus connection from or to another node."""
     require_cluster(ctx)
     return views.build_links_reply(ctx.node.io.list_bus_links())
 
@@ -192,6 +197,7 @@ def links(ctx: Context, args: Args) -> Reply:
     hints=NONDETERMINISTIC,
 )
 def replicas(ctx: Context, args: Args) -> Reply:
+    """Handle CLUSTER REPLICAS: reply with the CLUSTER NODES line of each replica of the given primary."""
     return _list_replicas(ctx, args)
 
 
@@ -207,6 +213,9 @@ def replicas(ctx: Context, args: Args) -> Reply:
     replaced_by="`CLUSTER REPLICAS`",
 )
 def slaves(ctx: Context, args: Args) -> Reply:
+    """Handle CLUSTER SLAVES, the old name of CLUSTER REPLICAS: reply with the CLUSTER NODES lines of a
+    primary's replicas.
+    """
     return _list_replicas(ctx, args)
 
 
@@ -224,6 +233,7 @@ def _list_replicas(ctx: Context, args: Args) -> Reply:
 
 @subcommand("CLUSTER MYID", arity=2, flags=STATUS_FLAGS, since="3.0.0", summary="Returns this node's ID.")
 def myid(ctx: Context, args: Args) -> Reply:
+    """Handle CLUSTER MYID: reply with this node's ID."""
     return require_cluster(ctx).myself.id.encode()
 
 
@@ -236,6 +246,7 @@ def myid(ctx: Context, args: Args) -> Reply:
     hints=NONDETERMINISTIC,
 )
 def myshardid(ctx: Context, args: Args) -> Reply:
+    """Handle CLUSTER MYSHARDID: reply with the ID of this node's shard."""
     return (require_cluster(ctx).myself.shard_id or "").encode()
 
 
@@ -249,6 +260,7 @@ def myshardid(ctx: Context, args: Args) -> Reply:
     hints=NONDETERMINISTIC,
 )
 def count_failure_reports(ctx: Context, args: Args) -> Reply:
+    """Handle CLUSTER COUNT-FAILURE-REPORTS: reply with how many nodes currently report the given node as failing."""
     cluster = require_cluster(ctx)
     member_id = parse_node_id(args[2])
     if member_id not in cluster.members:
@@ -268,6 +280,7 @@ def count_failure_reports(ctx: Context, args: Args) -> Reply:
     history=(("4.0.0", "Takes `cluster_bus_port`."),),
 )
 def meet(ctx: Context, args: Args) -> Reply:
+    """Handle CLUSTER MEET: start a handshake with the node at the given address, and reply OK without waiting for it."""
     cluster = require_cluster(ctx)
     if len(args) > 5:
         raise subcommand_arity_error(args)
@@ -285,6 +298,7 @@ def meet(ctx: Context, args: Args) -> Reply:
 
 
 def _decode_argument(text: bytes) -> str:
+    """Decode a command argument as UTF-8, keeping invalid bytes as surrogate escapes."""
     return text.decode("utf-8", "surrogateescape")
 
 
@@ -296,6 +310,7 @@ def _decode_argument(text: bytes) -> str:
     summary="Removes another node from this node's view of the cluster.",
 )
 def forget(ctx: Context, args: Args) -> Reply:
+    """Handle CLUSTER FORGET: remove the given node from this node's view of the cluster, and ban it temporarily."""
     cluster = require_cluster(ctx)
     return run_cluster_operation(ctx, lambda: cluster.operations.forget(parse_node_id(args[2]), ctx.node.io.monotonic_ms()))
 
@@ -308,6 +323,7 @@ def forget(ctx: Context, args: Args) -> Reply:
     summary="Makes this node a replica of a primary.",
 )
 def replicate(ctx: Context, args: Args) -> Reply:
+    """Handle CLUSTER REPLICATE: make this node a replica of the given primary. Fails on a primary with slots or keys."""
     cluster = require_cluster(ctx)
     return run_cluster_operation(
         ctx, lambda: cluster.operations.replicate(parse_node_id(args[2]), has_keys(ctx), ctx.node.io.monotonic_ms())
@@ -323,6 +339,10 @@ def replicate(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N nodes. A replica deletes its data too, as FLUSHALL would.",
 )
 def reset(ctx: Context, args: Args) -> Reply:
+    """Handle CLUSTER RESET: forget all other nodes and all slots. HARD also resets the epochs and the node's ID.
+
+    Fails on a primary that holds keys. A replica drops its data and becomes a primary.
+    """
     cluster = require_cluster(ctx)
     if len(args) > 3:
         raise subcommand_arity_error(args)
@@ -342,7 +362,10 @@ def reset(ctx: Context, args: Args) -> Reply:
     summary="Starts a manual failover in which this replica replaces its primary.",
 )
 def failover(ctx: Context, args: Args) -> Reply:
-    """Start a manual failover. OK means only that it has started; ROLE or INFO shows the outcome."""
+    """Handle CLUSTER FAILOVER: start a manual failover in which this replica replaces its primary.
+
+    OK means only that it has started; ROLE or INFO shows the outcome.
+    """
     cluster = require_cluster(ctx)
     if len(args) > 3:
         raise subcommand_arity_error(args)
@@ -364,6 +387,10 @@ def failover(ctx: Context, args: Args) -> Reply:
     hints=NONDETERMINISTIC,
 )
 def bumpepoch(ctx: Context, args: Args) -> Reply:
+    """Handle CLUSTER BUMPEPOCH: take a new, highest config epoch, unless this node already has the highest.
+
+    The reply is BUMPED or STILL, followed by the epoch.
+    """
     bumped, epoch, effects = require_cluster(ctx).operations.bump_epoch(ctx.node.io.monotonic_ms())
     apply_cluster_effects(ctx, effects)
     return f"{'BUMPED' if bumped else 'STILL'} {epoch}"
@@ -377,6 +404,7 @@ def bumpepoch(ctx: Context, args: Args) -> Reply:
     summary="Gives a new node its first configuration epoch.",
 )
 def set_config_epoch(ctx: Context, args: Args) -> Reply:
+    """Handle CLUSTER SET-CONFIG-EPOCH: set this node's config epoch. Fails if it has one, or knows another node."""
     cluster = require_cluster(ctx)
     epoch = parse_integer(args[2])
     if epoch < 0:
@@ -392,6 +420,7 @@ def set_config_epoch(ctx: Context, args: Args) -> Reply:
     summary="Writes nodes.conf immediately.",
 )
 def saveconfig(ctx: Context, args: Args) -> Reply:
+    """Handle CLUSTER SAVECONFIG: write nodes.conf now."""
     cluster = require_cluster(ctx)
     return run_cluster_operation(ctx, lambda: cluster.operations.save_config(ctx.node.io.monotonic_ms()))
 
@@ -423,6 +452,7 @@ def asking(ctx: Context, args: Args) -> Reply:
     acl=("connection",),
 )
 def readonly(ctx: Context, args: Args) -> Reply:
+    """Handle READONLY: let this connection read from a replica, instead of being redirected to the primary."""
     if not ctx.client.supports_redirect:  # Also allowed in standalone mode after CLIENT CAPA REDIRECT.
         require_cluster(ctx)
     ctx.client.set_slow_path_flag(SlowPathFlags.READONLY, True)
@@ -438,6 +468,7 @@ def readonly(ctx: Context, args: Args) -> Reply:
     acl=("connection",),
 )
 def readwrite(ctx: Context, args: Args) -> Reply:
+    """Handle READWRITE: end READONLY mode, so that a replica redirects this connection to its primary again."""
     if not ctx.client.supports_redirect:  # Also allowed in standalone mode after CLIENT CAPA REDIRECT.
         require_cluster(ctx)
     ctx.client.set_slow_path_flag(SlowPathFlags.READONLY, False)
@@ -455,5 +486,6 @@ def readwrite(ctx: Context, args: Args) -> Reply:
     summary="Lists the subcommands with a summary of each.",
 )
 def help(ctx: Context, args: Args) -> Reply:
+    """Handle CLUSTER HELP: reply with the list of subcommands, or with an error if cluster mode is disabled."""
     require_cluster(ctx)
     return container_help(ctx, args)

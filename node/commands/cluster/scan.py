@@ -34,7 +34,7 @@ _MAX_SLOTS_PER_CALL = 2048
 
 
 def _encode_tag(bits: int) -> bytes:
-    """Encode the low 18 of `bits` as a six-letter hash tag."""
+    """Return a six-letter hash tag that encodes the low 18 bits of the integer `bits`, three bits per letter."""
     return bytes(_FIRST_TAG_LETTER | bits >> 3 * index & 7 for index in range(_TAG_LENGTH))
 
 
@@ -66,7 +66,11 @@ def find_tag_for_slot(slot: int) -> bytes:
 
 
 def _format_cursor(layout: bytes, slot: int, position: int) -> bytes:
-    """Format the cursor that resumes the scan at `position` within `slot`."""
+    """Return the CLUSTERSCAN cursor `layout-{tag}-position`, which resumes the scan at `position` within `slot`.
+
+    The hash tag routes the cursor to the slot's owner. `layout` identifies the server process in which `position` is
+    valid.
+    """
     return b"%b-{%b}-%d" % (layout, find_tag_for_slot(slot), position)
 
 
@@ -82,6 +86,10 @@ def _format_cursor(layout: bytes, slot: int, position: int) -> bytes:
     hints=("nondeterministic_output", "request_policy:special", "response_policy:special"),
 )
 def clusterscan(ctx: Context, args: Args) -> Reply:
+    """Handle CLUSTERSCAN: reply with the next cursor and a batch of keys, like SCAN but across the whole cluster.
+
+    Slots are scanned in order. The cursor's hash tag routes the client's next call to the owner of the slot to scan.
+    """
     require_cluster(ctx)
     options = parse_scan_options(ctx, args, allow_slot=True)
     only_slot = options.slot
@@ -109,7 +117,7 @@ def clusterscan(ctx: Context, args: Args) -> Reply:
 
 
 def _parse_cursor(cursor: bytes) -> tuple[bytes, int, int]:
-    """Split a cursor into its layout, slot and position.
+    """Split a CLUSTERSCAN cursor into the ID of the server process that issued it, the slot, and the position in the slot.
 
     Raises: CommandError if the cursor is malformed.
     """

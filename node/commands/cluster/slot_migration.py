@@ -107,6 +107,10 @@ def check_no_atomic_migration(ctx: Context, slot: int) -> None:
     complexity="O(N) for N slots.",
 )
 def migrateslots(ctx: Context, args: Args) -> Reply:
+    """Handle CLUSTER MIGRATESLOTS: start atomic migrations of this node's slot ranges to the given target nodes.
+
+    OK means only that they have started. If any range or target is invalid, none is started.
+    """
     cluster = require_cluster(ctx)
     _check_migration_allowed(cluster)
     migrations = ctx.node.migrations
@@ -160,6 +164,7 @@ def _parse_target_node(cluster: ClusterMachine, text: bytes) -> NodeId:
     complexity="O(N) for N moves to and from this node.",
 )
 def getslotmigrations(ctx: Context, args: Args) -> Reply:
+    """Handle CLUSTER GETSLOTMIGRATIONS: reply with an entry for each running or recently finished atomic slot migration."""
     require_cluster(ctx)
     return [_describe_job(ctx, job) for job in ctx.node.migrations.jobs]
 
@@ -193,6 +198,7 @@ def _describe_job(ctx: Context, job: MigrationJob) -> dict[bytes, Reply]:
     complexity="O(N) for N moves from this node.",
 )
 def cancelslotmigrations(ctx: Context, args: Args) -> Reply:
+    """Handle CLUSTER CANCELSLOTMIGRATIONS: cancel the atomic slot migrations from this node. Fails if there are none."""
     require_cluster(ctx)
     migrations = ctx.node.migrations
     exports = [job for job in migrations.active_jobs(ExportJob) if job.in_progress]
@@ -215,6 +221,10 @@ def cancelslotmigrations(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N slots.",
 )
 def migration(ctx: Context, args: Args) -> Reply:
+    """Handle CLUSTER MIGRATION: start an atomic IMPORT of slots into this node, or report (STATUS) or CANCEL migrations.
+
+    IMPORT replies with the new task's ID, and CANCEL with the number cancelled.
+    """
     cluster = require_cluster(ctx)
     action = args[2].lower()
     if action == b"import":
@@ -280,6 +290,11 @@ def _start_import_task(ctx: Context, cluster: ClusterMachine, args: Args) -> Rep
     complexity="O(1)",
 )
 def syncslots(ctx: Context, args: Args) -> Reply:
+    """Handle CLUSTER SYNCSLOTS, the internal messages that the source of an atomic slot migration sends to its target.
+
+    ESTABLISH starts an import, and FINISH reports its outcome to the target's replicas. The messages that advance a
+    running import get no reply.
+    """
     cluster = require_cluster(ctx)
     action = args[2].lower()
     if action == b"establish":

@@ -35,6 +35,10 @@ _BAD_LIMIT = f"ERR Limit has to lie in between 1 and {SLOT_COUNT} (maximum numbe
     hints=("nondeterministic_output", "request_policy:all_shards"),
 )
 def slot_stats(ctx: Context, args: Args) -> Reply:
+    """Handle CLUSTER SLOT-STATS: reply with the key count, CPU time and network traffic of this shard's slots.
+
+    SLOTSRANGE selects a range of slots, and ORDERBY sorts them by one metric.
+    """
     cluster = require_cluster(ctx)
     mode = args[2].lower()
     if mode == b"slotsrange" and len(args) == 5:

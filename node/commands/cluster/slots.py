@@ -55,6 +55,7 @@ _BAD_SETSLOT = "ERR Invalid CLUSTER SETSLOT action or number of arguments. Try C
     complexity="O(N) for N slots.",
 )
 def addslots(ctx: Context, args: Args) -> Reply:
+    """Handle CLUSTER ADDSLOTS: make this node the owner of the given unassigned slots."""
     return _add_or_delete_slots(ctx, args, adding=True)
 
 
@@ -67,6 +68,7 @@ def addslots(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N slots.",
 )
 def delslots(ctx: Context, args: Args) -> Reply:
+    """Handle CLUSTER DELSLOTS: mark the given slots as unassigned in this node's slot map."""
     return _add_or_delete_slots(ctx, args, adding=False)
 
 
@@ -79,6 +81,7 @@ def delslots(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N slots in all ranges.",
 )
 def addslotsrange(ctx: Context, args: Args) -> Reply:
+    """Handle CLUSTER ADDSLOTSRANGE: make this node the owner of the given ranges of unassigned slots."""
     return _add_or_delete_slots(ctx, args, adding=True, ranges=True)
 
 
@@ -91,6 +94,7 @@ def addslotsrange(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N slots in all ranges.",
 )
 def delslotsrange(ctx: Context, args: Args) -> Reply:
+    """Handle CLUSTER DELSLOTSRANGE: mark the given ranges of slots as unassigned in this node's slot map."""
     return _add_or_delete_slots(ctx, args, adding=False, ranges=True)
 
 
@@ -117,6 +121,7 @@ def _add_or_delete_slots(ctx: Context, args: Args, *, adding: bool, ranges: bool
     summary="Makes this node give up all its slots.",
 )
 def flushslots(ctx: Context, args: Args) -> Reply:
+    """Handle CLUSTER FLUSHSLOTS: unassign all of this node's slots. Fails if the node holds keys."""
     cluster = require_cluster(ctx)
     return run_cluster_operation(ctx, lambda: cluster.operations.flush_slots(has_keys(ctx), ctx.node.io.monotonic_ms()))
 
@@ -133,7 +138,7 @@ def flushslots(ctx: Context, args: Args) -> Reply:
     history=(("8.0.0", "Takes `TIMEOUT`."),),
 )
 def setslot(ctx: Context, args: Args) -> Reply:
-    """Handle CLUSTER SETSLOT.
+    """Handle CLUSTER SETSLOT: mark a slot as importing, migrating or stable, or set its owner.
 
     The checks run in Redis's order: the node's role, then the slot, then the other arguments. As in Valkey 8, replicas
     apply the change before the primary does, so that a replica that is promoted during a migration can continue it.
@@ -170,9 +175,12 @@ def setslot(ctx: Context, args: Args) -> Reply:
 
 
 def _apply_setslot_batched(ctx: Context, order: SetSlotRequest, *, obeying: bool = False) -> Deferred:
-    """Apply a SETSLOT `order` and return its deferred reply.
+    """Apply the parsed CLUSTER SETSLOT request `order`, and return a reply that is deferred until nodes.conf is saved.
 
-    The SETSLOT commands of one pipeline share one write of nodes.conf and are answered together after it.
+    The SETSLOT commands of one pipeline share one write of nodes.conf and are answered together after it. `obeying` is
+    true if the command was replicated from this node's primary.
+
+    Raises: CommandError if the change is rejected.
     """
     set_slot = require_cluster(ctx).operations.set_slot
     try:
@@ -187,7 +195,10 @@ def _apply_setslot_batched(ctx: Context, order: SetSlotRequest, *, obeying: bool
 
 
 def _parse_setslot_action(slot: int, args: Args) -> tuple[SetSlotRequest, int]:
-    """Parse SETSLOT's action and node ID. Return them as an order, with the index of the first option after them."""
+    """Parse the action and node ID of a CLUSTER SETSLOT for `slot`. Return the request and the index of the next argument.
+
+    Raises: CommandError if the action is unknown, its node ID is missing, or anything but TIMEOUT follows.
+    """
     try:
         action = SlotAction(args[3].lower().decode("ascii", "replace"))
     except ValueError:
@@ -204,7 +215,12 @@ def _parse_setslot_action(slot: int, args: Args) -> tuple[SetSlotRequest, int]:
 
 
 def _parse_setslot_timeout(args: Args, index: int) -> int:
-    """Return SETSLOT's timeout for replicas in milliseconds, given the `index` of its options. 0 means no timeout."""
+    """Return how many milliseconds CLUSTER SETSLOT waits for replicas: its TIMEOUT option at `args[index]`, or the default.
+
+    0 means no timeout.
+
+    Raises: CommandError if the value is missing, negative or not an integer.
+    """
     if len(args) == index:
         return _REPLICAS_TIMEOUT_MS
     if len(args) == index + 1:
@@ -223,7 +239,7 @@ def _has_keys_in_slot(ctx: Context, slot: int) -> bool:
 
 
 def _apply_setslot_after_replicas(ctx: Context, order: SetSlotRequest, replicas: int, timeout_ms: int) -> Deferred:
-    """Apply a SETSLOT `order` once `replicas` replicas have acknowledged it, and return its deferred reply.
+    """Apply the CLUSTER SETSLOT request `order` once `replicas` replicas have acknowledged it. Return the deferred reply.
 
     The reply is a NOREPLICAS error if they do not acknowledge it within `timeout_ms` (0 means no timeout).
     """
@@ -232,9 +248,13 @@ def _apply_setslot_after_replicas(ctx: Context, order: SetSlotRequest, replicas:
     reply = Deferred(blocks_client=True)
 
     def have_replicas_acknowledged() -> Reply:
+        """Return whether the required number of replicas, or all that are still online, have acknowledged the SETSLOT."""
         return node.reply_gate.count_replicas_at(offset) >= min(replicas, len(node.replication.primary_side.online_replicas))
 
     def finish() -> None:
+        """Apply the SETSLOT and answer the client once the wait for replicas is over, or answer
+        NOREPLICAS if it timed out.
+        """
         if not gated.value:
             reply.resolve(CommandError(NO_REPLICAS))
             return
@@ -266,6 +286,7 @@ def _apply_setslot_after_replicas(ctx: Context, order: SetSlotRequest, replicas:
     complexity="O(N) for a key of N bytes.",
 )
 def keyslot(ctx: Context, args: Args) -> Reply:
+    """Handle CLUSTER KEYSLOT: reply with the hash slot of the given key."""
     require_cluster(ctx)
     return key_slot(args[2])
 
@@ -278,6 +299,7 @@ def keyslot(ctx: Context, args: Args) -> Reply:
     summary="Counts the keys that this node has in a slot.",
 )
 def countkeysinslot(ctx: Context, args: Args) -> Reply:
+    """Handle CLUSTER COUNTKEYSINSLOT: reply with the number of keys that this node has in the given slot."""
     require_cluster(ctx)
     slot = parse_integer(args[2])
     if not 0 <= slot < SLOT_COUNT:
@@ -295,6 +317,7 @@ def countkeysinslot(ctx: Context, args: Args) -> Reply:
     hints=NONDETERMINISTIC,
 )
 def getkeysinslot(ctx: Context, args: Args) -> Reply:
+    """Handle CLUSTER GETKEYSINSLOT: reply with up to `count` of the keys that this node has in the given slot."""
     require_cluster(ctx)
     slot, count = parse_integer(args[2]), parse_integer(args[3])
     if not 0 <= slot < SLOT_COUNT or count < 0:
@@ -312,7 +335,7 @@ def getkeysinslot(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N keys in the slot.",
 )
 def flushslot(ctx: Context, args: Args) -> Reply:
-    """Delete all keys in a slot.
+    """Handle CLUSTER FLUSHSLOT: delete all keys that this node has in the given slot.
 
     Large values are freed incrementally with both ASYNC and SYNC. The command is propagated as DEL, because replicas
     may not know it.

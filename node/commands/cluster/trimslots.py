@@ -27,6 +27,10 @@ group = CommandGroup("server")
     complexity="O(N) for N keys in these slots.",
 )
 def trimslots(ctx: Context, args: Args) -> Reply:
+    """Handle TRIMSLOTS: delete this node's keys in the given slot ranges. Fails if this node owns one of the slots.
+
+    The keys are deleted in the background, or at once if the command comes from this node's primary.
+    """
     cluster = require_cluster(ctx)
     if args[1].upper() != b"RANGES":
         raise CommandError("ERR missing ranges argument")

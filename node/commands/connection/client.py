@@ -104,6 +104,7 @@ group.container("CLIENT", since="2.4.0", summary="Inspects and manages client co
     of="CLIENT",
 )
 def client_id(ctx: Context, args: Args) -> Reply:
+    """Handle CLIENT ID: reply with this connection's unique ID."""
     return ctx.client.id
 
 
@@ -116,6 +117,7 @@ def client_id(ctx: Context, args: Args) -> Reply:
     of="CLIENT",
 )
 def client_getname(ctx: Context, args: Args) -> Reply:
+    """Handle CLIENT GETNAME: reply with this connection's name, or nil if it has none."""
     return ctx.client.name or None
 
 
@@ -132,6 +134,7 @@ def client_getname(ctx: Context, args: Args) -> Reply:
     of="CLIENT",
 )
 def client_setname(ctx: Context, args: Args) -> Reply:
+    """Handle CLIENT SETNAME: set this connection's name, which must not contain spaces or unprintable bytes."""
     ctx.client.name = validate_client_name(args[2])
     return OK
 
@@ -149,6 +152,7 @@ def client_setname(ctx: Context, args: Args) -> Reply:
     of="CLIENT",
 )
 def client_setinfo(ctx: Context, args: Args) -> Reply:
+    """Handle CLIENT SETINFO: record the name (LIB-NAME) or version (LIB-VER) of this connection's client library."""
     option = args[2].lower()
     if option not in (b"lib-name", b"lib-ver"):
         option_name = args[2].decode("utf-8", "surrogateescape")
@@ -171,6 +175,10 @@ def client_setinfo(ctx: Context, args: Args) -> Reply:
     of="CLIENT",
 )
 def client_capa(ctx: Context, args: Args) -> Reply:
+    """Handle CLIENT CAPA: with REDIRECT, let a standalone replica redirect this client to its primary.
+
+    Other capabilities are ignored.
+    """
     if any(capability.lower() == b"redirect" for capability in args[2:]):
         ctx.client.supports_redirect = True
         update_redirect_flag(ctx.node, ctx.client)
@@ -187,6 +195,7 @@ def client_capa(ctx: Context, args: Args) -> Reply:
     of="CLIENT",
 )
 def client_info(ctx: Context, args: Args) -> Reply:
+    """Handle CLIENT INFO: reply with this connection's CLIENT LIST line."""
     ctx.client.last_request = args[:2]
     return Verbatim(_format_client_list([ctx.client], ctx))
 
@@ -208,6 +217,7 @@ def _format_client_list(clients: list[Client], ctx: Context) -> bytes:
     of="CLIENT",
 )
 def client_no_evict(ctx: Context, args: Args) -> Reply:
+    """Handle CLIENT NO-EVICT: turn this connection's exemption from client eviction (`maxmemory-clients`) on or off."""
     ctx.client.no_evict = _parse_on_off(args[2])
     return OK
 
@@ -221,6 +231,7 @@ def client_no_evict(ctx: Context, args: Args) -> Reply:
     of="CLIENT",
 )
 def client_no_touch(ctx: Context, args: Args) -> Reply:
+    """Handle CLIENT NO-TOUCH: while it is on, this connection's commands do not update the LRU and LFU data of keys."""
     ctx.client.no_touch = _parse_on_off(args[2])
     ctx.client.set_slow_path_flag(
         SlowPathFlags.RECORDING_ACCESS, ctx.client.no_touch
@@ -237,6 +248,9 @@ def client_no_touch(ctx: Context, args: Args) -> Reply:
     of="CLIENT",
 )
 def client_import_source(ctx: Context, args: Args) -> Reply:
+    """Handle CLIENT IMPORT-SOURCE: while it is on, this connection sees expired keys. ON fails unless
+    `import-mode` is set.
+    """
     if not ctx.node.config.import_mode and args[2].lower() != b"off":
         raise CommandError("ERR Server is not in import mode")
     ctx.client.is_import_source = _parse_on_off(args[2])
@@ -252,6 +266,7 @@ def client_import_source(ctx: Context, args: Args) -> Reply:
     of="CLIENT",
 )
 def client_reply(ctx: Context, args: Args) -> Reply:
+    """Handle CLIENT REPLY: turn this connection's replies on or off, or skip the next one. Only ON gets a reply itself."""
     mode = args[2].lower().decode("latin-1")
     if mode not in ("on", "off", "skip"):
         raise CommandError(errors.SYNTAX)
@@ -281,6 +296,7 @@ def client_reply(ctx: Context, args: Args) -> Reply:
     of="CLIENT",
 )
 def client_list(ctx: Context, args: Args) -> Reply:
+    """Handle CLIENT LIST: reply with one line of text for each connection that matches the optional filters."""
     ctx.client.last_request = args[:2]
     clients, client_ids = ctx.node.clients, [parse_int(text) for text in args[3:]]
     if client_ids and args[2].lower() == b"id" and client_ids[0] is None:
@@ -312,6 +328,10 @@ def client_list(ctx: Context, args: Args) -> Reply:
     of="CLIENT",
 )
 def client_kill(ctx: Context, args: Args) -> Reply:
+    """Handle CLIENT KILL: close the connections that match the filters, and reply with their number.
+
+    The old form, with only an address, replies OK, or with an error if no client has that address.
+    """
     if len(args) == 3:
         address = args[2].decode("utf-8", "surrogateescape")
         victims = [client for client in ctx.node.clients.values() if client.address == address]
@@ -343,6 +363,7 @@ def _disconnect_clients(ctx: Context, victims: list[Client]) -> None:
     of="CLIENT",
 )
 def client_pause(ctx: Context, args: Args) -> Reply:
+    """Handle CLIENT PAUSE: suspend all client commands, or only writes, for the given number of milliseconds."""
     only_writes = False
     if len(args) > 3:
         if args[3].lower() not in (b"write", b"all"):
@@ -367,6 +388,7 @@ def client_pause(ctx: Context, args: Args) -> Reply:
     of="CLIENT",
 )
 def client_unpause(ctx: Context, args: Args) -> Reply:
+    """Handle CLIENT UNPAUSE: end a CLIENT PAUSE early."""
     ctx.node.unpause_clients()
     return OK
 
@@ -381,6 +403,10 @@ def client_unpause(ctx: Context, args: Args) -> Reply:
     of="CLIENT",
 )
 def client_unblock(ctx: Context, args: Args) -> Reply:
+    """Handle CLIENT UNBLOCK: end another client's blocking command with its timeout reply, or with an error (ERROR).
+
+    The reply is 1 if that client was unblocked, otherwise 0.
+    """
     with_error = False
     if len(args) > 4:
         raise CommandError("ERR unknown subcommand or wrong number of arguments for 'UNBLOCK'. Try CLIENT HELP.")

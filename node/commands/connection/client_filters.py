@@ -62,7 +62,10 @@ def get_client_type(client: Client) -> str:
 
 
 def _parse_client_type(text: bytes) -> str:
-    """Parse the value of a TYPE filter, mapping the aliases `slave` and `primary` to `replica` and `master`."""
+    """Parse the value of a TYPE filter, mapping the aliases `slave` and `primary` to `replica` and `master`.
+
+    Raises: CommandError for an unknown client type.
+    """
     kind = text.lower().decode("utf-8", "surrogateescape")
     kind = {"slave": "replica", "primary": "master"}.get(kind, kind)
     if kind not in _CLIENT_TYPES:
@@ -101,6 +104,7 @@ def select_clients(ctx: Context, args: Args, *, skip_me: bool) -> list[Client]:
 
 
 def _parse_client_id(text: bytes) -> int:
+    """Parse a client ID. Raises CommandError unless it is a positive integer."""
     return _parse_positive(text, "ERR client-id should be greater than 0", "ERR client-id should be greater than 0")
 
 
@@ -110,6 +114,7 @@ def _build_id_filter(ids: set[int], *, wanted: bool) -> ClientFilter:
 
 
 def _parse_yes_no(text: bytes) -> bool:
+    """Return True for YES and False for NO, ignoring case. Raises CommandError (syntax error) for anything else."""
     if text.lower() not in (b"yes", b"no"):
         raise CommandError(errors.SYNTAX)
     return text.lower() == b"yes"

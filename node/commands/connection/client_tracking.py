@@ -33,6 +33,10 @@ _OTHER_MODE: Final = "before disabling tracking for this client, and then re-ena
     of="CLIENT",
 )
 def client_getredir(ctx: Context, args: Args) -> Reply:
+    """Handle CLIENT GETREDIR: reply with the ID of the client that receives this connection's invalidation messages.
+
+    The reply is 0 if they are not redirected, and -1 if tracking is off.
+    """
     caching = ctx.client.tracking
     return -1 if caching is None else caching.redirect
 
@@ -46,6 +50,7 @@ def client_getredir(ctx: Context, args: Args) -> Reply:
     of="CLIENT",
 )
 def client_trackinginfo(ctx: Context, args: Args) -> Reply:
+    """Handle CLIENT TRACKINGINFO: reply with this connection's tracking flags, REDIRECT client ID and prefixes."""
     caching = ctx.client.tracking
     if caching is None:
         return {b"flags": OrderedSet([b"off"]), b"redirect": -1, b"prefixes": []}
@@ -74,6 +79,7 @@ def client_trackinginfo(ctx: Context, args: Args) -> Reply:
     of="CLIENT",
 )
 def client_caching(ctx: Context, args: Args) -> Reply:
+    """Handle CLIENT CACHING: track (YES, in OPTIN mode) or do not track (NO, in OPTOUT mode) the next command's keys."""
     caching = ctx.client.tracking
     if caching is None:
         raise CommandError(
@@ -104,6 +110,7 @@ def client_caching(ctx: Context, args: Args) -> Reply:
     of="CLIENT",
 )
 def client_tracking(ctx: Context, args: Args) -> Reply:
+    """Handle CLIENT TRACKING: turn this connection's invalidation messages for client-side caching on or off."""
     node, client = ctx.node, ctx.client
     redirect, prefixes, flags = _parse_tracking_options(ctx, args)
     switch = args[2].lower()

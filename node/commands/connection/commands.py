@@ -70,6 +70,7 @@ def auth(ctx: Context, args: Args) -> Reply:
     history=(("6.2.0", "Without `protover` it changes nothing and describes the connection."),),
 )
 def hello(ctx: Context, args: Args) -> Reply:
+    """Handle HELLO: optionally select the RESP version, authenticate and name the connection. Reply with server details."""
     node, client = ctx.node, ctx.client
     version = _parse_protocol_version(args)
     login, name = _parse_hello_options(args)
@@ -160,6 +161,7 @@ def ping(ctx: Context, args: Args) -> Reply:
     summary="Replies OK and closes the connection.",
 )
 def quit_command(ctx: Context, args: Args) -> Reply:
+    """Handle QUIT: reply OK, then close the connection."""
     ctx.client.closing = True
     return OK
 
@@ -172,6 +174,10 @@ def quit_command(ctx: Context, args: Args) -> Reply:
     summary="Returns this connection to its initial state.",
 )
 def reset(ctx: Context, args: Args) -> Reply:
+    """Handle RESET: return this connection to its initial state.
+
+    It leaves MULTI, MONITOR, pub/sub and tracking, and goes back to RESP2, database 0 and the default user.
+    """
     node, client = ctx.node, ctx.client
     node.stop_monitoring(client)
     node.watches.end(client)

@@ -29,6 +29,9 @@ group = client_group
     of="CLIENT",
 )
 def client_maint_notifications(ctx: Context, args: Args) -> Reply:
+    """Handle CLIENT MAINT_NOTIFICATIONS: turn push messages about slot migrations and failovers on or
+    off. ON needs RESP3.
+    """
     if not ctx.client.authenticated:
         raise CommandError(errors.NO_AUTH)
     switch, endpoint_type = args[2].lower(), NO_ADDRESS

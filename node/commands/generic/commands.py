@@ -46,6 +46,7 @@ _RANDOM_TRIES = 100
     ),
 )
 def delete(ctx: Context, args: Args) -> Reply:
+    """Handle DEL: delete the given keys, and reply with how many of them existed."""
     removed = 0
     for key in args[1:]:
         if ctx.delete(key):
@@ -68,6 +69,7 @@ def delete(ctx: Context, args: Args) -> Reply:
     ),
 )
 def unlink(ctx: Context, args: Args) -> Reply:
+    """Handle UNLINK, which is the same as DEL here: both free large values incrementally."""
     return delete(ctx, args)
 
 
@@ -106,6 +108,7 @@ def exists(ctx: Context, args: Args) -> Reply:
     ),
 )
 def touch(ctx: Context, args: Args) -> Reply:
+    """Handle TOUCH: update the last access time of the given keys, and reply with how many of them exist."""
     return sum(ctx.read(key) is not None for key in args[1:])
 
 
@@ -118,6 +121,7 @@ def touch(ctx: Context, args: Args) -> Reply:
     keys=KEY_METADATA,
 )
 def type_command(ctx: Context, args: Args) -> Reply:
+    """Handle TYPE: reply with the name of a key's data type, or "none" if the key does not exist."""
     value = ctx.read(args[1])
     return "none" if value is None else get_type_name(value)
 
@@ -212,7 +216,7 @@ def filter_scanned_keys(ctx: Context, keys: list[bytes], options: ScanOptions) -
 
 
 def _is_live_key(ctx: Context, key: bytes) -> bool:
-    """Return whether `key` exists and has not expired, deleting it if it has. Points `ctx` at the key's slot."""
+    """Return whether `key` exists and has not expired, deleting it if it has. Also selects the key's slot in `ctx`."""
     ctx.select_slot(ctx.database, ctx.database.get_slot(key))
     return ctx.peek(key) is not None
 

@@ -184,6 +184,7 @@ def pttl(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
 )
 def expiretime(ctx: Context, args: Args) -> Reply:
+    """Handle EXPIRETIME: reply with a key's expiry time in Unix seconds, -1 if it has none, or -2 if it does not exist."""
     return _round_to_seconds(_get_expiry_ms(ctx, args[1]))
 
 
@@ -196,6 +197,7 @@ def expiretime(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
 )
 def pexpiretime(ctx: Context, args: Args) -> Reply:
+    """Handle PEXPIRETIME: reply with a key's expiry time in Unix milliseconds, -1 if it has none, or -2 if it is missing."""
     return _get_expiry_ms(ctx, args[1])
 
 
@@ -214,5 +216,5 @@ def _get_ttl_ms(ctx: Context, key: bytes) -> int:
 
 
 def _round_to_seconds(ms: int) -> int:
-    """Round milliseconds to the nearest second, passing the negative status codes through unchanged."""
+    """Convert `ms` to seconds, rounding to the nearest. TTL's special replies -1 and -2 are returned unchanged."""
     return ms if ms < 0 else (ms + 500) // 1000

@@ -74,6 +74,10 @@ def _iter_options(args: Args) -> Iterator[tuple[int, bytes]]:
     find_keys=find_keys,
 )
 def migrate(ctx: Context, args: Args) -> Reply:
+    """Handle MIGRATE: start moving or copying keys to another server, and defer the reply until that is done.
+
+    The reply is NOKEY if none of the keys exists. The command fails where it cannot block, as in a transaction.
+    """
     copy = replace = False
     credentials: tuple[bytes, ...] = ()
     for index, option in _iter_options(args):

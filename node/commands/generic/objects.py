@@ -42,6 +42,7 @@ group.container("OBJECT", since="2.2.3", summary="Inspects how a value is stored
     of="OBJECT",
 )
 def object_encoding(ctx: Context, args: Args) -> Reply:
+    """Handle OBJECT ENCODING: reply with the name of a value's encoding, or nil if the key does not exist."""
     value = ctx.inspect(args[2])
     return None if value is None else get_encoding(value, ctx.node.config).encode()
 
@@ -57,6 +58,7 @@ def object_encoding(ctx: Context, args: Args) -> Reply:
     of="OBJECT",
 )
 def object_freq(ctx: Context, args: Args) -> Reply:
+    """Handle OBJECT FREQ: reply with a key's logarithmic access counter. Fails unless the eviction policy is LFU."""
     if ctx.inspect(args[2]) is None:
         return None
     access = ctx.node.key_access
@@ -76,6 +78,7 @@ def object_freq(ctx: Context, args: Args) -> Reply:
     of="OBJECT",
 )
 def object_idletime(ctx: Context, args: Args) -> Reply:
+    """Handle OBJECT IDLETIME: reply with the seconds since a key was last accessed. Fails if the eviction policy is LFU."""
     if ctx.inspect(args[2]) is None:
         return None
     access = ctx.node.key_access
@@ -95,6 +98,7 @@ def object_idletime(ctx: Context, args: Args) -> Reply:
     of="OBJECT",
 )
 def object_refcount(ctx: Context, args: Args) -> Reply:
+    """Handle OBJECT REFCOUNT: reply with the reference count that Redis would report, or nil if the key does not exist."""
     value = ctx.inspect(args[2])
     return None if value is None else emulate_refcount(ctx, value)
 

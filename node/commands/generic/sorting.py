@@ -74,7 +74,10 @@ class _SortOptions:
             index += 1
 
     def _set_by_pattern(self, ctx: Context, pattern: bytes, args: Args) -> None:
-        """Record the BY `pattern`, and validate it unless it has no `*` and therefore disables sorting."""
+        """Store SORT's BY `pattern`. A pattern without `*` turns sorting off.
+
+        Raises: CommandError if the pattern has a `*` and the cluster's slot rules or the client's ACL forbid it.
+        """
         self.by = pattern
         if b"*" not in pattern.partition(b"\0")[0]:
             self.skip_sort = True
@@ -141,6 +144,7 @@ def _build_pattern_lookup(ctx: Context, pattern: bytes) -> Callable[[bytes], byt
     prefix, suffix = pattern[:star], pattern[star + 1 : end]
 
     def find(element: bytes) -> bytes | None:
+        """Return the string or hash field that the BY or GET pattern names when `element` replaces its `*`, or None."""
         value = ctx.read(prefix + element + suffix)
         if field is not None:
             return value.get(field) if type(value) is Hash else None
@@ -186,7 +190,10 @@ def _parse_weight(text: bytes) -> float:
 def _sort_elements(
     ctx: Context, elements: list[bytes], options: _SortOptions, by: bytes | None, *, alpha: bool
 ) -> list[bytes]:
-    """Return `elements` sorted by their own values or by the weights of the `by` pattern, as bytes if `alpha` is true."""
+    """Return `elements` sorted by their own values, or by the values that the `by` pattern looks up for them.
+
+    The values are compared as bytes if `alpha` is true, otherwise as numbers. `options` gives the direction.
+    """
     if not alpha:
         weights = elements if by is None else list(map(_build_pattern_lookup(ctx, by), elements))
         numbers = [0.0 if weight is None else _parse_weight(weight) for weight in weights]
@@ -290,4 +297,5 @@ def sort(ctx: Context, args: Args) -> Reply:
     find_keys=lambda args: [1],
 )
 def sort_ro(ctx: Context, args: Args) -> Reply:
+    """Handle SORT_RO: reply with the sorted elements as SORT does, but without accepting STORE."""
     return list(_run_sort(ctx, args, _SortOptions(ctx, args, allow_store=False)))

@@ -40,6 +40,7 @@ _FIELDS_PER_HPEXPIREAT = 256
     keys=KEY_ACCESS_UPDATE,
 )
 def move(ctx: Context, args: Args) -> Reply:
+    """Handle MOVE: move a key to another database. Reply with 1, or 0 if it is missing here or already exists there."""
     node = ctx.node
     if node.clustered:
         raise CommandError("ERR MOVE is not allowed in cluster mode")
@@ -77,6 +78,7 @@ def move(ctx: Context, args: Args) -> Reply:
     ),
 )
 def copy(ctx: Context, args: Args) -> Reply:
+    """Handle COPY: copy a value and its TTL to another key. Reply with 1 if it was copied, otherwise with 0."""
     node, source = ctx.node, ctx.database
     target, replace = source, False
     target_index = 0
@@ -130,6 +132,7 @@ def copy(ctx: Context, args: Args) -> Reply:
     hints=("nondeterministic_output",),
 )
 def dump(ctx: Context, args: Args) -> Reply:
+    """Handle DUMP: reply with a key's value serialized for RESTORE, or nil if the key does not exist."""
     value = ctx.read(args[1])
     return None if value is None else dump_value(value, build_save_options(ctx.node))
 
@@ -156,6 +159,7 @@ def dump(ctx: Context, args: Args) -> Reply:
     ),
 )
 def restore(ctx: Context, args: Args) -> Reply:
+    """Handle RESTORE: create a key from a DUMP payload. Fails if the key exists, unless REPLACE is given."""
     key = args[1]
     options = _parse_restore_options(args)
     overwritten = ctx.peek(key)
@@ -249,4 +253,5 @@ def _parse_restore_options(args: Args) -> dict[str, Any]:
     ),
 )
 def restore_asking(ctx: Context, args: Args) -> Reply:
+    """Handle RESTORE-ASKING, which MIGRATE sends: like RESTORE, but also allowed in a slot that is being imported."""
     return restore(ctx, args)

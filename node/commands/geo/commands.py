@@ -64,7 +64,7 @@ def parse_coordinates(longitude: bytes, latitude: bytes) -> GeoPoint:
     history=(("6.2.0", "Accepts `CH`, `NX` and `XX`."),),
 )
 def geoadd(ctx: Context, args: Args) -> Reply:
-    """Rewrite the request as ZADD with geohashes as scores, then run and propagate that."""
+    """Handle GEOADD: add or move members by running and propagating a ZADD with their geohashes as scores."""
     first = 2
     options: list[bytes] = []
     while first < len(args) and (option := args[first].upper()) in (b"NX", b"XX", b"CH"):
@@ -94,6 +94,7 @@ def geoadd(ctx: Context, args: Args) -> Reply:
     complexity="O(1)",
 )
 def geodist(ctx: Context, args: Args) -> Reply:
+    """Handle GEODIST: reply with the distance between two members, in meters by default, or nil if one is missing."""
     if len(args) > 5:
         raise CommandError(SYNTAX)
     unit_m = parse_unit(args[4]) if len(args) == 5 else 1.0
@@ -137,6 +138,7 @@ def geohash_texts(ctx: Context, args: Args) -> Reply:
     complexity="O(1) per member.",
 )
 def geopos(ctx: Context, args: Args) -> Reply:
+    """Handle GEOPOS: reply with the [longitude, latitude] of each member, or nil for a missing member."""
     zset = ctx.read_as(args[1], ZSet)
     scores = [None if zset is None else zset.get(member) for member in args[2:]]
     return [NULL_ARRAY if score is None else coordinates_reply(geohash.decode(score)) for score in scores]

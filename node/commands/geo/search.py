@@ -36,7 +36,7 @@ _ANY_HISTORY = ("6.2.0", "`COUNT` accepts `ANY`.")
 
 
 def _parse_length(text: bytes, name: str) -> float:
-    """Parse a radius, width or height. `name` says which, for the error message."""
+    """Parse a radius, width or height. Raises CommandError, which mentions `name`, if `text` is not a number."""
     number = parse_double(text)
     if number is None:
         raise CommandError(f"ERR need numeric {name}")
@@ -218,6 +218,7 @@ def _find_members(zset: ZSet, search: _GeoSearch) -> list[_SearchResult]:
 
 
 def _get_result_distance(result: _SearchResult) -> float:
+    """Return a search result's distance from the center of the search, as a sort key."""
     return result[0]
 
 
@@ -266,6 +267,7 @@ def _run_search(ctx: Context, zset: ZSet | None, search: _GeoSearch, event: str)
     history=(_UPPERCASE_UNITS_HISTORY,),
 )
 def geosearch(ctx: Context, args: Args) -> Reply:
+    """Handle GEOSEARCH: reply with the members that are inside a circle, a box or a polygon."""
     return _execute_geosearch(ctx, args, 1, _GeoSearch())
 
 
@@ -283,6 +285,7 @@ def geosearch(ctx: Context, args: Args) -> Reply:
     history=(_UPPERCASE_UNITS_HISTORY,),
 )
 def geosearchstore(ctx: Context, args: Args) -> Reply:
+    """Handle GEOSEARCHSTORE: store the members that are inside a circle, a box or a polygon, and reply with their number."""
     return _execute_geosearch(ctx, args, 2, _GeoSearch(destination=args[1]))
 
 
@@ -312,7 +315,10 @@ def _execute_geosearch(ctx: Context, args: Args, key_index: int, search: _GeoSea
 
 
 def _make_store_key_specs(start: int) -> tuple[KeySpec, ...]:
-    """Return the key specs of a GEORADIUS command: the source, and the key after STORE or STOREDIST from `start` on."""
+    """Return the key specs of a GEORADIUS command: the source key, and the key that follows STORE or STOREDIST.
+
+    `start` is the argument index at which the search for those two options begins.
+    """
     targets = [KeySpec("OW update", begin=start, keyword=keyword) for keyword in ("STORE", "STOREDIST")]
     return (KeySpec("RO access"), *targets)
 
@@ -344,6 +350,7 @@ def _find_georadius_keys(args: Args, first_option: int) -> list[int]:
     replaced_by="`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` argument",
 )
 def georadius(ctx: Context, args: Args) -> Reply:
+    """Handle GEORADIUS: reply with the members within a radius of a point, or store them with STORE or STOREDIST."""
     return _search_around_coordinates(ctx, args, may_store=True)
 
 
@@ -361,6 +368,7 @@ def georadius(ctx: Context, args: Args) -> Reply:
     replaced_by="`GEOSEARCH` with the `BYRADIUS` argument",
 )
 def georadius_ro(ctx: Context, args: Args) -> Reply:
+    """Handle GEORADIUS_RO: reply with the members within a radius of a point."""
     return _search_around_coordinates(ctx, args, may_store=False)
 
 
@@ -379,6 +387,9 @@ def georadius_ro(ctx: Context, args: Args) -> Reply:
     replaced_by="`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` and `FROMMEMBER` arguments",
 )
 def georadiusbymember(ctx: Context, args: Args) -> Reply:
+    """Handle GEORADIUSBYMEMBER: reply with the members within a radius of a member, or store them with
+    STORE or STOREDIST.
+    """
     return _search_around_member(ctx, args, may_store=True)
 
 
@@ -396,6 +407,7 @@ def georadiusbymember(ctx: Context, args: Args) -> Reply:
     replaced_by="`GEOSEARCH` with the `BYRADIUS` and `FROMMEMBER` arguments",
 )
 def georadiusbymember_ro(ctx: Context, args: Args) -> Reply:
+    """Handle GEORADIUSBYMEMBER_RO: reply with the members within a radius of another member."""
     return _search_around_member(ctx, args, may_store=False)
 
 

@@ -364,7 +364,10 @@ def hincrby(ctx: Context, args: Args) -> Reply:
     summary="Adds a floating-point number to the value of a field. A missing field counts as 0.",
 )
 def hincrbyfloat(ctx: Context, args: Args) -> Reply:
-    """Add to a field in long double arithmetic. Propagated as HSET, so that replicas cannot round differently."""
+    """Handle HINCRBYFLOAT: add to a hash field in long double arithmetic, and reply with the new value.
+
+    Propagated as HSET, so that replicas cannot round differently.
+    """
     key, field = args[1], args[2]
     amount = parse_float(args[3])
     if amount is None:

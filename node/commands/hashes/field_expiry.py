@@ -124,10 +124,12 @@ class _FieldExpiryOptions:
     __slots__ = ("condition", "expires_at_ms", "expiry_option", "fields")
 
     def __init__(self, ctx: Context, args: Args, command: str, no_time_option: bytes, *, with_values: bool) -> None:
-        """Parse the arguments after the key.
+        """Parse the arguments that follow the key of an HGETEX or HSETEX request.
 
         `no_time_option` is the option that `command` accepts instead of a time: PERSIST or KEEPTTL. If `with_values` is
         set, each field is followed by its value, and `fields` holds both.
+
+        Raises: CommandError if an option is invalid or FIELDS is missing.
         """
         self.condition = self.expiry_option = b""
         self.expires_at_ms: int | None = None
@@ -159,7 +161,12 @@ class _FieldExpiryOptions:
             raise CommandError(_FIELDS_MISSING)
 
     def _parse_field_list(self, args: Args, index: int, with_values: bool) -> int:
-        """Parse `numfields`, at `args[index]`, and the fields after it. Return the index of the next argument."""
+        """Store in `fields` the arguments counted by `numfields` at `args[index]`, and return the index after them.
+
+        If `with_values` is set, each field is followed by its value.
+
+        Raises: CommandError if `numfields` is invalid or too few arguments follow.
+        """
         count = parse_int(args[index]) if index < len(args) else None
         if count is None or not 1 <= count < 1 << 31:
             raise CommandError("ERR invalid number of fields")
@@ -174,7 +181,7 @@ class _FieldExpiryOptions:
 
 
 def _notify(ctx: Context, event: str, key: bytes) -> None:
-    """Send a keyspace notification without counting another change."""
+    """Send the keyspace notification `event` for `key`, without adding to the count of changes since the last save."""
     if ctx.node.observers:
         ctx.node.notify_observers(ctx.database, event, key)
 
@@ -188,7 +195,10 @@ def _is_already_expired(ctx: Context, expires_at_ms: int) -> bool:
 
 
 def _expire_fields(ctx: Context, key: bytes, hash_value: Hash, fields: Sequence[bytes], expires_at_ms: int) -> None:
-    """Set the expiry time of existing `fields`, or delete them if it has passed. Notify and propagate."""
+    """Set the expiry time of existing hash `fields`, or delete them if that time has passed.
+
+    Sends the keyspace notifications, and propagates the change as HPEXPIREAT or HDEL.
+    """
     if not fields:
         return
     if _is_already_expired(ctx, expires_at_ms):
@@ -205,7 +215,7 @@ def _expire_fields(ctx: Context, key: bytes, hash_value: Hash, fields: Sequence[
 
 
 def _persist_fields(ctx: Context, key: bytes, hash_value: Hash, fields: Sequence[bytes]) -> None:
-    """Remove the expiry times of `fields`, which must have one. Notify and propagate."""
+    """Remove the expiry times of hash `fields`, which must have one. Send keyspace notifications and propagate HPERSIST."""
     if fields:
         hash_value.persist(fields)
         ctx.modified("hpersist", key)
@@ -215,7 +225,10 @@ def _persist_fields(ctx: Context, key: bytes, hash_value: Hash, fields: Sequence
 
 
 def _delete_fields(ctx: Context, key: bytes, hash_value: Hash, fields: Sequence[bytes]) -> None:
-    """Delete those of `fields` that exist, and the key if the hash becomes empty. Notify and propagate."""
+    """Delete those of `fields` that exist, and the key if the hash becomes empty.
+
+    Sends the keyspace notifications, and propagates the change as HDEL.
+    """
     deleted = [field for field in fields if hash_value.remove(field)]
     if not deleted:
         return
@@ -282,7 +295,9 @@ def _register_expire_command(name: str, argument: str, summary: str, unit_ms: in
         complexity=_FIELDS_COMPLEXITY,
     )
     def expire(ctx: Context, args: Args) -> Reply:
-        """Set the expiry time of hash fields."""
+        """Handle HEXPIRE or one of its variants: set the expiry time of hash fields, and reply with a
+        status code for each.
+        """
         return _execute_expire(ctx, args, unit_ms, relative=relative)
 
     return expire
@@ -312,7 +327,10 @@ _register_expire_command(
     complexity=_FIELDS_COMPLEXITY,
 )
 def hpersist(ctx: Context, args: Args) -> Reply:
-    """Reply for each field with -2 (no such field), -1 (no expiry time) or 1 (expiry time removed)."""
+    """Handle HPERSIST: remove the expiry times of hash fields.
+
+    The reply for each field is -2 (no such field), -1 (no expiry time) or 1 (expiry time removed).
+    """
     key = args[1]
     hash_value = ctx.write_as(key, Hash)
     fields = _parse_fields(args, 2, "ERR Number of fields must be a positive integer")
@@ -394,6 +412,7 @@ _register_ttl_command("HPEXPIRETIME", "Reports when each field expires, in Unix 
     complexity=_FIELDS_COMPLEXITY,
 )
 def hgetdel(ctx: Context, args: Args) -> Reply:
+    """Handle HGETDEL: delete the given hash fields, and reply with their values, with nil for the missing ones."""
     key = args[1]
     hash_value = ctx.write_as(key, Hash)
     fields = _parse_fields(args, 2, "ERR Number of fields must be a positive integer")
@@ -420,6 +439,7 @@ def hgetdel(ctx: Context, args: Args) -> Reply:
     complexity=_FIELDS_COMPLEXITY,
 )
 def hgetex(ctx: Context, args: Args) -> Reply:
+    """Handle HGETEX: reply with the values of hash fields, and optionally set or remove (PERSIST) their expiry times."""
     key = args[1]
     hash_value = ctx.write_as(key, Hash)
     options = _FieldExpiryOptions(ctx, args, "hgetex", b"PERSIST", with_values=False)
@@ -447,9 +467,10 @@ def hgetex(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N fields.",
 )
 def hsetex(ctx: Context, args: Args) -> Reply:
-    """Set fields and their expiry time. Reply with 1, or 0 if FNX or FXX prevents it.
+    """Handle HSETEX: set hash fields and their expiry time. Reply with 1, or 0 if the FNX or FXX condition fails.
 
-    Propagated as HSET followed by HPEXPIREAT. HSET clears expiry times, so with KEEPTTL they are sent again.
+    FNX requires that none of the fields exist, and FXX that all do. Propagated as HSET followed by HPEXPIREAT. HSET
+    clears expiry times, so with KEEPTTL they are sent again.
     """
     key = args[1]
     options = _FieldExpiryOptions(ctx, args, "hsetex", b"KEEPTTL", with_values=True)

@@ -61,7 +61,7 @@ def _lookup_for_write(ctx: Context, key: bytes) -> bytearray | None:
     complexity="O(1) per element.",
 )
 def pfadd(ctx: Context, args: Args) -> Reply:
-    """Add the elements. Reply with 1 if the key was created or a register changed, otherwise with 0."""
+    """Handle PFADD: add elements to a HyperLogLog. Reply with 1 if the key was created or a register changed, else 0."""
     key = args[1]
     buffer = _lookup_for_write(ctx, key)
     updated = 0
@@ -94,6 +94,7 @@ def pfadd(ctx: Context, args: Args) -> Reply:
     complexity="O(1) for one key, whose result is cached; O(N) for N keys, with a much larger constant.",
 )
 def pfcount(ctx: Context, args: Args) -> Reply:
+    """Handle PFCOUNT: reply with the estimated number of distinct elements in the union of the given HyperLogLogs."""
     try:
         return _count_and_cache(ctx, args[1]) if len(args) == 2 else hll.count_registers(_merge_registers(ctx, args[1:])[0])
     except hll.CorruptedError:
@@ -141,6 +142,7 @@ def _merge_registers(ctx: Context, keys: Args) -> tuple[bytes, bool]:
     complexity="O(N) for N HyperLogLogs, with a large constant.",
 )
 def pfmerge(ctx: Context, args: Args) -> Reply:
+    """Handle PFMERGE: merge the source HyperLogLogs into the destination, creating it if needed."""
     key = args[1]
     try:
         highest, dense = _merge_registers(ctx, args[1:])
@@ -171,7 +173,11 @@ def pfmerge(ctx: Context, args: Args) -> Reply:
     complexity="N/A",
 )
 def pfdebug(ctx: Context, args: Args) -> Reply:
-    """Run the ENCODING, DECODE, GETREG or TODENSE subcommand. The last two convert the value to the dense encoding."""
+    """Handle PFDEBUG: reply with a HyperLogLog's ENCODING, its sparse opcodes (DECODE) or its registers (GETREG).
+
+    GETREG and TODENSE convert the value to the dense encoding. TODENSE replies with 1 if it was sparse, otherwise with
+    0.
+    """
     key = args[2]
     buffer = _lookup_for_write(ctx, key)
     if buffer is None:

@@ -41,7 +41,12 @@ _ARRAY_COMPLEXITY = "O(N) for one array of size N; O(N) for a document of size N
 
 
 def _select_arrays(document: Json, path: JsonPath) -> list[JsonMatch | None]:
-    """Return the arrays that `path` matches. See `select_matches` for how other types are treated."""
+    """Return the matches of `path` in `document` that are arrays.
+
+    For a JSONPath (`$...`), a match of another type is returned as None. For a legacy path it is left out.
+
+    Raises: CommandError if a legacy path matches no array.
+    """
     return select_matches(document, path, (list,), _NOT_AN_ARRAY)
 
 
@@ -56,6 +61,7 @@ def _select_arrays(document: Json, path: JsonPath) -> list[JsonMatch | None]:
     complexity="O(1) if the path matches once, else O(N) for a document of size N.",
 )
 def json_arrappend(ctx: Context, args: Args) -> Reply:
+    """Handle JSON.ARRAPPEND: append values to each array that the path matches, and reply with the new lengths."""
     path = parse_path_argument(args[2])
     values = [parse_json_argument(text) for text in args[3:]]
     document = require_document(lookup_for_write(ctx, args[1]))
@@ -65,7 +71,7 @@ def json_arrappend(ctx: Context, args: Args) -> Reply:
     check_size(len(arrays), sum(map(len, args[3:])))
 
     def append(match: JsonMatch) -> int:
-        """Append copies of the new values to one array and return its length."""
+        """Append copies of the request's values to the matched array, and return its new length."""
         match.value.extend(map(deep_copy, values))
         return len(match.value)
 
@@ -83,6 +89,10 @@ def json_arrappend(ctx: Context, args: Args) -> Reply:
     complexity=_ARRAY_COMPLEXITY,
 )
 def json_arrinsert(ctx: Context, args: Args) -> Reply:
+    """Handle JSON.ARRINSERT: insert values before an index in each matched array, and reply with the new lengths.
+
+    Fails without changing anything if the index is out of range for any of the arrays.
+    """
     path, index = parse_path_argument(args[2]), parse_index_argument(args[3])
     values = [parse_json_argument(text) for text in args[4:]]
     document = require_document(lookup_for_write(ctx, args[1]))
@@ -94,7 +104,7 @@ def json_arrinsert(ctx: Context, args: Args) -> Reply:
     check_size(len(arrays), sum(map(len, args[4:])))
 
     def insert(match: JsonMatch) -> int:
-        """Insert copies of the new values into one array and return its length."""
+        """Insert copies of the request's values into the matched array at the requested index, and return its new length."""
         position = index if index >= 0 else len(match.value) + index
         match.value[position:position] = map(deep_copy, values)
         return len(match.value)
@@ -116,7 +126,10 @@ def json_arrinsert(ctx: Context, args: Args) -> Reply:
     ),
 )
 def json_arrpop(ctx: Context, args: Args) -> Reply:
-    """Pop from each matched array and reply with the elements. An index out of range is clamped to the nearest end."""
+    """Handle JSON.ARRPOP: remove one element (the last by default) from each matched array, and reply with the elements.
+
+    An index out of range is clamped to the nearest end.
+    """
     format, rest = b"STRINGS", args[2:]
     if len(rest) > 1 and rest[0].upper() == b"FORMAT":
         format = parse_reply_format(ctx, rest[1], (b"STRINGS", b"EXPAND1", b"EXPAND"))
@@ -129,7 +142,9 @@ def json_arrpop(ctx: Context, args: Args) -> Reply:
     popped = 0
 
     def pop(match: JsonMatch) -> Reply:
-        """Pop from one array and return the element in the requested format, or None if the array is empty."""
+        """Remove the requested element from the matched array and return it in the requested format, or None if it is
+        empty.
+        """
         nonlocal popped
         array = match.value
         if not array:
@@ -162,11 +177,12 @@ def _clamp_index(index: int, count: int) -> int:
     complexity=_ARRAY_COMPLEXITY,
 )
 def json_arrtrim(ctx: Context, args: Args) -> Reply:
+    """Handle JSON.ARRTRIM: trim each matched array to an inclusive range of indexes, and reply with the new lengths."""
     path, start, stop = parse_path_argument(args[2]), parse_index_argument(args[3]), parse_index_argument(args[4])
     document = require_document(lookup_for_write(ctx, args[1]))
 
     def trim(match: JsonMatch) -> int:
-        """Trim one array to the requested range and return its length."""
+        """Trim the matched array in place to the request's inclusive range of indexes, and return its new length."""
         array, count = match.value, len(match.value)
         if start >= count:
             array.clear()
@@ -190,6 +206,7 @@ def json_arrtrim(ctx: Context, args: Args) -> Reply:
     complexity="O(1) if the path matches once, else O(N) for a document of size N.",
 )
 def json_arrlen(ctx: Context, args: Args) -> Reply:
+    """Handle JSON.ARRLEN: reply with the length of each array that the path matches."""
     document, path = lookup_for_read(ctx, args[1]), parse_optional_path(args, 2)
     if path.legacy:
         if document is None:
@@ -212,6 +229,7 @@ def json_arrlen(ctx: Context, args: Args) -> Reply:
     complexity=_ARRAY_COMPLEXITY,
 )
 def json_arrindex(ctx: Context, args: Args) -> Reply:
+    """Handle JSON.ARRINDEX: reply with the first index of a value in each matched array, or -1 where it does not occur."""
     if len(args) > 6:
         raise arity_error("json.arrindex")
     path = parse_path_argument(args[2])

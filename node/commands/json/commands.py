@@ -63,10 +63,10 @@ _ROOT_TARGET: list[tuple[Location, bool]] = [((), False)]
 
 
 def _find_write_targets(document: Json, path: JsonPath, replaces: bool = True) -> list[tuple[Location, bool]]:
-    """Return where a write to `path` goes, as (location, is_new) pairs.
+    """Return the locations in `document` that a write to `path` would set, as (location, is_new) pairs.
 
-    The targets are the existing values that match, if `replaces` allows overwriting them. Otherwise they are the new
-    object member that the path names.
+    They are the existing values that match, if there are any and `replaces` allows overwriting them. Otherwise they are
+    the new object member that the path names.
 
     Raises: CommandError if nothing matches and the path does not name exactly one location.
     """
@@ -115,9 +115,10 @@ def _has_child(container: Any, key: str | int) -> bool:
 
 
 def _write_to_targets(document: Json, targets: list[tuple[Location, bool]], value: Any, merges: bool = False) -> bool:
-    """Write a copy of `value` to each target, or merge it in if `merges` is set. Return whether anything was written.
+    """Write a copy of `value` to each location in `targets`, in place, and return whether anything was written.
 
-    Skips targets that an earlier write removed.
+    `targets` holds (location, is_new) pairs. If `merges` is set, `value` is applied to existing values as a JSON merge
+    patch. Skips locations that an earlier write removed.
     """
     written = False
     for index, (location, is_new) in enumerate(targets):
@@ -151,7 +152,7 @@ def _write_to_targets(document: Json, targets: list[tuple[Location, bool]], valu
     complexity="O(M+N) for an old value of size M and a new one of size N.",
 )
 def json_set(ctx: Context, args: Args) -> Reply:
-    """Replace the values that the path matches, or add the object member that it names.
+    """Handle JSON.SET: replace the values that the path matches, or add the object member that it names.
 
     A new key can only be set at the root. The reply is nil if nothing was written, for example because of NX or XX.
     """
@@ -185,7 +186,12 @@ def json_set(ctx: Context, args: Args) -> Reply:
 
 
 def _parse_set_options(args: Args) -> tuple[bytes, bytes]:
-    """Parse the options of JSON.SET. Return the condition (NX or XX) and the FPHA float type, each empty if absent."""
+    """Parse the options of JSON.SET. Return the condition (NX or XX) and the FPHA value, each empty if absent.
+
+    FPHA names the floating-point type to which arrays of numbers are rounded.
+
+    Raises: CommandError for an invalid option.
+    """
     condition = float_type = b""
     rest = iter(args[4:])
     for option in rest:
@@ -211,7 +217,10 @@ def _parse_set_options(args: Args) -> tuple[bytes, bytes]:
     complexity="O(K*(M+N)) for K keys, old values of size M and new ones of size N, if each path matches once.",
 )
 def json_mset(ctx: Context, args: Args) -> Reply:
-    """Validate every (key, path, value) triple before applying any, so that an error changes nothing."""
+    """Handle JSON.MSET: write each (key, path, value) triple as JSON.SET does, and reply OK.
+
+    All triples are validated before any is applied, so that an error changes nothing.
+    """
     if (len(args) - 1) % 3:
         raise arity_error("json.mset")
     writes: list[tuple[bytes, list[tuple[Location, bool]] | None, Any]] = []
@@ -248,6 +257,10 @@ def json_mset(ctx: Context, args: Args) -> Reply:
     complexity="O(M+N) for an old value of size M and a new one of size N, if the path matches once.",
 )
 def json_merge(ctx: Context, args: Args) -> Reply:
+    """Handle JSON.MERGE: apply a JSON merge patch to the values that the path matches. Reply OK, or nil if none is written.
+
+    A new key can only be created at the root.
+    """
     key, path = args[1], parse_path_argument(args[2])
     if len(args) > 4 and (len(args) != 6 or args[4].upper() != b"FORMAT" or args[5] not in _INPUT_FORMATS):
         raise CommandError(SYNTAX)
@@ -331,7 +344,7 @@ def _delete_matches(matches: list[JsonMatch]) -> int:
     complexity="O(N) for one value of size N; O(N) for a document of size N if the path matches several.",
 )
 def json_clear(ctx: Context, args: Args) -> Reply:
-    """Clear the matched arrays, objects and numbers, and reply with how many changed."""
+    """Handle JSON.CLEAR: empty the matched arrays and objects, set the numbers to 0, and reply with how many changed."""
     document = require_document(lookup_for_write(ctx, args[1]))
     cleared = 0
     for match in find_matches(document, parse_optional_path(args, 2)):
@@ -360,6 +373,7 @@ class _OutputFormat:
     """The output options of JSON.GET: the INDENT, NEWLINE and SPACE strings, and the FORMAT (RESP3 only)."""
 
     def __init__(self) -> None:
+        """Start with JSON.GET's default output: JSON text (FORMAT STRING) with no indentation, newlines or spaces."""
         self.format = b"STRING"
         self.separators = {b"INDENT": b"", b"NEWLINE": b"", b"SPACE": b""}
 
@@ -401,7 +415,9 @@ class _OutputFormat:
     complexity="O(N) for a document of size N.",
 )
 def json_get(ctx: Context, args: Args) -> Reply:
-    """Reply with the JSON text of what the path matches. With several paths, reply with an object keyed by path."""
+    """Handle JSON.GET: reply with the JSON text of what the path matches, or of an object keyed by path
+    for several paths.
+    """
     output_format, paths = _parse_get_options(ctx, args)
     document = lookup_for_read(ctx, args[1])
     if document is None:
@@ -456,7 +472,7 @@ def _parse_get_options(ctx: Context, args: Args) -> tuple[_OutputFormat, list[Js
 
 
 def parse_reply_format(ctx: Context, name: bytes, known: Iterable[bytes]) -> bytes:
-    """Validate the value of a FORMAT option and return it.
+    """Return `name`, the value of a JSON command's FORMAT option, after checking that it is allowed.
 
     Raises: CommandError if `name` is not in `known`, or if the client uses RESP2.
     """
@@ -468,7 +484,11 @@ def parse_reply_format(ctx: Context, name: bytes, known: Iterable[bytes]) -> byt
 
 
 def convert_to_resp3(value: Any, format: bytes) -> Reply:
-    """Convert a JSON value to a RESP3 reply in the EXPAND or EXPAND1 `format`."""
+    """Convert a JSON value to a RESP3 reply.
+
+    With the `format` EXPAND, every value becomes the matching RESP3 type. With EXPAND1, strings, arrays and objects
+    stay JSON text.
+    """
     output_format = _OutputFormat()
     output_format.format = format
     return output_format.to_resp3(value)
@@ -489,6 +509,7 @@ def convert_to_resp3(value: Any, format: bytes) -> Reply:
     hints=("request_policy:multi_shard",),
 )
 def json_mget(ctx: Context, args: Args) -> Reply:
+    """Handle JSON.MGET: reply, for each key, with the JSON text of what the path matches, or nil if it is not a document."""
     path = parse_path_argument(args[-1])
     replies: list[bytes | None] = []
     for key in args[1:-1]:
@@ -512,6 +533,7 @@ def json_mget(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for one value of size N; O(N) for a document of size N if the path matches several.",
 )
 def json_resp(ctx: Context, args: Args) -> Reply:
+    """Handle JSON.RESP: reply with the values that the path matches as RESP arrays and scalars instead of JSON text."""
     document, path = lookup_for_read(ctx, args[1]), parse_optional_path(args, 2)
     if document is None:
         return None

@@ -101,7 +101,7 @@ def parse_optional_path(args: list[bytes], position: int) -> JsonPath:
 
 
 def compile_path(path: JsonPath) -> CompiledPath:
-    """Compile `path` into a query.
+    """Parse `path` into the form that can be evaluated against a document.
 
     Raises: CommandError if the path is invalid.
     """
@@ -160,7 +160,10 @@ def parse_index_argument(argument: bytes) -> int:
 
 
 def check_depth(matches: list[JsonMatch], values: list[Any], below: int = 0) -> None:
-    """Raise CommandError if storing any of `values` at a match, or `below` levels under it, would nest too deeply."""
+    """Raise CommandError if storing any of `values` at one of `matches` would nest deeper than `DOCUMENT_DEPTH_MAX`.
+
+    `below` is how many levels under the match the values go, such as 1 for the elements of an array.
+    """
     depth = below + max(map(measure_depth, values)) + max((len(match.location()) for match in matches), default=0)
     if depth > DOCUMENT_DEPTH_MAX:
         raise CommandError(f"ERR {TOO_DEEP}")
@@ -183,7 +186,8 @@ def number_reply(value: int | float) -> int | float:
 def select_matches(document: Json, path: JsonPath, kinds: tuple[type, ...], otherwise: str) -> list[JsonMatch | None]:
     """Return the matches of `path` whose values have one of the types `kinds`.
 
-    For a JSONPath, a match of another type is returned as None. For a legacy path it is left out.
+    For a JSONPath (`$...`), a match of another type is returned as None. For RedisJSON's legacy path syntax it is left
+    out.
 
     Raises: CommandError if a legacy path has no match of the right type. `otherwise` describes the wrong type in the
         error text.
@@ -200,9 +204,10 @@ def select_matches(document: Json, path: JsonPath, kinds: tuple[type, ...], othe
 def update_matches(
     ctx: Context, key: bytes, event: str, path: JsonPath, targets: list[JsonMatch | None], update: MatchUpdater
 ) -> Reply:
-    """Call `update` on each target that is not None, and send the keyspace notification `event` if there was one.
+    """Call `update` on each match in `targets`, and return the results as the command's reply.
 
-    Return the list of results for a JSONPath, or the last result for a legacy path.
+    A target that is None gives None. For a JSONPath (`$...`) the reply lists all results; for a legacy `path` it is
+    only the last. If anything was updated, the keyspace notification `event` is sent for `key`.
     """
     replies = [None if match is None else update(match) for match in targets]
     if any(match is not None for match in targets):

@@ -49,6 +49,7 @@ _NUMBER_TYPES = (int, float)
     complexity=_PATH_COMPLEXITY,
 )
 def json_type(ctx: Context, args: Args) -> Reply:
+    """Handle JSON.TYPE: reply with the JSON type name of each value that the path matches."""
     document, path = lookup_for_read(ctx, args[1]), parse_optional_path(args, 2)
     reply: Reply = None
     if document is not None:
@@ -61,7 +62,10 @@ def json_type(ctx: Context, args: Args) -> Reply:
 
 
 def _execute_arithmetic(ctx: Context, args: Args, event: str, multiplies: bool) -> Reply:
-    """Run JSON.NUMINCRBY, or JSON.NUMMULTBY if `multiplies` is set. Updates all matched numbers, or none on an error."""
+    """Run JSON.NUMINCRBY, or JSON.NUMMULTBY if `multiplies` is set, and return the reply with the new values.
+
+    Updates all matched numbers, or none on an error. `event` is the keyspace notification to send.
+    """
     key, path = args[1], parse_path_argument(args[2])
     document = require_document(lookup_for_write(ctx, key))
     in_resp3 = ctx.client.resp == 3
@@ -114,6 +118,7 @@ def _update_numbers(document: Json, numbers: list[JsonMatch], text: bytes, multi
     complexity=_PATH_COMPLEXITY,
 )
 def json_numincrby(ctx: Context, args: Args) -> Reply:
+    """Handle JSON.NUMINCRBY: add a number to each number that the path matches, and reply with the results."""
     return _execute_arithmetic(ctx, args, "json.numincrby", multiplies=False)
 
 
@@ -128,6 +133,7 @@ def json_numincrby(ctx: Context, args: Args) -> Reply:
     complexity=_PATH_COMPLEXITY,
 )
 def json_nummultby(ctx: Context, args: Args) -> Reply:
+    """Handle JSON.NUMMULTBY: multiply each number that the path matches by a number, and reply with the results."""
     return _execute_arithmetic(ctx, args, "json.nummultby", multiplies=True)
 
 
@@ -145,11 +151,12 @@ def json_nummultby(ctx: Context, args: Args) -> Reply:
     complexity=_PATH_COMPLEXITY,
 )
 def json_toggle(ctx: Context, args: Args) -> Reply:
+    """Handle JSON.TOGGLE: negate each boolean that the path matches, and reply with the new values."""
     path = parse_path_argument(args[2])
     document = require_document(lookup_for_write(ctx, args[1]))
 
     def toggle(match: JsonMatch) -> Reply:
-        """Negate one boolean and return the new value."""
+        """Negate the matched boolean in the document, and return the new value: 1 or 0, or JSON text for a legacy path."""
         value = not get_current_value(document, match)
         replace_value(document, match, value)
         return serialize(value) if path.legacy else int(value)
@@ -171,6 +178,7 @@ def json_toggle(ctx: Context, args: Args) -> Reply:
     complexity=_PATH_COMPLEXITY,
 )
 def json_strappend(ctx: Context, args: Args) -> Reply:
+    """Handle JSON.STRAPPEND: append text to each string that the path matches, and reply with the new lengths in bytes."""
     path, text = parse_optional_path(args[:-1], 2), args[3] if len(args) > 3 else args[2]
     document = require_document(lookup_for_write(ctx, args[1]))
     targets = select_matches(document, path, (str,), "not a string")
@@ -180,7 +188,7 @@ def json_strappend(ctx: Context, args: Args) -> Reply:
         raise CommandError(f"WRONGTYPE wrong type of path value - expected string but found {argument}")
 
     def append(match: JsonMatch) -> int:
-        """Append to one string and return its length in UTF-8 bytes."""
+        """Append the request's text to the matched string, and return its new length in UTF-8 bytes."""
         value = get_current_value(document, match) + addition
         replace_value(document, match, value)
         return len(value.encode())
@@ -199,6 +207,7 @@ def json_strappend(ctx: Context, args: Args) -> Reply:
     complexity=_PATH_COMPLEXITY,
 )
 def json_strlen(ctx: Context, args: Args) -> Reply:
+    """Handle JSON.STRLEN: reply with the length in UTF-8 bytes of each string that the path matches."""
     document, path = lookup_for_read(ctx, args[1]), parse_optional_path(args, 2)
     if not path.legacy:
         return [
@@ -232,6 +241,7 @@ def _count_utf8_bytes(text: str) -> int:
     complexity=_PATH_COMPLEXITY,
 )
 def json_objkeys(ctx: Context, args: Args) -> Reply:
+    """Handle JSON.OBJKEYS: reply with the member names of each object that the path matches."""
     document, path = lookup_for_read(ctx, args[1]), parse_optional_path(args, 2)
     if not path.legacy:
         return [
@@ -262,6 +272,7 @@ def _encode_member_names(value: dict[str, Any]) -> list[bytes]:
     complexity=_PATH_COMPLEXITY,
 )
 def json_objlen(ctx: Context, args: Args) -> Reply:
+    """Handle JSON.OBJLEN: reply with the number of members of each object that the path matches."""
     document, path = lookup_for_read(ctx, args[1]), parse_optional_path(args, 2)
     if not path.legacy:
         if document is None:
@@ -295,6 +306,7 @@ def _find_debug_keys(args: Args) -> list[int]:
     complexity="O(N) for a document of size N.",
 )
 def json_debug(ctx: Context, args: Args) -> Reply:
+    """Handle JSON.DEBUG: reply with the estimated size in bytes of each matched value (MEMORY), or with the HELP text."""
     subcommand = args[1].upper()
     if subcommand == b"HELP":
         return [b"MEMORY <key> [path] - estimates a value's memory usage in bytes", b"HELP                - shows this help"]

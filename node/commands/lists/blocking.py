@@ -79,6 +79,7 @@ def brpop(ctx: Context, args: Args) -> Reply:
     summary="Works like LMOVE, but blocks while the source list is empty.",
 )
 def blmove(ctx: Context, args: Args) -> Reply:
+    """Handle BLMOVE: move an element between lists as LMOVE does, but block until the timeout while the source is empty."""
     from_head, to_head = parse_direction(args[3]), parse_direction(args[4])
     wait_ms = parse_timeout_ms(args[5], ctx.now_ms)
     value = move_element(ctx, args[1], args[2], from_head, to_head)
@@ -118,6 +119,7 @@ def brpoplpush(ctx: Context, args: Args) -> Reply:
     complexity="O(N+M) for N keys and M popped elements.",
 )
 def blmpop(ctx: Context, args: Args) -> Reply:
+    """Handle BLMPOP: pop from the first non-empty list as LMPOP does, but block until the timeout while all are empty."""
     wait_ms = parse_timeout_ms(args[1], ctx.now_ms)
     keys, head, count = parse_lmpop_arguments(args, 2)
     for key in keys:

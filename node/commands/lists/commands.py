@@ -90,7 +90,10 @@ def _execute_push(ctx: Context, args: Args, head: bool, create: bool = True) -> 
 
 
 def record_pop(ctx: Context, key: bytes, list_value: List, head: bool, count: int) -> None:
-    """Record that `count` elements were popped from the head or tail: count them, notify, and delete an empty list."""
+    """Finish a pop of `count` elements from the head or tail of `list_value`, which is stored at `key`.
+
+    Counts the changes, sends the "lpop" or "rpop" keyspace notification, and deletes the key if the list is now empty.
+    """
     ctx.dirty += count
     if ctx.observers:
         ctx.node.notify_observers(ctx.database, _POP_EVENTS[head], key)
@@ -249,6 +252,9 @@ def _execute_pop(ctx: Context, args: Args, head: bool) -> Reply:
     complexity="O(N+M) for N keys and M popped elements.",
 )
 def lmpop(ctx: Context, args: Args) -> Reply:
+    """Handle LMPOP: pop from the first non-empty list among the keys. Reply with [key, elements], or nil
+    if all are empty.
+    """
     keys, head, count = parse_lmpop_arguments(args, 1)
     for key in keys:
         list_value = ctx.write_as(key, List)
@@ -297,6 +303,7 @@ def pop_for_lmpop(ctx: Context, key: bytes, list_value: List, head: bool, count:
     summary="Pops an element from one end of a list and pushes it onto one end of another.",
 )
 def lmove(ctx: Context, args: Args) -> Reply:
+    """Handle LMOVE: pop an element from one end of a list, push it onto one end of another, and reply with it."""
     from_head = parse_direction(args[3])
     return move_element(ctx, args[1], args[2], from_head, parse_direction(args[4]))
 
@@ -353,7 +360,10 @@ def lset(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N elements before the pivot: O(1) near the head, O(N) near the tail.",
 )
 def linsert(ctx: Context, args: Args) -> Reply:
-    """Reply with the new length, 0 if the key does not exist, or -1 if the pivot is not found."""
+    """Handle LINSERT: insert an element before or after a pivot element.
+
+    The reply is the new length, 0 if the key does not exist, or -1 if the pivot is not found.
+    """
     key, side = args[1], args[2].upper()
     if side not in (b"BEFORE", b"AFTER"):
         raise CommandError(SYNTAX)
@@ -492,7 +502,10 @@ def lrange(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for a list of N elements; a match near the start, or MAXLEN, ends the search early.",
 )
 def lpos(ctx: Context, args: Args) -> Reply:
-    """Reply with the index of the RANK-th occurrence or, with COUNT, with a list of indexes from that occurrence on."""
+    """Handle LPOS: reply with the list index of an element's first occurrence, or of the RANK-th.
+
+    With COUNT, the reply is a list of indexes from that occurrence on.
+    """
     rank = 1
     count: int | None = None
     max_comparisons = 0
@@ -518,7 +531,7 @@ def lpos(ctx: Context, args: Args) -> Reply:
 
 
 def _parse_non_negative(text: bytes, option: str) -> int:
-    """Parse the value of `option`, which must be an integer of at least 0."""
+    """Parse `text` as an integer of at least 0. Raises CommandError, which names `option`, if it is not one."""
     number = parse_int(text)
     if number is None or number < 0:
         raise CommandError(f"ERR {option} can't be negative")

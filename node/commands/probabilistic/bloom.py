@@ -73,7 +73,7 @@ def _create_default_filter() -> Bloom:
     summary="Creates an empty Bloom filter with the given capacity and false positive rate.",
 )
 def bf_reserve(ctx: Context, args: Args) -> Reply:
-    """Validate the parameters and create an empty Bloom filter. Fails if the key exists."""
+    """Handle BF.RESERVE: create an empty Bloom filter with the given error rate and capacity. Fails if the key exists."""
     if len(args) > 7:
         raise arity_error("bf.reserve")
     error_rate = parse_double_or_raise(args[2], "ERR bad error rate")
@@ -146,6 +146,7 @@ def _add_items(ctx: Context, key: bytes, items: list[bytes], create: FilterFacto
     complexity=_ONE_ITEM_COMPLEXITY,
 )
 def bf_add(ctx: Context, args: Args) -> Reply:
+    """Handle BF.ADD: add an item to a Bloom filter, creating the filter if needed. Reply with whether the item was new."""
     return unwrap_single_reply(_add_items(ctx, args[1], args[2:], _create_default_filter))
 
 
@@ -160,6 +161,7 @@ def bf_add(ctx: Context, args: Args) -> Reply:
     complexity=_MANY_ITEMS_COMPLEXITY,
 )
 def bf_madd(ctx: Context, args: Args) -> Reply:
+    """Handle BF.MADD: add items to a Bloom filter, creating the filter if needed. Reply for each whether it was new."""
     return _add_items(ctx, args[1], args[2:], _create_default_filter)
 
 
@@ -174,7 +176,10 @@ def bf_madd(ctx: Context, args: Args) -> Reply:
     complexity=_MANY_ITEMS_COMPLEXITY,
 )
 def bf_insert(ctx: Context, args: Args) -> Reply:
-    """Add the items and reply for each whether it was new. The sizing options only apply if the filter is created."""
+    """Handle BF.INSERT: add items to a Bloom filter, and reply for each whether it was new.
+
+    A missing filter is created unless NOCREATE is given. The sizing options only apply in that case.
+    """
     capacity, error_rate, expansion = DEFAULT_CAPACITY, DEFAULT_ERROR_RATE, DEFAULT_EXPANSION
     creates = scales = True
     items: list[bytes] = []
@@ -201,7 +206,7 @@ def bf_insert(ctx: Context, args: Args) -> Reply:
         raise arity_error("bf.insert")
 
     def create() -> Bloom:
-        """Create the filter that the request's options describe."""
+        """Return a new Bloom filter with the capacity, error rate and expansion that the BF.INSERT request gave."""
         return _create_filter(capacity, error_rate, expansion if scales else 0)
 
     return _add_items(ctx, args[1], items, create if creates else None)
@@ -218,6 +223,7 @@ def bf_insert(ctx: Context, args: Args) -> Reply:
     complexity="O(k) for the k hash functions of all sub-filters.",
 )
 def bf_exists(ctx: Context, args: Args) -> Reply:
+    """Handle BF.EXISTS: reply with whether an item may be in a Bloom filter. A missing key counts as an empty filter."""
     bloom = ctx.read_as(args[1], Bloom)
     return bloom is not None and args[2] in bloom
 
@@ -233,6 +239,9 @@ def bf_exists(ctx: Context, args: Args) -> Reply:
     complexity=_MANY_ITEMS_COMPLEXITY,
 )
 def bf_mexists(ctx: Context, args: Args) -> Reply:
+    """Handle BF.MEXISTS: reply for each item whether it may be in a Bloom filter. A missing key counts
+    as an empty filter.
+    """
     bloom = ctx.read_as(args[1], Bloom)
     return [bloom is not None and item in bloom for item in args[2:]]
 
@@ -247,6 +256,7 @@ def bf_mexists(ctx: Context, args: Args) -> Reply:
     summary="Counts the items that a Bloom filter accepted as new.",
 )
 def bf_card(ctx: Context, args: Args) -> Reply:
+    """Handle BF.CARD: reply with the number of items that a Bloom filter accepted as new, or 0 if the key does not exist."""
     bloom = ctx.read_as(args[1], Bloom)
     return 0 if bloom is None else bloom.items
 
@@ -270,6 +280,10 @@ _INFO_FIELDS: dict[bytes, tuple[str, Callable[[Bloom], int | None]]] = {
     summary="Reports a Bloom filter's capacity, size, sub-filter count, item count and expansion rate.",
 )
 def bf_info(ctx: Context, args: Args) -> Reply:
+    """Handle BF.INFO: reply with a Bloom filter's capacity, size, sub-filter count, item count and expansion rate.
+
+    An optional argument selects one of them.
+    """
     if len(args) > 3:
         raise arity_error("bf.info")
     bloom = require_for_read(ctx, args[1], Bloom, NOT_FOUND)
@@ -292,6 +306,7 @@ def bf_info(ctx: Context, args: Args) -> Reply:
     complexity="O(n) for n sub-filters.",
 )
 def bf_debug(ctx: Context, args: Args) -> Reply:
+    """Handle BF.DEBUG: reply with a Bloom filter's item count, and a line of parameters for each of its sub-filters."""
     bloom = require_for_read(ctx, args[1], Bloom, NOT_FOUND)
     rows = [
         f"bytes:{len(layer.bits)} bits:{layer.size} hashes:{layer.hashes} hashwidth:64"
@@ -312,7 +327,10 @@ def bf_debug(ctx: Context, args: Args) -> Reply:
     complexity="O(n) for a capacity of n.",
 )
 def bf_scandump(ctx: Context, args: Args) -> Reply:
-    """Reply with the next iterator and a chunk of the filter. Iterator 0 starts the dump and returns the header."""
+    """Handle BF.SCANDUMP: reply with [next iterator, data], the next chunk of a Bloom filter's dump for BF.LOADCHUNK.
+
+    Iterator 0 starts the dump and returns the header. A next iterator of 0 ends it.
+    """
     iterator = parse_int_or_raise(args[2], "ERR Second argument must be numeric", 0)
     bloom = require_for_read(ctx, args[1], Bloom, NOT_FOUND)
     if iterator == 0:
@@ -331,6 +349,10 @@ def bf_scandump(ctx: Context, args: Args) -> Reply:
     complexity="O(n) for a capacity of n.",
 )
 def bf_loadchunk(ctx: Context, args: Args) -> Reply:
+    """Handle BF.LOADCHUNK: restore one chunk of a Bloom filter that BF.SCANDUMP exported.
+
+    The first chunk (iterator 1) is the header, which replaces any existing filter.
+    """
     key = args[1]
     iterator = parse_int_or_raise(args[2], "ERR Second argument must be numeric", 1)
     try:

@@ -49,6 +49,7 @@ def _store_new_sketch(ctx: Context, key: bytes, width: int, depth: int) -> Reply
     summary="Creates an empty count-min sketch with the given width and depth.",
 )
 def cms_initbydim(ctx: Context, args: Args) -> Reply:
+    """Handle CMS.INITBYDIM: create an empty count-min sketch with the given width and depth. Fails if the key exists."""
     if ctx.peek(args[1]) is not None:
         raise CommandError(_EXISTS)
     width = parse_int_or_raise(args[2], "CMS: invalid width", 1)
@@ -65,6 +66,9 @@ def cms_initbydim(ctx: Context, args: Args) -> Reply:
     summary="Creates an empty count-min sketch sized for the given error and probability.",
 )
 def cms_initbyprob(ctx: Context, args: Args) -> Reply:
+    """Handle CMS.INITBYPROB: create a count-min sketch sized for the given error and probability. Fails
+    if the key exists.
+    """
     if ctx.peek(args[1]) is not None:
         raise CommandError(_EXISTS)
     error = parse_fraction_or_raise(args[2], "CMS: invalid overestimation value")
@@ -87,6 +91,7 @@ def cms_initbyprob(ctx: Context, args: Args) -> Reply:
     complexity="O(n) for n items.",
 )
 def cms_incrby(ctx: Context, args: Args) -> Reply:
+    """Handle CMS.INCRBY: increment the counts of items in a count-min sketch, and reply with each new estimated count."""
     if len(args) % 2:
         raise arity_error("cms.incrby")
     key = args[1]
@@ -110,6 +115,7 @@ def cms_incrby(ctx: Context, args: Args) -> Reply:
     complexity="O(n) for n items.",
 )
 def cms_query(ctx: Context, args: Args) -> Reply:
+    """Handle CMS.QUERY: reply with the estimated count of each item in a count-min sketch."""
     sketch = require_for_read(ctx, args[1], CountMin, _MISSING)
     return [sketch.query(item) for item in args[2:]]
 
@@ -125,7 +131,7 @@ def cms_query(ctx: Context, args: Args) -> Reply:
     complexity="O(n) for n sketches.",
 )
 def cms_merge(ctx: Context, args: Args) -> Reply:
-    """Overwrite the destination, which must exist, with the weighted sum of the source sketches."""
+    """Handle CMS.MERGE: overwrite the destination, which must exist, with the weighted sum of count-min sketches."""
     key = args[1]
     destination = require_for_write(ctx, key, CountMin, _MISSING)
     count = parse_int_or_raise(args[2], "CMS: invalid numkeys", -(1 << 63))
@@ -160,5 +166,6 @@ def cms_merge(ctx: Context, args: Args) -> Reply:
     summary="Reports a count-min sketch's width, depth and total count.",
 )
 def cms_info(ctx: Context, args: Args) -> Reply:
+    """Handle CMS.INFO: reply with a count-min sketch's width, depth and total count."""
     sketch = require_for_read(ctx, args[1], CountMin, _MISSING)
     return {"width": sketch.width, "depth": sketch.depth, "count": sketch.total}

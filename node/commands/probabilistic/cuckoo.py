@@ -73,7 +73,7 @@ def _create_filter(
     summary="Creates an empty cuckoo filter with the given capacity.",
 )
 def cf_reserve(ctx: Context, args: Args) -> Reply:
-    """Validate the parameters and create an empty cuckoo filter. Fails if the key exists."""
+    """Handle CF.RESERVE: create an empty cuckoo filter with the given capacity. Fails if the key exists."""
     if len(args) % 2 == 0:
         raise arity_error("cf.reserve")
     capacity = parse_int_or_raise(args[2], "Bad capacity", 1)
@@ -144,6 +144,7 @@ def _add_items(ctx: Context, args: Args, items: list[bytes], *, unique: bool, ca
     complexity=_ADD_COMPLEXITY,
 )
 def cf_add(ctx: Context, args: Args) -> Reply:
+    """Handle CF.ADD: add an item to a cuckoo filter even if it is already present, creating the filter if needed."""
     return unwrap_single_reply(_add_items(ctx, args, args[2:], unique=False, capacity=DEFAULT_CAPACITY))
 
 
@@ -158,6 +159,7 @@ def cf_add(ctx: Context, args: Args) -> Reply:
     complexity=_ADD_COMPLEXITY,
 )
 def cf_addnx(ctx: Context, args: Args) -> Reply:
+    """Handle CF.ADDNX: add an item to a cuckoo filter unless it seems to be present. Reply with whether it was added."""
     return unwrap_single_reply(_add_items(ctx, args, args[2:], unique=True, capacity=DEFAULT_CAPACITY))
 
 
@@ -197,6 +199,10 @@ def _execute_insert(ctx: Context, args: Args, *, unique: bool) -> Reply:
     complexity=_ADD_MANY_COMPLEXITY,
 )
 def cf_insert(ctx: Context, args: Args) -> Reply:
+    """Handle CF.INSERT: add items to a cuckoo filter, which is created if needed unless NOCREATE is given.
+
+    The reply for each item is true, or -1 if it does not fit.
+    """
     return _execute_insert(ctx, args, unique=False)
 
 
@@ -211,6 +217,10 @@ def cf_insert(ctx: Context, args: Args) -> Reply:
     complexity=_ADD_MANY_COMPLEXITY,
 )
 def cf_insertnx(ctx: Context, args: Args) -> Reply:
+    """Handle CF.INSERTNX: add items to a cuckoo filter as CF.INSERT does, skipping those that seem to be present.
+
+    The reply for each item is whether it was added, or -1 if it does not fit.
+    """
     return _execute_insert(ctx, args, unique=True)
 
 
@@ -225,6 +235,7 @@ def cf_insertnx(ctx: Context, args: Args) -> Reply:
     complexity=_LOOKUP_COMPLEXITY,
 )
 def cf_exists(ctx: Context, args: Args) -> Reply:
+    """Handle CF.EXISTS: reply with whether an item may be in a cuckoo filter. A missing key counts as an empty filter."""
     cuckoo = ctx.read_as(args[1], Cuckoo)
     return cuckoo is not None and args[2] in cuckoo
 
@@ -240,6 +251,9 @@ def cf_exists(ctx: Context, args: Args) -> Reply:
     complexity=_LOOKUP_MANY_COMPLEXITY,
 )
 def cf_mexists(ctx: Context, args: Args) -> Reply:
+    """Handle CF.MEXISTS: reply for each item whether it may be in a cuckoo filter. A missing key counts
+    as an empty filter.
+    """
     cuckoo = ctx.read_as(args[1], Cuckoo)
     return [cuckoo is not None and item in cuckoo for item in args[2:]]
 
@@ -255,6 +269,7 @@ def cf_mexists(ctx: Context, args: Args) -> Reply:
     complexity=_LOOKUP_COMPLEXITY,
 )
 def cf_count(ctx: Context, args: Args) -> Reply:
+    """Handle CF.COUNT: reply with an estimate of how often an item is in a cuckoo filter, or 0 if the key does not exist."""
     cuckoo = ctx.read_as(args[1], Cuckoo)
     return 0 if cuckoo is None else cuckoo.count(args[2])
 
@@ -270,6 +285,7 @@ def cf_count(ctx: Context, args: Args) -> Reply:
     complexity=_LOOKUP_COMPLEXITY,
 )
 def cf_del(ctx: Context, args: Args) -> Reply:
+    """Handle CF.DEL: remove one occurrence of an item from a cuckoo filter, and reply with whether one was found."""
     deleted = require_for_write(ctx, args[1], Cuckoo, _NO_FILTER).delete(args[2])
     record_changes(ctx, "cf.del", args[1], int(deleted))
     return deleted
@@ -285,6 +301,7 @@ def cf_del(ctx: Context, args: Args) -> Reply:
     summary="Describes a cuckoo filter.",
 )
 def cf_debug(ctx: Context, args: Args) -> Reply:
+    """Handle CF.DEBUG: reply with a cuckoo filter's parameters and counters as one line of `name:value` pairs."""
     cuckoo = require_for_read(ctx, args[1], Cuckoo, NOT_FOUND)
     text = (
         f"bktsize:{cuckoo.bucket_size} buckets:{cuckoo.buckets} items:{cuckoo.items} deletes:{cuckoo.deleted}"
@@ -303,6 +320,7 @@ def cf_debug(ctx: Context, args: Args) -> Reply:
     summary="Reports a cuckoo filter's size, bucket count, sub-filter count, item counts and expansion rate.",
 )
 def cf_info(ctx: Context, args: Args) -> Reply:
+    """Handle CF.INFO: reply with a map of a cuckoo filter's size, parameters, and counts of inserted and deleted items."""
     cuckoo = require_for_read(ctx, args[1], Cuckoo, NOT_FOUND)
     return {
         "Size": cuckoo.memory,
@@ -327,7 +345,10 @@ def cf_info(ctx: Context, args: Args) -> Reply:
     complexity="O(n) for a capacity of n.",
 )
 def cf_scandump(ctx: Context, args: Args) -> Reply:
-    """Reply with the next iterator and a chunk of the filter. Iterator 0 starts the dump and returns the header."""
+    """Handle CF.SCANDUMP: reply with [next iterator, data], the next chunk of a cuckoo filter's dump for CF.LOADCHUNK.
+
+    Iterator 0 starts the dump and returns the header. A next iterator of 0 ends it.
+    """
     iterator = parse_int_or_raise(args[2], "Invalid position", 0)
     cuckoo = require_for_read(ctx, args[1], Cuckoo, NOT_FOUND)
     if iterator == 0:
@@ -347,6 +368,10 @@ def cf_scandump(ctx: Context, args: Args) -> Reply:
     complexity="O(n) for a capacity of n.",
 )
 def cf_loadchunk(ctx: Context, args: Args) -> Reply:
+    """Handle CF.LOADCHUNK: restore one chunk of a cuckoo filter that CF.SCANDUMP exported.
+
+    The first chunk (iterator 1) is the header, which replaces any existing filter.
+    """
     key = args[1]
     iterator = parse_int_or_raise(args[2], "Invalid position", 1)
     try:

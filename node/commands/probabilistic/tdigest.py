@@ -37,7 +37,7 @@ _EMPTY_RANK = -2
 
 
 def _parse_compression(text: bytes) -> int:
-    """Parse the value of a COMPRESSION option, which must be a positive integer."""
+    """Parse the value of a COMPRESSION option. Raises CommandError unless it is a positive integer."""
     number = parse_int_or_raise(text, "ERR T-Digest: error parsing compression parameter", _LONG_MIN)
     if number <= 0:
         raise CommandError("ERR T-Digest: compression parameter needs to be a positive integer")
@@ -56,7 +56,10 @@ def _create_digest(compression: int) -> TDigest:
 
 
 def _lookup_view(ctx: Context, key: bytes) -> DigestView | None:
-    """Return the current distribution of the t-digest at `key`, or None if it has no observations."""
+    """Return a view for querying ranks and quantiles of the t-digest at `key`, or None if it has no observations.
+
+    Raises: CommandError if the key does not exist or holds another type.
+    """
     return require_for_read(ctx, key, TDigest, _MISSING).view()
 
 
@@ -70,6 +73,7 @@ def _lookup_view(ctx: Context, key: bytes) -> DigestView | None:
     summary="Creates an empty t-digest, which estimates the distribution of a series of numbers.",
 )
 def tdigest_create(ctx: Context, args: Args) -> Reply:
+    """Handle TDIGEST.CREATE: create an empty t-digest with an optional COMPRESSION. Fails if the key exists."""
     if len(args) not in (2, 4):
         raise arity_error("tdigest.create")
     key = args[1]
@@ -95,6 +99,7 @@ def tdigest_create(ctx: Context, args: Args) -> Reply:
     summary="Removes all observations from a t-digest.",
 )
 def tdigest_reset(ctx: Context, args: Args) -> Reply:
+    """Handle TDIGEST.RESET: remove all observations from a t-digest."""
     require_for_write(ctx, args[1], TDigest, _MISSING).reset()
     record_changes(ctx, "tdigest.reset", args[1])
     return OK
@@ -111,6 +116,7 @@ def tdigest_reset(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N numbers.",
 )
 def tdigest_add(ctx: Context, args: Args) -> Reply:
+    """Handle TDIGEST.ADD: add the given numbers to an existing t-digest as observations."""
     digest = require_for_write(ctx, args[1], TDigest, _MISSING)
     values = [parse_double_or_raise(text, "ERR T-Digest: error parsing val parameter") for text in args[2:]]
     if not all(map(math.isfinite, values)):
@@ -185,6 +191,7 @@ def tdigest_merge(ctx: Context, args: Args) -> Reply:
     summary="Reports the lowest observation in a t-digest.",
 )
 def tdigest_min(ctx: Context, args: Args) -> Reply:
+    """Handle TDIGEST.MIN: reply with the lowest observation in a t-digest, or NaN if it is empty."""
     digest = require_for_read(ctx, args[1], TDigest, _MISSING)
     return digest.low if digest.low <= digest.high else math.nan
 
@@ -199,6 +206,7 @@ def tdigest_min(ctx: Context, args: Args) -> Reply:
     summary="Reports the highest observation in a t-digest.",
 )
 def tdigest_max(ctx: Context, args: Args) -> Reply:
+    """Handle TDIGEST.MAX: reply with the highest observation in a t-digest, or NaN if it is empty."""
     digest = require_for_read(ctx, args[1], TDigest, _MISSING)
     return digest.high if digest.low <= digest.high else math.nan
 
@@ -214,6 +222,7 @@ def tdigest_max(ctx: Context, args: Args) -> Reply:
     complexity=_PER_ARGUMENT_COMPLEXITY,
 )
 def tdigest_quantile(ctx: Context, args: Args) -> Reply:
+    """Handle TDIGEST.QUANTILE: reply with the estimated value at each quantile (0 to 1), or NaN if the t-digest is empty."""
     digest = require_for_read(ctx, args[1], TDigest, _MISSING)
     quantiles = [parse_double_or_raise(text, "ERR T-Digest: error parsing quantile") for text in args[2:]]
     if not all(0 <= quantile <= 1 for quantile in quantiles):
@@ -235,6 +244,7 @@ def tdigest_quantile(ctx: Context, args: Args) -> Reply:
     complexity=_PER_ARGUMENT_COMPLEXITY,
 )
 def tdigest_cdf(ctx: Context, args: Args) -> Reply:
+    """Handle TDIGEST.CDF: reply with the estimated fraction of observations below each value. Equal ones count as half."""
     digest = require_for_read(ctx, args[1], TDigest, _MISSING)
     values = [parse_double_or_raise(text, "ERR T-Digest: error parsing cdf") for text in args[2:]]
     view = digest.view()
@@ -244,9 +254,9 @@ def tdigest_cdf(ctx: Context, args: Args) -> Reply:
 
 
 def _estimate_ranks(ctx: Context, args: Args, *, reverse: bool) -> list[int]:
-    """Run TDIGEST.RANK, or TDIGEST.REVRANK if `reverse` is set.
+    """Return the estimated number of observations below each value in `args[2:]` (TDIGEST.RANK), or above it if `reverse`.
 
-    A value outside the observed range gets -1 at the end where ranks start, and the observation count at the other.
+    A value below the minimum gets -1, and one above the maximum gets the observation count. `reverse` swaps the two.
     """
     digest = require_for_read(ctx, args[1], TDigest, _MISSING)
     values = [parse_double_or_raise(text, "ERR T-Digest: error parsing value") for text in args[2:]]
@@ -277,6 +287,7 @@ def _estimate_ranks(ctx: Context, args: Args, *, reverse: bool) -> list[int]:
     complexity=_PER_ARGUMENT_COMPLEXITY,
 )
 def tdigest_rank(ctx: Context, args: Args) -> Reply:
+    """Handle TDIGEST.RANK: reply with the estimated number of observations below each value. Equal ones count as half."""
     return _estimate_ranks(ctx, args, reverse=False)
 
 
@@ -291,11 +302,15 @@ def tdigest_rank(ctx: Context, args: Args) -> Reply:
     complexity=_PER_ARGUMENT_COMPLEXITY,
 )
 def tdigest_revrank(ctx: Context, args: Args) -> Reply:
+    """Handle TDIGEST.REVRANK: reply with the estimated number of observations above each value. Equal ones count as half."""
     return _estimate_ranks(ctx, args, reverse=True)
 
 
 def _estimate_values_by_rank(ctx: Context, args: Args, *, reverse: bool) -> list[float]:
-    """Run TDIGEST.BYRANK, or TDIGEST.BYREVRANK if `reverse` is set. A rank past the last observation gives infinity."""
+    """Return the estimated value at each rank in `args[2:]` (TDIGEST.BYRANK), counted from the highest if `reverse`.
+
+    A rank past the last observation gives infinity, which is negative if `reverse`. An empty t-digest gives NaN.
+    """
     digest = require_for_read(ctx, args[1], TDigest, _MISSING)
     ranks = [parse_int_or_raise(text, "ERR T-Digest: error parsing rank", _LONG_MIN) for text in args[2:]]
     if min(ranks) < 0:
@@ -321,6 +336,7 @@ def _estimate_values_by_rank(ctx: Context, args: Args, *, reverse: bool) -> list
     complexity=_PER_ARGUMENT_COMPLEXITY,
 )
 def tdigest_byrank(ctx: Context, args: Args) -> Reply:
+    """Handle TDIGEST.BYRANK: reply with the estimated value at each rank, where 0 is the lowest observation."""
     return _estimate_values_by_rank(ctx, args, reverse=False)
 
 
@@ -335,6 +351,7 @@ def tdigest_byrank(ctx: Context, args: Args) -> Reply:
     complexity=_PER_ARGUMENT_COMPLEXITY,
 )
 def tdigest_byrevrank(ctx: Context, args: Args) -> Reply:
+    """Handle TDIGEST.BYREVRANK: reply with the estimated value at each rank, where 0 is the highest observation."""
     return _estimate_values_by_rank(ctx, args, reverse=True)
 
 
@@ -349,6 +366,7 @@ def tdigest_byrevrank(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N centroids.",
 )
 def tdigest_trimmed_mean(ctx: Context, args: Args) -> Reply:
+    """Handle TDIGEST.TRIMMED_MEAN: reply with the estimated mean of the observations between two quantiles."""
     digest = require_for_read(ctx, args[1], TDigest, _MISSING)
     low = parse_double_or_raise(args[2], "ERR T-Digest: error parsing low_cut_percentile")
     high = parse_double_or_raise(args[3], "ERR T-Digest: error parsing high_cut_percentile")
@@ -370,6 +388,7 @@ def tdigest_trimmed_mean(ctx: Context, args: Args) -> Reply:
     summary="Reports a t-digest's compression, centroid counts, observation count and memory usage.",
 )
 def tdigest_info(ctx: Context, args: Args) -> Reply:
+    """Handle TDIGEST.INFO: reply with a t-digest's compression, centroid counts, observation count and memory usage."""
     digest = require_for_read(ctx, args[1], TDigest, _MISSING)
     return {
         "Compression": digest.compression,

@@ -45,6 +45,7 @@ _BAD_INCREMENT = "TopK: increment must be an integer greater or equal to 0 and s
     summary="Creates an empty sketch that tracks the k most frequent items.",
 )
 def topk_reserve(ctx: Context, args: Args) -> Reply:
+    """Handle TOPK.RESERVE: create an empty sketch that tracks the k most frequent items. Fails if the key exists."""
     if len(args) not in (3, 6):
         raise arity_error("topk.reserve")
     key = args[1]
@@ -77,6 +78,9 @@ def topk_reserve(ctx: Context, args: Args) -> Reply:
     complexity="O(n * k) for n items and a depth of k.",
 )
 def topk_add(ctx: Context, args: Args) -> Reply:
+    """Handle TOPK.ADD: count one occurrence of each item. Reply for each with the item it pushed out of
+    the top k, or nil.
+    """
     sketch = require_for_write(ctx, args[1], TopK, _MISSING)
     expelled = [sketch.add(item) for item in args[2:]]
     record_changes(ctx, "topk.add", args[1], len(expelled))
@@ -94,6 +98,7 @@ def topk_add(ctx: Context, args: Args) -> Reply:
     complexity="O(n * k * incr) for n items, a depth of k and increments of incr.",
 )
 def topk_incrby(ctx: Context, args: Args) -> Reply:
+    """Handle TOPK.INCRBY: increment the counts of items. Reply for each with the item it pushed out of the top k, or nil."""
     if len(args) % 2:
         raise arity_error("topk.incrby")
     sketch = require_for_write(ctx, args[1], TopK, _MISSING)
@@ -115,6 +120,7 @@ def topk_incrby(ctx: Context, args: Args) -> Reply:
     complexity="O(n) for n items.",
 )
 def topk_query(ctx: Context, args: Args) -> Reply:
+    """Handle TOPK.QUERY: reply for each item whether it is among the k most frequent."""
     sketch = require_for_read(ctx, args[1], TopK, _MISSING)
     return [item in sketch.top for item in args[2:]]
 
@@ -131,6 +137,7 @@ def topk_query(ctx: Context, args: Args) -> Reply:
     deprecated_since="2.4.0",
 )
 def topk_count(ctx: Context, args: Args) -> Reply:
+    """Handle TOPK.COUNT: reply with the estimated count of each item in a Top-K sketch."""
     sketch = require_for_read(ctx, args[1], TopK, _MISSING)
     return [sketch.query(item) for item in args[2:]]
 
@@ -146,6 +153,7 @@ def topk_count(ctx: Context, args: Args) -> Reply:
     complexity="O(k*log(k)) for a top k.",
 )
 def topk_list(ctx: Context, args: Args) -> Reply:
+    """Handle TOPK.LIST: reply with the top k items, most frequent first. With WITHCOUNT, each is followed by its count."""
     if len(args) > 3:
         raise arity_error("topk.list")
     if len(args) == 3 and args[2].upper() != b"WITHCOUNT":
@@ -166,5 +174,6 @@ def topk_list(ctx: Context, args: Args) -> Reply:
     summary="Reports a Top-K sketch's k, width, depth and decay.",
 )
 def topk_info(ctx: Context, args: Args) -> Reply:
+    """Handle TOPK.INFO: reply with a Top-K sketch's k, width, depth and decay."""
     sketch = require_for_read(ctx, args[1], TopK, _MISSING)
     return {"k": sketch.k, "width": sketch.width, "depth": sketch.depth, "decay": sketch.decay}

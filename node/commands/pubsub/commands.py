@@ -82,6 +82,7 @@ def punsubscribe(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N shard channels.",
 )
 def ssubscribe(ctx: Context, args: Args) -> Reply:
+    """Handle SSUBSCRIBE: subscribe this client to shard channels, and reply with one confirmation for each."""
     return ctx.node.pubsub.subscribe(ctx.client, SubscriptionKind.SHARD, args[1:])
 
 
@@ -95,6 +96,7 @@ def ssubscribe(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N shard channels.",
 )
 def sunsubscribe(ctx: Context, args: Args) -> Reply:
+    """Handle SUNSUBSCRIBE: unsubscribe this client from the named shard channels, or from all if none is named."""
     return ctx.node.pubsub.unsubscribe(ctx.client, SubscriptionKind.SHARD, args[1:])
 
 
@@ -137,6 +139,7 @@ def publish(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N subscribers of the shard channel.",
 )
 def spublish(ctx: Context, args: Args) -> Reply:
+    """Handle SPUBLISH: send a message to a shard channel's subscribers, and reply with their number on this node."""
     return _publish_message(ctx, args, sharded=True)
 
 
@@ -173,6 +176,7 @@ def _count_subscribers(channels: dict[bytes, Subscribers], names: list[bytes]) -
     of="PUBSUB",
 )
 def pubsub_channels(ctx: Context, args: Args) -> Reply:
+    """Handle PUBSUB CHANNELS: reply with the channels that have subscribers, optionally filtered by a pattern."""
     return _list_matching_channels(ctx.node.pubsub.channels, args)
 
 
@@ -185,6 +189,7 @@ def pubsub_channels(ctx: Context, args: Args) -> Reply:
     of="PUBSUB",
 )
 def pubsub_numpat(ctx: Context, args: Args) -> Reply:
+    """Handle PUBSUB NUMPAT: reply with the number of distinct patterns that clients are subscribed to."""
     return len(ctx.node.pubsub.patterns)
 
 
@@ -198,6 +203,7 @@ def pubsub_numpat(ctx: Context, args: Args) -> Reply:
     of="PUBSUB",
 )
 def pubsub_numsub(ctx: Context, args: Args) -> Reply:
+    """Handle PUBSUB NUMSUB: reply with each named channel, followed by its number of subscribers."""
     return _count_subscribers(ctx.node.pubsub.channels, args[2:])
 
 
@@ -211,6 +217,7 @@ def pubsub_numsub(ctx: Context, args: Args) -> Reply:
     of="PUBSUB",
 )
 def pubsub_shardchannels(ctx: Context, args: Args) -> Reply:
+    """Handle PUBSUB SHARDCHANNELS: reply with the shard channels that have subscribers, optionally filtered by a pattern."""
     return _list_matching_channels(ctx.node.pubsub.shard_channels, args)
 
 
@@ -224,6 +231,7 @@ def pubsub_shardchannels(ctx: Context, args: Args) -> Reply:
     of="PUBSUB",
 )
 def pubsub_shardnumsub(ctx: Context, args: Args) -> Reply:
+    """Handle PUBSUB SHARDNUMSUB: reply with each named shard channel, followed by its number of subscribers."""
     return _count_subscribers(ctx.node.pubsub.shard_channels, args[2:])
 
 

@@ -36,6 +36,7 @@ _ON_ALL_SHARDS = ("request_policy:all_shards", "response_policy:all_succeeded")
     complexity="Depends on the function.",
 )
 def fcall(ctx: Context, args: Args) -> Reply:
+    """Handle FCALL: run a Lua function of a loaded library, and reply with its result."""
     return ctx.node.libraries.run(ctx.client, args, read_only=False)
 
 
@@ -50,6 +51,7 @@ def fcall(ctx: Context, args: Args) -> Reply:
     complexity="Depends on the function.",
 )
 def fcall_ro(ctx: Context, args: Args) -> Reply:
+    """Handle FCALL_RO: run a read-only Lua function of a loaded library, and reply with its result."""
     return ctx.node.libraries.run(ctx.client, args, read_only=True)
 
 
@@ -68,6 +70,7 @@ group.container("FUNCTION", since="7.0.0", summary="Manages libraries of Lua fun
     complexity="O(1), not counting that it is compiled.",
 )
 def function_load(ctx: Context, args: Args) -> Reply:
+    """Handle FUNCTION LOAD: load a library of Lua functions and reply with its name. REPLACE allows overwriting one."""
     options = args[2:-1] if args[-1].lower() != b"replace" or len(args) > 3 else args[2:]
     unknown = next((option for option in options if option.lower() != b"replace"), None)
     if unknown is not None:
@@ -88,6 +91,7 @@ def function_load(ctx: Context, args: Args) -> Reply:
     summary="Removes a library.",
 )
 def function_delete(ctx: Context, args: Args) -> Reply:
+    """Handle FUNCTION DELETE: remove the named library and its functions."""
     ctx.node.libraries.delete(args[2].decode("utf-8", "surrogateescape"))
     ctx.dirty += 1
     return OK
@@ -105,6 +109,7 @@ def function_delete(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N functions.",
 )
 def function_flush(ctx: Context, args: Args) -> Reply:
+    """Handle FUNCTION FLUSH: remove all function libraries. ASYNC and SYNC behave the same."""
     if len(args) > 3:
         raise CommandError("ERR unknown subcommand or wrong number of arguments for 'FLUSH'. Try FUNCTION HELP.")
     if len(args) == 3 and args[2].lower() not in (b"async", b"sync"):
@@ -141,6 +146,7 @@ def _describe_library(library: Library, with_code: bool) -> Reply:
     complexity="O(N) for N functions.",
 )
 def function_list(ctx: Context, args: Args) -> Reply:
+    """Handle FUNCTION LIST: reply with the libraries and their functions, optionally filtered by a name pattern."""
     pattern, with_code = None, False
     options = iter(args[2:])
     for option in options:
@@ -168,6 +174,7 @@ def function_list(ctx: Context, args: Args) -> Reply:
     summary="Reports the running function and the numbers of libraries and functions.",
 )
 def function_stats(ctx: Context, args: Args) -> Reply:
+    """Handle FUNCTION STATS: reply with the running function, if any, and the numbers of libraries and functions."""
     libraries, busy = ctx.node.libraries, ctx.node.script_runner.busy
     if busy.is_suspended and busy.kind is ScriptKind.SCRIPT:
         raise CommandError(busy.busy_error)
@@ -186,6 +193,7 @@ def function_stats(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N functions.",
 )
 def function_dump(ctx: Context, args: Args) -> Reply:
+    """Handle FUNCTION DUMP: reply with all libraries, serialized as a payload for FUNCTION RESTORE."""
     options = SaveOptions(compress=ctx.node.config.rdbcompression)
     return dump_functions(ctx.node.libraries.list_sources(), options)
 
@@ -202,6 +210,7 @@ def function_dump(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N functions in the payload.",
 )
 def function_restore(ctx: Context, args: Args) -> Reply:
+    """Handle FUNCTION RESTORE: load the libraries in a FUNCTION DUMP payload, with the APPEND, REPLACE or FLUSH policy."""
     if len(args) > 4:
         raise CommandError("ERR unknown subcommand or wrong number of arguments for 'RESTORE'. Try FUNCTION HELP.")
     policy = args[3].lower() if len(args) == 4 else b"append"
@@ -227,6 +236,7 @@ def function_restore(ctx: Context, args: Args) -> Reply:
     summary="Stops the running function, unless it has already written data.",
 )
 def function_kill(ctx: Context, args: Args) -> Reply:
+    """Handle FUNCTION KILL: stop the running function, unless it has already written data."""
     ctx.node.script_runner.kill(ScriptKind.FUNCTION)
     return OK
 
@@ -241,4 +251,5 @@ def function_kill(ctx: Context, args: Args) -> Reply:
     summary="Shows the subcommands of FUNCTION.",
 )
 def function_help(ctx: Context, args: Args) -> Reply:
+    """Handle FUNCTION HELP: reply with the list of subcommands."""
     return container_help(ctx, args)

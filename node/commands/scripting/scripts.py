@@ -17,7 +17,10 @@ _COMPLEXITY = "Depends on the script."
 
 
 def build_script_key_specs(flags: str, notes: str = "") -> tuple[KeySpec, ...]:
-    """Return the key specs of a command of the form `NAME script numkeys [key ...]`."""
+    """Return the key specs of a command of the form `NAME script numkeys [key ...]`.
+
+    `flags` are the keys' access flags, such as "RO access", and `notes` is the spec's comment in COMMAND INFO.
+    """
     return (KeySpec(flags, begin=2, count_at=0, first_at=1, notes=notes),)
 
 
@@ -35,6 +38,7 @@ UNKNOWN_KEY_USE_NOTE = "The server cannot know how a script will use its keys."
     complexity=_COMPLEXITY,
 )
 def eval_(ctx: Context, args: Args) -> Reply:
+    """Handle EVAL: cache and run a Lua script, and reply with its result."""
     scripts = ctx.node.scripts
     return scripts.run(ctx.client, scripts.load(args[1]), args, read_only=False)
 
@@ -50,6 +54,7 @@ def eval_(ctx: Context, args: Args) -> Reply:
     complexity=_COMPLEXITY,
 )
 def evalsha(ctx: Context, args: Args) -> Reply:
+    """Handle EVALSHA: run the cached Lua script with the given SHA-1, and reply with its result."""
     scripts = ctx.node.scripts
     return scripts.run(ctx.client, scripts.find_by_sha(args[1]), args, read_only=False)
 
@@ -65,6 +70,7 @@ def evalsha(ctx: Context, args: Args) -> Reply:
     complexity=_COMPLEXITY,
 )
 def eval_ro(ctx: Context, args: Args) -> Reply:
+    """Handle EVAL_RO: run a Lua script without allowing it to write, and reply with its result."""
     scripts = ctx.node.scripts
     return scripts.run(ctx.client, scripts.load(args[1]), args, read_only=True)
 
@@ -80,6 +86,7 @@ def eval_ro(ctx: Context, args: Args) -> Reply:
     complexity=_COMPLEXITY,
 )
 def evalsha_ro(ctx: Context, args: Args) -> Reply:
+    """Handle EVALSHA_RO: run the cached Lua script with the given SHA-1, without allowing it to write."""
     scripts = ctx.node.scripts
     return scripts.run(ctx.client, scripts.find_by_sha(args[1]), args, read_only=True)
 
@@ -97,6 +104,7 @@ group.container("SCRIPT", since="2.6.0", summary="Manages the cache of Lua scrip
     summary="Turns the debugger on or off for the scripts that this client sends.",
 )
 def script_debug(ctx: Context, args: Args) -> Reply:
+    """Handle SCRIPT DEBUG: turn the Lua debugger on (YES or SYNC) or off (NO) for the scripts that this client sends."""
     if not ctx.may_block:
         raise CommandError("ERR SCRIPT DEBUG must be called outside a pipeline")
     ctx.node.script_debugging.set_mode(ctx.client, args[2])
@@ -115,6 +123,7 @@ def script_debug(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N bytes of the script.",
 )
 def script_load(ctx: Context, args: Args) -> Reply:
+    """Handle SCRIPT LOAD: cache a Lua script for EVALSHA, and reply with its SHA-1."""
     return ctx.node.scripts.load(args[2], keep=True).name
 
 
@@ -130,6 +139,7 @@ def script_load(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N scripts, so O(1) for one.",
 )
 def script_exists(ctx: Context, args: Args) -> Reply:
+    """Handle SCRIPT EXISTS: reply for each SHA-1 with 1 if that script is cached, otherwise with 0."""
     cached = ctx.node.scripts.by_name
     return [int(name.lower() in cached) for name in args[2:]]
 
@@ -147,6 +157,7 @@ def script_exists(ctx: Context, args: Args) -> Reply:
     history=(("6.2.0", "Takes `ASYNC` and `SYNC`."),),
 )
 def script_flush(ctx: Context, args: Args) -> Reply:
+    """Handle SCRIPT FLUSH: empty the script cache. ASYNC and SYNC behave the same."""
     if len(args) > 3 or (len(args) == 3 and args[2].lower() not in (b"async", b"sync")):
         raise CommandError("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
     ctx.node.scripts.flush()
@@ -164,6 +175,7 @@ def script_flush(ctx: Context, args: Args) -> Reply:
     summary="Stops the running script, unless it has already written data.",
 )
 def script_kill(ctx: Context, args: Args) -> Reply:
+    """Handle SCRIPT KILL: stop the running script, unless it has already written data."""
     ctx.node.script_runner.kill(ScriptKind.SCRIPT)
     return OK
 
@@ -178,6 +190,7 @@ def script_kill(ctx: Context, args: Args) -> Reply:
     summary="Returns the source of a cached script.",
 )
 def script_show(ctx: Context, args: Args) -> Reply:
+    """Handle SCRIPT SHOW: reply with the source of the cached script that has the given SHA-1."""
     return ctx.node.scripts.find_by_sha(args[2]).text
 
 
@@ -191,4 +204,5 @@ def script_show(ctx: Context, args: Args) -> Reply:
     summary="Shows the subcommands of SCRIPT.",
 )
 def script_help(ctx: Context, args: Args) -> Reply:
+    """Handle SCRIPT HELP: reply with the list of subcommands."""
     return container_help(ctx, args)

@@ -58,6 +58,7 @@ group.container("ACL", since="6.0.0", summary="Manages users and their permissio
     of="ACL",
 )
 def acl_setuser(ctx: Context, args: Args) -> Reply:
+    """Handle ACL SETUSER: apply the given ACL rules to a user, creating the user if needed."""
     ctx.node.users.set_user(args[2], args[3:])
     return OK
 
@@ -73,6 +74,7 @@ def acl_setuser(ctx: Context, args: Args) -> Reply:
     of="ACL",
 )
 def acl_deluser(ctx: Context, args: Args) -> Reply:
+    """Handle ACL DELUSER: delete users and disconnect their clients. Reply with how many of the users existed."""
     if b"default" in args[2:]:
         raise CommandError("ERR The 'default' user cannot be removed")
     return ctx.node.users.delete(map(to_text, args[2:]))
@@ -92,6 +94,7 @@ def acl_deluser(ctx: Context, args: Args) -> Reply:
     of="ACL",
 )
 def acl_getuser(ctx: Context, args: Args) -> Reply:
+    """Handle ACL GETUSER: reply with a user's flags, password hashes and permissions, or nil if there is no such user."""
     user = ctx.node.users.get(to_text(args[2]))
     if user is None:
         return None
@@ -125,6 +128,7 @@ def _describe_selector(selector: Selector) -> dict[bytes, object]:
     of="ACL",
 )
 def acl_list(ctx: Context, args: Args) -> Reply:
+    """Handle ACL LIST: reply with every user and its rules, as the lines of an ACL file."""
     return ctx.node.users.format_acl_lines()
 
 
@@ -138,6 +142,7 @@ def acl_list(ctx: Context, args: Args) -> Reply:
     of="ACL",
 )
 def acl_users(ctx: Context, args: Args) -> Reply:
+    """Handle ACL USERS: reply with the names of all users."""
     return [user.name.encode("utf-8", "surrogateescape") for user in ctx.node.users]
 
 
@@ -150,6 +155,7 @@ def acl_users(ctx: Context, args: Args) -> Reply:
     of="ACL",
 )
 def acl_whoami(ctx: Context, args: Args) -> Reply:
+    """Handle ACL WHOAMI: reply with the name of this connection's user."""
     return ctx.client.user.encode("utf-8", "surrogateescape")
 
 
@@ -166,6 +172,7 @@ def acl_whoami(ctx: Context, args: Args) -> Reply:
     of="ACL",
 )
 def acl_cat(ctx: Context, args: Args) -> Reply:
+    """Handle ACL CAT: reply with the ACL categories, or with the commands in the given category."""
     if len(args) > 3:
         raise _subcommand_arity_error(args)
     categories = ctx.node.users.catalog.categories
@@ -186,6 +193,7 @@ def acl_cat(ctx: Context, args: Args) -> Reply:
     of="ACL",
 )
 def acl_dryrun(ctx: Context, args: Args) -> Reply:
+    """Handle ACL DRYRUN: reply OK if a user may run the given command, or else with the reason why not. Nothing is run."""
     node, request = ctx.node, args[3:]
     user = node.users.get(to_text(args[2]))
     if user is None:
@@ -209,6 +217,7 @@ def acl_dryrun(ctx: Context, args: Args) -> Reply:
     of="ACL",
 )
 def acl_genpass(ctx: Context, args: Args) -> Reply:
+    """Handle ACL GENPASS: reply with a cryptographically random password in hexadecimal, of 256 bits by default."""
     if len(args) > 3:
         raise _subcommand_arity_error(args)
     bits = parse_integer(args[2]) if len(args) == 3 else 256
@@ -232,6 +241,7 @@ def acl_genpass(ctx: Context, args: Args) -> Reply:
     of="ACL",
 )
 def acl_log(ctx: Context, args: Args) -> Reply:
+    """Handle ACL LOG: reply with recent permission and authentication failures, newest first, or clear them (RESET)."""
     if len(args) > 3:
         raise _subcommand_arity_error(args)
     entries = ctx.node.users.log.entries
@@ -260,6 +270,7 @@ def _subcommand_arity_error(args: Args) -> CommandError:
     of="ACL",
 )
 def acl_load(ctx: Context, args: Args) -> Reply:
+    """Handle ACL LOAD: replace all users with those in `aclfile`. If the file has an error, nothing changes."""
     from hashslot.node.access.file import AclFileError
 
     if not ctx.node.config.aclfile:
@@ -284,6 +295,7 @@ def acl_load(ctx: Context, args: Args) -> Reply:
     of="ACL",
 )
 def acl_save(ctx: Context, args: Args) -> Reply:
+    """Handle ACL SAVE: write all users to the file that the `aclfile` setting names."""
     if not ctx.node.config.aclfile:
         raise CommandError(_NO_ACL_FILE)
     try:

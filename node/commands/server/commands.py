@@ -126,6 +126,7 @@ def _finish_flush(ctx: Context, args: Args, removed: int) -> Reply:
     ),
 )
 def swapdb(ctx: Context, args: Args) -> Reply:
+    """Handle SWAPDB: exchange the contents of two databases. Not allowed in cluster mode."""
     node = ctx.node
     if node.clustered:
         raise CommandError("ERR SWAPDB is not allowed in cluster mode")
@@ -142,7 +143,10 @@ def swapdb(ctx: Context, args: Args) -> Reply:
 
 
 def _parse_db_index(text: bytes, which: str) -> int:
-    """Parse a database index of SWAPDB. `which` ("first" or "second") goes into the error message."""
+    """Parse a database index of SWAPDB, without checking that the database exists.
+
+    Raises: CommandError, which mentions `which` ("first" or "second"), if `text` is not a 32-bit integer.
+    """
     index = parse_int(text)
     if index is None or not INT_MIN <= index <= INT_MAX:
         raise CommandError(f"ERR invalid {which} DB index")
@@ -167,6 +171,7 @@ def _parse_db_index(text: bytes, which: str) -> int:
     history=(("7.0.0", "Takes more than one section."),),
 )
 def info_command(ctx: Context, args: Args) -> Reply:
+    """Handle INFO: reply with the requested sections of the server's statistics as text."""
     sections = [section.lower().decode("latin-1") for section in args[1:]]
     return Verbatim(format_info(ctx.node, sections).encode("utf-8", "surrogateescape"))
 
@@ -180,6 +185,7 @@ def info_command(ctx: Context, args: Args) -> Reply:
     hints=("nondeterministic_output",),
 )
 def time_command(ctx: Context, args: Args) -> Reply:
+    """Handle TIME: reply with the Unix time as [seconds, microseconds], to a precision of one millisecond."""
     seconds, ms = divmod(ctx.now_ms, 1000)
     return [b"%d" % seconds, b"%d" % (ms * 1000)]
 
@@ -192,6 +198,7 @@ def time_command(ctx: Context, args: Args) -> Reply:
     summary="Streams every command that the server processes to this client.",
 )
 def monitor(ctx: Context, args: Args) -> Reply:
+    """Handle MONITOR: start streaming every command that the server processes to this client."""
     node, client = ctx.node, ctx.client
     if client.is_replica:
         return NO_REPLY
@@ -209,6 +216,7 @@ def monitor(ctx: Context, args: Args) -> Reply:
     summary="Draws a picture, followed by the server's version.",
 )
 def lolwut(ctx: Context, args: Args) -> Reply:
+    """Handle LOLWUT: reply with a text drawing of the slot ring (or Redis's "Schotter" for VERSION 5) and the version."""
     version, sizes = 0, args[1:]
     if len(args) >= 3 and args[1].lower() == b"version":
         version = parse_integer(args[2])
@@ -243,6 +251,7 @@ def _clamp_size(number: int, maximum: int) -> int:
     history=(("7.0.0", "Takes `NOW`, `FORCE` and `ABORT`."), ("9.0.0", "Takes `SAFE` and `FAILOVER`.")),
 )
 def shutdown(ctx: Context, args: Args) -> Reply:
+    """Handle SHUTDOWN: stop the server, saving first if so configured or asked, or cancel a pending shutdown (ABORT)."""
     options = {option.lower().decode("latin-1") for option in args[1:]}
     if options - _SHUTDOWN_OPTIONS or {"save", "nosave"} <= options or ("abort" in options and len(args) > 2):
         raise CommandError(errors.SYNTAX)

@@ -31,6 +31,7 @@ group.container("CONFIG", since="2.0.0", summary="Reads and changes the settings
     of="CONFIG",
 )
 def config_get(ctx: Context, args: Args) -> Reply:
+    """Handle CONFIG GET: reply with the settings whose names match any of the patterns, with their values."""
     return ctx.node.config.get_matching(args[2:])
 
 
@@ -49,6 +50,7 @@ def config_get(ctx: Context, args: Args) -> Reply:
     of="CONFIG",
 )
 def config_set(ctx: Context, args: Args) -> Reply:
+    """Handle CONFIG SET: change one or more settings. If any value is rejected, nothing changes."""
     if len(args) % 2:
         raise CommandError(errors.SYNTAX)
     try:
@@ -71,6 +73,7 @@ def config_set(ctx: Context, args: Args) -> Reply:
     of="CONFIG",
 )
 def config_rewrite(ctx: Context, args: Args) -> Reply:
+    """Handle CONFIG REWRITE: write the current settings to the configuration file. Fails if there is none."""
     node = ctx.node
     path = node.identity.config_file or node.config.file
     if not path:
@@ -95,6 +98,7 @@ def config_rewrite(ctx: Context, args: Args) -> Reply:
     of="CONFIG",
 )
 def config_resetstat(ctx: Context, args: Args) -> Reply:
+    """Handle CONFIG RESETSTAT: reset the counters that INFO and CLUSTER SLOT-STATS report."""
     node = ctx.node
     node.stats.reset()
     node.slot_stats.reset()

@@ -79,6 +79,7 @@ def _mix_unordered(digest: bytes, data: bytes) -> bytes:
 
 
 def _xor_digests(left: bytes, right: bytes) -> bytes:
+    """Return the bitwise XOR of two 20-byte digests."""
     return (int.from_bytes(left, "big") ^ int.from_bytes(right, "big")).to_bytes(20, "big")
 
 
@@ -194,6 +195,7 @@ def _debug_listpack(ctx: Context, args: Args) -> Reply:
 
 
 def _parse_non_negative(text: bytes) -> int:
+    """Parse an integer of at least 0. Raises CommandError if `text` is not one."""
     number = parse_int(text)
     if number is None or number < 0:
         raise CommandError("ERR value is out of range, must be positive")
@@ -365,6 +367,7 @@ def _debug_restart(ctx: Context, args: Args) -> Reply:
 
 
 def _shut_down_to_restart(node: Node) -> None:
+    """Shut `node` down and start its process again. This is the last step of DEBUG RESTART."""
     node.shutdown.restart()
 
 
@@ -466,6 +469,7 @@ def _format_help() -> list[str]:
 
 
 def _unknown_subcommand_error(args: Args) -> CommandError:
+    """Return the error for a DEBUG request with an unknown subcommand or the wrong number of arguments."""
     name = args[1][:128].decode("utf-8", "surrogateescape")
     return CommandError(f"ERR unknown subcommand or wrong number of arguments for '{name}'. Try DEBUG HELP.")
 
@@ -485,6 +489,7 @@ def _is_debug_allowed(ctx: Context) -> bool:
     complexity="Depends on the subcommand.",
 )
 def debug(ctx: Context, args: Args) -> Reply:
+    """Handle DEBUG: run the subcommand in `args[1]`. Fails unless `enable-debug-command` allows it for this client."""
     if not _is_debug_allowed(ctx):
         raise CommandError(NOT_ALLOWED)
     name = args[1].upper()

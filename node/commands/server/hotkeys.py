@@ -38,6 +38,10 @@ group.container("HOTKEYS", since="8.6.0", summary="Finds the keys that use the m
     of="HOTKEYS",
 )
 def hotkeys_start(ctx: Context, args: Args) -> Reply:
+    """Handle HOTKEYS START: start measuring CPU time, network traffic or both per key, to find the most expensive keys.
+
+    Fails if a measurement is already running.
+    """
     if ctx.node.hotkeys.is_active:
         raise CommandError("ERR hotkey tracking session already in progress")
     if len(args) < 4 or args[2].lower() != b"metrics":
@@ -117,6 +121,10 @@ def _parse_bounded(text: bytes, low: int, high: int, error_text: str) -> int:
     of="HOTKEYS",
 )
 def hotkeys_get(ctx: Context, args: Args) -> Reply:
+    """Handle HOTKEYS GET: reply with the keys that used the most CPU time or traffic since HOTKEYS START, and the totals.
+
+    The reply is nil if there are no results.
+    """
     result = ctx.node.hotkeys.build_reply()
     return None if result is None else [result]
 
@@ -131,6 +139,7 @@ def hotkeys_get(ctx: Context, args: Args) -> Reply:
     of="HOTKEYS",
 )
 def hotkeys_stop(ctx: Context, args: Args) -> Reply:
+    """Handle HOTKEYS STOP: stop measuring per-key costs, but keep the results. Reply OK, or nil if nothing was running."""
     return OK if ctx.node.hotkeys.stop() else None
 
 
@@ -144,6 +153,7 @@ def hotkeys_stop(ctx: Context, args: Args) -> Reply:
     of="HOTKEYS",
 )
 def hotkeys_reset(ctx: Context, args: Args) -> Reply:
+    """Handle HOTKEYS RESET: discard the per-key measurements. Fails while a measurement is still running."""
     if ctx.node.hotkeys.is_active:
         raise CommandError("ERR hotkey tracking session in progress, stop tracking first")
     ctx.node.hotkeys.reset()

@@ -98,6 +98,7 @@ def describe_command(command: Command) -> list[object]:
     hints=("nondeterministic_output_order",),
 )
 def command(ctx: Context, args: Args) -> Reply:
+    """Handle COMMAND without a subcommand: reply with the COMMAND INFO entry of every command."""
     return [describe_command(entry) for entry in ctx.node.commands]
 
 
@@ -111,6 +112,7 @@ def command(ctx: Context, args: Args) -> Reply:
     of="COMMAND",
 )
 def command_count(ctx: Context, args: Args) -> Reply:
+    """Handle COMMAND COUNT: reply with the number of commands."""
     return len(ctx.node.commands.by_name)
 
 
@@ -127,6 +129,7 @@ def command_count(ctx: Context, args: Args) -> Reply:
     of="COMMAND",
 )
 def command_info(ctx: Context, args: Args) -> Reply:
+    """Handle COMMAND INFO: reply with the arity, flags and key specs of the named commands (nil if unknown), or of all."""
     if len(args) == 2:
         return [describe_command(entry) for entry in ctx.node.commands]
     commands = [ctx.node.commands.find_by_full_name(name) for name in args[2:]]
@@ -161,7 +164,10 @@ def build_command_docs(command: Command) -> dict[bytes, object]:
 
 
 def _iter_key_spec_indexes(command: Command) -> Iterator[int]:
-    """Yield the key spec index for each key argument in turn. The last index repeats for all remaining keys."""
+    """Yield 0, 1, 2 ... up to the index of the command's last key spec, then repeat that index forever.
+
+    COMMAND DOCS takes one index for each key argument. Yields nothing if the command has no key specs.
+    """
     yield from range(len(command.keys))
     while command.keys:
         yield len(command.keys) - 1
@@ -200,6 +206,7 @@ def _build_argument_docs(arguments: Iterable[Argument], specs: Iterator[int]) ->
     of="COMMAND",
 )
 def command_docs(ctx: Context, args: Args) -> Reply:
+    """Handle COMMAND DOCS: reply with the documentation of the named commands, or of all. Unknown names are skipped."""
     table = ctx.node.commands
     selected = (
         list(table)
@@ -224,6 +231,7 @@ def command_docs(ctx: Context, args: Args) -> Reply:
     of="COMMAND",
 )
 def command_list(ctx: Context, args: Args) -> Reply:
+    """Handle COMMAND LIST: reply with the names of all commands and subcommands, or of those that match FILTERBY."""
     matches: Callable[[Command], bool] = _match_all
     if len(args) == 5 and args[2].lower() == b"filterby":
         matches = _build_command_filter(args[3].lower(), args[4])
@@ -265,6 +273,7 @@ def _build_command_filter(kind: bytes, value: bytes) -> Callable[[Command], bool
     of="COMMAND",
 )
 def command_getkeys(ctx: Context, args: Args) -> Reply:
+    """Handle COMMAND GETKEYS: reply with the keys that the given command line would use."""
     request = args[2:]
     return [request[index] for index, _ in _find_request_keys(ctx, request)]
 
@@ -280,6 +289,7 @@ def command_getkeys(ctx: Context, args: Args) -> Reply:
     of="COMMAND",
 )
 def command_getkeysandflags(ctx: Context, args: Args) -> Reply:
+    """Handle COMMAND GETKEYSANDFLAGS: reply with the keys that the given command line would use, and their access flags."""
     request = args[2:]
     return [[request[index], OrderedSet(flags.split())] for index, flags in _find_request_keys(ctx, request)]
 

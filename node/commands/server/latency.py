@@ -19,6 +19,7 @@ _PER_NODE_HINTS = ("nondeterministic_output", "request_policy:all_nodes", "respo
 
 
 def _decode_event_name(name: bytes) -> str:
+    """Decode a latency event name as UTF-8, keeping invalid bytes as surrogate escapes."""
     return name.decode("utf-8", "surrogateescape")
 
 
@@ -35,6 +36,7 @@ group.container("LATENCY", since="2.8.13", summary="Reports latency spikes and p
     of="LATENCY",
 )
 def latency_latest(ctx: Context, args: Args) -> Reply:
+    """Handle LATENCY LATEST: reply with each event's name, the time and duration of its latest spike, and its maximum."""
     return [
         [name.encode(), series.samples[-1].time_s, series.samples[-1].ms, series.worst_ms]
         for name, series in ctx.node.latency.events.items()
@@ -51,6 +53,7 @@ def latency_latest(ctx: Context, args: Args) -> Reply:
     of="LATENCY",
 )
 def latency_history(ctx: Context, args: Args) -> Reply:
+    """Handle LATENCY HISTORY: reply with a [Unix time, milliseconds] pair for each recorded spike of an event."""
     series = ctx.node.latency.events.get(_decode_event_name(args[2]))
     return [] if series is None else [[sample.time_s, sample.ms] for sample in series.samples]
 
@@ -65,6 +68,7 @@ def latency_history(ctx: Context, args: Args) -> Reply:
     of="LATENCY",
 )
 def latency_graph(ctx: Context, args: Args) -> Reply:
+    """Handle LATENCY GRAPH: reply with a text graph of an event's spikes. Fails if the event has no samples."""
     event = _decode_event_name(args[2])
     if event not in ctx.node.latency.events:
         raise CommandError(f"ERR No samples available for event '{event}'")
@@ -81,6 +85,7 @@ def latency_graph(ctx: Context, args: Args) -> Reply:
     of="LATENCY",
 )
 def latency_doctor(ctx: Context, args: Args) -> Reply:
+    """Handle LATENCY DOCTOR: reply with a text report that explains the recorded latency spikes and suggests remedies."""
     return Verbatim(ctx.node.latency.format_report().encode())
 
 
@@ -94,6 +99,7 @@ def latency_doctor(ctx: Context, args: Args) -> Reply:
     of="LATENCY",
 )
 def latency_reset(ctx: Context, args: Args) -> Reply:
+    """Handle LATENCY RESET: clear the samples of the named events, or of all. Reply with how many events had samples."""
     return ctx.node.latency.reset([_decode_event_name(name) for name in args[2:]])
 
 
@@ -108,6 +114,7 @@ def latency_reset(ctx: Context, args: Args) -> Reply:
     of="LATENCY",
 )
 def latency_histogram(ctx: Context, args: Args) -> Reply:
+    """Handle LATENCY HISTOGRAM: reply with the call count and cumulative histogram of the named commands, or of all."""
     table = ctx.node.commands
     requested = [command for name in args[2:] if (command := table.find_by_full_name(name)) is not None]
     selected = (

@@ -18,6 +18,7 @@ class Canvas:
     """A grid of dots, with (0, 0) at the top left."""
 
     def __init__(self, width: int, height: int) -> None:
+        """Create a blank drawing area of `width` by `height` dots, which `render` turns into braille characters."""
         self.width = width
         self.height = height
         self._cells = [bytearray((width + 1) // 2) for _ in range((height + 3) // 4)]
@@ -49,9 +50,9 @@ class Canvas:
 
 
 def draw_schotter(columns: int, per_row: int, rows: int, random: RandomSource) -> str:
-    """Draw "Schotter" with `rows` rows of `per_row` squares, `columns` characters wide.
+    """Return Georg Nees's "Schotter" as braille text: a grid of squares that grows more disordered towards the bottom.
 
-    The first two rows are undisturbed.
+    It has `rows` rows of `per_row` squares, and is `columns` characters wide. The first two rows are undisturbed.
     """
     width = columns * 2
     padding = 2 if width > 4 else 0
@@ -90,4 +91,5 @@ def draw_slot_ring(shards: int, radius: int, random: RandomSource) -> str:
 
 
 def _random_between(random: RandomSource, low: float, high: float) -> float:
+    """Return a uniformly distributed float from `low` (inclusive) to `high` (exclusive)."""
     return low + (high - low) * random.randrange(1 << 24) / (1 << 24)

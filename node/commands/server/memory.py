@@ -39,6 +39,7 @@ group.container("MEMORY", since="4.0.0", summary="Reports the server's memory us
     of="MEMORY",
 )
 def memory_doctor(ctx: Context, args: Args) -> Reply:
+    """Handle MEMORY DOCTOR: reply with a text that describes any memory problems and suggests remedies."""
     usage = build_memory_report(ctx.node)
     problems = list(_diagnose_memory(ctx.node, usage))
     if not problems and usage.used - usage.startup < _IDLE_GROWTH_BYTES:
@@ -79,6 +80,7 @@ def _diagnose_memory(node: Node, usage: MemoryReport) -> Iterator[str]:
     of="MEMORY",
 )
 def memory_malloc_stats(ctx: Context, args: Args) -> Reply:
+    """Handle MEMORY MALLOC-STATS: reply with a fixed text saying that allocator statistics are not supported."""
     return b"Stats not supported for the current allocator"
 
 
@@ -96,6 +98,7 @@ def memory_malloc_stats(ctx: Context, args: Args) -> Reply:
     of="MEMORY",
 )
 def memory_purge(ctx: Context, args: Args) -> Reply:
+    """Handle MEMORY PURGE: run the garbage collector, and return unused heap memory to the operating system."""
     gc.collect()
     trim_heap()
     ctx.node.memory.measure()
@@ -111,6 +114,7 @@ def memory_purge(ctx: Context, args: Args) -> Reply:
     of="MEMORY",
 )
 def memory_stats(ctx: Context, args: Args) -> Reply:
+    """Handle MEMORY STATS: reply with a breakdown of the node's memory usage, with Redis's field names."""
     node = ctx.node
     usage, keys = build_memory_report(node), sum(map(len, node.databases))
     active = usage.used + usage.idle
@@ -161,6 +165,7 @@ def memory_stats(ctx: Context, args: Args) -> Reply:
     of="MEMORY",
 )
 def memory_usage(ctx: Context, args: Args) -> Reply:
+    """Handle MEMORY USAGE: reply with the estimated bytes that a key and its value use, or nil if the key does not exist."""
     samples = SAMPLES
     index = 3
     while index < len(args):

@@ -34,6 +34,7 @@ group.container("MODULE", since="4.0.0", summary="Lists the built-in modules. Lo
     of="MODULE",
 )
 def module_list(ctx: Context, args: Args) -> Reply:
+    """Handle MODULE LIST: reply with the Redis modules whose commands are built in."""
     return list_modules()
 
 
@@ -46,6 +47,7 @@ def module_list(ctx: Context, args: Args) -> Reply:
     of="MODULE",
 )
 def module_load(ctx: Context, args: Args) -> Reply:
+    """Handle MODULE LOAD: always raise CommandError, because loadable modules are not supported."""
     raise CommandError(_MODULES_UNSUPPORTED)
 
 
@@ -58,6 +60,7 @@ def module_load(ctx: Context, args: Args) -> Reply:
     of="MODULE",
 )
 def module_loadex(ctx: Context, args: Args) -> Reply:
+    """Handle MODULE LOADEX: always raise CommandError, because loadable modules are not supported."""
     raise CommandError(_MODULES_UNSUPPORTED)
 
 
@@ -70,6 +73,7 @@ def module_loadex(ctx: Context, args: Args) -> Reply:
     of="MODULE",
 )
 def module_unload(ctx: Context, args: Args) -> Reply:
+    """Handle MODULE UNLOAD: always raise CommandError, because built-in modules cannot be unloaded."""
     raise CommandError(_MODULES_UNSUPPORTED)
 
 

@@ -28,6 +28,7 @@ _IN_PROGRESS = "ERR Background save already in progress"
     complexity="O(N) for N keys in all databases.",
 )
 def save(ctx: Context, args: Args) -> Reply:
+    """Handle SAVE: write all data to the RDB file, blocking all clients meanwhile."""
     saving = ctx.node.rdb_saver
     if saving.has_requested_save:
         raise CommandError(_IN_PROGRESS)

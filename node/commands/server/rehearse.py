@@ -35,9 +35,10 @@ _REPLICA_TIMEOUT_MS = 5000
 
 
 def _rehearse_answer(ctx: Context, args: Args) -> Reply:
-    """Handle `REHEARSE ANSWER key times ERROR text | DELAY ms | CLOSE | LOSE`.
+    """Handle `REHEARSE ANSWER key times ERROR text | DELAY ms | CLOSE | LOSE`: inject a fault into requests for a key.
 
-    Inject the given fault into the next `times` requests for `key`.
+    The next `times` requests for `key` fail with an error, are delayed, or have their connection closed: CLOSE skips
+    the command, and LOSE runs it but loses the reply.
     """
     times = parse_integer(args[3])
     action, text = args[4].upper(), args[5] if len(args) > 5 else b""
@@ -82,7 +83,10 @@ def _rehearse_failed(ctx: Context, args: Args) -> Reply:
 
 
 def _rehearse_agreed(ctx: Context, args: Args) -> Reply:
-    """Handle `REHEARSE AGREED`: skip the waits in which a returning node learns whether it has been replaced."""
+    """Handle `REHEARSE AGREED`: skip the delay before this node serves again after a restart or partition.
+
+    The delay normally lets the node learn whether it has been replaced.
+    """
     node = ctx.node
     node.io.apply_effects(require_cluster(ctx).operations.skip_rejoin_delay(node.io.monotonic_ms()))
     return OK
@@ -97,7 +101,7 @@ def _rehearse_tell(ctx: Context, args: Args) -> Reply:
 
 
 def _rehearse_keep(ctx: Context, args: Args) -> Reply:
-    """Handle `REHEARSE KEEP`: save the current data as the baseline that RESET restores, here and on the replicas."""
+    """Handle `REHEARSE KEEP`: have this node and its replicas copy their current data, for REHEARSE RESET to restore."""
     node = ctx.node
     baseline: dict[int, dict[bytes, BaselineKey]] = {}
     for database in node.databases:
@@ -114,7 +118,7 @@ def _rehearse_keep(ctx: Context, args: Args) -> Reply:
 
 
 def _rehearse_reset(ctx: Context, args: Args) -> Reply:
-    """Handle `REHEARSE RESET`: clear injected faults and restore the baseline data, settings and users.
+    """Handle `REHEARSE RESET`: clear injected faults, restore the data saved by KEEP, and undo CONFIG and ACL changes.
 
     The reply is sent once the replicas have reset too. It lets the caller detect topology changes: it has the number of
     replicas and, in cluster mode, the current epoch, the slot map's version and the number of nodes.
@@ -150,7 +154,7 @@ def _rehearse_reset(ctx: Context, args: Args) -> Reply:
 
 
 def _get_change_marker(ctx: Context) -> tuple[int, ...]:
-    """Return a value that differs after every change to the keyspace."""
+    """Return (changes since the last save, time of that save). If two results are equal, no key changed in between."""
     return ctx.node.dirty + ctx.dirty, ctx.node.last_save_ms
 
 
@@ -202,12 +206,12 @@ def _are_values_equal(current: list[Value | None], baseline: list[Value]) -> boo
 
 
 def _to_comparable(values: Iterable[Value | None]) -> list[object]:
-    """Return `values` with each hash that has no field TTLs replaced by its underlying store, which compares by content."""
+    """Return `values` in a form that `==` compares by content: each hash without field TTLs is replaced by its storage."""
     return [value.store if type(value) is Hash and value.expiries is None else value for value in values]
 
 
 def _restore_settings(node: Node) -> None:
-    """Undo all CONFIG SET changes since the first RESET, which records the baseline."""
+    """Undo all CONFIG SET changes since the first REHEARSE RESET. That first call only records the settings."""
     current, settings = vars(node.config), node.fault_injection.settings
     if not settings:
         settings.update(current)
@@ -221,7 +225,7 @@ def _restore_settings(node: Node) -> None:
 
 
 def _restore_users(node: Node) -> None:
-    """Undo all ACL changes since the first RESET, and clear the ACL log.
+    """Undo all ACL changes since the first REHEARSE RESET, and clear the ACL log.
 
     ACL commands replace the dict of users instead of mutating it, so an identity check detects changes.
     """
@@ -253,6 +257,7 @@ _SUBCOMMANDS: dict[bytes, tuple[int, int, Callable[[Context, Args], Reply]]] = {
     complexity="Depends on the subcommand.",
 )
 def rehearse(ctx: Context, args: Args) -> Reply:
+    """Handle REHEARSE, hashslot's command for injecting faults and resetting state in tests: run the given subcommand."""
     entry = _SUBCOMMANDS.get(args[1].upper())
     if entry is None or not entry[0] <= len(args) <= entry[1]:
         raise CommandError("ERR unknown subcommand or wrong number of arguments for REHEARSE")

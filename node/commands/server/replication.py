@@ -25,6 +25,7 @@ _PORT_MAX = 65535
 
 
 def _parse_integer(text: bytes) -> int:
+    """Parse a signed 64-bit integer. Raises CommandError if `text` is not one."""
     number = parse_int(text)
     if number is None:
         raise CommandError(NOT_AN_INTEGER)
@@ -91,6 +92,7 @@ def _change_primary(ctx: Context, args: Args) -> Reply:
     acl=("admin", "dangerous"),
 )
 def role(ctx: Context, args: Args) -> Reply:
+    """Handle ROLE: reply with this server's replication role, and its primary or its replicas."""
     return ctx.node.replication.role()
 
 
@@ -105,6 +107,7 @@ def role(ctx: Context, args: Args) -> Reply:
     summary="Internal: a replica requests the replication stream, resuming from its offset if possible.",
 )
 def psync(ctx: Context, args: Args) -> Reply:
+    """Handle PSYNC: start sending the replication stream to the calling replica, from its offset or after a full sync."""
     if len(args) > 3 and args[3].lower() == b"failover" and not ctx.client.is_replica:
         _accept_psync_failover(ctx, args[1])
     _check_sync_allowed(ctx)
@@ -124,6 +127,7 @@ def psync(ctx: Context, args: Args) -> Reply:
     summary="Internal: a replica that does not support PSYNC requests a full sync.",
 )
 def sync(ctx: Context, args: Args) -> Reply:
+    """Handle SYNC: start a full sync for a calling replica that does not support PSYNC."""
     _check_sync_allowed(ctx)
     ctx.node.replication.primary_side.request_sync(ctx.client, None)
     return NO_REPLY
@@ -229,6 +233,10 @@ def _apply_replconf_option(ctx: Context, option: bytes, value: bytes) -> None:
     summary="Promotes one of this primary's replicas once it has received every write.",
 )
 def failover_command(ctx: Context, args: Args) -> Reply:
+    """Handle FAILOVER: start swapping roles with a replica once it has received every write, or cancel that (ABORT).
+
+    OK means only that the failover has started. Not allowed in cluster mode.
+    """
     replication = ctx.node.replication
     if ctx.node.clustered:
         raise CommandError("ERR FAILOVER not allowed in cluster mode. Use CLUSTER FAILOVER command instead.")
@@ -317,7 +325,10 @@ def wait(ctx: Context, args: Args) -> Reply:
 
 
 def _parse_wait_timeout(text: bytes) -> int:
-    """Parse the timeout of WAIT or WAITAOF, in milliseconds. 0 means no timeout."""
+    """Parse the timeout of WAIT or WAITAOF, in milliseconds. 0 means no timeout.
+
+    Raises: CommandError if it is negative or not an integer.
+    """
     timeout_ms = parse_int(text)
     if timeout_ms is None:
         raise CommandError("ERR timeout is not an integer or out of range")
@@ -359,6 +370,7 @@ def waitaof(ctx: Context, args: Args) -> Reply:
     replication.flush()
 
     def reply() -> Reply:
+        """Return WAITAOF's reply: 1 or 0 for whether the local AOF has fsynced the writes, and how many replicas have."""
         return [int(node.aof.is_enabled and gate.fsynced_offset >= offset), gate.count_replicas_at(offset, on_disk=True)]
 
     if gate.count_replicas_at(offset, on_disk=True) >= required and (not local or gate.fsynced_offset >= offset):

@@ -31,7 +31,7 @@ def _format_entries(log: ThresholdLog, count: int) -> Reply:
 
 
 def _parse_count(text: bytes) -> int:
-    """Parse the number of log entries to return: 0 or more, or -1 for all."""
+    """Parse the number of log entries to return: 0 or more, or -1 for all. Raises CommandError for anything else."""
     count = parse_int(text)
     if count is None or count < -1:
         raise CommandError("ERR count should be greater than or equal to -1")
@@ -39,7 +39,7 @@ def _parse_count(text: bytes) -> int:
 
 
 def _select_log(ctx: Context, kind: bytes) -> ThresholdLog:
-    """Return the command log that `kind` names: slow, large-request or large-reply."""
+    """Return the command log that `kind` names: slow, large-request or large-reply. Raises CommandError for any other."""
     log = ctx.node.command_log
     logs = {b"slow": log.slow, b"large-request": log.requests, b"large-reply": log.replies}
     if kind.lower() not in logs:
@@ -62,6 +62,7 @@ group.container("SLOWLOG", since="2.2.12", summary="Reads and clears the log of 
     of="SLOWLOG",
 )
 def slowlog_get(ctx: Context, args: Args) -> Reply:
+    """Handle SLOWLOG GET: reply with the newest entries of the slow log, or all of them for a count of -1."""
     if len(args) > 3:
         raise CommandError("ERR unknown subcommand or wrong number of arguments for 'GET'. Try SLOWLOG HELP.")
     return _format_entries(ctx.node.command_log.slow, _parse_count(args[2]) if len(args) == 3 else _DEFAULT_COUNT)
@@ -77,6 +78,7 @@ def slowlog_get(ctx: Context, args: Args) -> Reply:
     of="SLOWLOG",
 )
 def slowlog_len(ctx: Context, args: Args) -> Reply:
+    """Handle SLOWLOG LEN: reply with the number of entries in the slow log."""
     return len(ctx.node.command_log.slow.entries)
 
 
@@ -91,6 +93,7 @@ def slowlog_len(ctx: Context, args: Args) -> Reply:
     of="SLOWLOG",
 )
 def slowlog_reset(ctx: Context, args: Args) -> Reply:
+    """Handle SLOWLOG RESET: empty the slow log."""
     ctx.node.command_log.slow.entries.clear()
     return OK
 
@@ -114,6 +117,7 @@ group.container(
     of="COMMANDLOG",
 )
 def commandlog_get(ctx: Context, args: Args) -> Reply:
+    """Handle COMMANDLOG GET: reply with the newest entries of the slow, large-request or large-reply log."""
     count = _parse_count(args[2])
     return _format_entries(_select_log(ctx, args[3]), count)
 
@@ -128,6 +132,7 @@ def commandlog_get(ctx: Context, args: Args) -> Reply:
     of="COMMANDLOG",
 )
 def commandlog_len(ctx: Context, args: Args) -> Reply:
+    """Handle COMMANDLOG LEN: reply with the number of entries in the slow, large-request or large-reply log."""
     return len(_select_log(ctx, args[2]).entries)
 
 
@@ -142,6 +147,7 @@ def commandlog_len(ctx: Context, args: Args) -> Reply:
     of="COMMANDLOG",
 )
 def commandlog_reset(ctx: Context, args: Args) -> Reply:
+    """Handle COMMANDLOG RESET: empty the slow, large-request or large-reply log."""
     _select_log(ctx, args[2]).entries.clear()
     return OK
 

@@ -123,7 +123,10 @@ def srem(ctx: Context, args: Args) -> Reply:
     summary="Removes a member from one set and adds it to another.",
 )
 def smove(ctx: Context, args: Args) -> Reply:
-    """Reply with 1 if the member was in the source set, otherwise with 0. Creates the destination if needed."""
+    """Handle SMOVE: move a member from one set to another, creating the destination if needed.
+
+    The reply is 1 if the member was in the source set, otherwise 0.
+    """
     source, destination, member = args[1:]
     if ctx.write(source) is None:
         return 0
@@ -180,6 +183,7 @@ def sismember(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N requested members.",
 )
 def smismember(ctx: Context, args: Args) -> Reply:
+    """Handle SMISMEMBER: reply for each member with 1 if it is in the set, otherwise with 0."""
     set_value = ctx.read_as(args[1], Set)
     if set_value is None:
         return [0] * (len(args) - 2)
@@ -367,6 +371,7 @@ def sinter(ctx: Context, args: Args) -> Reply:
     complexity=_INTERSECTION_COMPLEXITY,
 )
 def sintercard(ctx: Context, args: Args) -> Reply:
+    """Handle SINTERCARD: reply with the number of members that all given sets share, counting at most up to LIMIT."""
     count = parse_numkeys(args, 1)
     if count > len(args) - 2:
         raise CommandError("ERR Number of keys can't be greater than number of args")
@@ -391,7 +396,10 @@ def sintercard(ctx: Context, args: Args) -> Reply:
     complexity=_INTERSECTION_COMPLEXITY,
 )
 def sinterstore(ctx: Context, args: Args) -> Reply:
-    """Store the intersection, building it so that it gets the same encoding as in Redis."""
+    """Handle SINTERSTORE: store the intersection of sets at the destination key, and reply with its size.
+
+    The result is built so that it gets the same encoding as in Redis.
+    """
     limits = ctx.node.config
     sets = [set_value for set_value in _lookup_sets(ctx, args[2:]) if set_value is not None]
     if len(sets) < len(args) - 2:
@@ -460,7 +468,10 @@ def sdiff(ctx: Context, args: Args) -> Reply:
     complexity=_ALL_SETS_COMPLEXITY,
 )
 def sdiffstore(ctx: Context, args: Args) -> Reply:
-    """Store the difference, computing it with the algorithm that Redis would choose so that the encoding is the same."""
+    """Handle SDIFFSTORE: store the members of the first set that are in none of the others, and reply with their number.
+
+    It uses the algorithm that Redis would choose, so that the encoding of the result is the same.
+    """
     limits = ctx.node.config
     first, *other_inputs = _lookup_sets(ctx, args[2:])
     result = Set.empty(integers=True)
