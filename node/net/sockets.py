@@ -40,7 +40,12 @@ async def open_listeners(
     backlog: int,
     name: str,
 ) -> list[asyncio.Server]:
-    """Listen on `port` of each of `hosts` (see `bind_sockets`), creating a `protocol` for each connection."""
+    """Listen on `port` of each of `hosts` and return the servers. Each connection gets a new `protocol()`.
+
+    A host with a leading "-" is skipped if its address is unavailable. `name` describes the port in errors.
+
+    Raises: ListenError if a required address cannot be bound, or no address could be.
+    """
     opened = bind_sockets(hosts, port, name)
     return [await loop.create_server(protocol, sock=sock, backlog=backlog) for sock in opened]
 
@@ -92,7 +97,7 @@ def bind_socket(host: str, port: int) -> socket.socket:
 
 
 def is_loopback(address: str) -> bool:
-    """Return whether `address` is reachable only from this machine."""
+    """Return whether `address` is a loopback address: 127.x.x.x, ::1 or "localhost"."""
     return address.startswith("127.") or address in ("::1", "localhost")
 
 
@@ -152,7 +157,10 @@ def shut_down_socket(descriptor: int) -> None:
 
 
 def init_client_socket(client: Client, transport: asyncio.Transport, config: Config) -> None:
-    """Record a new client's addresses, descriptor and TLS status, and set its TCP options."""
+    """Copy a new connection's addresses, file descriptor and TLS status from `transport` into `client`.
+
+    For a TCP connection, also enable TCP_NODELAY and apply `tcp-keepalive`.
+    """
     sock = transport.get_extra_info("socket")
     client.get_native_totals = getattr(transport, "totals", client.get_native_totals)
     client.tls = transport.get_extra_info("encryption") is not None
@@ -171,7 +179,10 @@ def init_client_socket(client: Client, transport: asyncio.Transport, config: Con
 
 
 def get_native_input_bytes(transport: asyncio.Transport) -> int:
-    """Return the size of the input that the native engine has buffered for this transport: partial or waiting requests."""
+    """Return how many bytes of incomplete or not yet executed requests the native engine has buffered for `transport`.
+
+    Returns 0 for a transport that the native engine does not own.
+    """
     return int(getattr(transport, "unserved_size", 0))
 
 

@@ -11,7 +11,10 @@ log = logging.getLogger("hashslot")
 
 
 def detect_supervisor(mode: str) -> str:
-    """Return "systemd" or "upstart" if it started this process and `mode` (`supervised`) allows it, else ""."""
+    """Return the service manager that started this process, "systemd" or "upstart", or "" for none.
+
+    It is recognized by its environment variable. `mode`, the value of `supervised`, must be its name or "auto".
+    """
     for name, variable in (("upstart", "UPSTART_JOB"), ("systemd", "NOTIFY_SOCKET")):
         if mode in (name, "auto") and os.environ.get(variable):
             return name
@@ -37,7 +40,10 @@ def notify_stopping(mode: str) -> None:
 
 
 def _notify_systemd(text: str) -> None:
-    """Send `text` as an sd_notify datagram to NOTIFY_SOCKET. A name that starts with "@" is an abstract socket."""
+    """Send the status `text` to systemd's socket ($NOTIFY_SOCKET), like sd_notify. A failure is only logged.
+
+    A socket name that starts with "@" is in the abstract namespace.
+    """
     path = os.environ["NOTIFY_SOCKET"]
     try:
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:

@@ -160,7 +160,7 @@ def _set_ciphers(context: ssl.SSLContext, config: Config) -> None:
 
 
 def _load_pem_file(name: str, path: str, load: Callable[[str], object]) -> None:
-    """Call `load(path)` for the file of the setting `name`.
+    """Load the PEM file at `path` by calling `load(path)`. `name` is the setting that error messages cite.
 
     Raises: TlsError if the file is unreadable or invalid.
     """
@@ -234,7 +234,7 @@ def _load_trusted_cas(config: Config, ssl_contexts: Sequence[ssl.SSLContext], *,
 
 
 def _report_expired(text: str, lenient: bool) -> None:
-    """Raise TlsError for an expired certificate, or only log a warning if `lenient`.
+    """Report an expired certificate: raise TlsError with the message `text`, or only log a warning if `lenient`.
 
     Startup is lenient, because the node can still serve plain-text clients and peers that do not verify it.
     """
@@ -249,12 +249,13 @@ def _report_expired(text: str, lenient: bool) -> None:
 def _verify_own_certificate(
     config: Config, name: str, context: ssl.SSLContext, server: ssl.SSLContext | None, *, lenient: bool
 ) -> None:
-    """Check the certificate of the setting `name` by a handshake between `context` and a verifier that trusts it.
+    """Test this node's own certificate with an in-memory TLS handshake between `context` and a peer that trusts it.
 
-    `server` is None if `context` accepts connections. Otherwise it is the context that `context` connects to. Warns if
-    the certificate expires soon.
+    `name` is the setting that holds the certificate's path. Pass None as `server` to test `context` as a TLS server, or
+    this node's server context to test it as a client. Logs a warning if the certificate expires soon, or has expired
+    and `lenient` is set.
 
-    Raises: TlsError if the handshake fails.
+    Raises: TlsError if the handshake fails for any other reason.
     """
     path = config.get(name)
     pem = _CERTIFICATE.search(_read_setting_file(name, path))

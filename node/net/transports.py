@@ -35,7 +35,10 @@ class TransportFactory:
     """Opens and accepts one node's connections, and keeps its SSL contexts up to date."""
 
     def __init__(self, config: Config, loop: asyncio.AbstractEventLoop, count_free_connections: Callable[[], int]) -> None:
-        """`count_free_connections` returns how many connections `maxclients` still allows."""
+        """Create the factory for a node's plain and TLS connections, and listen for changes of the `tls-*` settings.
+
+        `count_free_connections` returns how many connections `maxclients` still allows.
+        """
         self.loop = loop
         self.handshakes = HandshakeTracker(count_free_connections)
         self._config = config
@@ -66,9 +69,10 @@ class TransportFactory:
     # Settings ---------------------------------------------------------------------------------------------------------
 
     def _validate_settings(self, _value: object = None) -> str | None:
-        """Validate all TLS settings together, and schedule the switch to them.
+        """Build SSL contexts from the current `tls-*` settings. Return an error message if that fails, otherwise None.
 
-        Return an error message if they are unusable.
+        This is the CONFIG SET listener of those settings. The new contexts come into use in the next event-loop
+        iteration.
         """
         values = {name: self._config.get(name) for name in _TLS_SETTINGS}
         if self._validated is None or self._validated[0] != values:
@@ -80,20 +84,30 @@ class TransportFactory:
         return None
 
     def _activate_validated(self) -> None:
-        """Switch to the validated contexts, unless the settings were rolled back in the meantime."""
+        """Use the SSL contexts that `_validate_settings` built for all new connections.
+
+        They are dropped instead if the `tls-*` settings have changed since, as when CONFIG SET was rolled back.
+        """
         validated, self._validated = self._validated, None
         if validated is not None and all(self._config.get(name) == value for name, value in validated[0].items()):
             self._contexts = validated[1]
             self._schedule_file_check(self._stat_files())
 
     def _schedule_file_check(self, known: list[tuple[int, ...]]) -> None:
-        """Schedule the next comparison of the certificate files with `known`, if `tls-auto-reload-interval` is set."""
+        """Start the timer that reloads changed certificate files, if TLS is in use and `tls-auto-reload-interval` is set.
+
+        `known` is the files' present state, from `_stat_files`. An earlier timer is cancelled.
+        """
         self.close()
         if self._contexts is not None and (pause_s := self._config.tls_auto_reload_interval):
             self._timer = self.loop.call_later(pause_s, self._reload_if_files_changed, known)
 
     def _reload_if_files_changed(self, known: list[tuple[int, ...]]) -> None:
-        """Reload the certificates if their files differ from `known`, and schedule the next check."""
+        """Reload the TLS certificates if their files have changed, and schedule the next check.
+
+        `known` is the files' state at the last check, from `_stat_files`. If they cannot be loaded, a warning is logged
+        and the old ones stay in use.
+        """
         current = self._stat_files()
         if current != known:
             if (error := self._validate_settings()) is not None:
@@ -114,9 +128,9 @@ class TransportFactory:
     # Connections ------------------------------------------------------------------------------------------------------
 
     def accept_client(self, create_protocol: ProtocolFactory, adopt: SocketAdopter | None = None) -> asyncio.BaseProtocol:
-        """Return the TLS protocol for a connection accepted on `tls-port`.
+        """Return the asyncio protocol that runs TLS for a client accepted on `tls-port`, wrapping `create_protocol()`.
 
-        If `adopt` is given, it takes the socket from the event loop after the handshake.
+        `adopt`, if given, is called after the handshake to move the socket from the event loop to the native engine.
         """
         from hashslot.node.net.encryption import TlsTransport
 
@@ -168,7 +182,10 @@ def _create_contexts_if_needed(config: Config, *, lenient: bool = False) -> TlsC
 
 
 def get_main_client_port(config: Config) -> int:
-    """Return the client port that the cluster advertises first: TLS with `tls-cluster`, else plain if it is set."""
+    """Return the client port that this node advertises to the cluster as its main one.
+
+    That is `tls-port` if `tls-cluster` is on or `port` is 0, and otherwise `port`.
+    """
     return config.tls_port if config.tls_cluster else config.port or config.tls_port
 
 
@@ -178,5 +195,8 @@ def get_bus_port(config: Config) -> int:
 
 
 def get_replication_port(config: Config, address: Address) -> int:
-    """Return the member's port for replication and slot migration, plain or TLS according to `tls-replication`."""
+    """Return the port of the cluster node at `address` to connect to for replication and slot migration.
+
+    That is its TLS port if `tls-replication` is on, and otherwise its plain port.
+    """
     return address.port if config.tls_replication == config.tls_cluster else address.secondary_port

@@ -20,6 +20,7 @@ class UnreadInput:
     """
 
     def __init__(self, transport: asyncio.BaseTransport) -> None:
+        """Duplicate the socket of `transport`, so that input can still be read after the event loop has closed it."""
         sock = transport.get_extra_info("socket")
         self._socket: socket.socket | None = None
         self._encryption = transport.get_extra_info("encryption")

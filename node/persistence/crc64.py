@@ -13,7 +13,8 @@ from hashslot.node.engine.choice import NATIVE
 class Crc64(Protocol):
     """Returns the unsigned 64-bit checksum of `data`, continuing from the earlier result `crc`."""
 
-    def __call__(self, data: bytes, crc: int = 0, /) -> int: ...
+    def __call__(self, data: bytes, crc: int = 0, /) -> int:
+        """Return the CRC-64 checksum of `data`, continuing from `crc`, the checksum of the preceding bytes."""
 
 
 def _make_crcmod_function() -> Crc64:

@@ -18,8 +18,9 @@ _LONGEST_INT = 20
 
 
 def _encode_backlen(size: int) -> bytes:
-    """Encode the backlen of an entry of `size` bytes. As in every implementation, the bounds are one below the 7-bit
-    limits.
+    """Encode `size`, the length of a listpack entry, as the 1 to 5 bytes that end the entry and can be read backwards.
+
+    Each byte holds 7 bits. As in Redis, 16383 and the higher limits already take the next longer form.
     """
     if size < 128:
         return bytes((size,))
@@ -78,7 +79,7 @@ def encode_entry(item: bytes) -> bytes:
 
 
 def backlen_size(size: int) -> int:
-    """Return the length of the backlen of an entry of `size` bytes."""
+    """Return how many bytes (1 to 5) the trailing length field takes for a listpack entry of `size` bytes."""
     return 1 if size < 128 else len(_encode_backlen(size))
 
 
@@ -156,9 +157,10 @@ def decode(data: bytes) -> list[bytes]:
 
 
 def _decode_wide(data: bytes, pos: int, head: int) -> tuple[int, bytes]:
-    """Decode a long string or wide integer entry at `pos`, whose first byte is `head`.
+    """Decode the listpack entry at `pos` whose first byte, `head`, announces a long string or a 16 to 64-bit integer.
 
-    Return where its data ends, which may be beyond the end of `data`, and the item.
+    Returns: the index after the entry's data, which may be beyond the end of `data`, and the string or the integer's
+        digits.
     """
     if head < 0xF0:
         start = pos + 2

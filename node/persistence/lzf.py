@@ -72,9 +72,9 @@ except ImportError:
 else:
 
     def _compress_with_library(data: bytes, limit: int) -> bytes | None:
-        """Compress `data` into at most `limit` bytes, or return None.
+        """Compress `data` with python-neo-lzf. Return None if the result does not fit in `limit` bytes.
 
-        The library exceeds its limit by one byte; Redis does not.
+        The library can exceed its limit by one byte, unlike Redis, so it is given one byte less.
         """
         packed: bytes | None = _lzf.compress(data, limit - 1) if limit > 1 else None
         return packed
@@ -85,7 +85,7 @@ else:
 
 
 def set_implementation(compress_function: Compress, decompress_function: Callable[[bytes, int], bytes | None]) -> None:
-    """Use the given compression and decompression functions, which must produce the same bytes as the library."""
+    """Replace this module's LZF routines with the given ones, which must produce the same bytes as python-neo-lzf."""
     global AVAILABLE, compress, _decompress_native
     AVAILABLE, compress, _decompress_native = True, compress_function, decompress_function
 

@@ -66,7 +66,11 @@ def _append_footer(body: bytes, version: int) -> bytes:
 
 
 def fallback_rdb_version(tag: int) -> int | None:
-    """Return the RDB version to try after a server rejected a value of type `tag`, or None if there is no other."""
+    """Return another RDB version to dump a value with, after a server rejected its payload of RDB type `tag`.
+
+    For a hash with field expiry, that is Valkey's version instead of Redis's, or the reverse. For other types that
+    Redis 7.0 lacks, it is 7.0's. Otherwise there is no alternative, and the result is None.
+    """
     if min_rdb_version(tag) == RDB_VERSION_VALKEY:
         return RDB_VERSION_FIELD_EXPIRY
     if min_rdb_version(tag) == RDB_VERSION_FIELD_EXPIRY:
@@ -166,9 +170,9 @@ def restore(payload: bytes, max_string: int = MAX_STRING, relaxed: bool = False)
 
 
 def _verify_footer(payload: bytes, relaxed: bool = False) -> int:
-    """Check the version and checksum of `payload`, and return the index of its footer.
+    """Check the RDB version and checksum that end a DUMP `payload`, and return the index at which this footer starts.
 
-    Raises PayloadError if they are wrong.
+    Raises: PayloadError if the checksum is wrong, or the version is too new and `relaxed` is off.
     """
     end = len(payload) - _FOOTER_BYTES
     if end < 0:

@@ -100,6 +100,7 @@ class SharedTables:
     __slots__ = ("json_strings", "json_strings_seen", "templates")
 
     def __init__(self) -> None:
+        """Create the empty tables of hash field names and JSON strings that an RDB file defines once for many values."""
         self.templates: dict[int, list[bytes]] = {}
         """The field names of each hash template, by template ID."""
         self.json_strings: list[str] = []
@@ -118,6 +119,7 @@ class RdbCursor:
     __slots__ = ("data", "end", "mark", "max_string", "partial_value", "pos", "shared")
 
     def __init__(self, data: bytes, end: int | None = None, max_string: int = MAX_STRING) -> None:
+        """Create a cursor that reads RDB data from `data[:end]`. Strings longer than `max_string` bytes are rejected."""
         self.data = data
         self.pos = 0
         self.mark = 0
@@ -132,6 +134,7 @@ class RdbCursor:
         self.mark = self.pos
 
     def read_byte(self) -> int:
+        """Consume one byte and return its value. Raises NeedMoreData at the end of the input."""
         pos = self.pos
         if pos >= self.end:
             raise NeedMoreData(pos + 1)
@@ -139,7 +142,7 @@ class RdbCursor:
         return self.data[pos]
 
     def read_exactly(self, count: int) -> bytes:
-        """Read the next `count` bytes."""
+        """Consume and return the next `count` bytes. Raises NeedMoreData if there are fewer."""
         pos = self.pos
         stop = pos + count
         if stop > self.end:
@@ -153,9 +156,9 @@ class RdbCursor:
         return first if first < 64 else self._read_long_length(first)
 
     def read_prefixed_lengths(self, prefix: int) -> list[int]:
-        """Read consecutive lengths that each follow the byte `prefix`.
+        """Read a run of RDB length-encoded integers that each follow the byte `prefix`, and return the integers.
 
-        This is a fast path: it stops without an error near the end of the buffer or at a 64-bit length.
+        This is a fast path: it also stops, without an error, near the end of the buffer or at a 64-bit integer.
         """
         data, pos, last = self.data, self.pos, self.end - _PREFIXED_LENGTH_MAX_BYTES
         lengths = []

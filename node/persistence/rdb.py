@@ -76,10 +76,10 @@ Returns the index at which it stopped; the reader parses the record there itself
 def make_native_key_loader(
     databases: Sequence[Database], on_loaded: Callable[[int], None] = lambda keys: None, now_ms: int | None = None
 ) -> BulkKeyLoader | None:
-    """Return a `BulkKeyLoader` that stores keys in `databases` with the native engine, or None in the Python engine.
+    """Return a function that loads keys from RDB bytes straight into `databases`, or None without the native engine.
 
-    It stops at keys that already exist or have expired at `now_ms`, leaving them to the caller. `on_loaded` is called
-    with the number of keys stored.
+    The function stops at a key that already exists or has expired at `now_ms`, leaving it to the caller. After each run
+    it calls `on_loaded` with the number of keys stored.
     """
     if not NATIVE:
         return None
@@ -104,6 +104,10 @@ class RdbReader:
     """
 
     def __init__(self, max_string: int = MAX_STRING, relaxed: bool = False) -> None:
+        """Create an incremental RDB parser; pass it the input with `feed`.
+
+        Strings longer than `max_string` bytes are rejected. `relaxed` accepts RDB versions newer than the known ones.
+        """
         self._relaxed = relaxed
         self.bulk_loader: BulkKeyLoader | None = None
         self._loaders = LOADERS
@@ -132,7 +136,7 @@ class RdbReader:
         self._in_module = False
 
     def feed(self, chunk: bytes) -> list[RdbRecord]:
-        """Return the records that `chunk` completes.
+        """Parse the next `chunk` of RDB input, and return the records (keys, aux fields and so on) that are now complete.
 
         Raises: RdbError if the data is invalid. Every later call raises it again.
         """
@@ -178,7 +182,10 @@ class RdbReader:
             raise self._error
 
     def _buffer_rest(self, data: bytes, mark: int, need: int) -> None:
-        """Add `data` before index `mark` to the checksum, and buffer the rest until the input reaches index `need`."""
+        """Keep the unparsed bytes `data[mark:]` for the next `feed`, and add the parsed ones to the running checksum.
+
+        Parsing resumes once enough input has arrived to extend `data` to `need` bytes.
+        """
         if mark:
             self._crc = crc64(data[:mark], self._crc)
             data = data[mark:]
@@ -263,7 +270,10 @@ class RdbReader:
         return RdbHeader(magic.decode(), version)
 
     def _read_opcode(self, code: int, cursor: RdbCursor, records: list[RdbRecord]) -> bool:
-        """Read the data that follows the opcode `code`. Return whether it was the end of the RDB."""
+        """Read the operands of the RDB opcode `code`, and return True if it is the end-of-file opcode.
+
+        The result is appended to `records`, or kept for the next key if it is an expiry time or LRU/LFU data.
+        """
         if code == EXPIRE_MS:
             self._expire_ms = int.from_bytes(cursor.read_exactly(8), "little", signed=True)
         elif code == EXPIRE_S:
@@ -320,8 +330,9 @@ class RdbReader:
         cursor.commit()
 
     def _verify_checksum(self, cursor: RdbCursor) -> bool:
-        """Read and check the checksum after the end opcode. Return False if the RDB has none; raise RdbError if it is
-        wrong.
+        """Read and check the checksum after the end opcode. Return True if it matches, or False if the RDB has none.
+
+        Raises: RdbError if it is wrong.
         """
         if self.version < _FIRST_WITH_CHECKSUM:
             return False
@@ -388,6 +399,10 @@ class KeyChunks:
     __slots__ = ("_chunks", "_expiry", "_key")
 
     def __init__(self, key: bytes, value: object, expire_ms: int | None, options: SaveOptions = DEFAULT_OPTIONS) -> None:
+        """Create an iterator over the RDB record of `key` and its `value` in chunks, so that a large value does not block.
+
+        `expire_ms` is the key's expiry time in Unix milliseconds, or None.
+        """
         saver = CHUNKED_SAVERS.get(type(value))
         self._key = self._expiry = b""
         """The encoded key, which follows the type tag, and the encoded expiry time, which precedes it."""
@@ -403,6 +418,7 @@ class KeyChunks:
         return self
 
     def __next__(self) -> bytes:
+        """Return the next chunk of the key's RDB record. It is b"" if the encoder did some work but has no output yet."""
         chunk = next(self._chunks)
         if self._key and chunk:
             chunk = b"%b%b%b%b" % (self._expiry, chunk[:1], self._key, chunk[1:])
@@ -411,12 +427,16 @@ class KeyChunks:
 
     @property
     def retained(self) -> object:
-        """The part of the value that the chunks keep using after it has changed, or None."""
+        """The value's internal data, such as its hash table, that this iterator keeps alive; None if there is none.
+
+        The key may be deleted meanwhile, so the caller should free this incrementally when it is done.
+        """
         return self._chunks.retained if isinstance(self._chunks, ValueChunks) else None
 
     def detach(self) -> bool:
-        """Prepare for the value to change. Return False if its type does not allow that, so the rest
-        must be written first.
+        """Make the remaining chunks independent of the value, so that it may be modified, and return True.
+
+        Return False if its type does not support that; the caller must then consume the remaining chunks first.
         """
         if not isinstance(self._chunks, ValueChunks):
             return False
@@ -452,6 +472,7 @@ class RdbWriter:
     """
 
     def __init__(self, options: SaveOptions = DEFAULT_OPTIONS) -> None:
+        """Create a writer that builds RDB data in memory, with the version and compression that `options` specifies."""
         self.options = options
         self.pending = 0
         """The number of bytes that `take_output` would return."""

@@ -68,6 +68,7 @@ class LoadProgressLogger:
     """Logs the progress of a long load."""
 
     def __init__(self, node: Node) -> None:
+        """Create a logger that reports the progress of loading `node`'s data, at most every two seconds."""
         self._node = node
         self._last_logged_ms = node.now_ms
 
@@ -109,6 +110,10 @@ class RdbLoader:
     """Loads an RDB file into a node's databases in time slices. `on_done` is called once, with the error or None."""
 
     def __init__(self, node: Node, path: Path, on_done: Callable[[LoadError | None], None]) -> None:
+        """Create a loader that reads the RDB file at `path` into `node` in time slices; call `prepare`, then `start`.
+
+        `on_done` is called once, with the error or with None on success.
+        """
         self._node = node
         self._path = path
         self._on_done = on_done
@@ -222,12 +227,14 @@ class RdbLoader:
             self.keys += 1
 
     def _count_native_keys(self, keys: int) -> None:
-        """Count keys that the native engine loaded directly."""
+        """Add `keys`, the number of keys that the native engine has just loaded, to the total of loaded keys."""
         self.keys += keys
 
     def _before_first_key(self) -> None:
-        """Install the function libraries, restore the replication position from the aux fields, and
-        enable native loading.
+        """Apply the RDB file's metadata, once it has been read and before any key is stored.
+
+        This installs the function libraries, restores the replication ID and offset, and lets the native engine load
+        the keys.
         """
         self._keys_started = True
         now_ms = None if self._is_replica else self._node.now_ms

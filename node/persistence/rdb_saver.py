@@ -61,6 +61,7 @@ class RdbSaver:
     """Saves one node's data, and keeps the statistics for INFO persistence. Times are in Unix milliseconds."""
 
     def __init__(self, node: Node) -> None:
+        """Create the object that runs `node`'s SAVE, BGSAVE and automatic saves, and keeps their statistics."""
         self._node = node
         self.last_ok = True
         self.last_duration_s = -1
@@ -94,7 +95,10 @@ class RdbSaver:
 
     @property
     def has_requested_save(self) -> bool:
-        """Whether a background save is running that another may not replace, which is any but the one after FLUSHALL."""
+        """Whether a background save is running that BGSAVE or a save point started.
+
+        The automatic save after FLUSHALL does not count, because another save may replace it.
+        """
         return self._save is not None and self._save.requested
 
     @property
@@ -134,7 +138,7 @@ class RdbSaver:
     def start_background_save(self, *, requested: bool = True) -> None:
         """Start a background save in the next event-loop iteration, aborting any that is running.
 
-        With `requested=False`, a later SAVE or BGSAVE may replace it.
+        `requested=False` marks the automatic save after FLUSHALL, which a later SAVE or BGSAVE may replace.
         """
         self.abort_background_save()
         save = self._save = _BackgroundSave(self._node.now_ms, requested)
@@ -144,7 +148,10 @@ class RdbSaver:
         self._node.io.call_later(0, lambda: self._run_slice(save))
 
     def cancel_requested_save(self) -> bool:
-        """Abort the running save if it was requested (BGSAVE CANCEL). Return whether there was one."""
+        """Abort the running background save (BGSAVE CANCEL), and return whether one was aborted.
+
+        The automatic save after FLUSHALL is left running.
+        """
         was_requested = self.has_requested_save
         if was_requested:
             self.abort_background_save()
@@ -166,7 +173,10 @@ class RdbSaver:
             save.file.abort()
 
     def _run_slice(self, save: _BackgroundSave) -> None:
-        """Advance `save` by one slice, then schedule the next or record the result."""
+        """Write the next batch of keys for the background `save`, and schedule the next call or record success or failure.
+
+        Does nothing if `save` has been aborted.
+        """
         if save is not self._save:
             return
         try:
@@ -187,7 +197,10 @@ class RdbSaver:
         self._record_result(True, save.started_ms)
 
     def _write_slice(self, save: _BackgroundSave) -> int | None:
-        """Write one slice of `save`. Return the milliseconds until the next, or None once the file is committed."""
+        """Encode the next batch of keys for the background `save`, and queue it for the thread that writes the file.
+
+        Return the milliseconds to wait before the next call, or None once the file is fsynced and renamed into place.
+        """
         if save.file is None:
             save.file = SnapshotFile(self.path)
         if save.snapshot is None:
@@ -252,7 +265,10 @@ class RdbSaver:
             self.start_background_save(requested=False)
 
     def _on_setting_changed(self, value: object) -> str | None:
-        """Recompute whether writes are refused after CONFIG SET of `save` or `stop-writes-on-bgsave-error`."""
+        """Recompute whether a failed save makes the node refuse writes. Always returns None, which accepts the new `value`.
+
+        Called after CONFIG SET of `save` or `stop-writes-on-bgsave-error`.
+        """
         self.update_write_refusal()
         return None
 

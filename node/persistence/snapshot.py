@@ -46,7 +46,11 @@ _COLLECTION_COST = 16
 
 
 def _is_large(value: Value) -> bool:
-    """Return whether `value` is too large to encode at once before a change, so that it must be detached instead."""
+    """Return whether `value` is too large to encode in one call without stalling clients.
+
+    That means a long string, a collection or JSON document with about 4096 elements or more, or a vector set with more
+    than 16 elements.
+    """
     kind = type(value)
     if kind is Json:
         return count_values_up_to(value.root, _LARGE_ELEMENTS) > _LARGE_ELEMENTS
@@ -78,6 +82,12 @@ class IncrementalSnapshot:
         free: Callable[[list[Any]], None] | None = None,
         eviction_info: EvictionInfoEncoder | None = None,
     ) -> None:
+        """Start a point-in-time snapshot of `databases` in RDB format, without forking; `step` produces its bytes.
+
+        From now on, keys that are about to change are written out first. `aux` are the header's fields and `functions`
+        the library sources; `keys=False` writes only those. `free` receives data that only the snapshot still held, to
+        free it incrementally. `eviction_info` encodes a key's LRU or LFU data.
+        """
         self.finished = False
         self.keys_written = 0
         """The keys written so far. `keys_total` is the number of keys when the snapshot began."""
@@ -159,24 +169,33 @@ class IncrementalSnapshot:
             self._deferred_output.append((cursor.db_index, data))
 
     def before_flush(self, database: Database) -> None:
-        """Continue over the old contents of `database`, and ignore its changes from here on."""
+        """Detach the snapshot from `database`, which is about to be flushed.
+
+        The snapshot goes on to write the old keys, and ignores later changes to the database.
+        """
         cursor = self._cursor_by_database[database.index]
         if cursor is not None and not cursor.done:
             cursor.detached = True
         self._cursor_by_database[database.index] = None
 
     def before_swap(self, first: Database, other: Database) -> None:
-        """Make each cursor follow its keys through SWAPDB. The keys keep their original database number in the RDB."""
+        """Swap the snapshot's cursors for `first` and `other` before SWAPDB, so that each stays with its keys.
+
+        The keys keep their original database number in the RDB.
+        """
         cursors = self._cursor_by_database
         cursors[first.index], cursors[other.index] = cursors[other.index], cursors[first.index]
 
     # Producing output -------------------------------------------------------------------------------------------------
 
     def step(self, keys_max: int, bytes_max: int) -> bytes:
-        """Return the next part of the RDB: about `keys_max` keys or `bytes_max` bytes, plus all keys written early.
+        """Advance the snapshot by about `keys_max` keys or `bytes_max` bytes, and return the next bytes of the RDB.
 
-        Raises: UnsupportedValueError for a value that the reader's `options` exclude; TypeError for one without an RDB
-            encoding.
+        They include the keys that were written since the last call because they were about to change. The last call
+        sets `finished`.
+
+        Raises: UnsupportedValueError for a value that the receiving server cannot load; TypeError for one without an
+            RDB encoding.
         """
         if self._unsupported_error is not None:
             raise self._unsupported_error
@@ -203,7 +222,7 @@ class IncrementalSnapshot:
         return writer.take_output()
 
     def _collect_native_early_writes(self) -> None:
-        """Output the old values that native commands saved before changing keys since the last slice."""
+        """Add to the RDB output the old values that the native engine encoded just before it modified their keys."""
         for cursor in self._pending_cursors:
             if (
                 isinstance(cursor, TableCursor)
@@ -218,7 +237,10 @@ class IncrementalSnapshot:
                     self._deferred_output.append((cursor.db_index, data))
 
     def close(self) -> None:
-        """End the snapshot: stop observing the keyspace, and pass retained data to `free`."""
+        """End the snapshot, complete or not: stop observing key changes, and release the data that only it still held.
+
+        That data goes to the `free` callback, to be freed incrementally.
+        """
         self.finished = True
         for database in self._databases:
             if self in database.walkers:
@@ -236,7 +258,10 @@ class IncrementalSnapshot:
         self._pending_cursors = self._cursors = []
 
     def _write_batch(self, cursor: BucketCursor, budget: int, bytes_max: int) -> int:
-        """Write keys of the cursor's batch until the `budget` or `bytes_max` is reached. Return the cost."""
+        """Write keys from `cursor.batch` until `budget` is spent or `bytes_max` bytes of output are waiting.
+
+        Return the budget spent: 1 for each string, and 16 for any other value.
+        """
         keys = cursor.slots[cursor.slot]
         batch = cursor.batch
         self._select_database(cursor.db_index)
@@ -253,7 +278,10 @@ class IncrementalSnapshot:
         return cost
 
     def _write_native_batch(self, cursor: TableCursor, budget: int, bytes_max: int) -> int:
-        """Have the native engine write keys up to the `budget`, encoding in Python one that it declines. Return the cost."""
+        """Have the native engine write the next keys of `cursor`. A key that it cannot encode is written in Python.
+
+        `budget` limits the work and the result is the work done, both in units of one string key written in Python.
+        """
         assert cursor.table_snapshot is not None
         self._select_database(cursor.db_index)
         data, written, stopped_at = cursor.table_snapshot.encode_keys(
@@ -276,7 +304,11 @@ class IncrementalSnapshot:
     def _write_key(
         self, cursor: BucketCursor | TableCursor, key: bytes, value: Value, expire_ms: int | None, bytes_max: int
     ) -> bool:
-        """Write one key, or start writing it in chunks. Return whether the current slice should end."""
+        """Write `key` and its `value` to the RDB output; a large value is only begun, and `_write_chunks` continues it.
+
+        Return True if the caller must stop writing keys, because the value is unfinished or `bytes_max` bytes of output
+        are waiting.
+        """
         if type(value) in STRING_TYPES and not _is_large(value):
             self._writer.write_raw(self._encode_eviction_info(cursor, key))
             self._writer.write_key(key, value, expire_ms)
@@ -292,13 +324,14 @@ class IncrementalSnapshot:
         return self._chunks is not None or self._writer.pending >= bytes_max
 
     def _encode_eviction_info(self, cursor: BucketCursor | TableCursor, key: bytes) -> bytes:
-        """Return the LRU or LFU prefix of `key`, or b"" if none is recorded."""
+        """Return the RDB opcode and value for the LRU idle time or LFU frequency of `key`, or b"" if neither is recorded."""
         return b"" if self._eviction_info is None else self._eviction_info(cursor.db_index, cursor.data, key)
 
     def _write_chunks(self, bytes_max: int) -> int:
-        """Continue the chunked value until `bytes_max` bytes are pending, and return the cost in keys.
+        """Write more of the large value that is in progress, until it ends or `bytes_max` bytes of output are waiting.
 
-        When the value is complete, the output that was deferred for it follows.
+        At its end, the keys that were held back in order not to interrupt it are written. Returns the work done, as an
+        equivalent number of small keys.
         """
         assert self._chunks is not None
         for chunk in self._chunks:
@@ -317,7 +350,10 @@ class IncrementalSnapshot:
         return 1
 
     def _release_chunked_key(self) -> None:
-        """Let commands change the chunked key freely, because the remaining chunks do not depend on it."""
+        """Stop watching for changes to the key whose value is being written in chunks, and count it as written.
+
+        Call this once the value is completely written, or the unwritten rest has been copied.
+        """
         if self._chunked_key is not None and self._chunked_slot >= 0:
             cursor, key = self._chunked_key
             cursor.claim(self._chunked_slot, key)

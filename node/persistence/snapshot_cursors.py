@@ -39,6 +39,7 @@ class _DictKeyLister:
     __slots__ = ("_back", "_from_front", "_front", "_iterator", "changes", "found")
 
     def __init__(self) -> None:
+        """Create a lister that collects the keys of one large, changing dict in `found`, over several calls."""
         self.found: list[bytes] = []
         self.changes = 0
         """An upper bound on the keys deleted since the last slice."""
@@ -84,6 +85,7 @@ class _TableKeyLister:
     __slots__ = ("_iterator", "changes", "found")
 
     def __init__(self) -> None:
+        """Create a lister that collects the keys of one native hash table in `found`, over several calls of `list_more`."""
         self.found: list[bytes] = []
         self.changes = 0
         self._iterator: Iterator[bytes] | None = None
@@ -121,6 +123,9 @@ class BucketCursor:
     )
 
     def __init__(self, database: Database) -> None:
+        """Create a cursor that tracks which keys of `database` a snapshot has yet to write, starting
+        before the first slot.
+        """
         self.db_index = database.index
         self.data = database.data
         self.data.snapshot_count += 1
@@ -150,7 +155,10 @@ class BucketCursor:
         return bucket > self.bucket or (bucket == self.bucket and key in self.batch)
 
     def claim(self, slot: int, key: bytes) -> bool:
-        """Return whether the caller must write `key` now, because the cursor has not. If so, the cursor will skip it."""
+        """Mark `key` in `slot` as written, so that the cursor will skip it. Used just before the key changes.
+
+        Return True if the snapshot had not written it yet, in which case the caller must write it now.
+        """
         if not self.is_ahead(slot, key):
             return False
         claimed = self.claimed.setdefault(slot, set())
@@ -166,7 +174,10 @@ class BucketCursor:
         del self.batch[key]
 
     def advance(self) -> int:
-        """Take one step towards filling `batch` with the next keys, and return the cost in keys. Sets `done` at the end."""
+        """Do one bounded step towards loading the next unwritten keys into `batch`; set `done` if there are none.
+
+        A large slot takes several calls. Returns the work done, as an equivalent number of keys written.
+        """
         if self.lister is not None:
             return self._fill_buckets()
         self.bucket += 1
@@ -196,7 +207,11 @@ class BucketCursor:
         return 1
 
     def _fill_buckets(self) -> int:
-        """List more keys of a large slot or, once all are listed, distribute some into buckets. Return the cost in keys."""
+        """Do one step of splitting the current slot, which is too large for one batch, into buckets by key hash.
+
+        The first steps list its keys, and later ones distribute them. Returns the work done, as an equivalent number of
+        keys written.
+        """
         assert self.lister is not None
         if not self.listing_done:
             self.listing_done = not self.lister.list_more(self.slots[self.slot])
@@ -212,7 +227,7 @@ class BucketCursor:
         return len(keys) // _BUCKETED_KEYS_PER_COST + 1
 
     def _set_batch(self, keys: Iterable[bytes]) -> None:
-        """Make `keys` the current batch, except those that were already claimed."""
+        """Make `keys` the next to be written (`batch`), leaving out those that `claim` has already marked as written."""
         self.batch = dict.fromkeys(keys)
         if claimed := self.claimed.get(self.slot):
             for key in claimed.intersection(self.batch):
@@ -236,6 +251,11 @@ class TableCursor:
     __slots__ = ("data", "db_index", "detached", "done", "expires", "slots", "table_snapshot")
 
     def __init__(self, database: Database, table_snapshot: KeyspaceSnapshot | None) -> None:
+        """Create a cursor that tracks which keys of the native engine's `database` a snapshot has yet to write.
+
+        `table_snapshot` holds a "written" mark for each key. It is None for an empty database, and the cursor is then
+        done.
+        """
         self.db_index = database.index
         self.data: Any = database.data
         self.slots: Sequence[Keys] = database.slots
@@ -245,13 +265,17 @@ class TableCursor:
         self.done = table_snapshot is None
 
     def claim(self, slot: int, key: bytes) -> bool:
-        """Return whether the caller must write `key` now, because the cursor has not. If so, the cursor will skip it."""
+        """Mark `key` in `slot` as written, so that the cursor will skip it. Used just before the key changes.
+
+        Return True if the snapshot had not written it yet, in which case the caller must write it now.
+        """
         return self.table_snapshot is not None and self.table_snapshot.claim(slot, key)
 
     def release(self) -> list[Any]:
-        """Detach from the database, and return what the caller must free incrementally.
+        """End the cursor, and return the objects that the caller must free incrementally, if any.
 
-        That is all the old data after a flush, or an unfinished table snapshot whose marks must still be reset.
+        That is the old keyspace if the database was flushed, or else an unfinished native snapshot whose per-key marks
+        must still be reset.
         """
         table_snapshot, self.table_snapshot, self.done = self.table_snapshot, None, True
         if table_snapshot is None or (table_snapshot.end() and not self.detached):
@@ -265,6 +289,10 @@ class SlotCursor(TableCursor):
     __slots__ = ("_created_keys", "_remaining_slots", "batch", "slot")
 
     def __init__(self, database: Database, table_snapshot: KeyspaceSnapshot, slots: Iterable[int]) -> None:
+        """Create a cursor that visits the keys of `slots` in `database`, in slot order, for a slot migration.
+
+        `table_snapshot` holds the native engine's "written" mark for each key.
+        """
         super().__init__(database, table_snapshot)
         self.slot = -1
         self.batch: dict[bytes, None] = {}
@@ -276,22 +304,33 @@ class SlotCursor(TableCursor):
         """
 
     def record_if_new(self, slot: int, key: bytes) -> None:
-        """Remember `key` if it is about to be created in a slot ahead, so that the cursor still visits it."""
+        """Remember `key` if it does not exist yet, so that the cursor visits it after it is created.
+
+        Call this before a write to a `slot` that the cursor has not reached; new keys would otherwise count as written.
+        """
         if key not in self.slots[slot]:
             self._created_keys.setdefault(slot, {})[key] = None
 
     def claim(self, slot: int, key: bytes) -> bool:
-        """Return whether the caller must write `key` now, because the cursor has not. If so, the cursor will skip it."""
+        """Mark `key` in `slot` as written, so that the cursor will skip it. Used just before the key changes.
+
+        Return True if it had not been written yet, in which case the caller must write it now.
+        """
         listed = slot == self.slot and self.batch.pop(key, self) is None
         new = slot in self._created_keys and self._created_keys[slot].pop(key, self) is None
         return super().claim(slot, key) or listed or new
 
     def mark_written(self, key: bytes) -> None:
-        """Remove `key` from `batch`, because the caller is writing it."""
+        """Mark `key` of the current slot as written and remove it from `batch`, so that the cursor does not return it
+        again.
+        """
         self.claim(self.slot, key)
 
     def advance(self) -> int:
-        """Fill `batch` with the next keys or move to the next slot, and return the cost in keys. Sets `done` at the end."""
+        """Load the current slot's next unwritten keys into `batch`, or move to the next slot; set `done` after the last.
+
+        Always returns 1, the work done as an equivalent number of keys written.
+        """
         assert self.table_snapshot is not None
         if self.slot >= 0:
             keys = self.table_snapshot.pending_keys_in_slot(self.slot, _BATCH_MAX)
@@ -308,9 +347,10 @@ class SlotCursor(TableCursor):
 
 
 def create_cursor(database: Database) -> BucketCursor | TableCursor:
-    """Return a cursor at the start of `database`.
+    """Return a cursor that tracks which keys of `database` a new snapshot has yet to write.
 
-    The native engine has marks for three concurrent snapshots; further ones use a `BucketCursor`.
+    It is a `TableCursor`, which uses the native engine's per-key marks, or a `BucketCursor` on the Python engine or
+    when three snapshots already use the marks.
     """
     if not NATIVE:
         return BucketCursor(database)

@@ -31,6 +31,9 @@ class SnapshotFile:
     """
 
     def __init__(self, path: Path) -> None:
+        """Create and open a temporary file beside `path`, which `commit` will rename to `path`. Raises
+        OSError on failure.
+        """
         self._path = path
         self._temporary = path.with_name(f"temp-{os.getpid()}-{next(_numbers)}.rdb")
         self._file = open(self._temporary, "wb", buffering=0)  # noqa: SIM115 - stays open while saving
@@ -117,6 +120,7 @@ class SnapshotFile:
         self._queue.put(None)
 
     def _remove_temporary(self) -> None:
+        """Close the temporary file and delete it, if it still exists."""
         self._file.close()
         self._temporary.unlink(missing_ok=True)
 

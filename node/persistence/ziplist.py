@@ -53,9 +53,9 @@ def decode(data: bytes) -> list[bytes]:
 
 
 def _decode_entry(data: bytes, pos: int) -> tuple[int, int, bytes | None]:
-    """Return the start and end of the data of the entry at `pos` and, for an integer, its digits.
+    """Parse the ziplist entry whose encoding byte is at `pos`, and return (data start, data end, digits).
 
-    The end may be beyond the end of `data`.
+    `digits` is the decimal text of an integer entry, or None for a string. The end may be beyond the end of `data`.
     """
     head = data[pos]
     if head < 0x40:

@@ -55,7 +55,10 @@ class Backlog:
             ring[: self._write_index] = data[until_wrap:]
 
     def has_offset(self, offset: int) -> bool:
-        """Return whether all bytes from `offset` on are stored. The offset of the next byte to arrive also counts."""
+        """Return whether the backlog holds all bytes from `offset` on, so that a partial resync can start there.
+
+        This is also true for the offset of the next byte to arrive.
+        """
         return self.first_offset <= offset <= self.end_offset + 1
 
     def read_from(self, offset: int) -> bytes:

@@ -80,7 +80,10 @@ CommandGroup = Sequence[tuple[int, Args]]
 
 
 def required_level(args: Args) -> FeatureLevel:
-    """Return the feature level that a replica needs to apply the command `args`."""
+    """Return the lowest `FeatureLevel` (set of supported commands and types) that a replica needs to apply `args`.
+
+    It depends on the command's name and, for RESTORE, on the type in the payload.
+    """
     level = _required_level_by_name(args[0])
     if level is None:
         if len(args) < 4 or not args[3].startswith(_MODULE_PAYLOAD_PREFIXES):
@@ -91,7 +94,10 @@ def required_level(args: Args) -> FeatureLevel:
 
 @lru_cache(maxsize=1024)  # Called for every write.
 def _required_level_by_name(name: bytes) -> FeatureLevel | None:
-    """Return the feature level for the command `name`, or None for RESTORE, where it depends on the payload."""
+    """Return the lowest `FeatureLevel` (set of supported commands) that a replica needs for the command `name`.
+
+    Returns None for RESTORE, where it depends on the payload.
+    """
     name = name.lower()
     if b"." in name:  # Only module commands have a dot in their name.
         return FeatureLevel.MODULES
@@ -99,15 +105,20 @@ def _required_level_by_name(name: bytes) -> FeatureLevel | None:
 
 
 def highest_required_level(commands: Sequence[Args]) -> tuple[FeatureLevel, Args]:
-    """Return the feature level needed to apply `commands` atomically, and the command that needs it.
+    """Return the highest `FeatureLevel` that a replica needs for any of `commands`, and the command that needs it.
 
-    A replica drops a whole transaction if it does not know one of its commands.
+    Several commands count as a transaction, which can need more: a replica drops a whole transaction if it does not
+    know one of its commands.
     """
     if len(commands) == 1:
         return required_level(commands[0]), commands[0]
 
     def level_in_transaction(args: Args) -> FeatureLevel:
-        """Return the feature level that the command `args` requires inside a transaction."""
+        """Return the `FeatureLevel` that a replica needs for the command `args` inside MULTI/EXEC.
+
+        It is higher for commands that an older replica could safely skip on their own, because it would drop the whole
+        transaction.
+        """
         level = required_level(args)
         return _LEVEL_IN_TRANSACTION.get(level, level)
 
@@ -116,7 +127,11 @@ def highest_required_level(commands: Sequence[Args]) -> tuple[FeatureLevel, Args
 
 
 def split_skippable_commands(group: CommandGroup) -> Iterator[CommandGroup]:
-    """Split `group` in order, so that each command that some replicas skip is in a group of its own."""
+    """Split the transaction `group`, in order, so that each command that older replicas skip is in a group of its own.
+
+    Those are the commands for hash field expiry and idempotent stream producers. Inside a transaction, they would make
+    such a replica drop all of it.
+    """
     part: list[tuple[int, Args]] = []
     for entry in group:
         if required_level(entry[1]) not in _LEVEL_IN_TRANSACTION:
@@ -131,10 +146,10 @@ def split_skippable_commands(group: CommandGroup) -> Iterator[CommandGroup]:
 
 
 def supported_level(capabilities: ReplicaCapabilities, foreign_have_modules: bool) -> FeatureLevel:
-    """Return the feature level of a replica, judging by its REPLCONF `capabilities`.
+    """Return the `FeatureLevel` (set of commands and types) that a replica supports, by its REPLCONF `capabilities`.
 
-    `foreign_have_modules` is the setting `foreign-replicas-have-modules`. A client that announced no port, or wants
-    only the payload, is taken to be a tool that accepts any data.
+    `foreign_have_modules` says that Redis and Valkey replicas have the module types (`foreign-replicas-have-modules`).
+    A client that announced no port, or wants only the RDB, is taken to be a tool that accepts any data.
     """
     if capabilities.is_hashslot or capabilities.rdb_only or not capabilities.port:
         return FeatureLevel.LEGACY_VALUES
@@ -147,15 +162,22 @@ class UnsupportedKeyTracker:
     """Remembers the last key seen with a module value, which may prevent a full sync to Redis or Valkey."""
 
     def __init__(self) -> None:
+        """Create a tracker for the last key seen with a module value, which Redis and Valkey replicas may be unable to
+        load.
+        """
         self._last_key: tuple[int, bytes] | None = None
 
     def remember(self, database: int, key: bytes) -> None:
-        """Record that `key` holds, or is about to hold, a module value."""
+        """Record `key` in `database` as the latest to hold a module value, replacing the key recorded before.
+
+        Later full syncs check it, so that a replica that cannot load the value is refused at once.
+        """
         self._last_key = database, key
 
     def describe_blocking_key(self, databases: Sequence[Database], level: FeatureLevel) -> str:
-        """Describe the remembered key if it still holds a value that replicas at `level` cannot read;
-        otherwise return "".
+        """Return "<type> at '<key>'" if the last key passed to `remember` prevents a full sync, otherwise "".
+
+        It does if it still holds a module value that a replica with the features of `level` cannot load.
         """
         if self._last_key is None:
             return ""

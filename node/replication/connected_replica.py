@@ -44,7 +44,7 @@ class ReplicaCapabilities(Struct):
 
     @property
     def rdb_version(self) -> int:
-        """The newest RDB version that the replica reads and this node writes."""
+        """The RDB version to write for this replica: the newest that it can load, judging by what it sent with REPLCONF."""
         if self.is_hashslot or (
             self.version is None and self.rdb_channel
         ):  # Valkey's version cannot hold what Redis has added since.
@@ -85,6 +85,10 @@ class ConnectedReplica:
     def __init__(
         self, client: Client, capabilities: ReplicaCapabilities, psync_request: tuple[bytes, int] | None, now_ms: int
     ) -> None:
+        """Create the primary's record of the replica on `client`, which starts out waiting for its sync.
+
+        `psync_request` is the (replication ID, offset) of its PSYNC, or None for SYNC. `now_ms` is monotonic time.
+        """
         self.client = client
         self.link: object = None
         self.capabilities = capabilities
@@ -111,7 +115,10 @@ class ConnectedReplica:
         return max(0, now_ms - self.acked_ms) // 1000
 
     def deliver(self, data: bytes) -> None:
-        """Send the next bytes of the stream, or buffer them while the payload is being sent."""
+        """Send `data`, the next bytes of the replication stream, to the replica, or buffer it during a full sync.
+
+        It is dropped if the replica's sync has not started yet.
+        """
         if self.streaming:
             self.client.send(data)
         elif self.phase is not ReplicaPhase.WAITING:
@@ -119,8 +126,9 @@ class ConnectedReplica:
             self.buffered_bytes += len(data)
 
     def send_buffered(self, size: int) -> bool:
-        """Send about `size` bytes of the buffered stream. Return True if none are left; later bytes are
-        then sent directly.
+        """Send about `size` bytes of the replication stream that was buffered during the full sync.
+
+        Return True if the buffer is now empty; `deliver` then sends directly.
         """
         parts = []
         while self.buffered and size > 0:
@@ -134,8 +142,9 @@ class ConnectedReplica:
         return self.streaming
 
     def is_over_limit(self, limit: BufferLimit, now_ms: int) -> bool:
-        """Return whether the buffered stream exceeds `limit` (client-output-buffer-limit replica), and
-        time the soft limit.
+        """Return whether the stream buffered for this replica is over the hard `limit`, or over the soft one for too long.
+
+        `limit` is `client-output-buffer-limit replica`. This also starts or resets the soft limit's timer.
         """
         if limit.soft and self.buffered_bytes > limit.soft:
             self.over_soft_since_ms = self.over_soft_since_ms or now_ms

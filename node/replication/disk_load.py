@@ -28,6 +28,9 @@ class DiskLoad:
     """One full sync payload that is stored in a temporary file and then loaded."""
 
     def __init__(self, node: Node, replication: Replication) -> None:
+        """Create a temporary file that receives a full sync's RDB from the primary, to be loaded into
+        `node` once complete.
+        """
         self._node = node
         self._replication = replication
         self._spool: Spool | None = Spool(node.config.dir)
@@ -54,9 +57,10 @@ class DiskLoad:
         return ""
 
     def start_loading(self, on_done: Callable[[str, int], None]) -> None:
-        """Drop the old data and start loading the complete payload.
+        """Drop the node's data, and start loading the received RDB from the temporary file in time slices.
 
-        `on_done` is called at the end with the error message ("" on success) and the stream's selected database.
+        At the end, `on_done` is called with the error message ("" on success) and the database that the replication
+        stream has selected.
         """
         self._on_done = on_done
         node = self._node

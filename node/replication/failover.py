@@ -26,6 +26,7 @@ class StandaloneFailover:
     """The progress of a FAILOVER command. `state` is INFO's master_failover_state; addresses are (host, port)."""
 
     def __init__(self, node: Node, replication: Replication) -> None:
+        """Create the idle state of the FAILOVER command, by which a standalone primary hands its role to a replica."""
         self._node = node
         self._replication = replication
         self.state = NONE
@@ -40,7 +41,10 @@ class StandaloneFailover:
 
     @property
     def in_progress(self) -> bool:
-        """Whether the target replica is being asked to become the primary."""
+        """Whether FAILOVER is in its last phase: this node has become a replica, and awaits the target's reply to PSYNC.
+
+        False during the earlier wait for the target to catch up.
+        """
         return self.state == IN_PROGRESS
 
     def find_replica(self, host: str, port: int) -> ConnectedReplica | None:
@@ -76,7 +80,10 @@ class StandaloneFailover:
         self._node.pause_for_failover(0)
 
     def tick(self, now_ms: int) -> None:
-        """Hand over once a target has caught up, and handle the timeout. Called ten times a second."""
+        """Advance a FAILOVER that is waiting: swap roles with the target replica once it has acknowledged the whole stream.
+
+        At the timeout, abort the failover, or swap anyway if it is forced. Called ten times a second.
+        """
         if self.state != WAITING:
             return
         replication = self._replication

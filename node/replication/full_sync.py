@@ -36,6 +36,12 @@ class FullSync:
         diskless: bool = True,
         directory: str | None = None,
     ) -> None:
+        """Prepare to send the RDB from `snapshot`, taken at replication `offset`, to `replicas`; `step` does the sending.
+
+        With `diskless`, replicas that support it get the bytes as they are produced, between two copies of `eof_mark`;
+        their header is sent now. For the others, the RDB is first written to a temporary file in `directory`. `on_sent`
+        is called with each replica that has been sent all of it.
+        """
         self.offset = offset
         self._snapshot = snapshot
         self._eof_mark = eof_mark
@@ -49,11 +55,11 @@ class FullSync:
 
     @property
     def replicas(self) -> list[ConnectedReplica]:
-        """The replicas whose payload has not been fully sent."""
+        """The replicas that have not yet been sent the whole RDB."""
         return self._direct + self._spooled
 
     def waiting_replicas(self) -> list[ConnectedReplica]:
-        """Return the replicas that have received no payload bytes yet, and so need newlines as keepalives."""
+        """Return the replicas that are waiting for the RDB to be written to its temporary file, and so need keepalives."""
         return [] if self._snapshot.finished else self._spooled
 
     def remove_replica(self, replica: ConnectedReplica) -> None:
@@ -64,12 +70,17 @@ class FullSync:
             self._spooled.remove(replica)
 
     def congested_replicas(self) -> list[ConnectedReplica]:
-        """Return the replicas whose output must drain before more is sent."""
+        """Return the replicas that are receiving the RDB and have more than 64 KiB of unsent output,
+        which pauses the sync.
+        """
         receiving = self._spooled if self._snapshot.finished else self._direct
         return [replica for replica in receiving if replica.client.output_bytes > CONGESTED_BYTES]
 
     def step(self, now_ms: int) -> bool:
-        """Produce and send one slice, unless a replica is congested. Return False when no replica is left to serve."""
+        """Produce and send the next part of the RDB, unless a replica has too much unsent output.
+
+        Return True if this must be called again, or False once every replica has been served or has disconnected.
+        """
         if not self._direct and not self._spooled:
             self.close()
             return False
@@ -85,15 +96,16 @@ class FullSync:
         return self._send_spooled()
 
     def close(self) -> None:
-        """Stop the snapshot and delete the spool."""
+        """Stop the snapshot, and delete the temporary file that holds the RDB, if there is one."""
         self._snapshot.close()
         if self._spool is not None:
             self._spool.close()
             self._spool = None
 
     def _distribute_chunk(self, data: bytes) -> None:
-        """Send snapshot bytes to diskless replicas and spool them for the others. After the last, start
-        sending the spool.
+        """Send the RDB bytes `data` to the diskless replicas, and append them to the temporary file for the others.
+
+        After the last bytes, call `on_sent` for the diskless replicas, and send the RDB's length to the others.
         """
         if self._spool is not None and self._spooled:
             self._spool.write(data)
@@ -112,7 +124,10 @@ class FullSync:
                 replica.client.send(b"$%d\r\n" % self._spool.size)
 
     def _send_spooled(self) -> bool:
-        """Send the next slice of the spool. Return False when all of it has been sent."""
+        """Send the next chunk of the RDB's temporary file to the replicas that are not diskless, and return True.
+
+        At the end of the file, call `on_sent` for each, close the sync and return False.
+        """
         assert self._spool is not None
         data = self._spool.read(self._position, BYTES_PER_SLICE)
         self._position += len(data)

@@ -22,13 +22,21 @@ class Node(interfaces.Node, Protocol):
     tracking: ClientTracking
 
     @property
-    def shutdown(self) -> ShutdownStatus: ...
-    @property
-    def migrations(self) -> SlotImports: ...
+    def shutdown(self) -> ShutdownStatus:
+        """The node's shutdown state: whether it is waiting to shut down, or already exiting."""
 
-    def remove_client(self, client: Client) -> None: ...
-    def new_client(self) -> Client: ...
-    def pause_for_failover(self, until_ms: int) -> None: ...
+    @property
+    def migrations(self) -> SlotImports:
+        """The node's slot migration manager, which replication notifies of full syncs and of the primary's slot imports."""
+
+    def remove_client(self, client: Client) -> None:
+        """Remove the disconnected `client` from the node and all its subsystems."""
+
+    def new_client(self) -> Client:
+        """Create and register a `Client` with the next client ID. A replica uses one to run its primary's commands."""
+
+    def pause_for_failover(self, until_ms: int) -> None:
+        """Pause client writes until the monotonic time `until_ms`, so that a replica can catch up. 0 ends the pause."""
 
 
 class ShutdownStatus(Protocol):
@@ -37,26 +45,53 @@ class ShutdownStatus(Protocol):
     is_exiting: bool
 
     @property
-    def remaining_ms(self) -> int: ...
+    def remaining_ms(self) -> int:
+        """The milliseconds until a pending shutdown stops waiting for replicas, or 0 if none is pending."""
+
     @property
-    def is_pending(self) -> bool: ...
+    def is_pending(self) -> bool:
+        """Whether a shutdown has been requested and is waiting for replicas to catch up or for a failover to finish."""
 
 
 class SlotImports(MigrationHooks, Protocol):
     """The slot imports of a primary, which its replicas track. Implemented in `migration/jobs.py`."""
 
-    def start_import(self, client: Client, name: str, source: NodeId | None, ranges: Sequence[SlotRange]) -> None: ...
-    def on_full_sync(self) -> None: ...
-    def propagate_active_imports(self) -> None: ...
+    def start_import(self, client: Client, name: str, source: NodeId | None, ranges: Sequence[SlotRange]) -> None:
+        """Start the job `name`, which imports the slot `ranges` from the node `source` (None if unknown).
+
+        If `client` is this node's primary, the job only mirrors the primary's import, hiding the slots' keys until it
+        ends.
+        """
+
+    def on_full_sync(self) -> None:
+        """On a replica, mark the slot imports that it mirrors from its primary as failed, because of a full sync.
+
+        The primary announces its current imports again.
+        """
+
+    def propagate_active_imports(self) -> None:
+        """Send CLUSTER SYNCSLOTS ESTABLISH to the replicas for each running slot import.
+
+        A replica that is starting a full sync thereby learns to hide the partly imported keys.
+        """
 
 
 class StreamRecorder(Protocol):
     """Stores the replication stream on disk. Implemented in `node/aof/append_only_file.py`."""
 
     @property
-    def has_unflushed_data(self) -> bool: ...
+    def has_unflushed_data(self) -> bool:
+        """Whether the AOF has data that must reach the disk before any further reply may be sent."""
+
     @property
-    def is_full(self) -> bool: ...
-    def record(self, data: bytes) -> None: ...
-    def on_data_discarded(self) -> None: ...
-    def on_full_sync_loaded(self) -> None: ...
+    def is_full(self) -> bool:
+        """Whether so much AOF data is queued for a slow disk that a replica should stop reading from its primary."""
+
+    def record(self, data: bytes) -> None:
+        """Append `data`, the newest encoded commands of the replication stream, to the AOF."""
+
+    def on_data_discarded(self) -> None:
+        """Stop appending to the AOF, because the dataset is being dropped for a full sync. The files are kept for now."""
+
+    def on_full_sync_loaded(self) -> None:
+        """Start rewriting the AOF, because a full sync has replaced the dataset."""

@@ -47,6 +47,7 @@ class PrimarySide:
     """The replicas of this node, by client ID."""
 
     def __init__(self, node: Node, replication: Replication) -> None:
+        """Create the object that serves `node`'s replicas: it answers their sync requests and sends them the stream."""
         self._node = node
         self._replication = replication
         self.replicas: dict[int, ConnectedReplica] = {}
@@ -89,7 +90,11 @@ class PrimarySide:
         self._schedule_serve()
 
     def on_ack(self, client: Client, offset: int, fsynced_offset: int | None = None) -> None:
-        """Handle REPLCONF ACK `offset`. `fsynced_offset` is the FACK value from a replica that has an AOF."""
+        """Record that the replica on `client` has processed the stream up to `offset` (REPLCONF ACK), which may end a WAIT.
+
+        `fsynced_offset` is how far its AOF is fsynced (FACK), if it has one. The first ACK after a diskless sync also
+        starts sending the stream.
+        """
         replica = self.replicas.get(client.id)
         if replica is None:
             return
@@ -135,15 +140,19 @@ class PrimarySide:
     # Redis and Valkey replicas ----------------------------------------------------------------------------------------
 
     def replica_level(self, replica: ConnectedReplica) -> FeatureLevel:
-        """Return the feature level that `replica` supports."""
+        """Return the `FeatureLevel` (set of commands and types) that `replica` supports, by what it sent with REPLCONF."""
         return compatibility.supported_level(replica.capabilities, self._node.config.foreign_replicas_have_modules)
 
     def all_support(self, level: FeatureLevel) -> bool:
-        """Return whether every replica supports the feature level `level`."""
+        """Return whether every replica can apply the commands and types of `level`. True if there are no replicas."""
         return all(self.replica_level(replica) >= level for replica in self.replicas.values())
 
     def require_level(self, level: FeatureLevel, args: Args, database: int, end: int) -> None:
-        """Record that the command `args`, which ends at offset `end`, requires `level`; disconnect replicas that lack it."""
+        """Disconnect the replicas that cannot apply the command `args`, because their features are below `level`.
+
+        Also remember `end`, the stream offset after the command, so that they cannot resync partially across it.
+        `database` is the one that the command ran on.
+        """
         self._last_offset_by_level[level] = end
         if level >= FeatureLevel.MODULES and len(args) > 1:
             self._unsupported_key.remember(database, args[1])
@@ -154,7 +163,7 @@ class PrimarySide:
                 )
 
     def reset_required_levels(self) -> None:
-        """Forget the offsets recorded by `require_level`, because a new replication history has begun."""
+        """Forget where the stream has commands that some replicas do not support, because a full sync has replaced it."""
         self._last_offset_by_level.clear()
 
     def _has_unsupported_commands(self, replica: ConnectedReplica, offset: int) -> bool:
@@ -163,9 +172,9 @@ class PrimarySide:
         return any(level > supported and offset <= end for level, end in self._last_offset_by_level.items())
 
     def _refuse_sync(self, replica: ConnectedReplica, reason: str) -> None:
-        """Refuse a full sync because of the key that `reason` describes.
+        """Answer `replica` with a NOMASTERLINK error instead of a full sync, and stop treating it as a replica.
 
-        The replica logs the NOMASTERLINK error and retries.
+        `reason` names a key with a module value that it cannot load. The replica logs the error and retries.
         """
         text = f"this replica cannot read module values, and there is {reason}"
         if self._last_refusals.get(replica.address) != reason:
@@ -235,8 +244,10 @@ class PrimarySide:
             self._start_full_sync([replica for replica in full if replica.capabilities.without_keys], keys=False)
 
     def _delay_full_sync(self, waiting: list[ConnectedReplica]) -> bool:
-        """Return whether to wait for more replicas to share the snapshot (repl-diskless-sync-delay); if so, schedule a
-        retry.
+        """Return whether the `waiting` replicas' full sync must be postponed, so that more replicas can share it.
+
+        It is until `repl-diskless-sync-delay` has passed or `repl-diskless-sync-max-replicas` are waiting. If so, a
+        retry is scheduled.
         """
         config = self._node.config
         max_replicas = config.repl_diskless_sync_max_replicas
@@ -308,7 +319,10 @@ class PrimarySide:
             node.io.call_later(0, self._step_full_syncs)
 
     def _build_save_options(self, replicas: list[ConnectedReplica], level: FeatureLevel) -> SaveOptions:
-        """Return RDB options that all `replicas`, which support the feature level `level`, can read."""
+        """Return the options for an RDB that all `replicas` can load: the lowest of their RDB versions.
+
+        `level` is the set of features that they support, and decides whether module values are allowed.
+        """
         config = self._node.config
         version = min(replica.capabilities.rdb_version for replica in replicas)
         limits = EncodingLimits(
@@ -351,7 +365,11 @@ class PrimarySide:
             self._schedule_serve()
 
     def _on_payload_sent(self, replica: ConnectedReplica) -> None:
-        """Put `replica` online after its payload was sent, and start the stream unless it must acknowledge first."""
+        """Mark `replica` as online after its RDB has been sent, and start sending the commands buffered meanwhile.
+
+        After a diskless sync, those wait for its first ACK. A client that wanted only the RDB is disconnected instead,
+        once its output has drained.
+        """
         self._put_online(replica)
         self._last_refusals.pop(replica.address, None)
         if replica.capabilities.rdb_only:
@@ -381,7 +399,10 @@ class PrimarySide:
         self._replication.ping_if_stream_empty()
 
     def _close_when_drained(self, replica: ConnectedReplica) -> None:
-        """Close the connection of a payload-only client once its output has drained. `repl-timeout` covers a stalled one."""
+        """Close the connection of a client that wanted only the RDB (`redis-cli --rdb`), if all its output has been sent.
+
+        Otherwise check again in a second. `repl-timeout` covers a stalled one.
+        """
         if replica.client.id not in self.replicas:
             return
         if replica.client.output_bytes:
@@ -423,11 +444,18 @@ class PrimarySide:
         return sum(replica.lag_s(now_ms) <= lag_max_s for replica in online)
 
     def invalidate_direct_links(self) -> None:
-        """Reset `direct_links`, because the recipients of the stream have changed."""
+        """Stop the native engine from writing the replication stream straight to the replicas' sockets.
+
+        Call this when the stream's recipients change. `update_direct_links` later decides whether it may resume.
+        """
         self.direct_links, self._direct_links_valid = None, False
 
     def update_direct_links(self) -> None:
-        """Recompute `direct_links` if it was invalidated. Call this only when the stream is fully flushed."""
+        """Set `direct_links` to the replicas' transports if the native engine may write the stream to them itself.
+
+        It may if all replicas are online with nothing buffered, and the AOF is off. Does nothing unless
+        `invalidate_direct_links` was called. Call this only when the stream is fully flushed.
+        """
         if not self._direct_links_valid:
             all_streaming = all(
                 replica.streaming and replica.phase is ReplicaPhase.ONLINE for replica in self.replicas.values()
@@ -445,7 +473,10 @@ class PrimarySide:
         return [replica for replica in self.replicas.values() if replica.phase is ReplicaPhase.ONLINE]
 
     def refresh(self) -> None:
-        """Invalidate `direct_links`, and recompute whether `min-replicas-to-write` refuses writes."""
+        """Recompute whether `min-replicas-to-write` refuses writes, after the replicas, the role or a setting changed.
+
+        Also stops the native engine from writing to the replicas' sockets itself, until that has been checked again.
+        """
         self.invalidate_direct_links()
         config = self._node.config
         needed = config.min_replicas_to_write

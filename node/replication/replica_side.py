@@ -51,7 +51,10 @@ class ReplicaSide:
     """
 
     def __init__(self, node: Node, replication: Replication, host: str, port: int, database: Database) -> None:
-        """`database` is the stream's selected database in case of a partial resync."""
+        """Create the state for replicating from the primary at `host`:`port`. The caller opens the connection.
+
+        `database` is the one that the replication stream has selected, in case of a partial resync.
+        """
         self.host = host
         self.port = port
         self.state = "connect"
@@ -88,7 +91,11 @@ class ReplicaSide:
         self._down_since_ms: int | None = None if not self._has_history else node.io.monotonic_ms()
 
     def resume_from_disk(self, database: Database, age_ms: int) -> None:
-        """Allow a partial resync from data that was loaded from a file written `age_ms` ago, with `database` selected."""
+        """Make the next PSYNC ask for a partial resync, because the data and its offset were loaded from disk.
+
+        `database` is the one that the stream had selected. The link counts as down since the file was written, `age_ms`
+        ago.
+        """
         self.database = database
         self._has_history = True
         self._down_since_ms = self._node.io.monotonic_ms() - age_ms
@@ -106,7 +113,7 @@ class ReplicaSide:
         return self._last_io_ms if self.is_connected else self._down_since_ms
 
     def on_connecting(self) -> None:
-        """Record the start of a connection attempt."""
+        """Set the link state to "connecting" and restart the idle timer, as an attempt to connect to the primary begins."""
         self.state = "connecting"
         self._last_io_ms = self._node.io.monotonic_ms()
 
@@ -158,7 +165,10 @@ class ReplicaSide:
         return self.process_slice()
 
     def process_slice(self) -> bool:
-        """Process one slice of the received bytes: part of the payload, or commands. Return True if work remains."""
+        """Process a bounded amount of the input buffered from the primary: handshake replies, RDB bytes or commands.
+
+        Return True if input remains or processing is paused, so that the caller must call this again.
+        """
         if self.is_paused and not self._draining:
             return True
         if self._apply_commands():
@@ -204,7 +214,10 @@ class ReplicaSide:
 
     @property
     def is_paused(self) -> bool:
-        """Whether applying must wait: a script is busy, CLIENT PAUSE is active, or the AOF's queue is full."""
+        """Whether the replica must hold off applying its primary's commands.
+
+        It must while a script is busy, CLIENT PAUSE is active, or too much AOF data is waiting for the disk.
+        """
         paused, recorder = self.client is not None and self._node.pause.pauses_replication, self._replication.recorder
         return paused or bool(self._node.slow_path_flags & SlowPathFlags.BUSY) or (recorder is not None and recorder.is_full)
 
@@ -247,6 +260,7 @@ class ReplicaSide:
             self._node.remove_client(client)
 
     def _abort_disk_load(self) -> None:
+        """Abandon the current full sync, if any: delete its temporary file, and drop any data already loaded from it."""
         disk_load, self._disk_load = self._disk_load, None
         self._sync = None
         if disk_load is not None:
@@ -261,7 +275,11 @@ class ReplicaSide:
     # Session events ---------------------------------------------------------------------------------------------------
 
     def _handle_event(self, event: sync_session.SyncEvent) -> None:
-        """Act on one event of the `SyncSession`."""
+        """Act on one `event` that the protocol parser (`SyncSession`) produced from the primary's bytes.
+
+        Depending on the event, this sends a handshake request, starts or finishes a sync, stores RDB data, buffers
+        commands, or disconnects.
+        """
         match event:
             case sync_session.SendToPrimary(data):
                 if self._send is not None:
@@ -318,15 +336,20 @@ class ReplicaSide:
                     self._disconnect(reason)
 
     def _accepts_full_sync(self, replid: str, offset: int) -> bool:
-        """Return whether a full sync at `offset` of the history `replid` may replace this node's data.
+        """Return whether to accept a full sync at `offset` of the replication ID `replid`, which replaces this node's data.
 
-        It always may if it is this node's own history; otherwise the cluster can object.
+        It is refused only in a cluster, if the primary has another ID and a lower offset (it restarted and lost data)
+        and this replica can replace it. A failover is then requested.
         """
         replication = self._replication
         return not self._has_history or replid == replication.id or replication.accepts_history(offset)
 
     def _load_records(self, records: list[RdbRecord]) -> None:
-        """Store payload records: keys in the temporary databases, and the rest for when the payload is complete."""
+        """Store `records` parsed from a full sync's RDB. Keys go into the temporary databases that will replace the data.
+
+        Function libraries and slot imports are kept until the RDB is complete. Disconnects if a key's database does not
+        exist.
+        """
         temp_databases = self._temp_databases
         for record in records:
             if type(record) is KeyRecord:
@@ -388,7 +411,10 @@ class ReplicaSide:
             self._register_imports(imports)
 
     def _register_imports(self, imports: list[SlotImport]) -> None:
-        """Track the slot imports listed in the payload, which is how a Valkey primary announces them to a new replica."""
+        """Mirror the primary's running slot `imports` on this replica, so that their keys stay hidden until they end.
+
+        They come from the full sync's RDB, which is how a Valkey primary announces them to a new replica.
+        """
         if self.client is not None and self._node.cluster is not None:
             for slot_import in imports:
                 self._node.migrations.start_import(self.client, slot_import.name, None, slot_import.ranges)
@@ -550,4 +576,5 @@ def _apply_replicated_command(node: Node, client: Client, args: list[bytes]) -> 
 
 
 def _discard_output(data: bytes) -> None:
+    """Ignore `data`. This replaces the `send` function of the primary's client once the connection is lost."""
     return None

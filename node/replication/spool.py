@@ -12,7 +12,10 @@ class Spool:
     """An append-only byte buffer: in memory while it is small, otherwise in an unnamed file."""
 
     def __init__(self, directory: str | None = None) -> None:
-        """`directory` is where the file goes. None means the system's temporary directory, which may be in RAM."""
+        """Create an empty append-only buffer that moves from memory to a temporary file when it exceeds 1 MiB.
+
+        The file goes in `directory`. None means the system's temporary directory, which may be in RAM.
+        """
         self._file = SpooledTemporaryFile(max_size=_IN_MEMORY_MAX, dir=directory)  # noqa: SIM115 - see close
         self.size = 0
 

@@ -55,6 +55,9 @@ class Replication:
     """The version written into RDB files and payloads."""
 
     def __init__(self, node: Node) -> None:
+        """Create `node`'s replication state: a primary with a random replication ID, offset 0, and no
+        backlog or replicas.
+        """
         self._node = node
         self.id: str = random_id(node.random)
         self.second_id = NO_ID
@@ -101,7 +104,10 @@ class Replication:
     # The stream ---------------------------------------------------------------------------------------------------
 
     def feed(self, database: int, args: Args) -> None:
-        """Append the command `args`, which modified `database`, to the stream. Call only while `is_feeding`."""
+        """Append the command `args`, which modified database number `database`, to the replication stream.
+
+        Replicas that do not support it are disconnected. Call only while `is_feeding`: on a primary that has a backlog.
+        """
         self._select(database)
         data = resp.encode_request(args)
         if (level := required_level(args)) > FeatureLevel.FIELD_EXPIRY:
@@ -110,9 +116,10 @@ class Replication:
         self._node.context.client.write_offset = self.offset
 
     def feed_encoded(self, database: int, data: bytes) -> int:
-        """Append encoded commands that the native engine ran on `database`, and return the offset before them.
+        """Append `data`, RESP-encoded commands that the native engine ran on `database`, to the replication stream.
 
-        Every replica must support the commands. Call only while `is_feeding`.
+        Return the offset at which they start. Every replica must support the commands. Call only while `is_feeding`: on
+        a primary that has a backlog.
         """
         self._select(database)
         before = self.offset
@@ -126,9 +133,10 @@ class Replication:
             self._append(resp.encode_request([b"SELECT", b"%d" % database]))
 
     def feed_atomic(self, group: CommandGroup) -> None:
-        """Append commands that take effect atomically, wrapped in MULTI and EXEC. Call only while `is_feeding`.
+        """Append the (database, command) pairs of `group` to the replication stream, in MULTI/EXEC if there are several.
 
-        If a replica would drop the transaction because of a skippable command, that command is sent separately.
+        A command that would make an older replica drop the whole transaction, such as HEXPIRE, is sent outside it. Call
+        only while `is_feeding`: on a primary that has a backlog.
         """
         if len(group) < 2:
             for database, args in group:
@@ -144,7 +152,11 @@ class Replication:
             self._require_level(level, command, group[0][0], 0)
 
     def _require_level(self, level: FeatureLevel, args: Args, database: int, size: int) -> None:
-        """Send the pending stream, then disconnect replicas below `level` before they get the next `size` bytes (`args`)."""
+        """Disconnect the replicas that cannot apply the command `args`, because their features are below `level`.
+
+        They are first sent what is buffered so far. `size` is the number of bytes about to be appended for the command,
+        which ran on `database`.
+        """
         if self._pending:
             self._dispatch_pending()
         self.primary_side.require_level(level, args, database, self.offset + size)
@@ -159,7 +171,10 @@ class Replication:
             self.feed(group[-1][0], [b"EXEC"])
 
     def _append(self, data: bytes) -> None:
-        """Add `data` to the pending batch and advance the offset. A large batch is dispatched at once."""
+        """Buffer `data` as the next bytes of the replication stream, and advance the offset.
+
+        The buffer is sent at the next `flush`, or at once if it exceeds 256 KiB.
+        """
         self._pending.append(data)
         self._pending_bytes += len(data)
         self.offset += len(data)
@@ -168,7 +183,9 @@ class Replication:
             self._pending.append(b"")  # Keep the batch non-empty, so that replies still wait for the iteration's end.
 
     def _dispatch_pending(self) -> None:
-        """Pass the pending batch to the backlog, the replicas and the AOF."""
+        """Pass the buffered bytes of the replication stream to the backlog, the replicas and the AOF,
+        and clear the buffer.
+        """
         data = self._pending[0] if len(self._pending) == 1 else b"".join(self._pending)
         self._pending.clear()
         self._pending_bytes = 0
@@ -182,12 +199,17 @@ class Replication:
 
     @property
     def has_unflushed_data(self) -> bool:
-        """Whether `flush` has work to do, or the AOF is holding replies for data that is not yet safe."""
+        """Whether stream bytes or a REPLCONF GETACK are waiting to be sent, or replies must wait for the
+        AOF to be written.
+        """
         recorder = self.recorder
         return bool(self._pending) or self._acks_requested or (recorder is not None and recorder.has_unflushed_data)
 
     def flush(self) -> None:
-        """Append a requested GETACK, and pass the pending batch to the backlog, the replicas and the AOF."""
+        """Pass the buffered bytes of the replication stream to the backlog, the replicas and the AOF.
+
+        If `request_acks` was called, REPLCONF GETACK is appended first.
+        """
         if self._acks_requested and not self._is_stream_frozen:
             self._acks_requested = False
             if self.is_feeding:
@@ -268,7 +290,11 @@ class Replication:
         self.primary_side.last_seen_ms = self._node.io.monotonic_ms()
 
     def on_loading_done(self) -> None:
-        """Start feeding the stream or connecting to the primary, once loading at startup has finished."""
+        """Resume replication after the data was loaded at startup.
+
+        A primary with a backlog starts appending writes to the stream. A replica connects to its primary, and asks for
+        a partial resync if the file had a replication offset.
+        """
         replica_side = self.replica_side
         if replica_side is None:
             if self.backlog is not None and not self.is_feeding:
@@ -288,7 +314,7 @@ class Replication:
         return self.backlog.read_from(offset)
 
     def set_recorder(self, recorder: StreamRecorder | None) -> None:
-        """Send the stream to `recorder` too (None to stop), whether or not there are replicas."""
+        """Make `recorder` (the AOF) receive the replication stream, even if there are no replicas. None detaches it."""
         self.recorder = recorder
         self.primary_side.invalidate_direct_links()
         if recorder is not None and self.replica_side is None:
@@ -297,9 +323,10 @@ class Replication:
     # The backlog --------------------------------------------------------------------------------------------------
 
     def open_backlog(self) -> None:
-        """Create the backlog if there is none.
+        """Create the replication backlog if there is none.
 
-        A primary also takes a new replication ID, as earlier writes were not counted.
+        A primary then starts appending its writes to the stream, under a new replication ID, because earlier writes did
+        not advance the offset.
         """
         if self.backlog is not None:
             return
@@ -311,8 +338,9 @@ class Replication:
         self.is_feeding = self.replica_side is None
 
     def close_backlog(self) -> None:
-        """Free the backlog and stop feeding the stream. Writes are not counted from here on, so the
-        replication ID changes.
+        """Free the replication backlog, and stop appending writes to the stream.
+
+        The node takes a new replication ID, because later writes do not advance the offset.
         """
         self.backlog = None
         self.is_feeding = False
@@ -322,6 +350,7 @@ class Replication:
         self.second_id, self.second_offset = NO_ID, -1
 
     def _resize_backlog(self, size: int) -> str | None:
+        """Apply a new `repl-backlog-size` to the backlog, if there is one. Always returns None, which accepts the value."""
         if self.backlog is not None:
             self.backlog.resize(size)
         return None
@@ -334,7 +363,10 @@ class Replication:
         return self.replica_side is not None
 
     def follow(self, host: str, port: int) -> None:
-        """Become a replica of `host`:`port`, unless this node already is. The data stays until the sync is complete."""
+        """Become a replica of `host`:`port` and start connecting (REPLICAOF). Does nothing if that is already the primary.
+
+        The node keeps its data until a full sync replaces it.
+        """
         node = self._node
         self._acks_requested = False  # A GETACK would put this node ahead of its successor and force a full sync.
         self.flush()
@@ -427,21 +459,32 @@ class Replication:
         self.second_id, self.second_offset = NO_ID, -1
 
     def refresh(self) -> None:
-        """Recompute the restrictions that depend on the role and the links, such as `replica-serve-stale-data`."""
+        """Recompute which requests are refused, after the role, a replication link or a setting has changed.
+
+        This applies `replica-serve-stale-data` and `min-replicas-to-write`, and turns key expiry on a writable replica
+        on or off.
+        """
         stale = self.replica_side is not None and not self.replica_side.is_connected
         self._node.set_slow_path_flag(SlowPathFlags.STALE, stale and not self._node.config.replica_serve_stale_data)
         self.writable_replica_expiry.refresh()
         self.primary_side.refresh()
 
     def _on_limits_changed(self, value: object) -> str | None:
-        """Recompute the restrictions after CONFIG SET of a `min-replicas-*` setting or `replica-serve-stale-data`."""
+        """Recompute which requests are refused after CONFIG SET of `min-replicas-*` or `replica-serve-stale-data`.
+
+        Always returns None, which accepts the new `value`.
+        """
         self.refresh()
         return None
 
     # Periodic work and connections ------------------------------------------------------------------------------------
 
     def tick(self, now_ms: int) -> None:
-        """Run periodic work. Called about ten times a second; pings, timeouts and backlog expiry run once a second."""
+        """Flush the stream, advance a FAILOVER and expire a writable replica's keys. Called about ten times a second.
+
+        Once a second, also send PINGs and ACKs, close links that timed out, and free a backlog unused for
+        `repl-backlog-ttl`.
+        """
         self.flush()
         self.failover.tick(now_ms)
         self.writable_replica_expiry.tick()
@@ -475,7 +518,10 @@ class Replication:
         return bool(self._node.pause.failover_until_ms) or self._node.shutdown.is_exiting
 
     def _can_ping(self) -> bool:
-        """Return whether a keepalive PING may be added to the stream."""
+        """Return whether a keepalive PING may be added to the replication stream.
+
+        It may on a primary with replicas, unless a manual failover or a shutdown needs the offset to stay fixed.
+        """
         return self.is_feeding and bool(self.primary_side.replicas) and not self._is_stream_frozen
 
     def on_client_closed(self, client: Client) -> None:

@@ -25,6 +25,7 @@ class StreamParser:
     """
 
     def __init__(self) -> None:
+        """Create an empty parser that splits the replication stream into commands, keeping the exact bytes of each."""
         self._data = b""
         self._position = 0
         self._new_chunks: list[bytes] = []
@@ -47,7 +48,7 @@ class StreamParser:
         self._new_bytes += len(chunk)
 
     def next_request(self) -> tuple[Args, bytes] | None:
-        """Return the next complete request, or None if more bytes are needed.
+        """Consume the next complete request and return (arguments, raw bytes), or None if more bytes are needed.
 
         Raises: ProtocolError if the input is not a valid request.
         """
@@ -85,7 +86,10 @@ class StreamParser:
         self._new_bytes = self._position = 0
 
     def _parse_request(self) -> tuple[Args, bytes] | None:
-        """Parse and consume one request at the current position. Return None if it is incomplete."""
+        """Parse and consume one request from the buffer. Return (arguments, raw bytes), or None if it is incomplete.
+
+        Raises: ProtocolError if it is malformed.
+        """
         data = self._data
         start = self._position
         end = data.find(b"\n", start)
@@ -120,7 +124,7 @@ class StreamParser:
         return None
 
     def _consume(self, args: Args, end: int) -> tuple[Args, bytes]:
-        """Advance to index `end`, and return `args` with the bytes passed over."""
+        """Consume the buffer up to index `end`, and return (`args`, the consumed bytes)."""
         raw = self._data[self._position : end]
         self._position = end
         self._need = 1

@@ -132,6 +132,11 @@ class SyncSession:
     """
 
     def __init__(self, info: HandshakeInfo, *, raw_payload: bool = False) -> None:
+        """Create the replica's protocol state for one connection to its primary, starting with the handshake.
+
+        `info` is what the replica announces. With `raw_payload`, a full sync's RDB is emitted as bytes instead of
+        parsed records.
+        """
         self.step = SyncStep.PING
         self._raw_payload = raw_payload
         self._info = info
@@ -144,7 +149,10 @@ class SyncSession:
         return resp.encode_request([b"PING"])
 
     def set_bulk_loader(self, loader: BulkKeyLoader | None) -> None:
-        """Have `loader` load keys straight from the payload's bytes. Those keys do not appear in `PayloadRecords`."""
+        """Have `loader` store keys straight from the bytes of a full sync's RDB. Those keys are then not emitted as events.
+
+        None turns this off.
+        """
         self._payload.reader.bulk_loader = loader
 
     def feed(self, data: bytes) -> list[SyncEvent]:
@@ -158,7 +166,10 @@ class SyncSession:
         return events
 
     def _consume_buffer(self, events: list[SyncEvent]) -> bool:
-        """Process buffered bytes for the current step, appending to `events`. Return False if no progress is possible."""
+        """Process the primary's buffered bytes as a reply line, RDB data or commands, and append the results to `events`.
+
+        Return False if the session has failed or a line is still incomplete.
+        """
         if self.step is SyncStep.FAILED:
             return False
         if self.step is SyncStep.STREAM:
@@ -179,7 +190,10 @@ class SyncSession:
     # Reply lines ------------------------------------------------------------------------------------------------------
 
     def _consume_line(self, events: list[SyncEvent]) -> bool:
-        """Handle the next line, or return False if it is incomplete. Empty lines are keepalives."""
+        """Consume and handle one reply line from the primary, appending to `events`. Return False if it is incomplete.
+
+        Empty lines are keepalives, and are skipped.
+        """
         line, found, rest = self._buffer.partition(b"\n")
         if not found:
             if len(line) > _LINE_MAX:
@@ -203,9 +217,9 @@ class SyncSession:
             self._on_payload_header(text, events)
 
     def _on_ping_reply(self, text: str, events: list[SyncEvent]) -> None:
-        """Check the reply to PING, then send AUTH and REPLCONF.
+        """Handle the primary's reply `text` to PING: add the AUTH and REPLCONF requests to `events`, or fail on an error.
 
-        An authentication error also shows that the primary is alive.
+        An authentication error is accepted, because it also shows that the primary is alive.
         """
         if not text.startswith(("+", "-NOAUTH", "-NOPERM", "-ERR operation not permitted")):
             self._fail(f"Error reply to PING from master: '{text}'", events)
@@ -247,7 +261,10 @@ class SyncSession:
             )
 
     def _on_psync_reply(self, text: str, events: list[SyncEvent]) -> None:
-        """Handle +FULLRESYNC or +CONTINUE. Any other reply fails the session."""
+        """Handle the reply `text` to PSYNC: append `FullResync` or `PartialResync` to `events`, and advance to that step.
+
+        Any reply other than +FULLRESYNC or +CONTINUE fails the session.
+        """
         tokens = text.split()
         if tokens[0] == "+FULLRESYNC" and len(tokens) >= 3 and len(tokens[1]) == 40 and tokens[2].isdigit():
             self.step = SyncStep.HEADER
@@ -262,7 +279,10 @@ class SyncSession:
     # Payload ------------------------------------------------------------------------------------------------------
 
     def _on_payload_header(self, text: str, events: list[SyncEvent]) -> None:
-        """Parse the line that precedes the payload: `$<length>` or `$EOF:<mark>`."""
+        """Parse `text`, the `$<length>` or `$EOF:<mark>` line before a full sync's RDB, and expect the RDB next.
+
+        Any other line fails the session, which is reported in `events`.
+        """
         payload = self._payload
         if text.startswith("$EOF:") and len(text) == 5 + _MARK_SIZE:
             payload.mark = text[5:].encode()
@@ -274,7 +294,10 @@ class SyncSession:
         self.step = SyncStep.PAYLOAD
 
     def _consume_payload(self, chunk: bytes, events: list[SyncEvent]) -> None:
-        """Parse or pass on a `chunk` of the payload, and detect the payload's end."""
+        """Process a `chunk` of the full sync's RDB: append its parsed records, or in raw mode its bytes, to `events`.
+
+        Also appends `PayloadComplete` at the end of the RDB, or `SyncFailed` if it is invalid.
+        """
         payload = self._payload
         reader = payload.reader
         if payload.length >= 0:
@@ -299,7 +322,7 @@ class SyncSession:
             self._check_end_by_mark(events)
 
     def _emit_raw_payload(self, chunk: bytes, events: list[SyncEvent]) -> None:
-        """Emit `chunk` as `PayloadBytes`, without the EOF mark.
+        """Append the RDB bytes `chunk` to `events` unparsed and without the EOF mark, and `PayloadComplete` after the last.
 
         The mark is recognized only at the end of the input. That suffices, because the primary sends nothing more until
         it is acknowledged.

@@ -24,19 +24,27 @@ class WritableReplicaExpiry:
     """
 
     def __init__(self, node: Node) -> None:
+        """Create the tracker that expires keys whose TTL was set by clients of a writable replica,
+        unknown to its primary.
+        """
         self._node = node
         self._keys: dict[tuple[int, bytes], None] = {}
         self._is_observing = False
         node.config.on_change("replica-read-only", self._on_read_only_changed)
 
     def __len__(self) -> int:
+        """Return the number of tracked keys: those with a TTL that this replica's own clients have written."""
         return len(self._keys)
 
     def refresh(self) -> None:
-        """Start or stop observing key changes, according to the node's role and `replica-read-only`."""
+        """Observe key changes if the node is a replica with `replica-read-only no`, and stop observing them otherwise."""
         self._set_observing(self._node.replication.is_replica and not self._node.config.replica_read_only)
 
     def _on_read_only_changed(self, value: bool) -> str | None:
+        """Start or stop observing key changes when `replica-read-only` is set to `value`: only a writable replica does.
+
+        Always returns None, which accepts the value.
+        """
         self._set_observing(self._node.replication.is_replica and not value)
         return None
 
@@ -68,7 +76,7 @@ class WritableReplicaExpiry:
     # Periodic work ----------------------------------------------------------------------------------------------------
 
     def tick(self) -> None:
-        """Check a limited number of tracked keys, and delete those that have expired."""
+        """Delete expired keys whose TTL was set by this replica's own clients, checking at most 1000 per call."""
         node = self._node
         if not self._keys or node.slow_path_flags & SlowPathFlags.LOADING:
             return

@@ -39,11 +39,13 @@ class _RedisLogFormatter(logging.Formatter):
     """
 
     def __init__(self, role: Callable[[], str]) -> None:
+        """Create a formatter for Redis-style log lines. `role` returns the node's current role: "M" or "S" (replica)."""
         super().__init__()
         self._role = role
         self.log_format = self.timestamp_format = "legacy"
 
     def format(self, record: logging.LogRecord) -> str:
+        """Return `record` as a log line according to `log-format`: Redis's `pid:role time level text`, logfmt or JSON."""
         text = record.getMessage()
         if record.exc_info:
             text += "\n" + self.formatException(record.exc_info)
@@ -103,6 +105,7 @@ def _make_syslog_handler(name: str, facility: str) -> logging.Handler:
 
     class SystemLog(SysLogHandler):
         def mapPriority(self, levelName: str) -> str:
+            """Return the syslog priority name for the logging level `levelName`, adding support for Redis's NOTICE level."""
             return "notice" if levelName == "NOTICE" else super().mapPriority(levelName)
 
     address = next((path for path in SYSTEM_LOGS if os.path.exists(path)), ("localhost", 514))

@@ -121,6 +121,7 @@ class Node:
         cluster: ClusterMachine | None = None,
         identity: ProcessIdentity | None = None,
     ) -> None:
+        """Create one server's empty databases and subsystems, without doing any I/O. `cluster` is None if standalone."""
         self.config, self.io, self.random = config, io, random
         self.cluster = cluster
         self.clustered = cluster is not None
@@ -231,11 +232,17 @@ class Node:
         self.set_slow_path_flag(SlowPathFlags.MONITORED, bool(self.monitors))
 
     def set_slow_path_flag(self, flag: SlowPathFlags, enabled: bool) -> None:
-        """Set or clear a node-wide `flag` that sends every client's requests through the slow path."""
+        """Set or clear a node-wide state `flag`, such as LOADING or PAUSED.
+
+        While any flag is set, every client's requests go through the full admission checks (the slow path).
+        """
         self.slow_path_flags = self.slow_path_flags | int(flag) if enabled else self.slow_path_flags & ~int(flag)
 
     def run(self, client: Client, args: Args) -> resp.Reply:
-        """Execute one request outside a connection's read loop. A CommandError is counted and returned, not raised."""
+        """Execute the command `args` for `client` and return the reply, without sending it.
+
+        A CommandError is counted in the error statistics and returned, not raised.
+        """
         try:
             return self.executor.execute(client, args)
         except CommandError as error:
@@ -276,7 +283,8 @@ class Node:
         self._resume_clients()
 
     def pause_for_failover(self, until_ms: int) -> None:
-        """Pause writes until `until_ms` so that the replication offset stops advancing during a failover. 0 ends the pause.
+        """Pause writes until the monotonic time `until_ms`, so that a replica can catch up for a failover. 0 ends the
+        pause.
 
         CLIENT UNPAUSE does not affect this pause.
         """
@@ -288,9 +296,10 @@ class Node:
             self._resume_clients()
 
     def pause_while_unconfirmed(self, unconfirmed: bool) -> None:
-        """Pause new writes while earlier ones are `unconfirmed`, or resume them.
+        """Pause new writes if `unconfirmed` is true, and resume them otherwise.
 
-        A paused write has not been executed, so its client can still be safely redirected or given an error.
+        It is true while earlier writes lack confirmation that this primary has not been replaced. A paused write has
+        not been executed, so its client can still be safely redirected or given an error.
         """
         self.pause.writes_unconfirmed = unconfirmed
         if unconfirmed:
@@ -299,7 +308,9 @@ class Node:
             self._resume_clients()
 
     def pause_all_except(self, client: Client | None) -> None:
-        """Pause every client except `client` (REHEARSE CUT). None ends this pause."""
+        """Pause every client except `client`, to simulate a network partition in tests (REHEARSE CUT). None ends this
+        pause.
+        """
         self.pause.admitted_client_id = 0 if client is None else client.id
         self._resume_clients()
 
@@ -315,7 +326,11 @@ class Node:
 
     @property
     def planned_maintenance(self) -> MaintenanceState:
-        """The upcoming changes that clients are notified about: slots that are leaving, a failover, or a full sync."""
+        """The current or upcoming disruptions to report to clients that enabled CLIENT MAINT_NOTIFICATIONS.
+
+        In a cluster, these are the slots that are leaving this node. On a standalone server, they are a failover or
+        shutdown, the address of its primary, and a full sync.
+        """
         is_handing_over = self.pause.failover_until_ms > 0 or self.shutdown.is_pending or self.shutdown.is_exiting
         if self.cluster is None:
             replica_side = self.replication.replica_side
@@ -331,9 +346,12 @@ class Node:
     # Routing, expiry and propagation ----------------------------------------------------------------------------------
 
     def check_redirect(self, client: Client, command: Command, keys: Sequence[bytes], slot: int, *, asking: bool) -> None:
-        """Check whether a request for `slot` may run here although the slot is not in the normal owned state.
+        """Raise a redirect or error unless this node may run `command` on `keys` in `slot`.
 
-        Raises: CommandError with MOVED, ASK, TRYAGAIN or CLUSTERDOWN if it may not.
+        Called when the node does not simply serve the slot, as when it is migrating or belongs to another node.
+        `asking` says that the client sent ASKING.
+
+        Raises: CommandError with MOVED, ASK, TRYAGAIN or CLUSTERDOWN.
         """
         redirection.check_routing(self, client, command, keys, slot, asking=asking)
 
@@ -353,11 +371,19 @@ class Node:
 
     @property
     def is_propagating(self) -> bool:
-        """Whether writes must be propagated: to replicas, the AOF, or the target of a slot migration."""
+        """Whether write commands currently have to be passed to `propagate`.
+
+        True on a primary that has a replication backlog (for replicas or the AOF), and while slots are being migrated
+        away.
+        """
         return self.replication.is_feeding or self.slow_path_flags & _EXPORTING != 0
 
     def propagate(self, database: Database, args: Args) -> None:
-        """Append a command to the replication stream, and to the streams of slots that are being exported."""
+        """Send the write command `args`, which ran on `database`, to the replicas and the AOF.
+
+        If its slot is being migrated away, the target node gets it too. Inside `propagate_atomically`, the replicas and
+        the AOF get it when the block ends.
+        """
         if self.migrations.is_exporting:
             self.migrations.forward_write(self.context.slot, args)
         if self.suppress_propagation:
@@ -385,7 +411,10 @@ class Node:
             self.replication.feed_atomic(batch)
 
     def notify_observers(self, database: Database, event: str, key: bytes) -> None:
-        """Notify all observers that `event` has happened to `key`."""
+        """Report the keyspace `event`, such as "set" or "del", on `key` to the subsystems that are observing key changes.
+
+        These include WATCH, blocked clients, keyspace notifications and client tracking.
+        """
         for observer in self.observers:
             observer.on_key_changed(database, event, key)
 
@@ -422,7 +451,10 @@ class Node:
         self.update_next_field_expiry()
 
     def update_next_field_expiry(self) -> None:
-        """Recompute `next_field_expiry_ms`, after databases were loaded or fields were removed."""
+        """Recompute `next_field_expiry_ms`, the earliest time at which a hash field in any database may expire.
+
+        Call this after databases were loaded or fields were removed.
+        """
         due = [database.next_field_expiry_ms for database in self.databases]
         self.next_field_expiry_ms = min((ms for ms in due if ms is not None), default=LLONG_MAX)
 

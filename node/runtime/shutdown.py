@@ -35,6 +35,7 @@ class ShutdownController:
     """Tracks a node's shutdown: the wait for replicas, the optional failover, the final save and the exit."""
 
     def __init__(self, node: Node) -> None:
+        """Create the object that carries out `node`'s graceful shutdown, for SHUTDOWN and signals. None is pending yet."""
         self._node = node
         self.is_exiting = False
         """True once the process is committed to exiting. The data no longer changes."""
@@ -51,7 +52,7 @@ class ShutdownController:
 
     @property
     def remaining_ms(self) -> int:
-        """The maximum remaining wait of a pending shutdown."""
+        """The milliseconds until a pending shutdown stops waiting for replicas or a failover, or 0 if none is pending."""
         return max(0, self._deadline_ms - self._node.io.monotonic_ms())
 
     def request(self, flags: Collection[str]) -> Reply:

@@ -57,6 +57,9 @@ class BusyScript:
     """Tracks the running time of the current script, suspends it when it is slow, and lets it be killed."""
 
     def __init__(self, node: Node) -> None:
+        """Create the supervisor of `node`'s scripts, which suspends one that exceeds `busy-reply-threshold` and can
+        kill it.
+        """
         self._node = node
         self.request: Args = []
         """The EVAL or FCALL request that is running, as the client sent it."""
@@ -121,7 +124,7 @@ class BusyScript:
         return worker
 
     def _finish(self, result: tuple[Reply, Exception | None]) -> Reply:
-        """Clear the running state, then return the reply or raise the exception that the worker passed back."""
+        """Mark the script as ended. `result` is (reply, exception): raise the exception if any, else return the reply."""
         self._in_worker = False
         self._kill_error = None
         reply, error = result
@@ -140,7 +143,10 @@ class BusyScript:
         node.io.call_soon(self._resume)
 
     def _resume(self) -> None:
-        """Run the next time slice of the suspended script. If it ends, resolve its reply and run the deferred actions."""
+        """Run the next time slice of the suspended script, and suspend it again unless it ends.
+
+        If it ends, deliver its reply to the waiting client, and schedule the callbacks given to `call_after_script`.
+        """
         node, context, worker = self._node, self._node.context, self._worker
         assert worker is not None
         now_ms = context.now_ms  # The script keeps seeing the time at which it started.
@@ -228,7 +234,7 @@ class BusyScript:
 
     @property
     def kind(self) -> ScriptKind:
-        """Whether the running request is a script (EVAL) or a function (FCALL)."""
+        """The kind of the running Lua code: `ScriptKind.FUNCTION` for FCALL, or `ScriptKind.SCRIPT` for EVAL."""
         return ScriptKind.FUNCTION if self.request[0][:1] in b"fF" else ScriptKind.SCRIPT
 
     def describe_running_script(self) -> Reply:

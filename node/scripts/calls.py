@@ -97,15 +97,24 @@ def to_argument(value: object) -> bytes | None:
 class NativeCalls(Protocol):
     """The native engine's implementation of `redis.call`."""
 
-    def __call__(self, *lua_args: Any) -> LuaValue: ...
+    def __call__(self, *lua_args: Any) -> LuaValue:
+        """Run the command `lua_args` for the script's `redis.call`, and return the reply or error as a value for Lua.
+
+        Commands that the native engine cannot run are passed to the Python implementation.
+        """
+
     def stop(self) -> None:
-        """Send all further commands of the running script to the Python implementation."""
+        """Stop running the current script's `redis.call` commands in the native engine, and pass them to Python instead."""
 
 
 class ScriptCalls:
     """Executes the commands of the running script. Call `begin` before a slow-path script and `end` after it."""
 
     def __init__(self, node: Node, busy: BusyScript) -> None:
+        """Create the object that runs the commands of scripts (`redis.call`, `redis.pcall`) on `node`.
+
+        It records in `busy` when a script has written, after which the script cannot be killed.
+        """
         self._node = node
         self._busy = busy
         self._context = node.context
@@ -186,7 +195,7 @@ class ScriptCalls:
         self.needs_reset = True
 
     def end(self) -> None:
-        """Reset everything that the script changed, so that the next script can take the fast path."""
+        """Reset the per-script state after a script has ended: its restrictions, `redis.setresp` and `redis.set_repl`."""
         self._fast_path_commands, self._read_only, self._single_slot = self._cached_commands, False, False
         self.protocol = 2
         self._node.suppress_propagation = self.needs_reset = False
@@ -194,7 +203,11 @@ class ScriptCalls:
     # redis.call ---------------------------------------------------------------------------------------------------
 
     def _make_call(self) -> Callable[..., LuaValue]:
-        """Build the fast path of `redis.call`. It is a closure because Lua calls a function faster than a method."""
+        """Return the function that implements `redis.call`, with a fast path for commands that have passed the checks
+        before.
+
+        It is a closure because Lua calls a function faster than a method.
+        """
         node, context, after_change = self._node, self._context, self._executor.finish_write
         clustered, busy = node.clustered, self._busy
         ticks_ns, record_duration = node.io.ticks_ns, self._executor.record_call
@@ -255,7 +268,10 @@ class ScriptCalls:
         self._node.stats.undo_error(self._last_pcall_error_code)
 
     def _handle_internal_error(self, lua_args: tuple[Any, ...]) -> LuaValue:
-        """Log an unexpected exception from a command, discard its pending effects, and return an error for the script."""
+        """Log the unexpected exception being handled, which the script's command `lua_args` raised, and return a Lua error.
+
+        Anything that the command had queued for propagation is discarded.
+        """
         log.exception("Internal error in %r, called by a script", lua_args[:1])
         self._context.discard_effects()
         return b"ERR internal error, see the log of this node", FAILED
@@ -363,7 +379,7 @@ class ScriptCalls:
             raise CommandError(errors.OUT_OF_MEMORY)
 
     def _route_command(self, command: Command, args: Args) -> None:
-        """Point the context at the slot of the command's keys.
+        """Select the hash slot of the keys of a script's `command` in the execution context, after checking it may be used.
 
         Raises: CommandError if the keys are migrating, are not served by this node, or are in a slot that the script
             may not use.
@@ -422,7 +438,10 @@ class ScriptCalls:
     # The rest of the Lua API ------------------------------------------------------------------------------------------
 
     def _mark_needs_reset(self) -> None:
-        """Record that the script changed state that `end` must reset, and stop running its commands natively."""
+        """Note that `end` must be called after this script, because it used `redis.setresp` or `redis.set_repl`.
+
+        Its remaining commands then run in Python instead of the native engine.
+        """
         self.needs_reset = True
         if self.native is not None:
             self.native.stop()

@@ -28,9 +28,10 @@ class DebugSessionHost(Protocol):
     """The I/O side of debugging sessions, implemented in `net/debug_sessions.py`."""
 
     def start_session(self, client: Client, session: DebugSession, reply: Deferred, *, forked: bool) -> None:
-        """Hand the client's connection to `session` once all earlier replies are sent, and close it after the last reply.
+        """Run the Lua debugging `session` on `client`'s connection, once all earlier replies are sent; close it afterwards.
 
-        The session runs either in a forked process, or in this one, in which case its result resolves `reply`.
+        With `forked`, the session runs in a child process. Otherwise it blocks this one, and its result resolves
+        `reply`.
         """
 
 
@@ -38,6 +39,7 @@ class ScriptDebugMode:
     """Implements SCRIPT DEBUG for a node, and runs the scripts of clients that have enabled it."""
 
     def __init__(self, node: Node) -> None:
+        """Create `node`'s handler for SCRIPT DEBUG. The server must set `sessions` before a script can be debugged."""
         self._node = node
         self.sessions: DebugSessionHost
         """Set by the server process that hosts the node."""
@@ -74,9 +76,9 @@ class ScriptDebugMode:
     def _run_session(
         self, client: Client, command: Command, args: Args, connection: DebuggerConnection, forked: bool
     ) -> Reply:
-        """Run the EVAL request with a debugger on `connection` and return its reply.
+        """Run the EVAL request `args` under a debugger that talks over `connection`, and return its reply or error.
 
-        `forked` says that this process is a fork.
+        Set `forked` in a child process, so that the script's writes do not reach replicas or the AOF.
         """
         node = self._node
         node.io.clock_ms()

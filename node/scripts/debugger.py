@@ -93,6 +93,12 @@ class Debugger:
         ticks_ns: Callable[[], int],
         timeout_ns: int,
     ) -> None:
+        """Create a debugger for the Lua script `text` that takes commands from `connection` and stops at the first line.
+
+        `call` implements `redis.call`, and `is_out_of_memory` checks Lua's memory limit. `refresh_clock` updates the
+        node's time after a stop. A script that runs for `timeout_ns` on the clock `ticks_ns` is stopped as a suspected
+        infinite loop.
+        """
         text = text.rstrip(b"\r\n")
         self._lines = text.split(b"\n") if text else []
         self._connection = connection
@@ -118,7 +124,11 @@ class Debugger:
     # Called from Lua: see `lua/debugger.lua` --------------------------------------------------------------------------
 
     def on_line(self, line: int) -> HookRequest:
-        """Handle the script reaching `line`: stop there if required, and return the next request for the Lua hook."""
+        """Handle the script reaching `line`. At a breakpoint, step or timeout, stop and run the client's debugger commands.
+
+        Return what the Lua line hook must do next: continue (PASS), end the script (FAIL), or inspect something and
+        call `on_result`.
+        """
         self._line = line
         if self._is_out_of_memory():
             return FAIL, b"not enough memory"
@@ -133,7 +143,10 @@ class Debugger:
         return self._resume_command_loop(None)
 
     def on_result(self, *result: Any) -> HookRequest:
-        """Accept the result of an inspection from the Lua hook, and return the next request for it."""
+        """Print the `result` of a `print`, `trace` or `eval` that Lua carried out, and go on with the client's commands.
+
+        Return what the Lua line hook must do next: continue (PASS), end the script (FAIL), or inspect something else.
+        """
         return self._resume_command_loop(result)
 
     def has_timed_out(self) -> bool:
@@ -149,7 +162,10 @@ class Debugger:
         self._write_line(b"<debug> line %d: %b" % (line or self._line, values))
 
     def _resume_command_loop(self, result: Any) -> HookRequest:
-        """Send `result` to the command loop and return its next request, or FAIL or PASS if the loop has ended."""
+        """Resume executing the client's debugger commands, passing in the `result` of the last Lua inspection, if any.
+
+        Return what the Lua line hook must do next: inspect something, continue (PASS), or end the script (FAIL).
+        """
         try:
             return self._command_loop.send(result)
         except StopIteration as end:
@@ -157,7 +173,10 @@ class Debugger:
             return (FAIL, end.value) if end.value else self._continue_script()
 
     def _continue_script(self) -> HookRequest:
-        """Return the PASS request, with the number of lines that may run before the hook reports again."""
+        """Return (PASS, n), which tells the Lua line hook to run n lines before it calls the debugger again.
+
+        n is 0 while the client is stepping or has breakpoints, so that every line is reported.
+        """
         return PASS, 0 if self._stepping or self._breakpoint_called or self._breakpoints else UNCHECKED_LINES
 
     def _find_stop_reason(self) -> bytes:
@@ -235,9 +254,10 @@ class Debugger:
     def _run_command_loop(self, timed_out: bool) -> Generator[HookRequest, InspectionResult, bytes]:
         """Execute the client's debugger commands until one resumes or aborts the script.
 
-        `timed_out` says that the script stopped because it ran too long.
+        If the client disconnects, the script continues, unless it was stopped for running too long (`timed_out`).
 
-        Yields: inspection requests for the Lua hook, whose results are sent back in.
+        Yields: a request for Lua to read variables, get a backtrace or evaluate code; the caller sends its result back
+            in.
 
         Returns: the error with which the script must end, or b"" if it continues.
         """
@@ -270,7 +290,10 @@ class Debugger:
             self._flush()
 
     def _write_inspection_result(self, kind: bytes, result: InspectionResult) -> None:
-        """Format the `result` of an inspection of the given `kind` and add it to the pending output."""
+        """Format the `result` that Lua returned for a `print`, `trace` or `eval` command, and queue it for the client.
+
+        `kind` is what was requested: b"variable", b"variables", b"calls" (a backtrace) or b"value".
+        """
         match kind, result:
             case b"variable", ():
                 self._write_line(b"No such variable.")
@@ -309,15 +332,15 @@ class Debugger:
         self._write_source_context(1, len(self._lines))
 
     def _print(self, args: Args) -> HookRequest:
-        """Handle `print [name]`: request the value of one variable, or of all local variables."""
+        """Handle `print [name]`: return the request that makes Lua look up that variable, or all local variables."""
         return (b"variable", args[1]) if len(args) == 2 else (b"variables", b"")
 
     def _trace(self, args: Args) -> HookRequest:
-        """Handle the `trace` command: request a backtrace."""
+        """Handle the `trace` command: return the request that makes Lua produce a backtrace."""
         return b"calls", b""
 
     def _eval(self, args: Args) -> HookRequest:
-        """Handle `eval <code>`: request the evaluation of Lua code."""
+        """Handle `eval <code>`: return the request that makes Lua evaluate the code."""
         return b"value", b" ".join(args[1:])
 
     def _redis(self, args: Args) -> None:

@@ -19,8 +19,15 @@ class Node(interfaces.Node, Protocol):
     suppress_propagation: bool
 
     @property
-    def script_runner(self) -> ScriptRunner: ...
+    def script_runner(self) -> ScriptRunner:
+        """The node's `ScriptRunner`, which owns the Lua interpreter and runs scripts and functions."""
+
     @property
-    def migrations(self) -> interfaces.MigrationHooks: ...
+    def migrations(self) -> interfaces.MigrationHooks:
+        """The node's slot migration manager, which says whether a script's write touches a slot that is
+        being handed over.
+        """
+
     @property
-    def users(self) -> Users: ...
+    def users(self) -> Users:
+        """The node's ACL users, against whose rules the commands of scripts are checked."""

@@ -45,6 +45,10 @@ class Interpreter:
     """One sandboxed Lua state. `host` maps names to the Python functions and constants that implement the Lua API."""
 
     def __init__(self, host: Mapping[str, object]) -> None:
+        """Start a sandboxed Lua 5.1 interpreter with a memory limit and Redis's script libraries.
+
+        `host` maps names to the Python functions and constants that implement the `redis` API.
+        """
         self._lua = lua = lua51.LuaRuntime(
             encoding=None,
             register_eval=False,
@@ -101,7 +105,10 @@ class Interpreter:
         return self._write_reply(value, protocol) if lua51.lua_type(value) in ("table", "userdata") else None
 
     def convert_exception(self, error: Exception) -> Outcome:
-        """Return the error outcome for a script that ended with the exception `error`."""
+        """Convert the exception `error` that ended a script to the form of a script error: (message, False, 0).
+
+        False and 0 mean that the source and line are unknown.
+        """
         text = OUT_OF_MEMORY if isinstance(error, MemoryError) else str(error).partition("\n")[0].encode()
         return text, False, 0
 
@@ -117,11 +124,14 @@ class Interpreter:
         self._lua.gccollect()
 
     def run(self, body: Any, protocol: int, count: int, args: Sequence[bytes]) -> Outcome:
-        """Run the compiled script `body` and return its outcome.
+        """Run the compiled script `body` and return its result.
 
         The first `count` of `args` are KEYS and the rest are ARGV. `protocol` is the RESP version of the client.
 
-        Raises: CommandError if the script ends without an outcome, because it was killed or ran out of memory.
+        Returns: a plain value, (RESP bytes, True) for a table, or (message, source, line) if the script raised an
+            error.
+
+        Raises: CommandError if the script was killed or ran out of memory.
         """
         try:
             if len(args) <= ARGS_ON_STACK:

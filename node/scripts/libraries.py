@@ -39,6 +39,7 @@ class LibrarySet:
     """A set of libraries whose function names are unique, ignoring case."""
 
     def __init__(self, libraries: Iterable[Library] = ()) -> None:
+        """Create a set of the given function `libraries`. Raises CommandError if two define the same function name."""
         self.libraries: dict[str, Library] = {}
         self.functions: dict[bytes, LibraryFunction] = {}
         for library in libraries:
@@ -61,6 +62,7 @@ class Libraries:
     """The function libraries of a node."""
 
     def __init__(self, runner: ScriptRunner) -> None:
+        """Create a node's empty store of function libraries (FUNCTION LOAD), which `runner` compiles and runs."""
         self._runner = runner
         self._library_set = LibrarySet()
 

@@ -53,6 +53,7 @@ class ScriptRunner:
     """Runs scripts, one at a time. Lua is imported and initialized when the first script runs."""
 
     def __init__(self, node: Node) -> None:
+        """Create the object that runs `node`'s Lua scripts and functions. Lua itself is started on first use."""
         self._node = node
         self.busy = BusyScript(node)
         self._calls = ScriptCalls(node, self.busy)
@@ -69,7 +70,11 @@ class ScriptRunner:
         return self._calls.call
 
     def enter_from_native(self, client: Client, slot: int) -> None:
-        """Set up the Python context when a natively run script first calls a Python handler. `slot` is that of its keys."""
+        """Prepare the Python execution context for a script that the native engine is running for `client`.
+
+        Called before the script's first command that needs a Python handler. `slot` is the hash slot of the script's
+        keys.
+        """
         context = self._node.context
         context.client = client
         context.select_slot(client.database, slot)
@@ -79,9 +84,9 @@ class ScriptRunner:
         client.resp = 2  # RESP2 until the script calls `redis.setresp`; some handlers check this.
 
     def finish_native_script(self, client: Client, script: Runnable, outcome: Any, entered: bool) -> Any:
-        """Finish a natively run script and convert its `outcome` to a reply.
+        """Clean up after a script that the native engine ran, and convert its result or exception, `outcome`, to a reply.
 
-        `entered` says whether `enter_from_native` was called for it, whose changes are undone here.
+        If `entered`, this undoes the changes that `enter_from_native` made to `client` and the execution context.
 
         Returns: bytes or an integer as they are; any other reply RESP-encoded, in a list of one.
         """
@@ -120,11 +125,14 @@ class ScriptRunner:
         return self._interpreter
 
     def _poll(self) -> bytes | None:
-        """Return the error with which the running script must end, or None. Lua calls this about once per millisecond."""
+        """Let a long script yield to the event loop, and return the error that must end it (killed, out of memory) or None.
+
+        Lua calls this about once per millisecond.
+        """
         return self.busy.poll() or (OUT_OF_MEMORY if self._calls.is_out_of_memory() else None)
 
     def compile(self, text: bytes) -> Any:
-        """Compile a script. Return the function to use as its `body`, or the error message as bytes."""
+        """Compile the Lua script `text`. Return the Lua function, or the error message as bytes."""
         return self.interpreter.compile(disable_tail_calls(text))
 
     @contextmanager
@@ -274,7 +282,9 @@ class ScriptRunner:
             raise CommandError(errors.NO_REPLICAS)
 
     def _convert_outcome(self, outcome: Any, name: bytes) -> Reply:
-        """Convert the interpreter's `outcome` to a reply. `name` identifies the script in error messages.
+        """Convert `outcome`, the value or error with which a Lua script ended, to a reply.
+
+        `name` identifies the script in error messages.
 
         Raises: CommandError if the script raised or returned an error.
         """

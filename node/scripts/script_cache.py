@@ -47,6 +47,9 @@ class ScriptCache:
     """The cached scripts of a node (SCRIPT LOAD, EVAL). They are neither replicated nor saved."""
 
     def __init__(self, runner: ScriptRunner, stats: Stats) -> None:
+        """Create an empty cache of compiled scripts by SHA-1. `runner` compiles and runs them, and `stats` counts
+        evictions.
+        """
         self._runner, self._stats = runner, stats
         self.by_name: dict[bytes, Script] = {}
         self._evictable: dict[bytes, Script] = {}

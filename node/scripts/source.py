@@ -38,7 +38,10 @@ def parse_flags(names: Iterable[str], error_prefix: str) -> ScriptFlag:
 
 
 def _split_shebang(text: bytes) -> tuple[list[str], bytes]:
-    """Return the tokens of the first line and the rest of `text`. There are no tokens if the line has no newline."""
+    """Split the script `text` into the arguments on its first line and the rest, which starts with the newline.
+
+    The list is empty if `text` has no newline.
+    """
     line, end, rest = text.partition(b"\n")
     tokens = [token.decode("utf-8", "surrogateescape") for token in split_arguments(line) or ()]
     return tokens if end else [], end + rest  # Keep the newline, so that line numbers do not change.

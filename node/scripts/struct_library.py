@@ -47,9 +47,10 @@ def _make_argument_error(number: int, name: str, text: str) -> _FormatError:
 
 
 def _parse_format(format: object, name: str, offset: _Offset) -> Iterator[_FormatOption]:
-    """Yield the options of a `struct` format. `name` is the calling function's name, for error messages.
+    """Parse the `format` of Lua's `struct` library, and yield each field's letter, size, padding and byte order.
 
-    The caller must advance `offset` after each option, because alignment depends on it.
+    `name` is the calling function's name, for error messages. The caller must advance the byte `offset` after each
+    field, because alignment depends on it.
     """
     format = _check_string(format, 1, name).decode("latin-1")
     pos, little, alignment = 0, True, 1
@@ -234,7 +235,7 @@ def _wrap_for_lua(function: Callable[..., Any]) -> Callable[..., tuple[Any, ...]
     """Wrap `function` so that it returns (True, results ...) or (False, message) instead of raising."""
 
     def wrapper(*args: Any) -> tuple[Any, ...]:
-        """Call `function` and return its results or its error message for Lua."""
+        """Call `function` with `args`, and return (True, results ...), or (False, message) if it raises."""
         try:
             result = function(*args)
         except _FormatError as error:

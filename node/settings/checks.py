@@ -48,7 +48,7 @@ def check_appenddirname(name: str) -> str | None:
 
 
 def check_announce_ip(text: str) -> str | None:
-    """Return an error message unless `cluster-announce-ip` fits the bus and nodes.conf: an IP address or a short name."""
+    """Return an error message unless `cluster-announce-ip` is an IP address or name of up to 45 characters."""
     if len(text) > _MAX_IP:
         return "cluster-announce-ip is too long"
     return None if is_ip(text) else "cluster-announce-ip contains invalid character"

@@ -27,6 +27,12 @@ class SaveSchedule(Setting[SavePoints]):
     multi_argument = True
 
     def parse(self, args: Sequence[str], current: SavePoints, accumulate: bool = False) -> SavePoints:
+        """Parse the `save` arguments into (seconds, changes) pairs, appended to `current` if `accumulate` is set.
+
+        A single empty argument clears all save points.
+
+        Raises: SettingError if the arguments are not valid pairs.
+        """
         earlier_points = current if accumulate else ()
         if len(args) == 1 and not args[0]:
             return ()
@@ -41,9 +47,14 @@ class SaveSchedule(Setting[SavePoints]):
         return (*earlier_points, *points)
 
     def format(self, value: SavePoints) -> str:
+        """Format the save points as CONFIG GET prints them, such as "3600 1 300 100"."""
         return " ".join(f"{seconds} {changes}" for seconds, changes in value)
 
     def format_config_lines(self, value: SavePoints) -> list[tuple[str, bool]]:
+        """Return the `save` lines for CONFIG REWRITE: one "seconds changes" per save point, or `""` if there is none.
+
+        Each is paired with True, which means that it is written even if the file has no such line yet.
+        """
         return [(f"{seconds} {changes}", True) for seconds, changes in value] or [('""', True)]
 
 
@@ -73,6 +84,10 @@ class OutputBufferLimit(Setting[BufferLimits]):
     multi_argument = True
 
     def parse(self, args: Sequence[str], current: BufferLimits, accumulate: bool = False) -> BufferLimits:
+        """Parse groups of `class hard soft seconds`, and return `current` with the limits of those client classes replaced.
+
+        Raises: SettingError if a group is incomplete or invalid.
+        """
         if len(args) % 4:
             raise SettingError("Wrong number of arguments in buffer limit configuration.")
         limits = current
@@ -88,10 +103,15 @@ class OutputBufferLimit(Setting[BufferLimits]):
         return limits
 
     def format(self, value: BufferLimits) -> str:
+        """Format the limits as CONFIG GET prints them: `class hard soft seconds` for normal, slave and pubsub, in bytes."""
         named = zip(("normal", "slave", "pubsub"), value, strict=True)
         return " ".join(f"{name} {limit.hard} {limit.soft} {limit.soft_seconds}" for name, limit in named)
 
     def format_config_lines(self, value: BufferLimits) -> list[tuple[str, bool]]:
+        """Return one `class hard soft seconds` line per client class for CONFIG REWRITE.
+
+        Each is paired with whether it differs from the default, and so must be added if the file lacks it.
+        """
         return [
             (f"{name} {format_memory(limit.hard)} {format_memory(limit.soft)} {limit.soft_seconds}", limit != default)
             for name, limit, default in zip(BufferLimits._fields, value, self.default, strict=True)
@@ -110,6 +130,10 @@ class KeyspaceEvents(Setting[str]):
     type_description = "event classes"
 
     def parse_one(self, text: str) -> str:
+        """Validate the `notify-keyspace-events` letters in `text`, and return them in Redis's order, using `A` if possible.
+
+        Raises: SettingError for an unknown letter.
+        """
         letters = set(text)
         if letters - set("Aa" + KEYSPACE_CLASSES + _KEYSPACE_OTHERS):
             raise SettingError("Invalid event class character. Use 'Ag$lshzxeKEtmdn'.")
@@ -121,6 +145,7 @@ class KeyspaceEvents(Setting[str]):
         return classes + "".join(letter for letter in _KEYSPACE_OTHERS if letter in letters)
 
     def format_config_lines(self, value: str) -> list[tuple[str, bool]]:
+        """Return the one line for CONFIG REWRITE: `value` in quotes, paired with whether it differs from the default."""
         return [(quote(value), value != self.default)]
 
 
@@ -131,14 +156,22 @@ class BindAddresses(Setting[tuple[str, ...]]):
     multi_argument = True
 
     def parse(self, args: Sequence[str], current: tuple[str, ...], accumulate: bool = False) -> tuple[str, ...]:
+        """Return the `bind` addresses in `args` as a tuple, which is empty for a single "". `current` is ignored.
+
+        Raises: SettingError if there are more than 16.
+        """
         if len(args) > MAX_BIND_ADDRESSES:
             raise SettingError("Too many bind addresses specified.")
         return () if len(args) == 1 and not args[0] else tuple(args)
 
     def format(self, value: tuple[str, ...]) -> str:
+        """Join the addresses with spaces, as CONFIG GET prints them."""
         return " ".join(value)
 
     def format_config_lines(self, value: tuple[str, ...]) -> list[tuple[str, bool]]:
+        """Return the one line for CONFIG REWRITE: the addresses or `""`, paired with whether they differ
+        from the default.
+        """
         return [(self.format(value) or '""', value != self.default)]
 
 
@@ -151,6 +184,10 @@ class PrimaryAddress(Setting["tuple[str, int] | None"]):
     def parse(
         self, args: Sequence[str], current: tuple[str, int] | None, accumulate: bool = False
     ) -> tuple[str, int] | None:
+        """Parse the `replicaof` arguments into (host, port), or None for `no one`.
+
+        Raises: SettingError unless there are two arguments and the port is valid.
+        """
         if len(args) != 2:
             raise SettingError("wrong number of arguments")
         if args[0].lower() == "no" and args[1].lower() == "one":
@@ -161,9 +198,11 @@ class PrimaryAddress(Setting["tuple[str, int] | None"]):
         return args[0], port
 
     def format(self, value: tuple[str, int] | None) -> str:
+        """Format the primary's address as CONFIG GET prints it: "host port", or "" for none."""
         return f"{value[0]} {value[1]}" if value else ""
 
     def format_config_lines(self, value: tuple[str, int] | None) -> list[tuple[str, bool]]:
+        """Return the `replicaof` line for CONFIG REWRITE, paired with True (always write it), or [] to remove the line."""
         return [(self.format(value), True)] if value else []
 
 
@@ -174,6 +213,10 @@ class OomScores(Setting[tuple[int, int, int]]):
     multi_argument = True
 
     def parse(self, args: Sequence[str], current: tuple[int, int, int], accumulate: bool = False) -> tuple[int, int, int]:
+        """Parse the three `oom-score-adj-values`: for a primary, a replica and a child process.
+
+        Raises: SettingError unless `args` are three integers from -2000 to 2000.
+        """
         if len(args) != 3:
             raise SettingError("wrong number of arguments")
         numbers = [strtoll(text) for text in args]
@@ -183,6 +226,7 @@ class OomScores(Setting[tuple[int, int, int]]):
         return good[0], good[1], good[2]
 
     def format(self, value: tuple[int, int, int]) -> str:
+        """Join the three scores with spaces, as CONFIG GET prints them."""
         return " ".join(map(str, value))
 
 
@@ -193,6 +237,10 @@ class Percentiles(Setting[tuple[float, ...]]):
     multi_argument = True
 
     def parse(self, args: Sequence[str], current: tuple[float, ...], accumulate: bool = False) -> tuple[float, ...]:
+        """Parse the arguments of `latency-tracking-info-percentiles` as floats. A single "" gives an empty tuple.
+
+        Raises: SettingError unless each is a number from 0 to 100.
+        """
         if len(args) == 1 and not args[0]:
             return ()
         values = []
@@ -206,9 +254,11 @@ class Percentiles(Setting[tuple[float, ...]]):
         return tuple(values)
 
     def format(self, value: tuple[float, ...]) -> str:
+        """Format the percentiles as CONFIG GET prints them, without trailing zeros: "50 99 99.9"."""
         return " ".join(format_trimmed_float(number) for number in value)
 
     def format_config_lines(self, value: tuple[float, ...]) -> list[tuple[str, bool]]:
+        """Return the one line for CONFIG REWRITE: the percentiles or `""`, paired with True (always write it)."""
         return [(self.format(value) or '""', True)]
 
 
@@ -226,9 +276,14 @@ class WorkingDirectory(Setting[str]):
     type_description = "directory"
 
     def __init__(self, default: str = "", *aliases: str, **flags: Any) -> None:
+        """Declare the `dir` setting. The default "" means the process's working directory; the rest goes to `Setting`."""
         super().__init__(default, *aliases, **flags)
 
     def parse(self, args: Sequence[str], current: str, accumulate: bool = False) -> str:
+        """Return the absolute path of the directory in `args`, resolving a relative one against `current`.
+
+        Raises: SettingError unless there is one argument, and it names a readable directory.
+        """
         if len(args) != 1:
             raise SettingError("wrong number of arguments")
         if not args[0]:
@@ -242,4 +297,5 @@ class WorkingDirectory(Setting[str]):
         return path
 
     def format_config_lines(self, value: str) -> list[tuple[str, bool]]:
+        """Return the one line for CONFIG REWRITE: the quoted path, paired with True (always write it)."""
         return [(quote(value), True)]

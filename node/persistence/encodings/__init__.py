@@ -44,7 +44,11 @@ LEGACY_PAYLOAD_PREFIXES = tuple(
 
 
 def is_readable(value: Any, options: SaveOptions) -> bool:
-    """Return whether the reader that `options` describes supports the type of `value`."""
+    """Return whether the server that an RDB is written for, as described by `options`, can load the type of `value`.
+
+    Core types always load. Module types and arrays need `options.modules`, and filters and sketches with hashslot's old
+    hash functions also need `options.legacy_values`.
+    """
     return type(value) not in MODULE_CLASSES or (options.modules and (options.legacy_values or not is_legacy_value(value)))
 
 
@@ -95,7 +99,10 @@ _FIRST_VERSION_WITH_RESTORE = 6
 
 
 def describe_unsupported_type(tag: int, is_valkey: bool) -> str:
-    """Return an error text for the type `tag`, which has no loader, or "" if the type is unknown."""
+    """Return an error text that names the RDB value type `tag`, which hashslot cannot load, or "" if it is unknown.
+
+    `is_valkey` selects Valkey's numbering of the types instead of Redis's.
+    """
     name = (_UNSUPPORTED_VALKEY_TYPES if is_valkey else _UNSUPPORTED_TYPES).get(tag)
     return "" if name is None else f"it is {name} (type {tag}), which is not supported"
 

@@ -35,6 +35,10 @@ class _PartialArray:
     __slots__ = ("count", "cursor", "value")
 
     def __init__(self, cursor: RdbCursor) -> None:
+        """Start loading an array: read its element count and last insert index from `cursor`.
+
+        Raises: EmptyValue if the count is 0, or RdbError if the index is out of range.
+        """
         self.count = cursor.read_length()
         if not self.count:
             raise EmptyValue("an array without values")
@@ -47,7 +51,10 @@ class _PartialArray:
 
 
 def load(cursor: RdbCursor) -> Array:
-    """Read an array (type 28). See `ValueLoader`."""
+    """Read a value of Redis's array type (RDB type 28) from `cursor`.
+
+    Raises: RdbError if it is invalid, or NeedMoreData if the input runs out; the next call then resumes.
+    """
     partial = cursor.partial_value
     if not isinstance(partial, _PartialArray):
         partial = cursor.partial_value = _PartialArray(cursor)
@@ -77,7 +84,7 @@ def _read_element(cursor: RdbCursor) -> bytes:
 
 
 def _format_array_double(number: float) -> bytes:
-    """Format a double as an array holds it: always with a decimal point or an exponent."""
+    """Format `number` as the text of an array element, appending ".0" if it would otherwise look like an integer."""
     text = format_double(number)
     return text if text.strip(b"-0123456789") else text + b".0"
 
@@ -95,13 +102,13 @@ def _encode_element(text: bytes, compress: bool) -> bytes:
 
 
 def _encode_header(value: Array) -> bytes:
-    """Encode the element count and the last insert index."""
+    """Return the RDB header of the array `value`: its element count, a flag, and its last insert index if it has one."""
     inserted = b"\1" + encode_length(value.cursor - 1) if value.cursor else b"\0"
     return encode_length(len(value)) + inserted
 
 
 def _encode_chunks(head: bytes, remaining: RemainingItems[tuple[int, bytes]], compress: bool) -> Iterator[bytes]:
-    """Yield `head`, then the `remaining` (index, value) pairs in chunks."""
+    """Yield the RDB bytes of an array: `head` unchanged, then the `remaining` (index, value) pairs, 512 per chunk."""
     yield head
     while elements := remaining.take(_CHUNK_ELEMENTS):
         yield b"".join([encode_length(index) + _encode_element(text, compress) for index, text in elements])

@@ -46,6 +46,11 @@ class ValueChunks:
     __slots__ = ("_chunks", "detach", "retained")
 
     def __init__(self, chunks: Iterable[bytes], detach: Callable[[], None] = lambda: None, retained: object = None) -> None:
+        """Wrap `chunks`, the RDB encoding of one value, in an iterator that can continue after the value changes.
+
+        The caller must call `detach` just before such a change, to copy what is still needed. `retained` is data of the
+        value that the chunks keep using afterwards.
+        """
         self._chunks = iter(chunks)
         self.detach = detach
         self.retained = retained
@@ -75,13 +80,17 @@ class RemainingItems(Generic[T]):
     __slots__ = ("_copy_item", "_detached_items", "_items")
 
     def __init__(self, items: Iterable[T], copy_item: Callable[[T], T] | None = None) -> None:
+        """Prepare to hand out `items` in batches, without copying them until `detach` is called.
+
+        `copy_item` is then applied to each remaining item; pass it if the items are mutable.
+        """
         self._items = iter(items)
         self._copy_item = copy_item
         self._detached_items: list[T] | None = None
         """The remaining items in reverse order, once detached."""
 
     def take(self, count: int) -> list[T]:
-        """Remove and return up to `count` items, or [] when none are left."""
+        """Return the next `count` items or fewer, or [] when none are left. The source container is not changed."""
         detached = self._detached_items
         if detached is None:
             return list(islice(self._items, count))
@@ -91,7 +100,7 @@ class RemainingItems(Generic[T]):
         return items
 
     def detach(self) -> None:
-        """Copy the remaining items, because the container is about to change."""
+        """Copy the items that `take` has not returned yet, so that their container may change without affecting them."""
         if self._detached_items is None:
             items = list(self._items if self._copy_item is None else map(self._copy_item, self._items))
             items.reverse()

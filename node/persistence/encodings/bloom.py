@@ -16,7 +16,7 @@ _SIZE_MAX = 1 << 62
 
 
 def _to_parts(value: Bloom) -> Iterator[ModulePart]:
-    """Yield the parts of a Bloom filter in RedisBloom's layout."""
+    """Yield the numbers and byte strings that represent the Bloom filter `value` in an RDB, in RedisBloom's order."""
     yield from (value.items, len(value.layers), value.options, value.expansion or DEFAULT_EXPANSION)
     for layer in value.layers:
         yield from (layer.capacity, layer.error_rate, layer.hashes, layer.bits_per_item, layer.size, 0)
@@ -25,7 +25,10 @@ def _to_parts(value: Bloom) -> Iterator[ModulePart]:
 
 
 def _from_parts(parts: list[ModulePart]) -> Bloom:
-    """Build a Bloom filter from parts in RedisBloom's layout. Raises RdbError if they are invalid."""
+    """Build a Bloom filter from `parts`, the numbers and strings that RedisBloom stores for it in an RDB.
+
+    Raises: RdbError if they are invalid.
+    """
     reader = PartReader(parts)
     reader.read_integer(0, _SIZE_MAX)
     count, options, expansion = (
@@ -54,14 +57,20 @@ def _from_parts(parts: list[ModulePart]) -> Bloom:
 
 
 def _to_legacy_parts(value: Bloom) -> Iterator[ModulePart]:
-    """Yield the parts of a Bloom filter in the legacy layout."""
+    """Yield the byte strings that represent a Bloom filter in hashslot's old RDB format.
+
+    They are the BF.SCANDUMP header, then the bits of each layer.
+    """
     yield value.dump_header()
     for layer in value.layers:
         yield from split_buffer(layer.bits)
 
 
 def _from_legacy_parts(parts: list[ModulePart]) -> Bloom:
-    """Build a Bloom filter from parts in the legacy layout. Raises RdbError if they are invalid."""
+    """Build a Bloom filter from `parts`, the strings of hashslot's old RDB format: a header, then each layer's bits.
+
+    Raises: RdbError if they are invalid.
+    """
     reader = PartReader(parts)
     try:
         value = Bloom.from_header(reader.read_string(), empty=False)

@@ -57,7 +57,13 @@ def decode_with_string_table(data: bytes, shared: SharedTables | None) -> Any:
 
 
 def _decode_document(data: bytes, strings: list[str], allows_shared_strings: bool = False) -> Any:
-    """Decode `data`, which must be exactly one CBOR item, using and extending the shared `strings` if allowed."""
+    """Decode `data`, which must be exactly one CBOR item, to a JSON value.
+
+    With `allows_shared_strings`, the item may refer to entries of `strings` by index, and the strings that it defines
+    are appended to that list.
+
+    Raises: RdbError if `data` is invalid.
+    """
     reader = _CborReader(data, strings, allows_shared_strings)
     try:
         value = reader.read_item(0)
@@ -72,6 +78,10 @@ class _CborReader:
     """Reads consecutive CBOR items. `strings` is the table of shared strings defined so far."""
 
     def __init__(self, data: bytes, strings: list[str], allows_shared_strings: bool) -> None:
+        """Create a reader at the start of the CBOR `data`.
+
+        With `allows_shared_strings`, items may refer to entries of `strings` by index, and append new ones to it.
+        """
         self.position = 0
         self._data = data
         self._strings = strings
@@ -135,7 +145,12 @@ class _CborReader:
         return name
 
     def _read_tagged_value(self, tag: int) -> Any:
-        """Read the item under `tag`: a shared string's definition, a reference to one, or a typed array."""
+        """Read and return the item that follows the CBOR `tag`: a shared string, or a typed array as a list of numbers.
+
+        Tag 6 defines a string and appends it to the string table; tag 7 refers to one by index.
+
+        Raises: RdbError if the tag is not supported.
+        """
         if self._allows_shared_strings and tag in (_TAG_DEFINE, _TAG_REFERENCE):
             value = self.read_item(DOCUMENT_DEPTH_MAX)
             if tag == _TAG_REFERENCE:
@@ -152,7 +167,12 @@ class _CborReader:
 
 
 def _decode_typed_array(tag: int, data: bytes) -> list[Any]:
-    """Convert a typed array to a list. Narrow floats are rounded to the fewest digits that identify them."""
+    """Decode `data`, a CBOR typed array (RFC 8746) whose element type `tag` gives, to a list of numbers.
+
+    Floats of 16 or 32 bits are rounded to the fewest digits that identify them.
+
+    Raises: RdbError if the tag is not supported.
+    """
     if tag == _BFLOAT16:
         wide = b"".join(b"\0\0" + data[start : start + 2] for start in range(0, len(data), 2))
         return [_round_to_shortest(item, _pack_bfloat16) for (item,) in struct.iter_unpack("<f", wide)]
@@ -170,7 +190,10 @@ def _pack_bfloat16(number: float) -> bytes:
 
 
 def _round_to_shortest(number: float, pack: Callable[[float], bytes]) -> float | None:
-    """Return the float with the fewest digits that `pack` encodes like `number`, or None if `number` is not finite."""
+    """Round `number` to the fewest decimal digits for which `pack`, a narrow float encoder, gives the same bytes.
+
+    For example, 0.10000000149 becomes 0.1 with 32-bit floats. Returns None if `number` is not finite.
+    """
     if not math.isfinite(number):
         return None
     bits = pack(number)

@@ -13,7 +13,10 @@ from hashslot.node.types.count_min import CELLS_MAX, CountMin, decode_array, enc
 
 
 def _to_parts(value: CountMin) -> Iterator[ModulePart]:
-    """Yield the parts of a count-min sketch, in the legacy layout if it is a legacy value."""
+    """Yield what represents the count-min sketch `value` in an RDB: its width, depth, total and counters.
+
+    The counters are one string as in RedisBloom, or several for a sketch with hashslot's old hash functions.
+    """
     yield value.width
     yield value.depth
     yield value.total
@@ -21,17 +24,28 @@ def _to_parts(value: CountMin) -> Iterator[ModulePart]:
 
 
 def _from_parts(parts: list[ModulePart]) -> CountMin:
-    """Build a count-min sketch from parts in RedisBloom's layout."""
+    """Build a count-min sketch from `parts`, which RedisBloom stores in an RDB: width, depth, total and counters.
+
+    Raises: RdbError if they are invalid.
+    """
     return _read_sketch(PartReader(parts), legacy=False)
 
 
 def _from_legacy_parts(parts: list[ModulePart]) -> CountMin:
-    """Build a count-min sketch from parts in the legacy layout."""
+    """Build a count-min sketch from `parts` in hashslot's old RDB format: width, depth, total and chunks of counters.
+
+    Raises: RdbError if they are invalid.
+    """
     return _read_sketch(PartReader(parts), legacy=True)
 
 
 def _read_sketch(reader: PartReader, *, legacy: bool) -> CountMin:
-    """Read a count-min sketch in either layout. Raises RdbError if the parts are invalid."""
+    """Read a count-min sketch from `reader`: its width, depth, total and counters.
+
+    `legacy` selects hashslot's old format, which has other hash functions and splits the counters into several strings.
+
+    Raises: RdbError if the data is invalid.
+    """
     width, depth = reader.read_integer(1, CELLS_MAX), reader.read_integer(1, CELLS_MAX)
     if width * depth > CELLS_MAX:
         raise RdbError("a count-min sketch with too many counters")

@@ -17,7 +17,7 @@ _NUMBER_MAX = (1 << 63) - 1
 
 
 def _to_parts(value: Cuckoo) -> Iterator[ModulePart]:
-    """Yield the parts of a cuckoo filter in RedisBloom's layout."""
+    """Yield the numbers and byte strings that represent the cuckoo filter `value` in an RDB, in RedisBloom's order."""
     yield from (len(value.layers), value.buckets, value.items, value.deleted)
     yield from (value.bucket_size, value.max_iterations, value.expansion)
     for layer in value.layers:
@@ -26,7 +26,10 @@ def _to_parts(value: Cuckoo) -> Iterator[ModulePart]:
 
 
 def _from_parts(parts: list[ModulePart]) -> Cuckoo:
-    """Build a cuckoo filter from parts in RedisBloom's layout. Raises RdbError if they are invalid."""
+    """Build a cuckoo filter from `parts`, the numbers and strings that RedisBloom stores for it in an RDB.
+
+    Raises: RdbError if they are invalid.
+    """
     reader = PartReader(parts)
     count = reader.read_integer(1, LAYERS_MAX)
     reader.read_integer(1, _NUMBER_MAX)
@@ -44,14 +47,20 @@ def _from_parts(parts: list[ModulePart]) -> Cuckoo:
 
 
 def _to_legacy_parts(value: Cuckoo) -> Iterator[ModulePart]:
-    """Yield the parts of a cuckoo filter in the legacy layout."""
+    """Yield the byte strings that represent a cuckoo filter in hashslot's old RDB format.
+
+    They are the CF.SCANDUMP header, then the buckets of each layer.
+    """
     yield value.dump_header()
     for layer in value.layers:
         yield from split_buffer(layer)
 
 
 def _from_legacy_parts(parts: list[ModulePart]) -> Cuckoo:
-    """Build a cuckoo filter from parts in the legacy layout. Raises RdbError if they are invalid."""
+    """Build a cuckoo filter from `parts`, the strings of hashslot's old RDB format: a header, then each layer's buckets.
+
+    Raises: RdbError if they are invalid.
+    """
     reader = PartReader(parts)
     try:
         value, sizes = Cuckoo.from_header(reader.read_string())

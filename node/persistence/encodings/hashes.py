@@ -49,6 +49,11 @@ class _PartialHash:
     __slots__ = ("base_ms", "count", "expiry_times", "fields", "names")
 
     def __init__(self, count: int, base_ms: int = 0, names: Sequence[bytes] = ()) -> None:
+        """Create the empty state for loading a hash of `count` fields, which is kept while more RDB input is awaited.
+
+        Stored expiry times are relative to `base_ms`. `names` are the field names, if the RDB stores them apart from
+        the values.
+        """
         self.names = names
         """The field names from a template, for a hash that is stored without them."""
         self.base_ms = base_ms
@@ -58,9 +63,11 @@ class _PartialHash:
 
 
 def _start_or_resume(cursor: RdbCursor, base_bytes: int = 0) -> _PartialHash:
-    """Return the partly loaded hash, first reading its header if this is the start of the value.
+    """Return the partly loaded hash kept in `cursor`. At the start of a value, read its header and create it first.
 
     The header is a base time of `base_bytes` bytes, to which expiry times are relative, and the field count.
+
+    Raises: EmptyValue if the count is 0.
     """
     table = cursor.partial_value
     if not isinstance(table, _PartialHash):
@@ -73,7 +80,7 @@ def _start_or_resume(cursor: RdbCursor, base_bytes: int = 0) -> _PartialHash:
 
 
 def load_table(cursor: RdbCursor) -> Hash:
-    """Read type 4: a count, then that many fields and values."""
+    """Read a hash of RDB type 4 from `cursor`: a count, then that many fields and values."""
     table = _start_or_resume(cursor)
     fields = table.fields
     read_string = cursor.read_string
@@ -88,7 +95,7 @@ def load_table(cursor: RdbCursor) -> Hash:
 
 
 def _build_hash(table: _PartialHash) -> Hash:
-    """Return the Hash for a fully read `table`."""
+    """Return a `Hash` with the fields, values and field expiry times that were loaded into `table`."""
     value = Hash(table.fields)
     if table.expiry_times.by_field:
         value.expiries = table.expiry_times
@@ -108,9 +115,10 @@ def _validate_expiry_time(expire_at_ms: int) -> int:
 
 
 def load_expiring_table(cursor: RdbCursor) -> Hash:
-    """Read type 24: the earliest expiry time, a count, then the expiry offset, name and value of each field.
+    """Read a hash with field expiry times (RDB type 24) from `cursor`.
 
-    The offset is the milliseconds after the earliest expiry time plus 1, or 0 for no expiry.
+    The layout is the earliest expiry time, a count, then the expiry offset, name and value of each field. The offset is
+    the milliseconds after the earliest expiry time plus 1, or 0 for no expiry.
     """
     table = _start_or_resume(cursor, _TIME_BYTES)
     for _ in range(len(table.fields), table.count):
@@ -123,7 +131,10 @@ def load_expiring_table(cursor: RdbCursor) -> Hash:
 
 
 def load_expiring_table_old(cursor: RdbCursor) -> Hash:
-    """Read type 22 of Redis's release candidates: like type 24, but with absolute expiry times (0 for none)."""
+    """Read a hash of RDB type 22 as the Redis 7.4 release candidates wrote it.
+
+    The layout is a count, then each field's absolute expiry time (0 for none), name and value.
+    """
     table = _start_or_resume(cursor)
     for _ in range(len(table.fields), table.count):
         expire_at_ms = cursor.read_length()
@@ -135,7 +146,7 @@ def load_expiring_table_old(cursor: RdbCursor) -> Hash:
 
 
 def load_valkey_table(cursor: RdbCursor) -> Hash:
-    """Read Valkey's type 22: a count, then each field's name, value and expiry time (all bits set for none)."""
+    """Read a hash of Valkey's RDB type 22: a count, then each field's name, value and expiry time (-1 for none)."""
     table = _start_or_resume(cursor)
     for _ in range(len(table.fields), table.count):
         name = cursor.read_string()
@@ -156,13 +167,19 @@ def _add_field(table: _PartialHash, name: bytes, value: bytes, expire_at_ms: int
 
 
 def load_listpack_ex(cursor: RdbCursor) -> Hash:
-    """Read type 25: the earliest expiry time, then a listpack of fields, values and expiry times (0 for none)."""
+    """Read a small hash with field expiry times (RDB type 25) from `cursor`.
+
+    The layout is the earliest expiry time, then a listpack of fields, values and expiry times (0 for none).
+    """
     _read_expiry_time(cursor)
     return load_listpack_ex_old(cursor)
 
 
 def load_listpack_ex_old(cursor: RdbCursor) -> Hash:
-    """Read type 23: like type 25, but without the earliest expiry time."""
+    """Read a hash of RDB type 23 (Redis 7.4 release candidates): a listpack of fields, values and expiry times.
+
+    An expiry time of 0 means none.
+    """
     items = listpack.decode(cursor.read_string())
     if not items:
         raise EmptyValue("a hash without fields")
@@ -178,14 +195,22 @@ def load_listpack_ex_old(cursor: RdbCursor) -> Hash:
 
 
 def validate_template(names: list[bytes]) -> list[bytes]:
-    """Return the field `names` of a hash template. Raises RdbError if there are none, or duplicates."""
+    """Check the field `names` of a hash template (a list of names that hashes share in an RDB), and return them.
+
+    Raises: RdbError if there are none, or duplicates.
+    """
     if not names or len(set(names)) < len(names):
         raise RdbError("a hash template is empty or has a duplicate field")
     return names
 
 
 def _read_inline_template(cursor: RdbCursor) -> list[bytes]:
-    """Read the field names stored with a hash: 0 and a listpack, or 1, a count and the names."""
+    """Read and return the field names that precede the values of a hash of RDB type 29 or 31.
+
+    They are stored as 0 and a listpack, or as 1, a count and the names.
+
+    Raises: RdbError for any other form, or if the names are missing or not unique.
+    """
     form = cursor.read_length()
     if form > 1:
         raise RdbError(f"a hash template has an unknown form: {form}")
@@ -195,7 +220,10 @@ def _read_inline_template(cursor: RdbCursor) -> list[bytes]:
 
 
 def _find_shared_template(cursor: RdbCursor, template_id: int | None) -> list[bytes]:
-    """Return the field names of the file's template `template_id`. Raises RdbError if it is undefined."""
+    """Return the list of hash field names that the RDB file defined earlier under `template_id`.
+
+    Raises: RdbError if it defined none.
+    """
     names = None if cursor.shared is None or template_id is None else cursor.shared.templates.get(template_id)
     if names is None:
         raise RdbError(f"a hash refers to an undefined template: {template_id}")
@@ -210,22 +238,31 @@ def _build_from_template(names: list[bytes], values: list[bytes]) -> Hash:
 
 
 def load_template_listpack(cursor: RdbCursor) -> Hash:
-    """Read type 29: a template, then a listpack of its ID and the values."""
+    """Read a hash of RDB type 29: its field names, then a listpack of a template ID (ignored) and the values."""
     names = _read_inline_template(cursor)
     return _build_from_template(names, listpack.decode(cursor.read_string())[1:])
 
 
 def load_template_listpack_ref(cursor: RdbCursor) -> Hash:
-    """Read type 30: a listpack of a shared template's ID and the values."""
+    """Read a hash of RDB type 30: a listpack of a template ID and the values.
+
+    The ID refers to a list of field names that the file defined earlier.
+    """
     items = listpack.decode(cursor.read_string())
     return _build_from_template(_find_shared_template(cursor, parse_canonical_int(items[0]) if items else None), items[1:])
 
 
 def _make_template_table_loader(read_template: Callable[[RdbCursor], list[bytes]]) -> ValueLoader:
-    """Return the loader for type 31 or 32: field names, obtained with `read_template`, then one string per value."""
+    """Return a function that reads a hash of RDB type 31 or 32: its field names, then one string per value.
+
+    `read_template` reads the field names, or looks them up by their ID.
+    """
 
     def load(cursor: RdbCursor) -> Hash:
-        """Read one hash from `cursor`. See `ValueLoader`."""
+        """Read a hash from `cursor`: its field names, using `read_template`, then one value for each name.
+
+        Raises: RdbError if it is invalid, or NeedMoreData if the input runs out; the next call then resumes.
+        """
         table = cursor.partial_value
         if not isinstance(table, _PartialHash):
             names = read_template(cursor)
@@ -243,7 +280,10 @@ def _make_packed_loader(decode: Callable[[bytes], list[bytes]]) -> ValueLoader:
     """Return the loader for a hash stored as one string, which `decode` splits into alternating fields and values."""
 
     def load(cursor: RdbCursor) -> Hash:
-        """Read one hash from `cursor`. See `ValueLoader`."""
+        """Read one RDB string from `cursor`, `decode` it into alternating fields and values, and return them as a hash.
+
+        Raises: RdbError if the hash is empty or invalid, or NeedMoreData if the input runs out.
+        """
         items = decode(cursor.read_string())
         if not items:
             raise EmptyValue("a hash without fields")
@@ -269,6 +309,7 @@ class _RemainingFields:
     __slots__ = ("count", "expiry_by_field", "names", "retained", "table_snapshot", "values")
 
     def __init__(self, value: Hash) -> None:
+        """Prepare to hand out the fields of the hash `value` in batches, for encoding it incrementally."""
         fields = value.as_mapping()
         self.count = len(fields)
         self.table_snapshot = snapshot_native_table(fields, True)
@@ -277,7 +318,7 @@ class _RemainingFields:
         self.expiry_by_field: Mapping[bytes, int] = {} if value.expiries is None else value.expiries.by_field
 
     def take(self, count: int) -> list[tuple[bytes, bytes]]:
-        """Remove and return up to `count` (field, value) pairs, or [] when none are left."""
+        """Return the next `count` (field, value) pairs or fewer, or [] when none are left. The hash is not changed."""
         if self.table_snapshot is not None:
             return self.table_snapshot.take(count)
         return list(zip(self.names.take(count), self.values.take(count), strict=True))
@@ -291,7 +332,10 @@ class _RemainingFields:
 
 
 def _encode_expiring_listpack(value: Hash, by_field: Mapping[bytes, int], earliest_ms: int, compress: bool) -> bytes:
-    """Encode a small hash with expiry times as type 25, tag first, with its fields ordered by expiry time."""
+    """Return the RDB encoding (type 25, type byte first) of a small hash, with its fields ordered by expiry time.
+
+    `by_field` maps field names to their expiry times, of which `earliest_ms` is the lowest.
+    """
     fields = value.as_mapping()
     ordered = sorted(fields, key=lambda field: by_field.get(field, _NEVER))
     items = (item for field in ordered for item in (field, fields[field], b"%d" % by_field.get(field, 0)))
@@ -301,7 +345,10 @@ def _encode_expiring_listpack(value: Hash, by_field: Mapping[bytes, int], earlie
 def _encode_table_chunks(
     remaining: _RemainingFields, head: bytes, encode_entry: Callable[[bytes, bytes], Iterable[bytes]]
 ) -> Iterator[bytes]:
-    """Yield a hash table in chunks: `head` (the tag and any header), the count, then each field via `encode_entry`."""
+    """Yield the RDB encoding of a hash in chunks of about 32 KiB: `head`, the field count, then the `remaining` fields.
+
+    `head` is the type byte and any header. `encode_entry(name, value)` returns the bytes of one field.
+    """
     parts = [head, encode_length(remaining.count)]
     size = 0
     while fields := remaining.take(_CHUNK_FIELDS):
@@ -315,9 +362,13 @@ def _encode_table_chunks(
 
 
 def _encode_expiring_chunks(remaining: _RemainingFields, earliest_ms: int, compress: bool) -> Iterator[bytes]:
-    """Return the chunks of a hash with expiry times as type 24, tag first. See `load_expiring_table`."""
+    """Return an iterator over the RDB encoding of a hash with field expiry times (type 24), type byte first.
+
+    The expiry times of the `remaining` fields are written relative to `earliest_ms`, the lowest of them.
+    """
 
     def encode_entry(name: bytes, text: bytes) -> tuple[bytes, bytes, bytes]:
+        """Return the RDB encodings of one field's expiry offset from `earliest_ms` (0 for none), `name` and value `text`."""
         expire_at_ms = remaining.expiry_by_field.get(name)
         offset = encode_length(0 if expire_at_ms is None else expire_at_ms - earliest_ms + 1)
         return offset, encode_string(name, compress), encode_string(text, compress)
@@ -329,6 +380,7 @@ def _encode_valkey_chunks(remaining: _RemainingFields, compress: bool) -> Iterat
     """Return the chunks of a hash with expiry times as Valkey's type 22, tag first. See `load_valkey_table`."""
 
     def encode_entry(name: bytes, text: bytes) -> tuple[bytes, bytes, bytes]:
+        """Return the RDB encodings of one field's `name`, value `text` and 8-byte expiry time (all bits set for none)."""
         expire_at_ms = remaining.expiry_by_field.get(name, _NEVER)
         return encode_string(name, compress), encode_string(text, compress), expire_at_ms.to_bytes(_TIME_BYTES, "little")
 
@@ -339,6 +391,7 @@ def _encode_plain_chunks(remaining: _RemainingFields, compress: bool) -> Iterato
     """Return the chunks of a hash without expiry times as type 4, tag first."""
 
     def encode_entry(name: bytes, text: bytes) -> tuple[bytes, bytes]:
+        """Return a field's `name` and its value `text`, each encoded as an RDB string."""
         return encode_string(name, compress), encode_string(text, compress)
 
     return _encode_table_chunks(remaining, b"\x04", encode_entry)

@@ -59,7 +59,10 @@ _HEADER = b"\x81" + encode_module_id(TYPE_NAME, VERSION).to_bytes(8, "big") + en
 
 
 def load(cursor: RdbCursor) -> Json:
-    """Read a ReJSON-RL value of version 2 to 5. See `ValueLoader`."""
+    """Read a JSON document from `cursor`, stored in the RDB as a RedisJSON module value (ReJSON-RL, version 2 to 5).
+
+    Raises: RdbError if it is invalid or belongs to another module, or NeedMoreData if the input runs out.
+    """
     name, version = decode_module_id(cursor.read_length())
     if name != TYPE_NAME or not _VERSION_WITH_INDEX <= version <= _VERSION_SHARING:
         raise RdbError(f"a value of the module type {name!r}, version {version}, is not supported")
@@ -116,13 +119,14 @@ class _IncrementalJsonText:
     __slots__ = ("_detached", "_fragments", "_root", "_size")
 
     def __init__(self, root: Any) -> None:
+        """Prepare to serialize the JSON document `root` a few fragments at a time; see `take`."""
         self._root = root
         self._fragments = serialize_chunks(root)
         self._size = 0
         self._detached = False
 
     def take(self, count: int) -> list[bytes]:
-        """Return up to `count` more fragments of the text, or [] when none are left."""
+        """Serialize and return up to `count` more fragments of the document's JSON text, or [] when none are left."""
         fragments = list(islice(self._fragments, count))
         self._size += sum(map(len, fragments))
         return fragments
@@ -137,7 +141,10 @@ class _IncrementalJsonText:
 
 
 def _encode_chunks(text: _IncrementalJsonText) -> Iterator[bytes]:
-    """Yield empty chunks while `text` is being serialized, then the module value in chunks."""
+    """Yield the RDB encoding of a large JSON document in chunks, type byte first.
+
+    The length precedes the text, so b"" is yielded after each step of serializing `text` until the length is known.
+    """
     fragments: list[bytes] = []
     while batch := text.take(_FRAGMENTS_PER_STEP):
         fragments += batch

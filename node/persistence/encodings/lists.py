@@ -31,6 +31,7 @@ class _PartialList:
     __slots__ = ("nodes", "remaining")
 
     def __init__(self, count: int) -> None:
+        """Create the empty state for loading a list of `count` elements or quicklist nodes across chunks of RDB input."""
         self.remaining = count
         self.nodes: list[ListBlock] = []
 
@@ -47,8 +48,9 @@ def _start_or_resume(cursor: RdbCursor) -> _PartialList:
 
 
 def _append_node(nodes: list[ListBlock], node: ListBlock) -> None:
-    """Append `node`, and pack the node that has just left the end region. Packing them all at the end
-    would take too long.
+    """Append the quicklist `node` to `nodes`, and pack the third-last node into bytes to save memory.
+
+    The two nodes at each end stay unpacked. Packing all others after loading would block for too long.
     """
     nodes.append(node)
     if len(nodes) > 2 * OPEN_END_BLOCKS:
@@ -63,7 +65,7 @@ def _build_list(nodes: list[ListBlock]) -> List:
 
 
 def load_elements(cursor: RdbCursor) -> List:
-    """Read type 1: a count, then that many elements."""
+    """Read a list of RDB type 1 from `cursor`: a count, then that many elements."""
     partial = _start_or_resume(cursor)
     nodes = partial.nodes
     while partial.remaining:
@@ -78,7 +80,7 @@ def load_elements(cursor: RdbCursor) -> List:
 
 
 def load_ziplist(cursor: RdbCursor) -> List:
-    """Read type 10: one ziplist. As in Redis 7.2, it becomes a quicklist however small it is."""
+    """Read a list of RDB type 10: one ziplist. As in Redis 7.2, it becomes a quicklist however small it is."""
     elements = ziplist.decode(cursor.read_string())
     if not elements:
         raise EmptyValue("a list without elements")
@@ -89,7 +91,10 @@ def _make_quicklist_loader(read_node: Callable[[RdbCursor], ListBlock | None]) -
     """Return the loader for a quicklist: a count, then that many nodes, each read with `read_node`."""
 
     def load(cursor: RdbCursor) -> List:
-        """Read one list from `cursor`. See `ValueLoader`."""
+        """Read a quicklist from `cursor`: a count, then that many nodes, each with `read_node`.
+
+        Raises: RdbError if it is empty or invalid, or NeedMoreData if the input runs out; the next call then resumes.
+        """
         partial = _start_or_resume(cursor)
         while partial.remaining:
             node = read_node(cursor)
@@ -103,7 +108,7 @@ def _make_quicklist_loader(read_node: Callable[[RdbCursor], ListBlock | None]) -
 
 
 def _read_ziplist_node(cursor: RdbCursor) -> ListBlock | None:
-    """Read a quicklist node of type 14. Return None if it is empty."""
+    """Read one quicklist node that is stored as a ziplist (RDB type 14). Return None if it is empty."""
     elements = ziplist.decode(cursor.read_string())
     return ListBlock(elements) if elements else None
 

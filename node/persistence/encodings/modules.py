@@ -61,7 +61,7 @@ class ModuleType:
 
     @property
     def type_id(self) -> int:
-        """The 64-bit module ID that precedes each value."""
+        """The 64-bit ID that identifies this module type in an RDB: its `name` and `version`, packed as Redis does."""
         number = 0
         for letter in self.name:
             number = number << 6 | _LETTERS.index(letter)
@@ -75,7 +75,7 @@ def split_buffer(buffer: bytes | bytearray | memoryview) -> Iterator[bytes]:
 
 
 def is_legacy_value(value: object) -> bool:
-    """Return whether `value` is a filter or sketch with legacy hash functions, which only hashslot supports."""
+    """Return whether `value` is a filter or sketch that uses hashslot's old hash functions, which RedisBloom lacks."""
     return bool(getattr(value, "legacy", False))
 
 
@@ -83,24 +83,26 @@ class PartReader:
     """Reads the parts of a module value in order. Each method raises RdbError if the next part is not what it expects."""
 
     def __init__(self, parts: list[ModulePart]) -> None:
+        """Create a reader at the start of `parts`, the integers, doubles and strings of one module value from an RDB."""
         self._parts = parts
         self._index = 0
 
     def _next_part(self) -> ModulePart:
+        """Consume and return the next integer, double or string of the module value. Raises RdbError if none is left."""
         if self._index >= len(self._parts):
             raise RdbError("a module value has too few parts")
         self._index += 1
         return self._parts[self._index - 1]
 
     def read_integer(self, low: int, high: int) -> int:
-        """Read an integer between `low` and `high`, inclusive."""
+        """Consume and return the module value's next item. Raises RdbError unless it is an integer from `low` to `high`."""
         part = self._next_part()
         if not isinstance(part, int) or not low <= part <= high:
             raise RdbError(f"a part of a module value is not an integer from {low} to {high}")
         return part
 
     def read_integers(self, count: int) -> list[int]:
-        """Read `count` non-negative integers."""
+        """Consume and return the module value's next `count` items. Raises RdbError unless all are integers of 0 or more."""
         found = [part for part in self._parts[self._index : self._index + count] if isinstance(part, int) and part >= 0]
         if len(found) != count:
             raise RdbError(f"a module value lacks {count} expected integers")
@@ -108,26 +110,34 @@ class PartReader:
         return found
 
     def read_double(self) -> float:
+        """Consume and return the module value's next item. Raises RdbError unless it is a double."""
         part = self._next_part()
         if not isinstance(part, float):
             raise RdbError("a part of a module value is not a double")
         return part
 
     def read_string(self) -> bytes:
+        """Consume and return the module value's next item. Raises RdbError unless it is a string."""
         part = self._next_part()
         if not isinstance(part, bytes):
             raise RdbError("a part of a module value is not a string")
         return part
 
     def read_buffer(self, size: int) -> bytearray:
-        """Read one string of exactly `size` bytes, and return it as a mutable buffer."""
+        """Consume the module value's next item and return it as a bytearray.
+
+        Raises: RdbError unless it is a string of exactly `size` bytes.
+        """
         part = self.read_string()
         if len(part) != size:
             raise RdbError(f"a buffer of a module value has {len(part)} bytes instead of {size}")
         return bytearray(part)
 
     def read_split_buffer(self, size: int) -> bytearray:
-        """Read and join strings that total `size` bytes, as written by `split_buffer`."""
+        """Consume consecutive strings that total `size` bytes, as `split_buffer` wrote them, and return them joined.
+
+        Raises: RdbError if they do not add up to exactly `size`.
+        """
         buffer = bytearray()
         while len(buffer) < size:
             chunk = self.read_string()
@@ -139,13 +149,13 @@ class PartReader:
         return buffer
 
     def expect_end(self) -> None:
-        """Raise RdbError if any parts are left."""
+        """Raise RdbError unless all items of the module value have been read."""
         if self._index != len(self._parts):
             raise RdbError("a module value has too many parts")
 
 
 def encode_part(part: ModulePart, compress: bool) -> bytes:
-    """Encode one part of a module value, preceded by its opcode."""
+    """Return the RDB encoding of `part`, an integer, double or string of a module value, preceded by its type opcode."""
     if isinstance(part, bytes | bytearray):
         return encode_length(_STRING) + encode_string(bytes(part), compress)
     if isinstance(part, float):
@@ -156,7 +166,10 @@ def encode_part(part: ModulePart, compress: bool) -> bytes:
 
 
 def _read_part(opcode: int, cursor: RdbCursor) -> ModulePart:
-    """Read the part of a module value that follows `opcode`."""
+    """Read one integer, float or string of a module value from `cursor`; the `opcode` before it says which.
+
+    Raises: RdbError if the opcode is unknown.
+    """
     if opcode == _STRING:
         return cursor.read_string()
     if opcode == _UNSIGNED:
@@ -179,6 +192,7 @@ class _PartialModuleValue:
     __slots__ = ("module", "parts")
 
     def __init__(self, module: ModuleType) -> None:
+        """Create the empty state that collects the numbers and strings of a `module` value while it is read from an RDB."""
         self.module = module
         self.parts: list[ModulePart] = []
 
@@ -192,7 +206,7 @@ def make_module_encoding(modules: Iterable[ModuleType], fallback_loader: ValueLo
     by_class = {(module.value_class, module.legacy): module for module in by_id.values()}
 
     def load(cursor: RdbCursor) -> object:
-        """Read a module value. See `ValueLoader`."""
+        """Read a module value from `cursor` and return its object. Raises NeedMoreData if the input runs out."""
         partial = cursor.partial_value
         if not isinstance(partial, _PartialModuleValue):
             start = cursor.pos
@@ -217,7 +231,7 @@ def make_module_encoding(modules: Iterable[ModuleType], fallback_loader: ValueLo
         return chunks if detach is None else ValueChunks(chunks, lambda: detach(value), module.get_retained(value))
 
     def encode_chunks(module: ModuleType, parts: ModuleParts, options: SaveOptions) -> Iterator[bytes]:
-        """Yield the tag, the module ID, `parts` and the end opcode, in chunks of about 32 KiB."""
+        """Yield a value's RDB encoding in 32 KiB chunks: type byte, `module` ID, its data items (`parts`), end opcode."""
         yield bytes((TAG_MODULE_2,)) + encode_length(module.type_id)
         gathered: list[bytes] = []
         unsigned = encode_length(_UNSIGNED)

@@ -32,12 +32,13 @@ class _PartialSet:
     __slots__ = ("count", "members")
 
     def __init__(self, count: int) -> None:
+        """Create the empty state for loading a set of `count` members, which is kept while more RDB input is awaited."""
         self.count = count
         self.members = create_table(count)
 
 
 def load_table(cursor: RdbCursor) -> Set:
-    """Read type 2: a count, then that many members."""
+    """Read a set of RDB type 2 from `cursor`: a count, then that many members."""
     partial = cursor.partial_value
     if not isinstance(partial, _PartialSet):
         partial = cursor.partial_value = _PartialSet(cursor.read_length())
@@ -56,7 +57,7 @@ def load_table(cursor: RdbCursor) -> Set:
 
 
 def load_intset(cursor: RdbCursor) -> Set:
-    """Read type 11: an intset."""
+    """Read a set of integers that is stored as an intset (RDB type 11) from `cursor`."""
     data = cursor.read_string()
     numbers = intset.decode(data)
     if not numbers:
@@ -66,7 +67,7 @@ def load_intset(cursor: RdbCursor) -> Set:
 
 
 def load_listpack(cursor: RdbCursor) -> Set:
-    """Read type 20: a listpack."""
+    """Read a set that is stored as a listpack (RDB type 20) from `cursor`."""
     items = listpack.decode(cursor.read_string())
     if not items:
         raise EmptyValue("a set without members")

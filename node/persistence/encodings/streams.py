@@ -45,6 +45,7 @@ class _PartialStream:
     __slots__ = ("group", "pending", "remaining", "step", "stream", "tag")
 
     def __init__(self, tag: int) -> None:
+        """Create the empty state for loading a stream of RDB type `tag`, which is kept while more RDB input is awaited."""
         self.tag = tag
         self.stream = Stream()
         self.step: Callable[[_PartialStream, RdbCursor], None] | None = _read_node_count
@@ -61,7 +62,10 @@ def _make_loader(tag: int) -> ValueLoader:
     """Return the loader for streams of RDB type `tag`."""
 
     def load(cursor: RdbCursor) -> Stream:
-        """Read one stream from `cursor`. See `ValueLoader`."""
+        """Read a stream of RDB type `tag` from `cursor`, including its consumer groups.
+
+        Raises: RdbError if it is invalid, or NeedMoreData if the input runs out; the next call then resumes.
+        """
         partial = cursor.partial_value
         if not isinstance(partial, _PartialStream):
             partial = cursor.partial_value = _PartialStream(tag)
@@ -74,7 +78,7 @@ def _make_loader(tag: int) -> ValueLoader:
 
 
 def _read_id(cursor: RdbCursor) -> int:
-    """Read a stream ID that is stored as two lengths."""
+    """Read a stream ID, stored as two RDB length-encoded numbers, and return it as one integer: `ms << 64 | sequence`."""
     ms = cursor.read_length()
     return ms << MS_SHIFT | cursor.read_length()
 
@@ -85,13 +89,16 @@ def _read_time(cursor: RdbCursor) -> int:
 
 
 def _read_node_count(partial: _PartialStream, cursor: RdbCursor) -> None:
-    """Read the number of listpack nodes in the stream."""
+    """Read the stream's number of listpack nodes into `partial`, and make reading the nodes its next step."""
     partial.remaining = [cursor.read_length()]
     partial.step = _read_node
 
 
 def _read_node(partial: _PartialStream, cursor: RdbCursor) -> None:
-    """Read the next listpack node, or move on to the counters after the last."""
+    """Read one listpack node of entries into the stream being loaded (`partial`).
+
+    If no node is left, make `_read_counters` the next step instead.
+    """
     if not partial.remaining[0]:
         partial.step = _read_counters
         return
@@ -108,7 +115,12 @@ def _read_node(partial: _PartialStream, cursor: RdbCursor) -> None:
 
 
 def _read_counters(partial: _PartialStream, cursor: RdbCursor) -> None:
-    """Read the stream's length, IDs and counters, and the number of consumer groups."""
+    """Read the stream's length, IDs and number of entries ever added into `partial`, then its number of groups.
+
+    The next step is to read those consumer groups.
+
+    Raises: RdbError if the length does not match the entries already read.
+    """
     stream = partial.stream
     stream.length = cursor.read_length()
     stream.last_id = _read_id(cursor)
@@ -126,7 +138,10 @@ def _read_counters(partial: _PartialStream, cursor: RdbCursor) -> None:
 
 
 def _read_group(partial: _PartialStream, cursor: RdbCursor) -> None:
-    """Read the header of the next consumer group, or move on after the last group."""
+    """Read the name, last ID and counters of the next consumer group, and add it to the stream being loaded (`partial`).
+
+    If no group is left, advance `partial` to the idempotent producers (RDB type 26 and later), or to the end.
+    """
     if not partial.remaining[0]:
         partial.step = _read_producers if partial.tag >= TAG_STREAM_8_6 else None
         return
@@ -148,7 +163,10 @@ def _read_group(partial: _PartialStream, cursor: RdbCursor) -> None:
 
 
 def _read_group_pending_entry(partial: _PartialStream, cursor: RdbCursor) -> None:
-    """Read the next entry of the group's pending list, or move on to its consumers after the last."""
+    """Read one entry of the current group's pending entries list (ID, delivery time and count) into `partial`.
+
+    If no entry is left, read the number of consumers instead, and make reading them the next step.
+    """
     if not partial.remaining[1]:
         partial.remaining[1] = cursor.read_length()
         partial.step = _read_consumer
@@ -163,7 +181,12 @@ def _read_group_pending_entry(partial: _PartialStream, cursor: RdbCursor) -> Non
 
 
 def _read_consumer(partial: _PartialStream, cursor: RdbCursor) -> None:
-    """Read the header of the next consumer, or validate and finish the group after the last."""
+    """Read the name and times of the next consumer, and add it to the consumer group being loaded in `partial`.
+
+    If no consumer is left, finish the group and advance to the next one.
+
+    Raises: RdbError for a duplicate name, or if the finished group has a pending entry that is unaccounted for.
+    """
     if not partial.remaining[1]:
         if partial.tag == TAG_STREAM_8_8:
             _read_released_entries(partial, cursor)
@@ -183,7 +206,12 @@ def _read_consumer(partial: _PartialStream, cursor: RdbCursor) -> None:
 
 
 def _read_consumer_pending_entry(partial: _PartialStream, cursor: RdbCursor) -> None:
-    """Read the consumer's next pending ID and assign that entry to it, or move on to the next consumer."""
+    """Read one ID of the current consumer's pending entries, and assign that entry of the group to the consumer.
+
+    If no ID is left, advance `partial` to the next consumer instead.
+
+    Raises: RdbError if the entry is not pending in the group, or already has a consumer.
+    """
     if not partial.remaining[2]:
         partial.step = _read_consumer
         return
@@ -201,7 +229,10 @@ def _read_consumer_pending_entry(partial: _PartialStream, cursor: RdbCursor) -> 
 
 
 def _drop_placeholder_consumer(group: ConsumerGroup) -> None:
-    """Remove the consumer with an empty name if it was written only to carry released entries."""
+    """Remove the consumer with an empty name from the loaded `group`, if it is only a placeholder.
+
+    RDB types before 27 need such a consumer to own the pending entries that were released with XNACK.
+    """
     placeholder = group.consumers.get(b"")
     if (
         placeholder is not None
@@ -213,7 +244,12 @@ def _drop_placeholder_consumer(group: ConsumerGroup) -> None:
 
 
 def _read_released_entries(partial: _PartialStream, cursor: RdbCursor) -> None:
-    """Read the IDs of the group's released entries (type 27), which are pending but have no consumer."""
+    """Read the IDs of the current group's entries that were released with XNACK (RDB type 27), and mark them as such.
+
+    These entries are pending but have no consumer.
+
+    Raises: RdbError if one is not pending in the group.
+    """
     entry_ids = [int.from_bytes(cursor.read_exactly(_ID_BYTES), "big") for _ in range(cursor.read_length())]
     for entry_id in entry_ids:
         delivery = partial.pending.pop(entry_id, None)
@@ -223,7 +259,10 @@ def _read_released_entries(partial: _PartialStream, cursor: RdbCursor) -> None:
 
 
 def _read_producers(partial: _PartialStream, cursor: RdbCursor) -> None:
-    """Read the producer state: its duration and size limits, each producer's entries, and two counters."""
+    """Read the stream's record of idempotent producers (XADD IDMP) into `partial`. This is the last step of loading.
+
+    The layout is a duration and a size limit, each producer's recent messages with their entry IDs, and two counters.
+    """
     producers = Producers(cursor.read_length(), cursor.read_length())
     for _ in range(cursor.read_length()):
         messages = producers.by_name[cursor.read_string()] = OrderedDict()
@@ -240,11 +279,12 @@ def _read_producers(partial: _PartialStream, cursor: RdbCursor) -> None:
 
 
 def _encode_id(entry_id: int) -> bytes:
-    """Encode a stream ID as two lengths."""
+    """Encode the stream ID `entry_id` as two RDB length-encoded numbers: its milliseconds and its sequence number."""
     return encode_length(entry_id >> MS_SHIFT) + encode_length(entry_id & SEQUENCE_MASK)
 
 
 def _encode_time(time_ms: int) -> bytes:
+    """Encode the Unix time `time_ms` as a signed 8-byte little-endian integer."""
     return time_ms.to_bytes(8, "little", signed=True)
 
 
@@ -264,7 +304,7 @@ def _choose_tag(stream: Stream, options: SaveOptions) -> int:
 
 
 def _encode_body(stream: Stream, tag: int, options: SaveOptions) -> Iterator[bytes]:
-    """Yield the body of a stream of RDB type `tag` in small parts."""
+    """Yield the RDB encoding of `stream` as type `tag`, without the type byte, in many short byte strings."""
     nodes = stream.nodes()
     yield encode_length(len(nodes))
     for node in nodes:
@@ -278,7 +318,10 @@ def _encode_node(node: StreamNode, compress: bool) -> tuple[bytes, bytes]:
 
 
 def _encode_trailer(stream: Stream, tag: int, options: SaveOptions) -> Iterator[bytes]:
-    """Yield what follows a stream's nodes: its counters, consumer groups and producer state."""
+    """Yield the RDB bytes that follow a stream's entries: its length, IDs and counters, then its consumer groups.
+
+    From RDB type (`tag`) 26 on, the record of idempotent producers follows.
+    """
     yield encode_length(stream.length) + _encode_id(stream.last_id) + _encode_id(stream.first_id)
     yield _encode_id(stream.max_deleted_id) + encode_length(stream.entries_added)
     yield encode_length(len(stream.groups))
@@ -289,7 +332,7 @@ def _encode_trailer(stream: Stream, tag: int, options: SaveOptions) -> Iterator[
 
 
 def _encode_producers(producers: Producers, options: SaveOptions) -> Iterator[bytes]:
-    """Yield the encoded producer state of a stream."""
+    """Yield the RDB encoding of a stream's idempotent `producers` (XADD IDMP): limits, recent messages and counters."""
     yield encode_length(producers.duration_s) + encode_length(producers.messages_max) + encode_length(len(producers.by_name))
     for name, messages in producers.by_name.items():
         yield encode_string(name, options.compress) + encode_length(len(messages))
@@ -299,7 +342,10 @@ def _encode_producers(producers: Producers, options: SaveOptions) -> Iterator[by
 
 
 def _encode_group(name: bytes, group: ConsumerGroup, tag: int, options: SaveOptions) -> Iterator[bytes]:
-    """Yield the encoded consumer group: its header, pending entries, consumers and released entries."""
+    """Yield the RDB encoding of the consumer `group` called `name`, for a stream of RDB type `tag`.
+
+    It consists of a header, the pending entries, the consumers, and the entries released with XNACK.
+    """
     yield encode_string(name, options.compress) + _encode_id(group.last_id)
     yield encode_length(group.entries_read & SEQUENCE_MASK) + encode_length(len(group.pending))
     for entry_id in group.pending.iter_ids_from(0):
@@ -332,14 +378,16 @@ def save(value: Stream, options: SaveOptions) -> tuple[bytes, bytes]:
 
 
 def save_chunked(value: Stream, options: SaveOptions) -> Iterator[bytes]:
-    """Return the RDB encoding of a stream in chunks, tag first.
+    """Return an iterator over the RDB encoding of a stream in chunks, type byte first.
 
-    Detaching copies the remaining nodes, which is much cheaper than encoding them.
+    Call its `detach` before the stream changes. That copies the remaining nodes, which is much cheaper than encoding
+    them.
     """
     tag = _choose_tag(value, options)
     nodes, trailer = RemainingItems(value.nodes(), StreamNode.copy), RemainingItems(_encode_trailer(value, tag, options))
 
     def detach() -> None:
+        """Copy the stream's unwritten nodes and encode its metadata now, so that the stream may change afterwards."""
         nodes.detach()
         trailer.detach()
 
@@ -351,7 +399,10 @@ def save_chunked(value: Stream, options: SaveOptions) -> Iterator[bytes]:
 def _encode_chunks(
     head: bytes, nodes: RemainingItems[StreamNode], trailer: RemainingItems[bytes], compress: bool
 ) -> Iterator[bytes]:
-    """Yield `head`, the encoded `nodes` and the `trailer`, in chunks."""
+    """Yield a stream's RDB encoding in chunks: `head`, the entry `nodes`, then `trailer`.
+
+    `head` (type byte and node count) and `trailer` (counters and consumer groups) are already encoded.
+    """
     parts, size = [head], 0
     while batch := nodes.take(_NODES_PER_STEP):
         for node in batch:

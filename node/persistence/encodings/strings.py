@@ -36,14 +36,21 @@ def save(value: bytes | int | bytearray, options: SaveOptions) -> tuple[bytes, b
 
 
 def save_chunked(value: bytes | int | bytearray, options: SaveOptions) -> Iterator[bytes]:
-    """Return the RDB encoding of a string in chunks, tag first. A long string may change during iteration."""
+    """Return an iterator over the RDB encoding of a string in chunks, type byte first.
+
+    The caller may modify `value` during iteration: the chunks keep its original contents.
+    """
     if isinstance(value, int) or len(value) <= LONG_STRING_BYTES:
         return ValueChunks([b"".join(save(value, options))])
     return ValueChunks(_encode_chunks(StringSnapshot(value), options.compress))
 
 
 def _encode_chunks(text: StringSnapshot, compress: bool) -> Iterator[bytes]:
-    """Yield a long string in chunks, tag first. While it is being compressed, the chunks are empty."""
+    """Yield the RDB encoding of the long string `text` in chunks, type byte first.
+
+    With `compress`, it is LZF-compressed if that helps. The compressed length comes first, so b"" is yielded between
+    compression steps until it is known.
+    """
     size, chunk = len(text), text.read_chunk()
     packed = lzf.compress(chunk, int(len(chunk) * _COMPRESSION_RATIO_MAX)) if compress else None
     if packed is None or len(packed) * size // len(chunk) > _COMPRESSED_MAX:

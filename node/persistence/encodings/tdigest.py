@@ -22,7 +22,7 @@ from hashslot.node.types.tdigest import COMPRESSION_MAX, WEIGHT_MAX, TDigest
 
 
 def _to_parts(value: TDigest) -> Iterator[ModulePart]:
-    """Yield the parts of a t-digest in RedisBloom's layout."""
+    """Yield the numbers that represent the t-digest `value` in an RDB, in RedisBloom's order."""
     centroids = value.centroids()
     yield from (float(value.compression), value.low, value.high)
     yield from (value.capacity, len(centroids), 0, value.compressions, float(value.total), 0.0)
@@ -33,7 +33,10 @@ def _to_parts(value: TDigest) -> Iterator[ModulePart]:
 
 
 def _from_parts(parts: list[ModulePart]) -> TDigest:
-    """Build a t-digest from parts in RedisBloom's layout. Raises RdbError if they are invalid."""
+    """Build a t-digest from `parts`, the numbers that RedisBloom stores for it in an RDB.
+
+    Raises: RdbError if they are invalid.
+    """
     reader = PartReader(parts)
     compression = reader.read_double()
     if not 1 <= compression <= COMPRESSION_MAX:
@@ -57,7 +60,7 @@ def _from_parts(parts: list[ModulePart]) -> TDigest:
 
 
 def _swap_if_big_endian(numbers: array[float]) -> array[float]:
-    """Convert doubles between the machine's byte order and little-endian, in either direction."""
+    """Return `numbers` itself on a little-endian machine, and a byte-swapped copy on a big-endian one."""
     if sys.byteorder == "big":
         numbers = numbers[:]
         numbers.byteswap()
@@ -65,7 +68,10 @@ def _swap_if_big_endian(numbers: array[float]) -> array[float]:
 
 
 def _read_legacy_centroids(reader: PartReader, capacity: int) -> tuple[array[float], array[int]]:
-    """Read the means and weights of at most `capacity` centroids in the legacy layout."""
+    """Read a list of t-digest centroids in hashslot's old RDB format, and return their means and their weights.
+
+    Raises: RdbError if they are invalid or more than `capacity`.
+    """
     count = reader.read_integer(0, capacity)
     means: array[float] = array("d")
     means.frombytes(reader.read_split_buffer(count * 8))
@@ -77,7 +83,10 @@ def _read_legacy_centroids(reader: PartReader, capacity: int) -> tuple[array[flo
 
 
 def _from_legacy_parts(parts: list[ModulePart]) -> TDigest:
-    """Build a t-digest from parts in the legacy layout. Raises RdbError if they are invalid."""
+    """Build a t-digest from `parts`, the numbers and strings of hashslot's old RDB format.
+
+    Raises: RdbError if they are invalid.
+    """
     reader = PartReader(parts)
     value = TDigest(reader.read_integer(1, COMPRESSION_MAX))
     value.compressions = reader.read_integer(0, (1 << 63) - 1)
@@ -88,7 +97,11 @@ def _from_legacy_parts(parts: list[ModulePart]) -> TDigest:
 
 
 def _validate_digest(reader: PartReader, value: TDigest) -> TDigest:
-    """Set the total weight of the loaded digest and return it. Raises RdbError if it is inconsistent or parts are left."""
+    """Finish loading the t-digest `value`: compute its total weight, check it, and return it.
+
+    Raises: RdbError if `reader` has unread data, or the centroids are unsorted, too heavy or outside the digest's
+        bounds.
+    """
     reader.expect_end()
     value.total = sum(value.weights) + sum(value.unmerged_weights)
     all_means = [*value.means, *value.unmerged]

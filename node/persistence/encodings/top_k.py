@@ -21,7 +21,7 @@ _HEAP_ENTRY = Struct("<IIQI4x")
 
 
 def _to_parts(value: TopK) -> Iterator[ModulePart]:
-    """Yield the parts of a top-k sketch in RedisBloom's layout."""
+    """Yield the numbers and byte strings that represent the top-k sketch `value` in an RDB, in RedisBloom's order."""
     yield from (value.k, value.width, value.depth, value.decay)
     buckets = array("I", bytes(len(value.fingerprints) * 8))
     buckets[::2], buckets[1::2] = value.fingerprints, value.counts
@@ -40,7 +40,10 @@ def _to_parts(value: TopK) -> Iterator[ModulePart]:
 
 
 def _from_parts(parts: list[ModulePart]) -> TopK:
-    """Build a top-k sketch from parts in RedisBloom's layout. Raises RdbError if they are invalid."""
+    """Build a top-k sketch from `parts`, the numbers and strings that RedisBloom stores for it in an RDB.
+
+    Raises: RdbError if they are invalid.
+    """
     reader = PartReader(parts)
     value = _read_dimensions(reader)
     buckets = decode_array("I", reader.read_buffer(value.width * value.depth * 8))
@@ -71,7 +74,7 @@ def _read_dimensions(reader: PartReader) -> TopK:
 
 
 def _to_legacy_parts(value: TopK) -> Iterator[ModulePart]:
-    """Yield the parts of a top-k sketch in the legacy layout."""
+    """Yield the numbers and byte strings that represent the top-k sketch `value` in hashslot's old RDB format."""
     yield from (value.k, value.width, value.depth, value.decay, value.rng_state)
     yield from split_buffer(encode_array(value.fingerprints))
     yield from split_buffer(encode_array(value.counts))
@@ -82,7 +85,10 @@ def _to_legacy_parts(value: TopK) -> Iterator[ModulePart]:
 
 
 def _from_legacy_parts(parts: list[ModulePart]) -> TopK:
-    """Build a top-k sketch from parts in the legacy layout. Raises RdbError if they are invalid."""
+    """Build a top-k sketch from `parts`, the numbers and strings of hashslot's old RDB format.
+
+    Raises: RdbError if they are invalid.
+    """
     reader = PartReader(parts)
     value = _read_dimensions(reader)
     value.legacy = True

@@ -31,12 +31,19 @@ _NORM_AND_RANGE = Struct("<ff")
 
 
 def _to_parts(value: VectorSet) -> ModuleParts:
-    """Return the parts of a vector set. The graph and elements are captured now, so the set may detach from them later."""
+    """Return an iterator over the numbers and byte strings that represent the vector set `value` in an RDB.
+
+    It holds on to the present graph and elements, so the set may change later if it first switches to copies of them.
+    """
     return _iter_parts(value, value.graph, value.by_id)
 
 
 def _iter_parts(value: VectorSet, graph: HnswGraph, nodes: dict[int, VectorElement]) -> Iterator[ModulePart | list[int]]:
-    """Yield the parts of `value`, taking its elements from `nodes` and its vectors and links from `graph`."""
+    """Yield the numbers and byte strings that represent the vector set `value` in an RDB: a header, then each element.
+
+    The elements come from `nodes`, and their vectors and links from `graph`. A yielded list stands for consecutive
+    integers.
+    """
     yield from (value.dimensions, len(nodes), value.max_links << _KIND_BITS | value.quantization)
     has_attributes = any(node.attributes for node in nodes.values())
     yield (_HAS_MATRIX if value.matrix else 0) | (_HAS_ATTRIBUTES if has_attributes else 0)
@@ -59,7 +66,10 @@ def _iter_parts(value: VectorSet, graph: HnswGraph, nodes: dict[int, VectorEleme
 
 
 def _from_parts(parts: list[ModulePart]) -> VectorSet:
-    """Build a vector set from its parts. Raises RdbError if they are invalid or the graph is inconsistent."""
+    """Build a vector set from `parts`, the numbers and strings that an RDB stores for it.
+
+    Raises: RdbError if they are invalid or the HNSW graph is inconsistent.
+    """
     reader = PartReader(parts)
     dimensions = reader.read_integer(1, DIMENSIONS_MAX)
     count = reader.read_integer(0, _ULLONG_MAX)
@@ -95,7 +105,10 @@ def _from_parts(parts: list[ModulePart]) -> VectorSet:
 def _read_element(
     reader: PartReader, value: VectorSet, has_attributes: bool
 ) -> tuple[VectorElement, bytes, list[list[int]]]:
-    """Read one element, and return its node, its vector and its links by layer."""
+    """Read one element of the vector set `value`, without adding it to the set.
+
+    Returns: the element, its stored vector, and the IDs of its neighbours in each HNSW layer.
+    """
     name = reader.read_string()
     attributes = reader.read_string() if has_attributes else b""
     kind, dimensions = value.quantization, value.dimensions

@@ -36,6 +36,7 @@ class _PartialZSet:
     __slots__ = ("count", "order", "scores")
 
     def __init__(self, count: int) -> None:
+        """Create the empty state for loading a sorted set of `count` members, kept while more RDB input is awaited."""
         self.count = count
         self.scores: dict[bytes, float] = {}
         self.order = SortedIndexBuilder() if count > INDEXED_ABOVE else None
@@ -61,10 +62,16 @@ def _read_text_score(cursor: RdbCursor) -> float:
 
 
 def _make_skiplist_loader(read_score: Callable[[RdbCursor], float]) -> ValueLoader:
-    """Return the loader for type 3 or 5: a count, then that many members, each followed by a score for `read_score`."""
+    """Return a function that reads a sorted set of RDB type 3 or 5: a count, then that many members and scores.
+
+    `read_score` reads one score, which is text in type 3 and binary in type 5.
+    """
 
     def load(cursor: RdbCursor) -> ZSet:
-        """Read one sorted set from `cursor`. See `ValueLoader`."""
+        """Read a sorted set from `cursor`: a count, then that many members, each followed by its score.
+
+        Raises: RdbError if it is empty or invalid, or NeedMoreData if the input runs out; the next call then resumes.
+        """
         partial = cursor.partial_value
         if not isinstance(partial, _PartialZSet):
             partial = cursor.partial_value = _PartialZSet(cursor.read_length())
@@ -108,7 +115,10 @@ def _make_packed_loader(decode: Callable[[bytes], list[bytes]]) -> ValueLoader:
     """Return the loader for type 12 or 17: one string, which `decode` splits into alternating members and scores."""
 
     def load(cursor: RdbCursor) -> ZSet:
-        """Read one sorted set from `cursor`. See `ValueLoader`."""
+        """Read one RDB string from `cursor`, `decode` it into alternating members and scores, and return the sorted set.
+
+        Raises: RdbError if the set is empty or invalid, or NeedMoreData if the input runs out.
+        """
         items = decode(cursor.read_string())
         if not items:
             raise EmptyValue("a sorted set without members")
@@ -140,12 +150,16 @@ class _RemainingMembers:
     __slots__ = ("_detached_blocks", "_value", "count")
 
     def __init__(self, value: ZSet) -> None:
+        """Prepare to hand out the members of the sorted set `value` in batches, highest scores first, for encoding."""
         self.count = len(value)
         self._value = value
         self._detached_blocks: list[tuple[list[bytes], array[float]]] | None = None
 
     def take(self) -> tuple[list[bytes], Sequence[float]]:
-        """Remove and return the highest remaining members and their scores, in ascending order; empty when none are left."""
+        """Return the next batch as (members, scores): the highest that were not returned yet, in ascending order.
+
+        Both are empty when none are left. The sorted set is not changed.
+        """
         if self._detached_blocks is not None:
             return self._detached_blocks.pop() if self._detached_blocks else ([], ())
         stop = self.count
