@@ -113,7 +113,7 @@ SUPPORTED = {
         "Who may change protected settings with CONFIG SET: no client (`no`), every client (`yes`), or clients on this "
         "machine (`local`)."
     ),
-    "enable-rehearse-command": "Enable REHEARSE, which injects faults for tests of applications (docs/testing.md).",
+    "enable-rehearse-command": "Enable REHEARSE, with which the pytest fixtures and the lab inject faults.",
     "foreign-replicas-have-modules": (
         "Assume that this node's Redis and Valkey replicas support JSON, arrays, vector sets and the probabilistic types."
     ),

@@ -41,7 +41,7 @@ have a non-default value.
 _UNSUPPORTED_SECTION = """
 ## Unsupported settings
 
-These settings ask for a safeguard or for data that hashslot does not provide. Any value but the default stops startup with
+These are security or durability settings that hashslot does not implement. Any value but the default stops startup with
 an error that names the line, and CONFIG SET rejects it.
 """
 

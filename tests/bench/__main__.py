@@ -263,7 +263,9 @@ def encrypted_requests(count: int, servers: str, form: str, page: bool) -> None:
         results = encrypted.measure(_parse_servers(servers), count, show_status)
     result_tables = [encrypted.build_table(results)]
     if page:
-        write_page(TLS_PAGE, result_tables[0].to_markdown().strip(), "python -m tests.bench tls --page")
+        write_page(
+            TLS_PAGE, encrypted.build_table(results, tls_only=True).to_markdown().strip(), "python -m tests.bench tls --page"
+        )
     _print_results(form, encrypted.as_json(results), result_tables)
 
 

@@ -47,14 +47,15 @@ def measure(kinds: Sequence[ServerProgram], rounds: int, show_status: Callable[[
     return {case: statistics.median(costs) for case, costs in result.items()}
 
 
-def build_table(costs: Costs) -> ResultTable:
-    """Return a table with one row per request, and columns for each server with and without TLS."""
+def build_table(costs: Costs, *, tls_only: bool = False) -> ResultTable:
+    """Return a table with one row per request, and columns for each server with TLS and, unless `tls_only`, without."""
+    modes = (True,) if tls_only else (False, True)
     names = list(dict.fromkeys(case[0] for case in costs))
-    headings = [heading for name in names for heading in (name, f"{name}, TLS")]
+    headings = [f"{name}, TLS" if encrypted else name for name in names for encrypted in modes]
     result = ResultTable("CPU time per request, µs", ["Command, pipeline depth", *headings])
     for request in MEASURED_REQUESTS:
         for pipeline in PIPELINES:
-            cells = [format_number(costs[name, request, pipeline, way]) for name in names for way in (False, True)]
+            cells = [format_number(costs[name, request, pipeline, encrypted]) for name in names for encrypted in modes]
             result.rows.append([f"{request}, {pipeline}", *cells])
     return result
 

@@ -60,9 +60,9 @@ class BenchReport:
     def caption(self) -> str:
         """Return a description of the servers and the benchmark parameters."""
         servers = ", ".join(f"{name} ({version})" for name, version in self.servers.items())
-        busy = " (too busy for ratios to mean much)" if self.load > _BUSY else ""
+        busy = f"; load average {self.load:.1f}, too high for reliable ratios" if self.load > _BUSY else ""
         rounds = "a single round" if self.rounds == 1 else f"the best of {self.rounds} rounds"
-        return f"{servers}; {CLIENTS} clients, {KEYS:,} keys, {rounds}; load average before: {self.load:.1f}{busy}"
+        return f"{servers}; {CLIENTS} clients, {KEYS:,} keys, {rounds}{busy}"
 
     def as_json(self) -> dict[str, Any]:
         """Return all measurements as JSON data, including individual runs."""
@@ -117,7 +117,8 @@ def _build_cost_table(results: Results, servers: Sequence[str], title: str, targ
             for server in servers
         ]
         table.rows.append([name, *costs, *[_format_ratio(results, (name, item), targets) for item in pipelines]])
-    table.note = f"P=N: the CPU time of {OURS} relative to the fastest other server at pipeline depth N. Lower is better."
+    if targets is None:  # The first cost table explains the columns for both.
+        table.note = f"P=N: {OURS}'s CPU time relative to the fastest other server at pipeline depth N. Lower is better."
     return table
 
 

@@ -137,7 +137,7 @@ def test_migrate_keeps_a_key_that_the_target_cannot_store(servers: dict[str, Ser
     ours.client.sadd("small", "a", "b")
     ours.client.set("text", "x")
     request = ("MIGRATE", "127.0.0.1", target.port, "", 0, 5000, "KEYS", "text", "small", "fields", "doc")
-    with pytest.raises(redis.ResponseError, match=r"it has no (module for|fields of)"):
+    with pytest.raises(redis.ResponseError, match=r"the target (has no module for|does not support hash field expiry)"):
         ours.client.execute_command(*request)
     left = {b"doc"} if kind == "valkey" else {b"doc", b"fields"}
     assert set(ours.client.keys()) == left and target.client.smembers("small") == {b"a", b"b"}
