@@ -171,11 +171,11 @@ def count_in_cluster_slots(node: MovableNode, text: str) -> int:
 
 def write_with_redis_py(cluster: MovableCluster) -> list[str]:
     """Write to every node with redis-py, and return the hosts that the client knows."""
-    with RedisCluster(host="127.0.0.1", port=cluster.all[0].port, decode_responses=True) as cluster:
+    with RedisCluster(host="127.0.0.1", port=cluster.all[0].port, decode_responses=True) as client:
         for index in range(3):
-            cluster.set(f"{{{find_key_on_node(index)}}}:{RUN}", index)
-            assert cluster.get(f"{{{find_key_on_node(index)}}}:{RUN}") == str(index)
-        return sorted({str(node.host) for node in cluster.get_nodes()})
+            client.set(f"{{{find_key_on_node(index)}}}:{RUN}", index)
+            assert client.get(f"{{{find_key_on_node(index)}}}:{RUN}") == str(index)
+        return sorted({str(node.host) for node in client.get_nodes()})
 
 
 def write_with_redis_cli(cluster: MovableCluster) -> list[str]:
@@ -310,8 +310,8 @@ def read_announced_addresses(node: MovableNode, own: bytes) -> list[Any]:
     (line,) = node.nodes().values()
     where = line[1].split(",")
     ((_, found),) = [node.execute("CLUSTER", "SHARDS")[0][2:4]]
-    node = dict(zip(found[0][::2], found[0][1::2], strict=True))
-    fields = {name: node.get(name) for name in (b"port", b"ip", b"endpoint", b"hostname")}
+    entry = dict(zip(found[0][::2], found[0][1::2], strict=True))
+    fields = {name: entry.get(name) for name in (b"port", b"ip", b"endpoint", b"hostname")}
     slots = node.execute("CLUSTER", "SLOTS")
     pairs = slots[0][2][3]
     slots[0][2][3] = sorted(zip(pairs[::2], pairs[1::2], strict=True))
@@ -324,9 +324,9 @@ def test_clients_are_redirected_between_ipv6_only_nodes(tmp_path: Path) -> None:
         assert cluster.all_nodes_know(["::1"] * 3)
         with pytest.raises(redis.ResponseError, match=rf" ::1:{cluster.all[1].port}$"):
             cluster.all[0].execute("SET", find_key_on_node(1), "x")
-        with RedisCluster(host="::1", port=cluster.all[0].port) as cluster:
+        with RedisCluster(host="::1", port=cluster.all[0].port) as client:
             for index in range(3):
-                assert cluster.set(find_key_on_node(index), "x")
+                assert client.set(find_key_on_node(index), "x")
         for index in range(3):
             assert run_redis_cli("-c", "-h", "::1", "-p", cluster.all[0].port, "SET", find_key_on_node(index), "x") == "OK"
     finally:
