@@ -186,7 +186,7 @@ def redis_node_proc(
         settings: redis.conf settings for the server.
 
     Example:
-        cache_proc = factories.redis_node_proc(settings={"maxmemory": "10mb"})
+        cache_proc = factories.redis_node_proc(settings={"maxmemory": "100mb"})
     """
 
     @pytest.fixture(scope="session")

@@ -34,14 +34,8 @@ from hashslot.cluster.topology import PlannedNode, TopologyError, build_saved_st
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, NodeId
 from hashslot.node.engine.choice import NATIVE
 from hashslot.node.persistence.files import LockHeldError, acquire_lock, fsync_directory, write_atomically
-from hashslot.node.runtime.process import (
-    EXIT_ON_STDIN_EOF_VARIABLE,
-    IMPORT_ROOT,
-    build_hashslot_command,
-    build_node_command,
-    read_config,
-    run_node,
-)
+from hashslot.node.runtime.process import EXIT_ON_STDIN_EOF_VARIABLE, read_config, run_node
+from hashslot.node.runtime.subprocesses import IMPORT_ROOT, build_hashslot_command, build_node_command
 from hashslot.node.settings.config import Config
 from hashslot.node.settings.config_file import ConfigFileError
 

@@ -18,7 +18,7 @@ from hashslot.lab.connections import LabConnectionPool, NodeReplyError, NoReplyE
 from hashslot.lab.load import InvalidLoadError, LoadGenerator, parse_load
 from hashslot.lab.local_cluster import LabCluster, LabStartError
 from hashslot.lab.monitor import ClusterMonitor
-from hashslot.node.runtime.process import build_hashslot_command
+from hashslot.node.runtime.subprocesses import build_hashslot_command
 
 _REQUEST_TIMEOUT_S = 5.0
 

@@ -15,7 +15,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from hashslot.node.runtime.process import build_hashslot_command
+from hashslot.node.runtime.subprocesses import build_hashslot_command
 
 _DEFAULT_SETTINGS = {"enable-rehearse-command": "yes", "cluster-node-timeout": "2000", "cluster-slot-stats-enabled": "yes"}
 """Failovers finish within seconds, and the slot map can show CPU time per slot."""

@@ -16,6 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from queue import SimpleQueue
 from typing import Any
 
+from hashslot.node.runtime.subprocesses import build_hashslot_command
 from hashslot.simulation.scenario import Scenario, ScenarioRun, load_scenario
 from hashslot.simulation.values import ScenarioError
 
@@ -102,8 +103,6 @@ class SweepWorker:
 
     def __init__(self) -> None:
         """Start a Python subprocess that runs the simulation scenarios that `run_once` sends it over a pipe."""
-        from hashslot.node.runtime.process import build_hashslot_command
-
         _, environment = build_hashslot_command([])
         command = [sys.executable, "-c", "from hashslot.simulation.sweep import serve_requests; serve_requests()"]
         self._process = subprocess.Popen(command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE)

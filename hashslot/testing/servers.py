@@ -324,7 +324,7 @@ class Server(ManagedServers):
         it is not running.
 
     Example:
-        with Server(maxmemory="10mb") as server:
+        with Server(maxmemory="100mb") as server:
             client = server.get_client()
             client.set("a", 1)
             server.reset()

@@ -38,6 +38,7 @@ from hashslot.node.runtime import logs
 from hashslot.node.runtime.cpu_affinity import set_cpu_affinity
 from hashslot.node.runtime.logs import NOTICE
 from hashslot.node.runtime.node import COMMANDS
+from hashslot.node.runtime.subprocesses import build_node_command
 from hashslot.node.runtime.version import HASHSLOT_VERSION, REDIS_VERSION
 from hashslot.node.settings.config import Config, list_ineffective_settings
 from hashslot.node.settings.config_file import ConfigLoader, load_command_line
@@ -48,10 +49,6 @@ log = logging.getLogger("hashslot")
 
 EXIT_ON_STDIN_EOF_VARIABLE = "HASHSLOT_ENDS_WITH_INPUT"
 """Set by a launcher that cannot fork. It makes the node shut down when its standard input is closed."""
-
-
-IMPORT_ROOT = str(Path(__file__).absolute().parents[3])
-"""The directory that contains the `hashslot` package. In a checkout, resolving links would give the wrong one."""
 
 
 class StartError(Exception):
@@ -133,20 +130,6 @@ def _restart(arguments: Sequence[str]) -> None:
     """Exec a new process for the same node (DEBUG RESTART). The exec releases this process's locks and sockets."""
     command, environment = build_node_command(arguments)
     os.execve(command[0], command, environment)
-
-
-def build_node_command(arguments: Sequence[str]) -> tuple[list[str], dict[str, str]]:
-    """Return the command line and environment that run `hashslot node` with `arguments` in a new process."""
-    return build_hashslot_command(["node", *arguments])
-
-
-def build_hashslot_command(args: Sequence[str]) -> tuple[list[str], dict[str, str]]:
-    """Return the command line and environment that run `hashslot` with `args`, whether it is installed or in a checkout.
-
-    The user's PYTHONPATH is preserved, because dependencies may be installed there (`pip install --target`).
-    """
-    path = os.pathsep.join([IMPORT_ROOT, *filter(None, [os.environ.get("PYTHONPATH")])])
-    return [sys.executable, "-m", "hashslot", *args], {**os.environ, "PYTHONPATH": path}
 
 
 def _change_directory(directory: str) -> None:

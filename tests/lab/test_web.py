@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from hashslot.lab.web import FrameBroadcaster, LabHttpServer
-from hashslot.node.runtime.process import IMPORT_ROOT, build_hashslot_command
+from hashslot.node.runtime.subprocesses import IMPORT_ROOT, build_hashslot_command
 
 PAGE_HEADERS = {"X-Lab-Token": "none", "Content-Type": "application/json"}
 
