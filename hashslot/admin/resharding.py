@@ -89,6 +89,8 @@ def parse_slot_list(text: str) -> list[int]:
             start, end = parse_slot(first.encode()), parse_slot((last or first).encode())
         except SlotError:
             raise MoveError(f"{part!r} is not a slot or a range of slots between 0 and {SLOT_COUNT - 1}") from None
+        if start > end:
+            raise MoveError(f"{part!r} is a reversed range: write {end}-{start}")
         slots += range(start, end + 1)
     return slots
 

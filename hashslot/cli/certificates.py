@@ -148,5 +148,6 @@ def _run_openssl(*args: str, check: bool = False) -> int:
             "--tls-ca-cert-file"
         ) from None
     if check and result.returncode:
-        raise CertificateError(f"openssl {args[0]}: {result.stderr.strip().splitlines()[-1:] or result.returncode}")
+        last_line = result.stderr.strip().rpartition("\n")[2]
+        raise CertificateError(f"openssl {args[0]}: {last_line or f'exit status {result.returncode}'}")
     return result.returncode

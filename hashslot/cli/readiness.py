@@ -75,7 +75,7 @@ class ReadinessCheck:
     def _still_owns_slots(self, owner: StoredMember) -> bool:
         """Return whether `owner` still has slots according to the first local node that responds. True if none responds."""
         for probe in self._waiting.values():
-            if status := probe.fetch_status():
+            if (status := probe.fetch_status()) and "nodes" in status:
                 lines = [line.split() for line in status["nodes"].splitlines()]
                 return any(fields[0] == owner.id and len(fields) > 8 for fields in lines)
         return True

@@ -238,7 +238,8 @@ class LabActions:
         )  # fmt: skip
         _, stderr = await process.communicate()
         if process.returncode:
-            raise ActionError(stderr.decode("utf-8", "replace").strip().splitlines()[-1])
+            last_line = stderr.decode("utf-8", "replace").strip().rpartition("\n")[2]
+            raise ActionError(last_line or f"hashslot cluster {args[0]} exited with status {process.returncode}")
         return shlex.join(["hashslot", "cluster", *args])
 
     async def _change_load(self, load: str) -> str:

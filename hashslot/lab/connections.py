@@ -62,7 +62,7 @@ class LabConnection:
                     return await self._exchange(requests)
             except (OSError, TimeoutError, hiredis.ProtocolError) as error:
                 self.close()
-                raise NoReplyError(f"{self.address[0]}:{self.address[1]}: {error or 'no reply'}") from None
+                raise NoReplyError(f"{self.address[0]}:{self.address[1]}: {str(error) or 'no reply'}") from None
             except BaseException:
                 self.close()  # Otherwise the next caller would read the outstanding replies.
                 raise

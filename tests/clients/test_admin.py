@@ -22,8 +22,10 @@ from redis.cluster import RedisCluster
 
 from hashslot.admin import display
 from hashslot.admin.connection import AdminConnection, ConnectOptions
+from hashslot.admin.resharding import parse_slot_list
 from hashslot.cli.main import main
 from hashslot.cluster.admin.layout import PlannedShard
+from hashslot.cluster.admin.moves import MoveError
 from hashslot.cluster.admin.observed import HostPort
 from hashslot.cluster.slots import key_slot
 from tests.clients.up import until
@@ -422,3 +424,9 @@ def test_standalone_server_is_rejected_with_a_hint(mixed: MixedCluster) -> None:
     with start("redis", mixed.directory) as plain:
         assert "cluster-enabled" in run("check", address(plain), status=1).stderr
         assert "cluster-enabled" in run("add-node", address(plain), mixed.r, "--yes", status=1).stderr
+
+
+def test_reversed_slot_range_is_an_error():
+    assert parse_slot_list("5-7,9") == [5, 6, 7, 9]
+    with pytest.raises(MoveError, match="write 5-9"):
+        parse_slot_list("9-5")
