@@ -39,11 +39,10 @@ _ALLOWED_WHILE_SUBSCRIBED = frozenset(
 
 
 def check_client(node: Node, client: Client, command: Command, args: Args, flags: int, slow_path_flags: int) -> None:
-    """Check authentication, the restrictions of MULTI and the ACL. These do not depend on the node's state.
+    """Raise CommandError if the client is unauthenticated, the command is forbidden in MULTI, or the ACL denies it.
 
-    `flags` and `slow_path_flags` are as for `find_rejection`.
-
-    Raises: CommandError if the client may not make this request.
+    These checks do not depend on the node's state. `flags` are the command's flags; for EXEC, those of the queued
+    commands. `slow_path_flags` combines the client's and the node's `SlowPathFlags`.
     """
     if slow_path_flags & _UNAUTHENTICATED and not flags & Flag.NO_AUTH:
         raise CommandError(errors.NO_AUTH)

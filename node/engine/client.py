@@ -80,6 +80,7 @@ class Transaction:
     __slots__ = ("aborted", "queued", "queued_bytes", "selected", "touched", "watched")
 
     def __init__(self) -> None:
+        """Create the empty MULTI and WATCH state of one client: not yet in MULTI, and watching no keys."""
         self.queued: list[tuple[Command, Args]] | None = None
         self.queued_bytes = 0
         self.aborted = False
@@ -96,9 +97,10 @@ class Transaction:
 
     @property
     def flags(self) -> int:
-        """The command flags that apply to EXEC.
+        """The command flags to check before EXEC, combined from those of the queued commands.
 
-        It counts as a write if any queued command does. It may run on a stale or loading node only if all of them may.
+        EXEC counts as a write if any queued command does. It may run on a stale or loading node only if all of them
+        may.
         """
         some, every = 0, _NEEDS_NO_DATA
         for command, _ in self.queued or ():
@@ -121,6 +123,7 @@ class Subscriptions:
     __slots__ = ("names",)
 
     def __init__(self) -> None:
+        """Start with no channel, pattern or shard channel subscriptions."""
         self.names: dict[SubscriptionKind, dict[bytes, None]] = {kind: {} for kind in SubscriptionKind}
 
     def count(self, kind: SubscriptionKind) -> int:
@@ -131,6 +134,7 @@ class Subscriptions:
         return len(names[SubscriptionKind.CHANNEL]) + len(names[SubscriptionKind.PATTERN])
 
     def __bool__(self) -> bool:
+        """Return whether the client has at least one subscription of any kind."""
         return any(self.names.values())
 
 
@@ -218,6 +222,7 @@ class Client:
     )
 
     def __init__(self, client_id: int, database: Database, now_ms: int) -> None:
+        """Create the state of a client that connected at `now_ms`, speaks RESP2 and has `database` selected."""
         self.id = client_id
         self.database = database
         self.created_ms = self.last_seen_ms = now_ms
@@ -307,7 +312,7 @@ class Client:
         self._choose_encoder()
 
     def _choose_encoder(self) -> None:
-        """Set `encode` according to the RESP version and CLIENT REPLY SKIP."""
+        """Point `self.encode` at the RESP2 or RESP3 encoder, or at one that drops replies during CLIENT REPLY SKIP."""
         encoder = resp.encode3 if self.resp == 3 else resp.encode2
         self.encode = self._encode_skipped if self.reply_skip else encoder
 
@@ -316,7 +321,10 @@ class Client:
         return resp.EncodedReply((resp.encode3 if self.resp == 3 else resp.encode2)(value))
 
     def encode_deferred(self, value: resp.Reply) -> bytes:
-        """Encode a deferred reply. Under CLIENT REPLY OFF, only its pub/sub messages are kept."""
+        """Encode the late reply of a command that had to wait, such as BLPOP or WAIT, in the client's RESP version.
+
+        Under CLIENT REPLY OFF, only the pub/sub messages in it are kept.
+        """
         return self.encode(resp.keep_only_messages(value) if self.slow_path_flags & SlowPathFlags.REPLY_OFF else value)
 
     def _encode_skipped(self, value: resp.Reply) -> bytes:
@@ -339,7 +347,7 @@ class Client:
         self.set_slow_path_flag(SlowPathFlags.FROM_PRIMARY, True)
 
     def set_slow_path_flag(self, flag: SlowPathFlags, enabled: bool) -> None:
-        """Set the slow-path `flag` if `enabled` is true, otherwise clear it."""
+        """Set or clear (by `enabled`) one of this client's reasons to run requests with the full admission checks."""
         self.slow_path_flags = self.slow_path_flags | int(flag) if enabled else self.slow_path_flags & ~int(flag)
 
     def push(self, message: resp.Push) -> None:
@@ -353,7 +361,10 @@ def _discard_output(data: bytes) -> None:
 
 
 def _get_zero_totals() -> tuple[int, int, int]:
-    """Return zero counters. The default for `Client.get_native_totals`."""
+    """Return 0 for the bytes received, bytes sent and requests served by the native engine.
+
+    The default for `Client.get_native_totals`, used for clients that the native engine does not serve.
+    """
     return 0, 0, 0
 
 

@@ -41,7 +41,7 @@ class KeyspaceObserver(Protocol):
         """Handle a change to `key`. `event` is the name of its keyspace notification."""
 
     def on_database_replaced(self, database: Database, by: Database | None) -> None:
-        """Handle `database` being about to be flushed (`by` is None) or replaced with the contents of `by`."""
+        """React before all keys of `database` are removed (`by` is None) or replaced with those of the database `by`."""
 
 
 class Context:
@@ -70,6 +70,10 @@ class Context:
     )  # fmt: skip
 
     def __init__(self, node: Node, client: Client, database: Database) -> None:
+        """Create the one context that every command handler gets, initially for `client` and slot 0 of `database`.
+
+        The executor points it at the right client, database and slot before each request.
+        """
         self.node = node
         self.client = client
         self.database = database
@@ -112,7 +116,10 @@ class Context:
         return None
 
     def inspect(self, key: bytes) -> Value | None:
-        """Like `read`, but a miss publishes no "keymiss" event. For introspection commands such as OBJECT."""
+        """Return the value at `key`, or None, like `read`, but without publishing a "keymiss" notification on a miss.
+
+        For introspection commands such as OBJECT.
+        """
         notifies, self.notifies_misses = self.notifies_misses, False
         value = self.read(key)
         self.notifies_misses = notifies
@@ -128,7 +135,7 @@ class Context:
     def write(self, key: bytes) -> Value | None:
         """Return the value at `key` for modification in place, or None if it is missing or expired.
 
-        Running snapshots save the key first.
+        Any incremental snapshot in progress first saves the key's current value.
         """
         if self.database.walkers:
             self._notify_snapshots(key)
@@ -138,9 +145,9 @@ class Context:
         return value
 
     def read_as(self, key: bytes, kind: type[T]) -> T | None:
-        """Like `read`, but require a value of type `kind`.
+        """Return the value at `key` for reading, or None if it is missing or expired. Counts a keyspace hit or miss.
 
-        Raises: CommandError (WRONGTYPE) if the value has another type.
+        Raises: CommandError (WRONGTYPE) if the value is not of type `kind`.
         """
         value = self.keys.get(key)
         if type(value) is kind and key not in self.expires:  # `read`, inlined for the common case
@@ -152,9 +159,9 @@ class Context:
         raise CommandError(WRONG_TYPE)
 
     def write_as(self, key: bytes, kind: type[T]) -> T | None:
-        """Like `write`, but require a value of type `kind`.
+        """Return the value at `key` for modification in place, or None if it is missing or expired.
 
-        Raises: CommandError (WRONGTYPE) if the value has another type.
+        Raises: CommandError (WRONGTYPE) if the value is not of type `kind`.
         """
         value = self.keys.get(key)
         if type(value) is kind and key not in self.expires and not self.database.walkers:  # `write`, inlined
@@ -185,7 +192,10 @@ class Context:
 
     @property
     def sees_expired_keys(self) -> bool:
-        """Whether the client manages expiry itself and so sees expired keys: it is our primary or an import source."""
+        """Whether expired keys still exist for the current client, because that client decides when they are deleted.
+
+        True for this node's primary and, in `import-mode`, for a client that has declared itself the import source.
+        """
         return self.client.is_primary or (self.client.is_import_source and self.node.config.import_mode)
 
     # Modifications ----------------------------------------------------------------------------------------------------
@@ -251,7 +261,7 @@ class Context:
         node.notify_observers(self.database, "expired", key)
 
     def _notify_snapshots(self, key: bytes) -> None:
-        """Let running snapshots save `key` before it changes."""
+        """Let each incremental snapshot in progress save the current value of `key` before it changes."""
         for walker in self.database.walkers:
             walker.before_change(self.database, self.slot, key)
 
@@ -273,21 +283,26 @@ class Context:
     # Reporting changes ------------------------------------------------------------------------------------------------
 
     def modified(self, event: str, key: bytes) -> None:
-        """Count a change to `key` and notify observers. `event` is the name of its keyspace notification."""
+        """Report a change to `key`: increment `dirty`, which makes the request propagate, and notify observers.
+
+        The observers are WATCH, blocked clients, tracking and keyspace notifications. `event` is the notification's
+        name.
+        """
         self.dirty += 1
         if self.observers:
             self.node.notify_observers(self.database, event, key)
 
     def notify_overwritten(self, key: bytes, before: Value | None, value: Value) -> None:
-        """Publish the "overwritten" event if `value` replaced `before`.
+        """Publish the "overwritten" keyspace notification for `key`, unless its previous value `before` is None.
 
-        For commands that publish it after their own event.
+        "type_changed" follows if the new `value` has another type. For commands that publish these after their own
+        event.
         """
         if self.notifies_stores and before is not None:
             self.node.notifications.notify_overwrite(self.database, key, before, value)
 
     def notify_fields(self, event: str, key: bytes, fields: Sequence[bytes]) -> None:
-        """Publish which hash `fields` were affected by the `event` passed to `modified`."""
+        """Publish a field-level keyspace notification that `event` affected `fields` of the hash at `key`, if enabled."""
         if self.notifies_fields:
             self.node.notifications.notify_fields_changed(self.database, event, key, fields)
 
@@ -301,10 +316,13 @@ class Context:
         self.effects.append(list(args))
 
     def discard_effects(self) -> None:
-        """Discard the changes and effects recorded by a request that failed with an internal error."""
+        """Forget the request's change count and its commands to propagate, after an unexpected exception.
+
+        Changes to the data are not rolled back.
+        """
         self.dirty = 0
         self.effects = None
 
     def propagate_nothing(self) -> None:
-        """Suppress propagation of this request, because its change concerns only this node."""
+        """Keep this request from being sent to replicas and the AOF as it is. Later `propagate` calls still take effect."""
         self.effects = []

@@ -18,11 +18,15 @@ class CrossProtocolGuard:
     """Closes connections that send HTTP, and logs a warning at most once a minute."""
 
     def __init__(self) -> None:
+        """Create a guard that disconnects clients that send HTTP requests, and logs a warning at most once a minute."""
         self._next_warning_ms = 0
         """The earliest time for the next warning."""
 
     def reject(self, client: Client, now_ms: int) -> Reply:
-        """Close the client's connection without a reply, before the HTTP body can run as commands."""
+        """Mark a client that sent an HTTP request for closing, before the HTTP body can run as commands.
+
+        Logs a warning at most once a minute, and returns `NO_REPLY`.
+        """
         if now_ms >= self._next_warning_ms:
             self._next_warning_ms = now_ms + _WARNING_INTERVAL_MS
             log.warning(

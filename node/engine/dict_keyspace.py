@@ -30,6 +30,10 @@ class DictKeyspace:
     __slots__ = ("_key_lists", "_listings", "_unvisited_volatile_keys", "by_slot", "expiry_times", "snapshot_count")
 
     def __init__(self, count: int, limits: object = None, before: object = None) -> None:
+        """Create an empty keyspace with `count` slots.
+
+        `limits` and `before` are ignored; only the native keyspace uses them.
+        """
         self.by_slot: list[dict[bytes, Any]] = [{} for _ in range(count)]
         self.expiry_times: dict[bytes, int] = {}
         self.snapshot_count = 0
@@ -79,10 +83,10 @@ class DictKeyspace:
         raise IndexError(index)
 
     def _get_key_in_large_slot(self, slot: int, keys: dict[bytes, Any], index: int) -> bytes:
-        """Return the key at position `index` of a large slot, from a cached list of its keys.
+        """Return the key at position `index` of `keys`, the dict of `slot`, from a cached list instead of by iterating.
 
-        The list is rebuilt when the position is out of range or holds a deleted key, which gets more likely the more
-        keys have changed.
+        The list may be slightly out of date. It is rebuilt when the position is out of range or holds a deleted key,
+        which gets more likely the more keys have changed.
         """
         key_list = self._key_lists.get(slot, [])
         if index >= len(key_list) or key_list[index] not in keys:

@@ -40,6 +40,7 @@ class CommandError(Exception):
     """
 
     def __init__(self, text: str) -> None:
+        """Create an error reply. `text` is the reply without the leading "-", such as "ERR syntax error"."""
         super().__init__(text)
         self.text = text
 
@@ -56,6 +57,7 @@ class ProtocolError(Exception):
     """
 
     def __init__(self, text: str) -> None:
+        """Create the error for a malformed request. The client's reply is "ERR Protocol error: " followed by `text`."""
         super().__init__(text)
         self.text = "ERR Protocol error: " + text
 
@@ -64,6 +66,7 @@ class UnexpectedTlsError(ProtocolError):
     """The client started a TLS handshake on a plain-text port."""
 
     def __init__(self) -> None:
+        """Create the protocol error for a client that started a TLS handshake on a plain-text port."""
         super().__init__("TLS handshake on a plain-text port; connect to tls-port instead")
 
 

@@ -68,6 +68,7 @@ class Postponed(Exception):
     """
 
     def __init__(self, args: Args) -> None:
+        """Create the signal that the request `args` cannot run yet. It is stored in `request` for the caller to retry."""
         super().__init__()
         self.request = args
 
@@ -79,6 +80,7 @@ class Executor:
     """
 
     def __init__(self, node: Node) -> None:
+        """Create the executor that checks, routes and runs all client requests on `node`."""
         self._node = node
         self._context = node.context
         self._table = node.commands
@@ -98,10 +100,12 @@ class Executor:
         self._cross_protocol = CrossProtocolGuard()
 
     def run(self, client: Client, requests: Iterator[Args], out: list[bytes]) -> Deferred | None:
-        """Run `requests` in order, and append their encoded replies to `out`.
+        """Run `requests` in order for `client`, and append their encoded replies to `out`.
 
-        Stops early, leaving the rest in `requests`, if the client must be closed or a reply is a `Deferred` (returned).
-        Raises: Postponed if a request has to wait. The exception carries that request.
+        If a reply is not ready yet (BLPOP, WAIT), stop and return its `Deferred`; otherwise return None. Also stop if
+        the client must be closed. Requests that did not run stay in the iterator.
+
+        Raises: Postponed if a request has to wait, as during CLIENT PAUSE. The exception carries that request.
         """
         node, context, lookup = self._node, self._context, self._spellings.get
         served, mask, replication, ready = self._served, self._slot_mask, self._replication, self._ready_keys
@@ -190,7 +194,12 @@ class Executor:
         return self.call(command, args)
 
     def _execute_slow_path(self, client: Client, args: Args) -> Reply:
-        """Run one request with all checks, in the order of Redis's `processCommand`. Returns and raises like `execute`."""
+        """Run one request with all admission checks, in the order of Redis's `processCommand`, and return its reply.
+
+        Inside MULTI, the request is queued instead.
+
+        Raises: CommandError for an error reply, or Postponed if the request has to wait.
+        """
         slow_path_flags = client.slow_path_flags | self._node.slow_path_flags
         command = None
         try:
@@ -223,7 +232,7 @@ class Executor:
         return reply
 
     def bind_context(self, client: Client, command: Command, args: Args, slow_path_flags: int) -> None:
-        """Bind the context to the client, its database and the slot of the request's keys.
+        """Point the shared handler `Context` at the client, its database and the hash slot of the request's keys.
 
         Raises: CommandError if this node does not serve the slot, or the keys are in different slots.
         """
@@ -250,7 +259,7 @@ class Executor:
             context.keys = database.slots[0]
 
     def serves_slot(self, slot: int) -> bool:
-        """Return whether this node serves `slot` with no further routing checks."""
+        """Return whether requests for `slot` can run here without checking for MOVED, ASK or CLUSTERDOWN."""
         return bool(self._served[slot])
 
     def execute_transaction(self, client: Client, queued: Sequence[tuple[Command, Args]]) -> list[Reply]:
@@ -286,7 +295,10 @@ class Executor:
         return replies
 
     def call(self, command: Command, args: Args) -> Reply:
-        """Call the command's handler on the already bound context, record its statistics, and propagate its changes."""
+        """Call the command's handler, record its statistics, propagate its changes, and return its reply.
+
+        `bind_context` must have been called for this request. A CommandError from the handler is re-raised.
+        """
         context, client, ticks_ns = self._context, self._context.client, self._ticks_ns
         began_ns = ticks_ns()
         try:
@@ -308,9 +320,9 @@ class Executor:
         return reply
 
     def _record_batch(self, client: Client, command: Command, batch: list[Args], began_ns: int) -> int:
-        """Record `batch`, consecutive calls of `command` since `began_ns`, with one clock reading.
+        """Add `batch`, consecutive calls of `command` that started at `began_ns`, to the command statistics.
 
-        Clear it and return the time.
+        Timing them together saves clock readings. Empties `batch`, and returns the current time in ns.
         """
         now_ns = self._ticks_ns()
         self.record_call(client, command, batch[-1], now_ns - began_ns, len(batch))
@@ -330,7 +342,7 @@ class Executor:
             log.record(client, command, args, ns)
 
     def _call_returning_error(self, client: Client, command: Command, args: Args, slow_path_flags: int) -> Reply:
-        """Like `call`, but return a CommandError instead of raising it.
+        """Call the command's handler and return its reply. A CommandError is counted and returned instead of raised.
 
         Used in EXEC, and when push messages follow the reply.
         """
@@ -341,7 +353,10 @@ class Executor:
             return error
 
     def _call_buffering_pushes(self, client: Client, command: Command, args: Args, slow_path_flags: int) -> Reply:
-        """Run the request of a subscribed or tracking client. Push messages that it causes for itself follow the reply."""
+        """Run a subscribed or tracking client's request, and return its reply or error followed by any push messages.
+
+        Those are the pub/sub messages and invalidations that the request caused for this same client.
+        """
         with self._node.pubsub.buffer_own_messages(client) as messages:
             reply = self._call_returning_error(client, command, args, slow_path_flags)
             self._node.tracking.end_request(client, command)
@@ -404,7 +419,10 @@ class Executor:
             node.blocking.serve_ready_keys()
 
     def _propagate(self, args: Args, effects: list[Args] | None) -> None:
-        """Propagate the handler's `effects`, or `args` if there are none. Several effects are wrapped in MULTI and EXEC."""
+        """Send the commands in `effects` to replicas and the AOF, or the request `args` itself if `effects` is None.
+
+        Several commands are wrapped in MULTI and EXEC.
+        """
         context, node = self._context, self._node
         if effects is None:
             node.propagate(context.database, args)
@@ -416,7 +434,11 @@ class Executor:
                     node.propagate(context.database, effect)
 
     def record_failure(self, command: Command) -> None:
-        """Count a failed call, and propagate the effects recorded before the failure, so that replicas do not diverge."""
+        """Count a call of `command` that raised an error.
+
+        If it had already changed data, propagate the commands that it passed to `ctx.propagate`, so that replicas do
+        not diverge.
+        """
         command.failed += 1
         context = self._context
         effects, context.effects = context.effects, None
@@ -429,7 +451,9 @@ class Executor:
     # The slow path ----------------------------------------------------------------------------------------------------
 
     def _admit(self, client: Client, command: Command, args: Args, slow_path_flags: int) -> None:
-        """Run the checks and hooks that the fast path skips: ACL, node state, pauses, migration, MONITOR and LRU.
+        """Check that a request may run now (ACL, node state, pauses, migration), then feed MONITOR and update LRU data.
+
+        These are the steps that the fast path skips.
 
         Raises: CommandError if the request is rejected, or Postponed if it has to wait.
         """
@@ -519,7 +543,9 @@ class Executor:
             raise CommandError(UNBOUND.text)
 
     def _route(self, client: Client, command: Command, args: Args, slot: int, slow_path_flags: int) -> None:
-        """Apply the full routing rules to a request whose slot is not marked as served. Return normally if it may run here.
+        """Check whether a request may run here although this node does not simply own `slot`, as during a migration.
+
+        Return normally if it may.
 
         Raises: CommandError (MOVED, ASK, TRYAGAIN or CLUSTERDOWN) otherwise.
         """
@@ -534,7 +560,7 @@ class Executor:
 
 
 def _suppress_reply(reply: Reply) -> Reply:
-    """Strip `reply` down to its pub/sub messages.
+    """Return only the pub/sub messages in `reply`, for CLIENT REPLY OFF or for our primary, which get no replies.
 
     A `Deferred` is returned unchanged, so that later requests still wait for it.
     """

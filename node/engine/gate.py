@@ -28,13 +28,20 @@ class Deferred:
     __slots__ = ("_listener", "blocks_client", "ready", "value")
 
     def __init__(self, blocks_client: bool = False) -> None:
+        """Create a placeholder for a reply that `resolve` supplies later.
+
+        With `blocks_client`, the client's further requests do not run until then.
+        """
         self.blocks_client = blocks_client
         self.ready = False
         self.value: Reply = None
         self._listener: Callable[[], None] | None = None
 
     def resolve(self, value: Reply) -> None:
-        """Set the reply. Later calls are ignored, because a timeout may race with the event."""
+        """Set the reply to `value` and call the `when_ready` listener.
+
+        Later calls are ignored, because a timeout may race with the awaited event.
+        """
         if self.ready:
             return
         self.ready = True
@@ -70,6 +77,7 @@ class ReplyGate:
     """
 
     def __init__(self) -> None:
+        """Create the registry of pending WAIT and WAITAOF replies, with no waits and no replica acknowledgements yet."""
         self.acknowledged: dict[int, int] = {}
         self.on_disk: dict[int, int] = {}
         """The last offset that each replica has fsynced to its AOF (WAITAOF)."""
@@ -103,7 +111,11 @@ class ReplyGate:
         return waiter.deferred
 
     def acknowledge(self, replica: int, offset: int, on_disk: int | None = None) -> None:
-        """Record that a replica has received `offset` and fsynced `on_disk`, and release satisfied waits."""
+        """Record that the replica with client ID `replica` has acknowledged the replication `offset`.
+
+        `on_disk` is the offset that it has fsynced to its AOF, if reported. Resolves the WAIT and WAITAOF replies that
+        are now satisfied.
+        """
         self.acknowledged[replica] = offset
         if on_disk is not None:
             self.on_disk[replica] = on_disk
@@ -115,7 +127,7 @@ class ReplyGate:
         self.on_disk.pop(replica, None)
 
     def on_fsync(self, offset: int) -> None:
-        """Record that the local AOF is fsynced up to `offset`, and release satisfied waits."""
+        """Record that the local AOF is fsynced up to the replication `offset`, and resolve satisfied WAITAOF calls."""
         self.fsynced_offset = offset
         self._resolve_satisfied()
 
@@ -130,7 +142,7 @@ class ReplyGate:
         self._waiting = [waiter for waiter in self._waiting if waiter.deferred is not deferred]
 
     def tick(self, now_ms: int) -> None:
-        """Resolve the waits whose deadline has passed."""
+        """Resolve the pending WAIT and WAITAOF replies whose timeout has passed at the monotonic time `now_ms`."""
         late = [waiter for waiter in self._waiting if waiter.deadline_ms is not None and waiter.deadline_ms <= now_ms]
         self._resolve(late)
 
@@ -140,12 +152,12 @@ class ReplyGate:
         return on_disk and self.count_replicas_at(waiter.offset, on_disk=waiter.on_disk) >= waiter.replicas
 
     def _resolve_satisfied(self) -> None:
-        """Resolve every wait whose offset has been reached."""
+        """Resolve each pending WAIT or WAITAOF whose offset enough replicas (and the disk, if required) have reached."""
         if self._waiting:
             self._resolve([waiter for waiter in self._waiting if self._is_satisfied(waiter)])
 
     def _resolve(self, waiters: list[_OffsetWaiter]) -> None:
-        """Remove `waiters` from the gate and resolve their replies."""
+        """Remove `waiters` from the pending WAIT and WAITAOF calls, and resolve each one's deferred reply."""
         if not waiters:
             return
         resolved_ids = set(map(id, waiters))
@@ -174,10 +186,10 @@ class HeldConnection(Protocol):
     """A client connection that is waiting on the guard."""
 
     def on_released(self, kept: bool) -> None:
-        """Resume the connection.
+        """Resume a client connection that was waiting for the lease to be renewed or its writes to be confirmed.
 
-        `kept` says whether this node still owns everything that it owned when the wait began. If not, withheld replies
-        must not be sent.
+        `kept` is False if this node stopped serving or lost slots in the meantime. The writes may then be lost, so
+        withheld replies must not be sent.
         """
 
 
@@ -224,6 +236,11 @@ class LeaseGuard:
         later: Callable[[float, Callable[[], None]], object],
         epoch_ns: int = 0,
     ) -> None:
+        """Create the guard that holds back requests and replies while this primary may have been replaced.
+
+        `clock_ns` reads the monotonic clock, and `epoch_ns` is the offset from it to the clock of `cluster`. `check`
+        makes `cluster` re-evaluate its lease. `later(seconds, callback)` schedules a callback.
+        """
         self.lease_end_ns = FOREVER_NS
         self.reply_until_ns = FOREVER_NS
         self.report_writes_at_ns = FOREVER_NS
@@ -243,13 +260,13 @@ class LeaseGuard:
 
     @property
     def has_waiters(self) -> bool:
-        """Whether any connection is waiting for `on_released`."""
+        """Whether any client connection is held until the lease is renewed or its writes are confirmed."""
         return bool(self._waiting_for_lease or self._waiting_for_confirmation)
 
     def refresh(self) -> None:
-        """Reload the time limits from the cluster state machine, and release connections that may continue.
+        """Copy the ends of the lease and of the wait for write confirmation from the cluster state machine.
 
-        Call after every step.
+        Then resume the held connections that may continue. Call this after every step of the state machine.
         """
         self.lease_end_ns = self._to_clock_ns(self._cluster.serves_until_ms)
         self.reply_until_ns = min(self.lease_end_ns, self._to_clock_ns(self._cluster.reply_deadline_ms))
@@ -277,14 +294,15 @@ class LeaseGuard:
             self.refresh()
 
     def _to_clock_ns(self, time_ms: int | None) -> int:
-        """Convert a time of the cluster state machine to the guard's clock. None means never."""
+        """Convert `time_ms` from the cluster state machine's clock to monotonic ns. None (never) becomes `FOREVER_NS`."""
         return FOREVER_NS if time_ms is None else time_ms * 1_000_000 - self._epoch_ns
 
     def decide(self, connection: HeldConnection, *, executed: bool) -> GuardVerdict:
-        """Decide what a connection must do after `lease_end_ns` or `reply_until_ns` has passed.
+        """Return whether `connection` may PROCEED, must WAIT, or must DROP its replies because its writes may be lost.
 
-        `executed` is True if its requests have already run and their replies are ready to send. A WAIT verdict is
-        followed later by a call of `connection.on_released`.
+        Call this once the lease has expired (`lease_end_ns`) or write confirmation is overdue (`reply_until_ns`).
+        `executed` is True if the requests have already run and their replies are ready to send. After WAIT,
+        `connection.on_released` is called when the wait ends.
         """
         if executed and self._clock_ns() < self.lease_end_ns:
             return self._decide_unconfirmed_write(connection)
@@ -299,7 +317,11 @@ class LeaseGuard:
         return GuardVerdict.WAIT
 
     def _decide_unconfirmed_write(self, connection: HeldConnection) -> GuardVerdict:
-        """Decide what to do with replies to writes that are unconfirmed while the lease is still valid."""
+        """Return the verdict for write replies whose confirmation is overdue while the lease is still valid.
+
+        If a fresh check lifts the hold, return PROCEED, or DROP if this node is no longer a serving primary. Otherwise
+        add `connection` to the waiters and return WAIT.
+        """
         if not self._waiting_for_confirmation:
             self._check_lease()
             if self._clock_ns() < self.reply_until_ns:
@@ -309,12 +331,12 @@ class LeaseGuard:
         return GuardVerdict.WAIT
 
     def remove_waiter(self, connection: HeldConnection) -> None:
-        """Remove `connection` from both wait lists."""
+        """Stop holding `connection` for lease renewal or write confirmation, without notifying it."""
         self._waiting_for_lease.pop(connection, None)
         self._waiting_for_confirmation.pop(connection, None)
 
     def _schedule_recheck(self) -> None:
-        """Schedule `_recheck`, unless it is already scheduled."""
+        """Schedule another lease check in `RECHECK_INTERVAL_S` for the held connections, unless one is pending."""
         if not self._recheck_scheduled:
             self._recheck_scheduled = True
             self._call_later(RECHECK_INTERVAL_S, self._recheck)
@@ -336,11 +358,14 @@ class LeaseGuard:
         return self._cluster.ok and self._cluster.myself.is_primary
 
     def _has_kept_slots(self) -> bool:
-        """Return whether this node is a serving primary that still owns every slot it owned when the wait began."""
+        """Return whether this node is a primary, the cluster is ok, and no slot was lost during the wait for the lease."""
         return self._is_serving_primary() and not self._slots_at_wait_start & ~self._get_own_slots()
 
     def _release(self, connections: dict[HeldConnection, None], kept: bool) -> None:
-        """Remove `connections` from the wait lists and call `on_released(kept)` on each."""
+        """Stop holding `connections`, and resume each through `on_released`.
+
+        `kept` says whether this node still serves its slots; if not, their withheld replies must be dropped.
+        """
         for connection in connections:
             self.remove_waiter(connection)
             connection.on_released(kept)

@@ -42,6 +42,7 @@ class LatencyHistogram:
     __slots__ = ("counts",)
 
     def __init__(self) -> None:
+        """Create an empty histogram of one command's call durations, with logarithmic buckets."""
         self.counts = array("Q", bytes(8 * _BUCKET_COUNT))
 
     def add(self, ns: int, calls: int = 1) -> None:
@@ -68,7 +69,10 @@ class LatencyHistogram:
         return [_get_bucket_max_ns(bisect_left(sums, rank)) for rank in ranks] if sums[-1] else []
 
     def compute_cumulative_counts(self) -> dict[int, int]:
-        """Return how many calls finished within 1, 2, 4 ... microseconds, omitting limits that add no calls."""
+        """Return `{microseconds: calls that finished within that time}` for limits that double from 1 microsecond.
+
+        Limits that add no calls are omitted. This is the format of LATENCY HISTOGRAM.
+        """
         sums = list(accumulate(self.counts))
         counts: dict[int, int] = {}
         level, before = _FIRST_LEVEL_NS, 0

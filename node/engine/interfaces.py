@@ -47,71 +47,146 @@ class Node(Protocol):
     slow_path_flags: int
 
     @property
-    def context(self) -> Context: ...
-    @property
-    def io(self) -> NodeIO: ...
-    @property
-    def now_ms(self) -> int: ...
-    @property
-    def is_propagating(self) -> bool: ...
-    @property
-    def is_expiry_external(self) -> bool: ...
+    def context(self) -> Context:
+        """The one `Context` that is passed to every command handler, bound to the running request."""
 
-    def set_slow_path_flag(self, flag: SlowPathFlags, enabled: bool) -> None: ...
-    def can_expire_keys(self) -> bool: ...
-    def feed_monitors(self, client: Client, args: Args, *, from_script: bool = False) -> None: ...
-    def notify_observers(self, database: Database, event: str, key: bytes) -> None: ...
-    def propagate_atomically(self) -> AbstractContextManager[None]: ...
-    def propagate(self, database: Database, args: Args) -> None: ...
-    def check_redirect(
-        self, client: Client, command: Command, keys: Sequence[bytes], slot: int, *, asking: bool
-    ) -> None: ...
+    @property
+    def io(self) -> NodeIO:
+        """The node's access to the network, timers, clocks and threads."""
+
+    @property
+    def now_ms(self) -> int:
+        """The cached Unix time in ms, from the start of the current event-loop iteration."""
+
+    @property
+    def is_propagating(self) -> bool:
+        """Whether writes must be forwarded anywhere: to replicas, the AOF, or the target of a slot migration."""
+
+    @property
+    def is_expiry_external(self) -> bool:
+        """Whether another server decides when keys expire: this node's primary, or the source in `import-mode`."""
+
+    def set_slow_path_flag(self, flag: SlowPathFlags, enabled: bool) -> None:
+        """Set or clear (by `enabled`) a node-wide `flag` that sends every client's requests through the slow path."""
+
+    def can_expire_keys(self) -> bool:
+        """Return whether this node may delete expired keys now.
+
+        It may not as a replica or in `import-mode`, or while it is paused, loading, running a long script or handing
+        over slots.
+        """
+
+    def feed_monitors(self, client: Client, args: Args, *, from_script: bool = False) -> None:
+        """Send the request `args` of `client` to all clients in MONITOR mode, with passwords redacted.
+
+        With `from_script`, its origin is shown as "lua".
+        """
+
+    def notify_observers(self, database: Database, event: str, key: bytes) -> None:
+        """Report that `event` changed `key` to WATCH, blocked clients, client tracking and keyspace notifications."""
+
+    def propagate_atomically(self) -> AbstractContextManager[None]:
+        """Return a context manager that groups the commands propagated inside it, in MULTI/EXEC if there are several."""
+
+    def propagate(self, database: Database, args: Args) -> None:
+        """Send the write command `args`, made in `database`, to the replicas, the AOF and any migration of its slot."""
+
+    def check_redirect(self, client: Client, command: Command, keys: Sequence[bytes], slot: int, *, asking: bool) -> None:
+        """Return normally if a request for `keys` in `slot` may run on this node. `asking` says that ASKING applies to it.
+
+        Raises: CommandError (MOVED, ASK, TRYAGAIN or CLUSTERDOWN) otherwise.
+        """
 
     # Services of the higher layers. The engine uses only a few members of each.
     @property
-    def key_access(self) -> KeyAccessHooks: ...
+    def key_access(self) -> KeyAccessHooks:
+        """The tracker of when and how often keys are used, for LRU and LFU eviction."""
+
     @property
-    def aof(self) -> AofHooks: ...
+    def aof(self) -> AofHooks:
+        """The append-only file, whose write error the engine sends to clients while it cannot be written."""
+
     @property
-    def blocking(self) -> BlockingHooks: ...
+    def blocking(self) -> BlockingHooks:
+        """The registry of clients that are blocked on keys, as by BLPOP or XREAD BLOCK."""
+
     @property
-    def command_log(self) -> CommandLogHooks: ...
+    def command_log(self) -> CommandLogHooks:
+        """The logs of slow requests, large requests and large replies (SLOWLOG and COMMANDLOG)."""
+
     @property
-    def script_debugging(self) -> ScriptDebuggerHooks: ...
+    def script_debugging(self) -> ScriptDebuggerHooks:
+        """The Lua debugger, which runs the scripts of clients that have enabled SCRIPT DEBUG."""
+
     @property
-    def latency(self) -> LatencyHooks: ...
+    def latency(self) -> LatencyHooks:
+        """The latency monitor, which records the events that the LATENCY command reports."""
+
     @property
-    def memory(self) -> MemoryHooks: ...
+    def memory(self) -> MemoryHooks:
+        """The component that measures memory use and evicts keys to enforce `maxmemory`."""
+
     @property
-    def migrations(self) -> MigrationHooks: ...
+    def migrations(self) -> MigrationHooks:
+        """The atomic slot migrations of this node, which postpone writes to slots that are being handed over."""
+
     @property
-    def notifications(self) -> NotificationHooks: ...
+    def notifications(self) -> NotificationHooks:
+        """The publisher of keyspace notifications (`notify-keyspace-events`)."""
+
     @property
-    def pubsub(self) -> PubSubHooks: ...
+    def pubsub(self) -> PubSubHooks:
+        """The pub/sub subscriptions, and the delivery of messages to subscribers."""
+
     @property
-    def fault_injection(self) -> FaultInjectionHooks: ...
+    def fault_injection(self) -> FaultInjectionHooks:
+        """The errors and delays that a test has arranged for requests to certain keys."""
+
     @property
-    def replication(self) -> ReplicationHooks: ...
+    def replication(self) -> ReplicationHooks:
+        """The node's replication state: its replication ID and offset, its replicas, and its primary if it has one."""
+
     @property
-    def script_runner(self) -> ScriptRunnerHooks: ...
+    def script_runner(self) -> ScriptRunnerHooks:
+        """The runner of Lua scripts, which supplies the BUSY error while a script runs too long."""
+
     @property
-    def slot_stats(self) -> SlotStatsHooks: ...
+    def slot_stats(self) -> SlotStatsHooks:
+        """The per-slot counters that CLUSTER SLOT-STATS reports."""
+
     @property
-    def tracking(self) -> TrackingHooks: ...
+    def tracking(self) -> TrackingHooks:
+        """The state of client-side caching (CLIENT TRACKING): which clients must be notified when a key changes."""
+
     @property
-    def key_transit(self) -> MigrationHooks: ...
+    def key_transit(self) -> MigrationHooks:
+        """The tracker of keys that MIGRATE is sending to another server. Writes to those keys must wait."""
+
     @property
-    def users(self) -> AclHooks: ...
+    def users(self) -> AclHooks:
+        """The ACL users, against whose permissions requests are checked."""
+
     @property
-    def watches(self) -> TransactionHooks: ...
+    def watches(self) -> TransactionHooks:
+        """The manager of all clients' MULTI transactions and WATCHed keys."""
 
 
 class AclHooks(Protocol):
     """ACL checks for clients whose user is restricted. Implemented in `node/access/users.py`."""
 
-    def check_permissions(self, client: Client, command: Command, args: Args) -> None: ...
-    def can_read_all_keys(self, client: Client, args: Args) -> bool: ...
-    def recheck_queued(self, client: Client, command: Command, args: Args) -> CommandError | None: ...
+    def check_permissions(self, client: Client, command: Command, args: Args) -> None:
+        """Raise CommandError (NOPERM), and log the denial, if the client's ACL user may not make this request."""
+
+    def can_read_all_keys(self, client: Client, args: Args) -> bool:
+        """Return whether the client's ACL allows the request `args` together with read access to every key.
+
+        SORT needs this for BY and GET, whose keys are not known in advance.
+        """
+
+    def recheck_queued(self, client: Client, command: Command, args: Args) -> CommandError | None:
+        """Check a request queued by MULTI against the ACL again at EXEC. Return the NOPERM error, or
+        None if it is allowed.
+        """
 
 
 class AofHooks(Protocol):
@@ -125,8 +200,12 @@ class BlockingHooks(Protocol):
 
     ready_keys: deque[tuple[int, bytes]]
 
-    def serve_ready_keys(self) -> None: ...
-    def is_blocked(self, client: Client) -> bool: ...
+    def serve_ready_keys(self) -> None:
+        """Retry the blocked requests (such as BLPOP) whose keys have changed, in the order in which they blocked."""
+
+    def is_blocked(self, client: Client) -> bool:
+        """Return whether `client` is waiting for keys in a blocking command such as BLPOP."""
+
     def block(
         self,
         client: Client,
@@ -135,13 +214,19 @@ class BlockingHooks(Protocol):
         kind: type | None,
         timeout_ms: int,
         at_timeout: Reply,
-    ) -> Deferred: ...
+    ) -> Deferred:
+        """Block `client`, retry `request` whenever one of `keys` changes, and return its deferred reply.
+
+        It is retried only if the key then holds a value of type `kind` (None for any change). After `timeout_ms` (0
+        waits forever) the reply is `at_timeout`.
+        """
 
 
 class TransactionHooks(Protocol):
     """MULTI and WATCH state. Implemented in `node/clients/transactions.py`."""
 
-    def end(self, client: Client) -> None: ...
+    def end(self, client: Client) -> None:
+        """End the client's MULTI transaction, dropping any queued commands, and unwatch its keys."""
 
 
 class NotificationHooks(Protocol):
@@ -150,23 +235,47 @@ class NotificationHooks(Protocol):
     Implemented in `node/clients/notifications.py`.
     """
 
-    def on_key_changed(self, database: Database, event: str, key: bytes) -> None: ...
-    def notify_store(self, database: Database, key: bytes, value: Value, replaces: bool) -> None: ...
-    def notify_overwrite(self, database: Database, key: bytes, before: Value, value: Value) -> None: ...
-    def notify_fields_changed(self, database: Database, event: str, key: bytes, fields: Sequence[bytes]) -> None: ...
+    def on_key_changed(self, database: Database, event: str, key: bytes) -> None:
+        """Publish the keyspace notification `event` for `key`, if `notify-keyspace-events` enables it."""
+
+    def notify_store(self, database: Database, key: bytes, value: Value, replaces: bool) -> None:
+        """Publish the keyspace notification for `value` being about to be stored at `key`.
+
+        The event is "new" if the key does not exist. It is "overwritten" if `replaces` is true, which means that
+        `value` is not just a modified form of the old value.
+        """
+
+    def notify_overwrite(self, database: Database, key: bytes, before: Value, value: Value) -> None:
+        """Publish the "overwritten" keyspace notification, and "type_changed" if `value` differs in type from `before`."""
+
+    def notify_fields_changed(self, database: Database, event: str, key: bytes, fields: Sequence[bytes]) -> None:
+        """Publish a field-level keyspace notification that `event` affected `fields` of the hash at `key`."""
 
 
 class PubSubHooks(Protocol):
     """Ordering of a client's own push messages after its reply. Implemented in `node/clients/pubsub.py`."""
 
-    def buffer_own_messages(self, client: Client) -> AbstractContextManager[list[EncodedReply]]: ...
+    def buffer_own_messages(self, client: Client) -> AbstractContextManager[list[EncodedReply]]:
+        """Return a context manager that collects the push messages for `client` in a list instead of sending them.
+
+        The caller sends them after the reply to the request that caused them.
+        """
 
 
 class TrackingHooks(Protocol):
     """Client-side caching. Implemented in `node/clients/tracking.py`."""
 
-    def record_read(self, client: Client, command: Command, args: Args) -> None: ...
-    def end_request(self, client: Client, command: Command | None) -> None: ...
+    def record_read(self, client: Client, command: Command, args: Args) -> None:
+        """Remember the keys that `client` has just read, so that it gets an invalidation message when they change.
+
+        Does nothing for writes, in BCAST mode, or if OPTIN or OPTOUT excludes this read.
+        """
+
+    def end_request(self, client: Client, command: Command | None) -> None:
+        """After a request, send `client` the invalidations that its own writes caused, and reset CLIENT CACHING.
+
+        `command` is None if the request named no known command.
+        """
 
 
 class ReplicationHooks(Protocol):
@@ -177,9 +286,12 @@ class ReplicationHooks(Protocol):
     offset: int
 
     @property
-    def replica_count(self) -> int: ...
+    def replica_count(self) -> int:
+        """The number of connected replicas, including those that are still syncing."""
+
     @property
-    def replica_side(self) -> FollowedPrimary | None: ...
+    def replica_side(self) -> FollowedPrimary | None:
+        """The host and port of the primary that this node replicates from, or None if it is not a replica."""
 
 
 class FollowedPrimary(Protocol):
@@ -193,25 +305,35 @@ class ScriptRunnerHooks(Protocol):
     """The BUSY error for other clients during a long script. Implemented in `node/scripts/runner.py`."""
 
     @property
-    def busy_error(self) -> str: ...
+    def busy_error(self) -> str:
+        """The text of the BUSY error that other clients get while a script is running too long."""
 
 
 class ScriptDebuggerHooks(Protocol):
     """Runs scripts under the Lua debugger. Implemented in `node/scripts/debug_mode.py`."""
 
-    def run(self, client: Client, command: Command, args: Args) -> Deferred: ...
+    def run(self, client: Client, command: Command, args: Args) -> Deferred:
+        """Start a Lua debugger session for an EVAL or EVAL_RO request, and return its deferred reply.
+
+        Raises: CommandError for EVALSHA and inside MULTI, where debugging is not supported.
+        """
 
 
 class MigrationHooks(Protocol):
     """Whether a request must wait for keys that are being migrated. Implemented in `node/migration/`."""
 
-    def must_postpone(self, client: Client, command: Command, args: Args) -> bool: ...
+    def must_postpone(self, client: Client, command: Command, args: Args) -> bool:
+        """Return whether the request must wait because it may modify a key that is being moved to another node."""
 
 
 class FaultInjectionHooks(Protocol):
     """Faults that a test has injected for certain requests. Implemented in `node/clients/fault_injection.py`."""
 
-    def inject_fault(self, client: Client, command: Command, args: Args) -> None: ...
+    def inject_fault(self, client: Client, command: Command, args: Args) -> None:
+        """Apply the next fault that a test has queued for one of the request's keys. Return normally if it should run.
+
+        Raises: CommandError for an injected error, or Postponed for an injected delay.
+        """
 
 
 class CommandLogHooks(Protocol):
@@ -223,15 +345,24 @@ class CommandLogHooks(Protocol):
     tracks_latency: bool
     timing_batch_size: int
 
-    def record(self, client: Client, command: Command, args: Args, ns: int) -> None: ...
-    def record_large_requests(self, client: Client, requests: Sequence[Args]) -> None: ...
-    def record_large_replies(self, client: Client, requests: Sequence[Args], replies: Sequence[bytes]) -> None: ...
+    def record(self, client: Client, command: Command, args: Args, ns: int) -> None:
+        """Add a request that took `ns` to the slow log and the latency monitor, if it reaches their thresholds."""
+
+    def record_large_requests(self, client: Client, requests: Sequence[Args]) -> None:
+        """Add those of `requests` that reach the size threshold to COMMANDLOG's log of large requests."""
+
+    def record_large_replies(self, client: Client, requests: Sequence[Args], replies: Sequence[bytes]) -> None:
+        """Add the requests whose encoded `replies` reach the size threshold to COMMANDLOG's log of large replies.
+
+        The two sequences are matched up from their ends.
+        """
 
 
 class LatencyHooks(Protocol):
     """The latency monitor. Implemented in `node/stats/latency.py`."""
 
-    def record(self, event: str, ms: int) -> None: ...
+    def record(self, event: str, ms: int) -> None:
+        """Record that `event` stalled the node for `ms` milliseconds, if that reaches `latency-monitor-threshold`."""
 
 
 class MemoryHooks(Protocol):
@@ -240,24 +371,38 @@ class MemoryHooks(Protocol):
     is_full: bool
 
     @property
-    def used(self) -> int: ...
-    def drop_database(self, database: Database) -> None: ...
-    def evict_if_needed(self) -> bool: ...
+    def used(self) -> int:
+        """The bytes that the process uses, excluding memory that is free for reuse or about to be freed."""
+
+    def drop_database(self, database: Database) -> None:
+        """Remove all keys of `database`. They are freed incrementally, but count as freed immediately."""
+
+    def evict_if_needed(self) -> bool:
+        """Evict keys if memory use exceeds `maxmemory`. Return False if it does and nothing can be evicted."""
 
 
 class KeyAccessHooks(Protocol):
     """LRU and LFU data of keys. Implemented in `node/memory/key_access.py`."""
 
     @property
-    def rdb_access_encoder(self) -> Callable[[int, Any, bytes], bytes] | None: ...
-    def store_loaded_key(self, database: Database, record: Any) -> None: ...
-    def record_access(self, client: Client, command: Command, args: Args) -> None: ...
+    def rdb_access_encoder(self) -> Callable[[int, Any, bytes], bytes] | None:
+        """The function that encodes a key's LRU or LFU data for an RDB file, or None under other eviction policies.
+
+        It takes the database number, the keyspace and the key.
+        """
+
+    def store_loaded_key(self, database: Database, record: Any) -> None:
+        """Store `record`, a key from an RDB file, in `database`, with its LRU or LFU data if that is being recorded."""
+
+    def record_access(self, client: Client, command: Command, args: Args) -> None:
+        """Update the last-use time and LFU counter of the keys of a request that is about to run."""
 
 
 class SlotStatsHooks(Protocol):
     """Per-slot traffic counters. Implemented in `node/stats/slot_stats.py`."""
 
-    def add_traffic(self, slot: int, bytes_out: int, bytes_in: int = 0) -> None: ...
+    def add_traffic(self, slot: int, bytes_out: int, bytes_in: int = 0) -> None:
+        """Add sent and received bytes to the network counters of `slot` for CLUSTER SLOT-STATS, if they are enabled."""
 
 
 class RequestMeter(Protocol):
@@ -289,19 +434,25 @@ class NodeIO(Protocol):
         """Collect garbage and return free memory to the OS. Called after the whole dataset has been replaced."""
 
     def enforce_client_limits(self) -> None:
-        """Measure all clients' memory now, and close the largest clients if it exceeds the limit."""
+        """Measure all clients' memory now, and close the largest clients if the total exceeds `maxmemory-clients`."""
 
     def shut_down(self, restart: bool = False, exit_status: int = 0) -> None:
-        """Shut down gracefully once the replies of this event-loop iteration are sent."""
+        """Shut down gracefully once the replies of this event-loop iteration are sent.
+
+        The process then starts again if `restart` is set, and otherwise exits with `exit_status`.
+        """
 
     def resume_clients(self) -> None:
-        """Retry all postponed requests."""
+        """Retry the requests of all clients that were made to wait, for example by CLIENT PAUSE or a key migration."""
 
     def send_migrate_batch(self, batch: Any) -> None:
         """Send the keys of one MIGRATE command (a `MigrateBatch`) to the target server."""
 
     def apply_partition(self) -> None:
-        """Close or reopen links after the simulated partition has changed (`node/clients/fault_injection.py`)."""
+        """Close or reopen bus and replication links after a test has changed which nodes are unreachable.
+
+        See `node/clients/fault_injection.py`.
+        """
 
     def list_bus_links(self) -> list[LinkView]:
         """Return the bus links to known nodes, for CLUSTER LINKS."""

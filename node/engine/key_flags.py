@@ -9,7 +9,10 @@ KeyUse = tuple[int, str]
 
 
 def find_keys_and_flags(command: Command, request: Args) -> list[KeyUse]:
-    """Return the position and access flags of every key in `request`; none if its key count is invalid."""
+    """Return (index in `request`, access flags such as "RW access update") for each key of the request.
+
+    The list is empty if the request's `numkeys` argument is invalid.
+    """
     if command.find_keys is not None and any(spec.incomplete or spec.unknown for spec in command.keys):
         # The first spec describes the first key, and the last spec all others: SORT ... STORE writes its second key.
         flags = [spec.flags for spec in command.keys] or [""]
@@ -24,9 +27,9 @@ def find_keys_and_flags(command: Command, request: Args) -> list[KeyUse]:
 
 
 def _resolve_variable_flags(spec: KeySpec, request: Args) -> str:
-    """Return the spec's access flags, resolved for commands where they depend on options.
+    """Return the key access flags of `spec` for this `request`, such as "RW access update".
 
-    SET, for example, reads only with GET.
+    For SET, BITFIELD and DELEX they depend on the options: SET, for example, reads the key only with GET.
     """
     if "variable_flags" not in spec.flags:
         return spec.flags

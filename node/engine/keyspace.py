@@ -39,7 +39,7 @@ class Walker(Protocol):
     """An incremental snapshot of a database, which must see every key as it was when the snapshot began."""
 
     def before_change(self, database: Database, slot: int, key: bytes) -> None:
-        """Save `key` now unless the snapshot has already passed it.
+        """Write the current value of `key` to the incremental snapshot now, unless the snapshot has already passed it.
 
         Called before the key is modified, created or deleted.
         """
@@ -48,7 +48,10 @@ class Walker(Protocol):
         """Preserve all keys that the snapshot has not reached yet. Called before the database is flushed."""
 
     def before_swap(self, one: Database, other: Database) -> None:
-        """Prepare for two databases exchanging their contents. Called once, if the snapshot covers either of them."""
+        """Keep the incremental snapshot consistent when SWAPDB is about to exchange the contents of `one` and `other`.
+
+        Called once, if the snapshot covers either of them.
+        """
 
 
 class Database:
@@ -77,9 +80,10 @@ class Database:
     def __init__(
         self, index: int, clustered: bool, limits: EncodingSettings | None = None, before: Database | None = None
     ) -> None:
-        """Create an empty database.
+        """Create the empty database number `index`, with 16,384 slots if `clustered` and otherwise one.
 
-        `limits` holds the settings for compact encodings. `before` is a database that this one may later replace.
+        `limits` holds the size settings for compact encodings. `before` is a database that this one may later replace;
+        the native engine copies its LRU and LFU clock settings.
         """
         self.index = index
         self.clustered = clustered
@@ -95,17 +99,23 @@ class Database:
         """Hashes that came due while their slot was hidden. Nothing expires in hidden slots."""
 
     def _reset_keyspace(self, before: Keyspace | None) -> None:
-        """Create an empty key store as the successor of `before`, and bind `slots` and `expires` to it."""
+        """Replace `data`, `slots` and `expires` with those of a new, empty key store.
+
+        The native engine copies the LRU and LFU clock settings from the store `before`, if given.
+        """
         self.data = Keyspace(SLOT_COUNT if self.clustered else 1, self._limits, before)
         self.slots: Sequence[Keys] = self.data.by_slot
         self.expires = self.data.expiry_times
 
     def __len__(self) -> int:
-        """Return the number of visible keys, including expired keys that have not been deleted yet."""
+        """Return the number of keys, including expired keys that have not been deleted yet.
+
+        Keys in slots that a migration hides (still being imported, or already exported) are not counted.
+        """
         return len(self.data) - sum([len(self.slots[slot]) for slot in self.hidden])
 
     def get_visible_keys(self, slot: int) -> Keys:
-        """Return the mapping of `slot`, or an empty one if the slot is hidden."""
+        """Return the key-to-value mapping of `slot`, or an empty one while a migration hides its keys from clients."""
         return {} if slot in self.hidden else self.slots[slot]
 
     def get_slot(self, key: bytes) -> int:
@@ -113,11 +123,11 @@ class Database:
         return key_slot(key) if self.clustered else 0
 
     def get_mapping(self, key: bytes) -> Keys:
-        """Return the slot mapping that holds `key`, or would hold it."""
+        """Return the key-to-value mapping of the slot that `key` belongs to, whether or not the key exists."""
         return self.slots[self.get_slot(key)]
 
     def keys(self) -> Iterator[bytes]:
-        """Iterate over all visible keys. The database must not change during iteration."""
+        """Iterate over all keys, except those that a slot migration hides. The database must not change meanwhile."""
         return self.data.keys(self.hidden)
 
     def store(self, key: bytes, value: Value, expire_at_ms: int | None) -> None:
@@ -127,7 +137,10 @@ class Database:
             self.schedule_field_expiry(key, value)
 
     def unhide_slots(self, slots: Iterable[int]) -> None:
-        """Make the keys of `slots` visible, and reschedule the field expiry that came due while they were hidden."""
+        """Make the keys of `slots`, which a slot migration had hidden, visible to clients.
+
+        Hash fields that came due in hidden slots are scheduled for expiry again.
+        """
         self.hidden.difference_update(slots)
         due, self._due_hidden_hashes = self._due_hidden_hashes, []
         for key in due:
@@ -138,7 +151,10 @@ class Database:
     # Hash field expiry ------------------------------------------------------------------------------------------------
 
     def schedule_field_expiry(self, key: bytes, value: Hash) -> int | None:
-        """Schedule a check for when the next field of the hash at `key` expires. Return that time (Unix ms), or None."""
+        """Schedule the hash `value` at `key` to be checked when its next field expires.
+
+        Return that time as Unix time in ms, or None if no field has an expiry time.
+        """
         expiries = value.expiries
         next_ms = None if expiries is None else expiries.find_next_expiry_ms()
         if expiries is None or next_ms is None:
@@ -154,7 +170,7 @@ class Database:
         return self._field_expiry_heap[0][0] if self._field_expiry_heap else None
 
     def pop_due_hash(self, now_ms: int) -> tuple[bytes, Hash] | None:
-        """Return the next (key, hash) whose field expiry is due by `now_ms`, or None.
+        """Return the next (key, hash) that has a field due to expire by `now_ms`, or None if there is none.
 
         A hash is returned only once, until `schedule_field_expiry` is called for it again.
         """
@@ -207,9 +223,9 @@ class Database:
         return self.data.scan(cursor, count, only_slot, self.hidden)
 
     def scan_value(self, key: bytes, entries: AnyFieldTable, position: int, count: int) -> tuple[int, list[bytes]]:
-        """Return the next position (0 at the end) and up to `count` names from `entries`, the table of the value at `key`.
+        """Return one page for HSCAN or a related command: the next cursor (0 at the end) and up to `count` names.
 
-        Used by HSCAN and related commands.
+        `entries` holds the fields or members of the value at `key`. `position` is the previous cursor, or 0 to start.
         """
         if not isinstance(entries, dict):
             return entries.scan(position, count)

@@ -30,7 +30,7 @@ _SOLE_OWNER_REFCOUNT = 2
 
 
 def is_slow_to_free(value: Any) -> bool:
-    """Return whether a key's value is large enough to be freed incrementally. O(1)."""
+    """Return whether `value` should be freed incrementally: it is JSON, or has over `LAZY_FREE_THRESHOLD` elements. O(1)."""
     kind = type(value)
     return kind not in _LEAF_TYPES and (kind is Json or count_elements(value) > LAZY_FREE_THRESHOLD)
 
@@ -41,17 +41,19 @@ class LazyFreeQueue:
     __slots__ = ("_pending",)
 
     def __init__(self) -> None:
+        """Create an empty queue of deleted values, which are freed a little at a time to avoid stalling the node."""
         self._pending: list[Any] = []
 
     def __bool__(self) -> bool:
+        """Return whether any object is still waiting to be freed."""
         return bool(self._pending)
 
     def add(self, dropped: Iterable[Any]) -> None:
-        """Take ownership of the objects in `dropped`."""
+        """Queue the objects in `dropped` for later calls of `free`. The caller must not use them afterwards."""
         self._pending.extend(dropped)
 
     def free(self, budget: int) -> None:
-        """Free about `budget` elements."""
+        """Free about `budget` elements of the queued objects, leaving the rest for later calls."""
         pending = self._pending
         while pending and budget > 0:
             value = pending.pop()

@@ -31,12 +31,13 @@ class RequestMetering:
     """
 
     def __init__(self, node: Node, run: Callable[[Command, Args], Reply]) -> None:
+        """Create a wrapper that measures requests for CLUSTER SLOT-STATS and HOTKEYS. `run` executes one command."""
         self._node, self._run = node, run
 
     def call(self, client: Client, command: Command, args: Args) -> Reply:
-        """Run a request and return its reply.
+        """Run a request and return its reply, reporting its duration and traffic to CLUSTER SLOT-STATS and HOTKEYS.
 
-        If it has keys and does not block, report its time and traffic to the meters.
+        Requests without keys, and requests that block, are not reported.
         """
         if not command.key_index:
             return self._run(command, args)
@@ -57,9 +58,9 @@ class RequestMetering:
         return reply
 
     def _report_to_meters(self, command: Command, args: Args, slot: int, began_ns: int, sent: int) -> None:
-        """Report a request to all meters.
+        """Report a request's duration and reply size (`sent` bytes) to CLUSTER SLOT-STATS and HOTKEYS, if active.
 
-        `began_ns` is the command's total time before the call, and `sent` the reply size.
+        `began_ns` is the value of the cumulative counter `command.nsec` before the call; the duration is its increase.
         """
         for meter in self._node.meters:
             meter.record_request(command, args, slot, command.nsec - began_ns, sent)

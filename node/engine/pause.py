@@ -27,7 +27,7 @@ class PauseState(Struct):
 
     @property
     def is_active(self) -> bool:
-        """Whether any pause is in effect."""
+        """Whether requests are paused by CLIENT PAUSE, a manual failover, unconfirmed writes or a simulated partition."""
         return self.until_ms > 0 or self.failover_until_ms > 0 or self.writes_unconfirmed or self.admitted_client_id > 0
 
     @property
@@ -36,7 +36,10 @@ class PauseState(Struct):
         return self.until_ms > 0
 
     def drop_expired(self, now_ms: int, monotonic_ms: int) -> bool:
-        """End the pauses whose time is up, and return whether there were any."""
+        """End CLIENT PAUSE and a manual failover's write pause if their time is up. Return whether either ended.
+
+        The first is timed by the Unix time `now_ms`, the second by `monotonic_ms`.
+        """
         ended = False
         if self.until_ms and now_ms >= self.until_ms:
             self.until_ms, ended = 0, True
@@ -45,9 +48,11 @@ class PauseState(Struct):
         return ended
 
     def should_postpone(self, client: Client, command: Command, flags: int) -> bool:
-        """Return whether this request must wait. `flags` are the command's flags; for EXEC, those of the queued commands.
+        """Return whether a request must wait. Call this only while a pause is active.
 
-        Replicas are never paused. The primary's stream is paused through `pauses_replication` instead.
+        Writes wait during any pause, and other commands during CLIENT PAUSE ALL. In a simulated partition, all clients
+        but the test's own wait. Replicas are never paused, and the primary's stream is paused through
+        `pauses_replication` instead. `flags` are the command's flags; for EXEC, those of the queued commands.
         """
         if client.is_primary or client.is_replica:
             return False

@@ -84,10 +84,10 @@ def _parse_short_request(data: bytes) -> Args | None:
 
 
 def _parse_with_hiredis(data: bytes) -> list[Args] | None:
-    """Return the requests in `data`, or None unless it consists solely of complete, well-formed requests.
+    """Parse `data` with hiredis and return its requests, or None if any of it is incomplete or malformed.
 
-    As in Redis, any two bytes may follow a value in place of CRLF. Only after such a value can "+x" pass for an
-    argument. After a value that ends with "$1", an empty simple string can.
+    There is one known leniency. As in Redis, any two bytes may follow a value in place of CRLF; after such a value, a
+    simple string ("+x") can be taken for an argument. So can an empty simple string after a value that ends with "$1".
     """
     global _feed, _gets
     if (
@@ -138,6 +138,10 @@ class RequestParser:
     __slots__ = ("_scanner", "bulk_max", "error", "has_more", "limited")
 
     def __init__(self, bulk_max: int = BULK_MAX, limited: bool = False) -> None:
+        """Create an incremental parser for one client's requests. `bulk_max` is the size limit of an argument, in bytes.
+
+        `limited` is for an unauthenticated client: only small requests are accepted, and only one per call of `feed`.
+        """
         self.bulk_max = bulk_max
         self.limited = limited
         self.has_more = False
@@ -159,10 +163,10 @@ class RequestParser:
         return self._parse_partial_chunk(data) if requests is None else requests
 
     def _parse_partial_chunk(self, data: bytes) -> list[Args]:
-        """Parse a chunk that hiredis cannot handle whole, and return its complete requests.
+        """Return the complete requests in a chunk that hiredis rejected, and buffer any partial request at its end.
 
         Usually the chunk just ends inside a request. That request starts at the last "*" after a CRLF, provided that
-        everything before it parses. Otherwise the scanner parses the whole chunk.
+        everything before it parses. Otherwise the slower `_RequestScanner` parses the whole chunk.
         """
         start = data.rfind(b"\r\n*") + 2
         requests = _parse_with_hiredis(data[:start]) if start > 1 else None
@@ -171,9 +175,10 @@ class RequestParser:
         return requests + self._scan_all(_RequestScanner(data[start:]))
 
     def _feed_scanner(self, data: bytes) -> list[Args]:
-        """Parse `data` with the scanner, continuing any partial request.
+        """Parse `data` with the pure-Python `_RequestScanner`, continuing any partial request. Return the complete
+        requests.
 
-        The data after that request returns to the fast path.
+        Once a partial request is complete, the rest of `data` goes back to `feed`, which is faster.
         """
         self.has_more = False
         if self.error is not None:
@@ -193,7 +198,10 @@ class RequestParser:
         return requests + self.feed(rest) if rest else requests
 
     def _scan_all(self, scanner: _RequestScanner) -> list[Args]:
-        """Return all complete requests in `scanner` (at most one while `limited`), and keep the remainder."""
+        """Return all complete requests buffered in `scanner`, and keep its remaining bytes for the next `feed`.
+
+        For an unauthenticated client (`limited`), return at most one.
+        """
         requests: list[Args] = []
         self.has_more = False
         while (request := self._scan_one(scanner)) is not None:
@@ -219,7 +227,10 @@ class RequestParser:
             return None
 
     def _retain_scanner(self, scanner: _RequestScanner) -> None:
-        """Keep `scanner` for the next chunk if it holds unparsed bytes."""
+        """Keep `scanner` for the next `feed` if it holds part of a request, and otherwise drop it.
+
+        After a protocol error an empty scanner is kept, so that `feed` parses nothing more.
+        """
         if self.error is not None:
             self._scanner = _RequestScanner(b"")  # Any scanner makes `feed` call `_feed_scanner`, which stops at the error.
         else:
@@ -238,6 +249,7 @@ class _RequestScanner:
     __slots__ = ("_args", "_args_bytes", "_buffer", "_bulk_length", "_missing_args", "_position")
 
     def __init__(self, data: bytes) -> None:
+        """Create a pure-Python parser of requests, which follows Redis's rules, with `data` as its first input."""
         self._buffer = bytearray(data)
         self._position = 0
         self._args: Args = []

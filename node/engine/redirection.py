@@ -21,14 +21,21 @@ _parse_networks_cached = lru_cache(maxsize=8)(parse_networks)
 
 
 def get_viewer(node: Node, client: Client) -> ClientProfile:
-    """Return the `ClientProfile` that determines which node addresses and ports `client` is given."""
+    """Return the facts about `client` that decide which node addresses and ports it is given, as in MOVED replies.
+
+    They are its use of TLS and IPv6, whether it is on an internal network, and the preferred endpoint type.
+    """
     config = node.config
     return _build_viewer(config.cluster_preferred_endpoint_type, config.cluster_internal_networks, client.tls, client.ip)
 
 
 @lru_cache(maxsize=256)
 def _build_viewer(endpoint: str, internal_networks: str, tls: bool, ip: str) -> ClientProfile:
-    """Build a `ClientProfile` for a client at `ip`. Cached, because every request for a migrating slot needs one."""
+    """Return the `ClientProfile`, which decides which node addresses a client is given, for a client at `ip`.
+
+    `endpoint` and `internal_networks` are the values of `cluster-preferred-endpoint-type` and
+    `cluster-internal-networks`. Cached, because every request for a migrating slot needs one.
+    """
     return ClientProfile(
         endpoint=EndpointType(endpoint),
         tls=tls,

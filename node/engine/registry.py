@@ -104,7 +104,11 @@ class KeySpec(Struct, frozen=True):
         return [index for index in range(begin, last + 1, self.step) if index < len(args)]
 
     def _find_start(self, args: Args) -> int | None:
-        """Return the position where this spec starts in `args`, or None if its keyword is absent."""
+        """Return the index in `args` at which this key spec's keys (or their count) begin.
+
+        That is a fixed index, or the one after the spec's keyword, such as STREAMS. Return None if the keyword is
+        absent.
+        """
         if not self.keyword:
             return self.begin
         keyword = self.keyword.encode()
@@ -181,7 +185,7 @@ class Command:
     """The latency histogram, created on the first call."""
 
     def __post_init__(self) -> None:
-        """Derive the argument limits and the key lookup shortcuts from the declaration."""
+        """Precompute the allowed argument counts from `arity`, and the keys' index or slice from the key specs."""
         self.is_constant_time = bool(self.flags & Flag.FAST) or self.name == "set"
         self.min_args = abs(self.arity)
         self.max_args = self.arity if self.arity > 0 else 1 << 62
@@ -259,6 +263,9 @@ class CommandGroup:
     """The commands declared in one module. `name` is the Redis command group: string, hash, generic, server and so on."""
 
     def __init__(self, name: str) -> None:
+        """Create an empty collection of command declarations. `name` is the Redis command group, such as "string" or
+        "hash".
+        """
         self.name = name
         self.commands: list[Command] = []
 
@@ -291,6 +298,7 @@ class CommandGroup:
         has_movable_keys = find_keys is not None or any(item.count_at is not None for item in keys)
 
         def declare(handler: Handler) -> Handler:
+            """Register `handler` as the command or subcommand that the enclosing call describes, and return it unchanged."""
             declared = Command(
                 name=name,
                 handler=handler,
@@ -325,6 +333,9 @@ class CommandGroup:
         """
 
         def unreachable(ctx: object, args: Args) -> Reply:
+            """Raise the arity error. This is the placeholder handler of a command, such as CLIENT, that
+            needs a subcommand.
+            """
             raise arity_error(name.lower())
 
         declare = self.command(
@@ -339,6 +350,10 @@ class CommandTable:
     _SPELLINGS_MAX = 4096
 
     def __init__(self, groups: Iterable[CommandGroup]) -> None:
+        """Index the commands of all `groups` by name.
+
+        Raises: ValueError if a command is declared twice.
+        """
         self.by_name: dict[bytes, Command] = {}
         for group in groups:
             for command in group.commands:
@@ -355,7 +370,10 @@ class CommandTable:
         """The executor's first lookup table. It omits container commands, whose subcommand must be resolved."""
 
     def _build_spellings(self) -> dict[bytes, Command]:
-        """Return the lower-case and upper-case names of all commands that have no subcommands and were not renamed."""
+        """Return the executor's fast lookup table: each command by its lower-case and its upper-case name.
+
+        Commands that have subcommands, or were renamed by `rename-command`, are left out.
+        """
         return {
             name: command
             for key, command in self.by_name.items()
@@ -364,7 +382,7 @@ class CommandTable:
         }
 
     def with_renames(self, names: Sequence[tuple[str, str]]) -> CommandTable:
-        """Return the table as clients see it after applying the (old, new) renames in order.
+        """Return a table with the `rename-command` pairs (old, new) in `names` applied in order. This table is unchanged.
 
         An empty new name disables a command.
         """
@@ -389,7 +407,7 @@ class CommandTable:
         return self.by_name is not self.declared
 
     def restore_original_name(self, args: Args) -> Args:
-        """Return the request with its command's original name, which is the name that replicas know.
+        """Return `args` with a name given by `rename-command` replaced by the original name, which replicas know.
 
         Raises: CommandError if the name is unknown to clients, including one that was renamed away.
         """
@@ -399,6 +417,7 @@ class CommandTable:
         return [self.original_names[name], *args[1:]] if name in self.original_names else args
 
     def __iter__(self) -> Iterator[Command]:
+        """Iterate over the top-level commands, without their subcommands."""
         return iter(self.by_name.values())
 
     def iter_with_subcommands(self) -> Iterator[Command]:
@@ -423,7 +442,10 @@ class CommandTable:
                 command.histogram.clear()
 
     def find(self, name: bytes) -> Command | None:
-        """Return the top-level command whose original name is `name` (case-insensitive), or None. Caches the spelling."""
+        """Return the top-level command called `name` (case-insensitive, ignoring `rename-command`), or None.
+
+        Also caches this exact spelling for the executor's fast lookup.
+        """
         key = name.lower()
         command = self.declared.get(key)
         is_cacheable = command is not None and not command.subcommands and self.by_name.get(key) is command

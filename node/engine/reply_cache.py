@@ -22,17 +22,22 @@ class ReplyCache:
     __slots__ = ("_entries",)
 
     def __init__(self) -> None:
+        """Create an empty fixed-size cache of replies to reads of small collections, such as HGETALL and ZRANGE."""
         self._entries: list[tuple[bytes, object, CachedReply] | None] = [None] * _CACHE_SIZE
 
     def find(self, packed: bytes, query: object) -> CachedReply | None:
-        """Return the cached reply to `query` on the collection `packed`, or None."""
+        """Return the reply that `store` cached for this very `packed` object and an equal `query`, or None.
+
+        `packed` is the immutable encoding of a small collection, and `query` identifies the read, such as a range.
+        """
         entry = self._entries[(id(packed) >> 4) % _CACHE_SIZE]
         return entry[2] if entry is not None and entry[0] is packed and entry[1] == query else None
 
     def store(self, packed: bytes, query: object, reply: Reply) -> CachedReply:
-        """Cache `reply` to `query` on `packed` if the collection is small enough, and return it as a `CachedReply`.
+        """Wrap `reply` in a `CachedReply` and return it, caching it for `find` unless `packed` is too large.
 
-        The entry references `packed`, so that no other object can reuse its address.
+        `packed` is the immutable encoding of the collection that was read, and `query` identifies the read. The entry
+        references `packed`, so that no other object can reuse its address.
         """
         cached = CachedReply(reply)
         if len(packed) <= _BYTES_MAX:

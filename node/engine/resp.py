@@ -120,6 +120,11 @@ class TemplateArray:
     __slots__ = ("rows", "template")
 
     def __init__(self, template: Reply, rows: Collection[tuple[int, ...]]) -> None:
+        """Create an array reply whose elements differ only in their integers. It encodes much faster than a list.
+
+        `template` is one element with `ANY_INTEGER` in place of each integer. `rows` holds the integers of each
+        element.
+        """
         self.template = template
         self.rows = rows
 
@@ -130,6 +135,7 @@ class CachedReply:
     __slots__ = ("resp2", "resp3", "value")
 
     def __init__(self, value: Reply) -> None:
+        """Wrap the immutable reply `value`, so that it is encoded only once per RESP version."""
         self.value = value
         self.resp2: bytes | None = None
         self.resp3: bytes | None = None
@@ -147,6 +153,7 @@ class Verbatim:
     __slots__ = ("format", "text")
 
     def __init__(self, text: bytes, format: bytes = b"txt") -> None:
+        """Create a text reply: a verbatim string in RESP3, with the `format` txt or mkd, and a bulk string in RESP2."""
         self.text = text
         self.format = format
 
@@ -157,6 +164,7 @@ class HumanDouble:
     __slots__ = ("text",)
 
     def __init__(self, value: float | LongDouble) -> None:
+        """Create a reply that writes the float `value` with all its digits, as for coordinates."""
         self.text = format_long_double(value) if isinstance(value, LongDouble) else format_double_human(value)
 
 
@@ -166,6 +174,7 @@ class BigNumber:
     __slots__ = ("value",)
 
     def __init__(self, value: int) -> None:
+        """Create a reply for an integer that may exceed 64 bits: a big number in RESP3, a bulk string in RESP2."""
         self.value = value
 
 
@@ -175,6 +184,7 @@ class Attributed:
     __slots__ = ("attributes", "value")
 
     def __init__(self, attributes: dict[Any, Any], value: Reply) -> None:
+        """Create a reply that sends `value` preceded by a RESP3 attribute map. RESP2 clients get only `value`."""
         self.attributes = attributes
         self.value = value
 
@@ -217,7 +227,10 @@ _JOIN_THRESHOLD: Final = 8
 
 
 def _join_if_all_bulks(values: Collection[Any]) -> bytes | None:
-    """Return `_join_bulks(values)` if all values are `bytes`, otherwise None."""
+    """Encode `values` as consecutive bulk strings with a CRLF before each, or return None.
+
+    None means that this shortcut does not apply: a value is not `bytes`, or is 1024 bytes or longer.
+    """
     return _join_bulks(values) if set(map(type, values)) == {bytes} else None
 
 
@@ -250,12 +263,15 @@ class _ScoreCache(dict[float, bytes]):
     """
 
     def __init__(self, kind: bytes) -> None:
-        """`kind` is the RESP type of the scores: `$` for a bulk string, `,` for a double."""
+        """Create an empty cache of RESP-encoded sorted set scores. `kind` is `$` for bulk strings, or `,` for doubles."""
         super().__init__()
         self._kind = kind
 
     def __missing__(self, score: float) -> bytes:
-        """Encode `score`, and cache the result unless it is zero."""
+        """Return `score` in RESP, with a CRLF before it instead of after it, and cache the result.
+
+        Zero is not cached, because 0 and -0 would share an entry.
+        """
         text = format_double(score)
         encoded = b"\r\n,%b" % text if self._kind == b"," else b"\r\n$%d\r\n%b" % (len(text), text)
         if score != 0:  # 0 and -0 would share a dict key.
@@ -276,6 +292,7 @@ class _IntegerCache(dict[int, bytes]):
     """
 
     def __missing__(self, value: int) -> bytes:
+        """Encode an integer that is not precomputed as a RESP integer, without caching it."""
         return b":%d\r\n" % value
 
 
@@ -283,6 +300,7 @@ class _SimpleStringCache(dict[str, bytes]):
     """Encoded simple strings: common ones are precomputed, others are encoded on demand."""
 
     def __missing__(self, value: str) -> bytes:
+        """Encode a string that is not precomputed as a RESP simple string, without caching it."""
         return b"+%b\r\n" % value.encode("utf-8", "surrogateescape")
 
 
@@ -306,6 +324,7 @@ def _encode_error(value: CommandError) -> bytes:
 
 
 def _encode_no_reply(value: NoReply) -> bytes:
+    """Return no bytes, so that nothing is sent for `NO_REPLY`."""
     return b""
 
 
@@ -366,9 +385,9 @@ def _encode_cached3(value: CachedReply) -> bytes:
 def _join_scored_members(
     value: ScoredMembers, headers: Sequence[bytes], encode_score: Callable[[float], bytes]
 ) -> bytes | None:
-    """Encode members and scores with a CRLF before each, or return None if a member is 1024 bytes or longer.
+    """Encode the alternating members and scores in `value` as RESP array elements, with a CRLF before each.
 
-    `headers` holds the bytes that precede a member, indexed by its length.
+    `headers[n]` is the RESP prefix for a member of length n. Return None if a member is 1024 bytes or longer.
     """
     members = value[::2]
     parts = [b""] * (3 * len(members))
@@ -411,7 +430,10 @@ def encode3(value: Reply) -> bytes:
 
 
 def _encode_template_array(value: TemplateArray, encode: Encoder) -> bytes:
-    """Encode the template once with `encode`, then substitute each row's integers into it."""
+    """Encode `value` as a RESP array with one element per row.
+
+    The template element is encoded once with `encode`, and each row's integers are substituted into it.
+    """
     row = encode(value.template).replace(b"%", b"%%").replace(ANY_INTEGER, b":%d\r\n")
     return b"*%d\r\n%b" % (len(value.rows), b"".join([row % integers for integers in value.rows]))
 

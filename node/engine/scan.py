@@ -25,17 +25,22 @@ class DictScanner:
     __slots__ = ("_listings",)
 
     def __init__(self) -> None:
+        """Create a provider of SCAN-style cursors over dicts, which caches the key lists of a few large dicts."""
         self._listings: dict[object, list[bytes]] = {}
 
     def clear(self) -> list[list[bytes]]:
-        """Drop all listings because the dicts were replaced. Return them, so that the caller can free long ones lazily."""
+        """Drop the cached key lists of all scans in progress, because the dicts were replaced.
+
+        Return the lists, so that the caller can free long ones incrementally.
+        """
         listings, self._listings = self._listings, {}
         return list(listings.values())
 
     def get_page(self, name: object, entries: dict[bytes, Any], position: int, count: int) -> tuple[int, list[bytes]]:
-        """Return the next position (0 at the end) and up to `count` keys of `entries`.
+        """Return one page of a scan over `entries`: the next position (0 at the end) and up to `count` keys.
 
-        `position` is the result of the previous call, or 0 to start. A page may be short if keys have been deleted.
+        `position` is the result of the previous call, or 0 to start. `name` identifies the dict in the cache of key
+        lists. A page may be short if keys have been deleted.
         """
         size = len(entries)
         end = min(position or size, size)
@@ -53,7 +58,7 @@ class DictScanner:
         return first, [key for key in reversed(listing[first:end]) if key in entries]
 
     def _create_listing(self, name: object, entries: dict[bytes, Any]) -> list[bytes]:
-        """Cache and return the list of keys in `entries`, evicting the oldest listing if the cache is full."""
+        """Return the keys of `entries` as a list, and cache it under `name`. If the cache is full, drop its oldest list."""
         self._listings.pop(name, None)
         if len(self._listings) >= _LISTINGS_MAX:
             self._listings.pop(next(iter(self._listings)))

@@ -12,12 +12,13 @@ class RateSampler:
     """The instantaneous per-second rate of a counter: the mean of the last 16 samples, as in Redis."""
 
     def __init__(self) -> None:
+        """Create a sampler that estimates how fast a counter grows per second, for INFO's instantaneous metrics."""
         self._samples: deque[float] = deque([0.0] * _SAMPLES, maxlen=_SAMPLES)
         self._last_value = 0
         self._last_ms = 0
 
     def sample(self, value: int, now_ms: int) -> None:
-        """Record the counter's current `value`."""
+        """Add a sample: the counter's growth per second between the previous call and `value` at `now_ms`."""
         elapsed_ms = now_ms - self._last_ms
         if self._last_ms and elapsed_ms > 0:
             self._samples.append(max(0, value - self._last_value) * 1000 / elapsed_ms)
@@ -26,6 +27,7 @@ class RateSampler:
 
     @property
     def per_second(self) -> float:
+        """The counter's growth per second, averaged over the last 16 samples."""
         return sum(self._samples) / _SAMPLES
 
 
@@ -87,13 +89,13 @@ class Stats:
             self.errors[code] = self.errors.get(code, 0) + 1
 
     def undo_error(self, code: str) -> None:
-        """Undo `record_error` for an error that is about to be counted again."""
+        """Subtract one error reply with `code` from the error counters, because it is about to be counted again."""
         self.total_error_replies -= 1
         if (count := self.errors.pop(code, 0)) > 1:
             self.errors[code] = count - 1
 
     def sample(self, commands_processed: int, now_ms: int) -> None:
-        """Update the per-second rates. Called every 100 ms."""
+        """Sample the command, network and event-loop counters for INFO's instantaneous rates. Called every 100 ms."""
         self.ops.sample(commands_processed, now_ms)
         self.input_rate.sample(self.net_input_bytes, now_ms)
         self.output_rate.sample(self.net_output_bytes, now_ms)

@@ -46,6 +46,7 @@ class EvictionPolicy(NamedTuple):
 
     @property
     def is_random(self) -> bool:
+        """Whether the policy evicts random keys (allkeys-random or volatile-random)."""
         return self.order == "random"
 
 
@@ -53,6 +54,7 @@ class EvictionSampler:
     """Samples keys for eviction, keeping a pool of good candidates for each database."""
 
     def __init__(self, node: Node) -> None:
+        """Create the sampler that picks which key to evict, by Redis's approximated LRU, LFU or TTL rule."""
         self._node = node
         self._pools: dict[int, dict[bytes, int]] = {}
         self._unsampled: dict[int, list[bytes]] = {}
@@ -87,9 +89,9 @@ class EvictionSampler:
         return None
 
     def _sample_keys(self, database: Database, policy: EvictionPolicy, count: int) -> list[bytes]:
-        """Return up to `count` random evictable keys.
+        """Return up to `count` random keys of `database` that `policy` allows to be evicted.
 
-        The keys are listed once per round, and each is sampled once per round.
+        Keys are drawn without replacement from a cached list, which is refilled when it runs out.
         """
         sample: list[bytes] = []
         unsampled, random = self._unsampled.setdefault(database.index, []), self._node.random
@@ -108,12 +110,15 @@ class EvictionSampler:
         return sample
 
     def _is_evictable(self, database: Database, key: bytes, policy: EvictionPolicy) -> bool:
-        """Return whether `key` exists, is visible, and has an expiry time if the policy requires one."""
+        """Return whether `key` exists, is not hidden by a migration, and has an expiry time if `policy` is volatile."""
         slot = database.get_slot(key)
         return key in database.get_visible_keys(slot) and (not policy.volatile_only or key in database.expires)
 
     def _compute_score(self, database: Database, key: bytes, policy: EvictionPolicy) -> int:
-        """Return the eviction score of `key` under `policy`. Keys with higher scores are evicted first."""
+        """Return the eviction score of `key`; higher scores are evicted first.
+
+        It is the idle time under LRU, the negated frequency under LFU, and the negated expiry time under volatile-ttl.
+        """
         if policy.order == "ttl":
             return -database.expires[key]
         access = self._node.key_access
@@ -121,7 +126,7 @@ class EvictionSampler:
 
 
 def _build_visible_slot_map(database: Database) -> bytes:
-    """Return one byte per slot: 1 if its keys are visible, 0 if it is hidden."""
+    """Return one byte per slot: 0 if a slot migration hides the slot's keys from clients, otherwise 1."""
     slots = bytearray(b"\x01" * len(database.slots))
     for slot in database.hidden:
         slots[slot] = 0

@@ -27,7 +27,8 @@ class Node(interfaces.Node, Protocol):
     scripts: ScriptCache
 
     @property
-    def memory(self) -> MemoryAccounting: ...
+    def memory(self) -> MemoryAccounting:
+        """The component that measures the node's memory use and enforces `maxmemory`."""
 
 
 class MemoryAccounting(MemoryHooks, Protocol):
@@ -37,7 +38,11 @@ class MemoryAccounting(MemoryHooks, Protocol):
     uncounted_bytes: int
 
     @property
-    def peak(self) -> int: ...
+    def peak(self) -> int:
+        """The highest memory use measured so far, in bytes (`used_memory_peak`)."""
 
-    def measure(self) -> None: ...
-    def read_resident_bytes(self) -> int: ...
+    def measure(self) -> None:
+        """Read the process's resident set size, and update the estimates of used and peak memory from it."""
+
+    def read_resident_bytes(self) -> int:
+        """Return the process's resident set size in bytes, as the operating system reports it."""

@@ -49,12 +49,13 @@ class _DictAccessStore:
     """The Python engine's access data: (last use as Unix ms, frequency) by key, in one dict per database."""
 
     def __init__(self) -> None:
+        """Create the Python engine's empty store of each key's last-use time and LFU counter."""
         self._by_database: dict[int, dict[bytes, tuple[int, int]]] = {}
 
     def get(self, number: int, data: Any, key: bytes) -> tuple[int, int] | None:
-        """Return the last use and frequency of `key` in database `number`, or None.
+        """Return (last use in Unix ms, LFU counter) for `key` in database `number`, or None if nothing is recorded.
 
-        `data` is used only by the native store.
+        `data` is ignored; only the native engine's store needs it.
         """
         return self._by_database.get(number, {}).get(key)
 
@@ -79,14 +80,19 @@ class _NativeAccessStore:
     """The native engine's access data: a 24-bit clock in each table entry, whose format is defined in `table.h`."""
 
     def __init__(self, node: Node) -> None:
+        """Create an accessor for the last-use times and LFU counters that the native engine stores with each key."""
         self._node = node
 
     @property
     def _is_lfu(self) -> bool:
+        """Whether `maxmemory-policy` is allkeys-lfu or volatile-lfu."""
         return self._node.config.maxmemory_policy.endswith("lfu")
 
     def get(self, number: int, data: Any, key: bytes) -> tuple[int, int] | None:
-        """Return the last use and frequency of `key` in the native keyspace `data`, or None if nothing was recorded."""
+        """Return (last use as Unix time in ms, LFU counter) for `key` in the native keyspace `data`.
+
+        Return None if nothing is recorded. The database `number` is ignored.
+        """
         clock = data.get_access_clock(key)
         if not clock:
             return None
@@ -101,13 +107,17 @@ class _NativeAccessStore:
         self.tick([database])
 
     def _encode_clock(self, last_ms: int, frequency: int) -> int:
-        """Pack the last use into a 24-bit clock: minutes plus the frequency under LFU, otherwise seconds."""
+        """Return the 24-bit value that the native engine stores with a key for eviction, like Redis's `lru` field.
+
+        Under LFU it is `last_ms` in minutes (16 bits) followed by `frequency` (8 bits). Otherwise it is `last_ms` in
+        seconds.
+        """
         if self._is_lfu:
             return (last_ms // _MS_PER_MINUTE & 0xFFFF) << 8 | frequency
         return last_ms // 1000 & 0xFFFFFF or 1
 
     def tick(self, databases: Sequence[Database]) -> None:
-        """Pass the current clock and LFU settings to the native keyspaces, for keys that native handlers create or use."""
+        """Give each native keyspace the current time and LFU settings, with which it records key accesses."""
         config = self._node.config
         growth = config.lfu_log_factor + 1 if self._is_lfu else 0
         for database in databases:
@@ -129,6 +139,10 @@ class KeyAccessTracker:
     """Always empty: the native engine records its own changes, so this observer needs none of them."""
 
     def __init__(self, node: Node) -> None:
+        """Create the tracker of when and how often the node's keys are used, for eviction and OBJECT IDLETIME and FREQ.
+
+        Recording starts at once only if `maxmemory-policy` needs it.
+        """
         self._node = node
         self.started_ms = 0
         """When recording started; 0 while it is off."""
@@ -142,14 +156,18 @@ class KeyAccessTracker:
         return self._node.config.maxmemory_policy.endswith("lfu")
 
     def start_recording(self) -> None:
-        """Start recording key accesses, unless recording is already on."""
+        """Start recording when and how often each key is used (for LRU and LFU), unless that is already on."""
         if not self.started_ms:
             self.started_ms = self._node.now_ms
             self._node.set_slow_path_flag(SlowPathFlags.RECORDING_ACCESS, True)
             self.tick()
 
     def record_access(self, client: Client, command: Command, args: Args) -> None:
-        """Mark the keys of a request that is about to run as used, in the cases where Redis does."""
+        """Update the last-use time and LFU counter of the keys of a request that is about to run.
+
+        As in Redis, commands such as TTL and TYPE do not count, nor do clients with CLIENT NO-TOUCH except for TOUCH.
+        Does nothing while recording is off, or under a least-recently-modified policy.
+        """
         if not self.started_ms or is_lrm_policy(self._node.config.maxmemory_policy):
             return
         if command.name != "touch" and (client.no_touch or not _counts_as_access(command)):
@@ -161,20 +179,26 @@ class KeyAccessTracker:
             self._store.put(database, key, now_ms, frequency)
 
     def on_key_changed(self, database: Database, event: str, key: bytes) -> None:
-        """Mark a modified key as used. Called only under an LRM policy."""
+        """Set the last-use time of a modified key to now. Called only under a least-recently-modified eviction policy."""
         self._store.put(database, key, self._node.now_ms, _INITIAL_FREQUENCY)
 
     def on_database_replaced(self, database: Database, by: Database | None) -> None:
-        """Refresh the native keyspaces' clocks when a database is replaced."""
+        """Pass the current LRU and LFU clock to the native engine again when a database is flushed or replaced."""
         self.tick()
 
     def tick(self) -> None:
-        """Advance the native keyspaces' clocks, for keys that are used without `record_access`."""
+        """Pass the current time to the native engine, which uses it as the last-use time of the keys that it accesses.
+
+        Does nothing with the Python engine, or while recording is off.
+        """
         if self.started_ms and isinstance(self._store, _NativeAccessStore):
             self._store.tick(self._node.databases)
 
     def get_idle_ms(self, database: Database, key: bytes) -> int:
-        """Return how long `key` has been unused. Starts recording if it is off."""
+        """Return the time in ms since `key` was last used. Starts recording key accesses if that is off.
+
+        A key without a recorded use counts as used when recording started.
+        """
         self.start_recording()
         return self._compute_idle_ms(self._store.get(database.index, database.data, key))
 
@@ -231,7 +255,7 @@ class KeyAccessTracker:
             self._store.put(database, key, self._node.now_ms - idle_ms, _INITIAL_FREQUENCY)
 
     def swap(self, one: Database, other: Database) -> None:
-        """Exchange the access data of two databases (SWAPDB)."""
+        """Exchange the recorded last-use times and LFU counters of two databases (SWAPDB)."""
         if isinstance(self._store, _DictAccessStore):
             self._store.swap(one, other)
 
@@ -244,7 +268,10 @@ class KeyAccessTracker:
         return frequency + (self._node.random.randrange(odds) == 0)
 
     def _on_policy_changed(self, policy: str) -> None:
-        """Start recording if `policy` needs access data, and observe key changes if it is an LRM policy."""
+        """Start recording key accesses if the new `maxmemory-policy` is LRU, LFU or LRM (least recently modified).
+
+        Under LRM, also subscribe to key changes; under any other policy, unsubscribe.
+        """
         observers = self._node.observers
         if self in observers:
             observers.remove(self)

@@ -48,12 +48,18 @@ class NativeEviction(Protocol):
     check_after_bytes: int
 
     def set_memory_limit(self, heap_max: int, policy: int, samples: int, ns: int, lazily: bool, sole_database: int) -> None:
-        """Set the heap limit and the eviction settings. The engine may evict only from `sole_database` (-1 for none)."""
+        """Configure the native engine to evict keys when its tables exceed `heap_max` bytes.
+
+        `policy` is an `EvictionPolicy.native_code`, `samples` is `maxmemory-samples`, `ns` is the time that one write
+        may spend evicting, and `lazily` is `lazyfree-lazy-eviction`. The engine may evict only from the database
+        numbered `sole_database` (-1 for none).
+        """
 
     def evict(self, database: Database, ns: int, all: bool) -> bool:
-        """Evict keys from `database` for at most `ns`. Return False if Python must evict a key first.
+        """Make the native engine evict keys from `database` for at most `ns` nanoseconds.
 
-        With `all`, evict down to the limit; otherwise only down to the level that the previous call reached.
+        With `all`, evict down to the memory limit; otherwise only down to the level that the previous call reached.
+        Return False if the engine cannot continue until the caller has evicted a key in Python.
         """
 
 
@@ -68,6 +74,7 @@ class MemoryLimiter:
     """Tracks the node's memory use, and evicts keys to keep it below `maxmemory`."""
 
     def __init__(self, node: Node) -> None:
+        """Start measuring the node's memory use, and subscribe to `maxmemory` and the other eviction settings."""
         self._node = node
         self.read_resident_bytes: Callable[[], int] = read_resident_bytes
         """Returns the process's resident set size. Tests can replace it."""
@@ -117,7 +124,7 @@ class MemoryLimiter:
         return self._peak
 
     def measure(self) -> None:
-        """Read the resident set size, and update the estimates of used, peak and exempt memory."""
+        """Read the resident set size, and update the used and peak memory and the bytes that `maxmemory` ignores."""
         if NATIVE:
             reset_external_usage()
         held = heap_usage()[1] if NATIVE else 0
@@ -142,7 +149,7 @@ class MemoryLimiter:
             self._node.stats.lazyfreed_objects += count
 
     def free_pending(self, queue: LazyFreeQueue, budget: int) -> None:
-        """Free about `budget` elements from the lazy-free `queue`, and update the accounting."""
+        """Free about `budget` elements of the deleted values in `queue`, and lower the count of bytes yet to be freed."""
         before = heap_usage()[0] if NATIVE else 0
         queue.free(budget)
         if self._pending_free_bytes:
@@ -184,7 +191,7 @@ class MemoryLimiter:
             self._node.io.call_later(1, self._defragment)
 
     def schedule_next_check(self) -> None:
-        """Set how much client traffic triggers `check_limits` before the next tick."""
+        """Arrange for `check_limits` to run after another megabyte of client input, or never if no memory limit is set."""
         limits_clients, limited = get_client_memory_limit(self._node) > 0, self.limit != NO_LIMIT
         self.next_check_at_bytes = (
             self._node.stats.net_input_bytes + _CHECK_INTERVAL_BYTES if limited or limits_clients else NO_LIMIT
@@ -193,7 +200,10 @@ class MemoryLimiter:
             self.native.check_after_bytes = _CHECK_INTERVAL_BYTES if limits_clients else NO_LIMIT
 
     def check_limits(self) -> None:
-        """Check `maxmemory` and `maxmemory-clients` between ticks, after a large amount of client traffic."""
+        """Measure memory now, and enforce `maxmemory` and `maxmemory-clients`.
+
+        Called between the periodic checks, after a large amount of client traffic.
+        """
         self.schedule_next_check()
         if get_client_memory_limit(self._node):
             self._node.io.enforce_client_limits()
@@ -202,18 +212,21 @@ class MemoryLimiter:
             self.on_limit_exceeded()
 
     def on_limit_exceeded(self) -> None:
-        """Handle memory use above the limit: set OUT_OF_MEMORY, unless the native engine can evict keys itself."""
+        """React to memory use above `maxmemory`: let the native engine evict keys if it can.
+
+        Otherwise set the OUT_OF_MEMORY flag, which makes each request evict keys first, or fail with OOM.
+        """
         natively = self.native is not None and self._sole_database is not None and not self.is_full
         if self.limit != NO_LIMIT and not (natively and self.evict_if_needed()):
             self._node.set_slow_path_flag(SlowPathFlags.OUT_OF_MEMORY, True)
 
     def _compute_excess(self) -> int:
-        """Return how many bytes are used beyond the limit; zero or negative if it is not exceeded."""
+        """Return by how many bytes memory use exceeds `maxmemory`; zero or negative if it does not."""
         limit = self.limit
         return 0 if limit == NO_LIMIT else self.used - self.uncounted_bytes - limit
 
     def _sync_native_limit(self) -> None:
-        """Pass the native heap's share of the limit and the eviction settings to the native engine."""
+        """Give the native engine the eviction settings, and the part of `maxmemory` that Python's memory leaves over."""
         if self.native is None:
             return
         node, limit = self._node, self.limit
@@ -232,7 +245,10 @@ class MemoryLimiter:
         )
 
     def _on_setting_changed(self, _: object) -> None:
-        """Apply a changed eviction setting."""
+        """Pass the eviction settings to the native engine after CONFIG SET has changed one of them.
+
+        The next eviction then goes all the way down to `maxmemory`.
+        """
         self._tolerated_excess = 0
         self._sync_native_limit()
 
@@ -252,12 +268,11 @@ class MemoryLimiter:
     # Eviction ---------------------------------------------------------------------------------------------------------
 
     def evict_if_needed(self) -> bool:
-        """Evict keys before a request runs, within the time budget.
+        """Evict keys if memory use exceeds `maxmemory`. Return False if it does and nothing can be evicted.
 
-        Return False if memory is full and nothing can be evicted.
-
-        Eviction stops at the limit, or at the excess left by the previous call, so that only the first of many requests
-        in one iteration pays for it. After False, only commands that use no more memory may run.
+        Called before a request runs, and limited in time by `maxmemory-eviction-tenacity`. Eviction stops at the limit,
+        or at the excess left by the previous call, so that only the first of many requests in one iteration pays for
+        it. After False, only commands that use no more memory may run.
         """
         node = self._node
         began_ns = node.io.ticks_ns()
@@ -301,7 +316,10 @@ class MemoryLimiter:
         return True
 
     def _can_evict(self) -> bool:
-        """Return False while writes are paused, a long script runs, data is loading, or a slot migration holds keys."""
+        """Return whether keys may be evicted now.
+
+        They may not while writes are paused, a long script runs, data is loading, or a migration is handing over slots.
+        """
         node = self._node
         return (
             not node.slow_path_flags & (SlowPathFlags.PAUSED | SlowPathFlags.BUSY | SlowPathFlags.LOADING)
@@ -350,7 +368,7 @@ class MemoryLimiter:
             self._node.io.call_later(0, self._continue_eviction)
 
     def _continue_eviction(self) -> None:
-        """Run one time slice of background eviction if the limit is still exceeded."""
+        """Evict keys for half a millisecond if `maxmemory` is still exceeded, and schedule more if that is not enough."""
         self._eviction_scheduled = False
         if self._compute_excess() > 0:
             self._evict(_BACKGROUND_NS, 0)
@@ -368,15 +386,15 @@ class MemoryLimiter:
             self._exceeded_since_ns = 0
 
     def _start_exceeded_timer(self) -> None:
-        """Start timing the period over the limit, unless it is already being timed."""
+        """Note the time at which memory use began to exceed `maxmemory`, for INFO, unless it is already noted."""
         if not self._exceeded_since_ns:
             self._exceeded_since_ns = self._node.io.ticks_ns()
 
     def get_exceeded_times_ms(self) -> tuple[int, int]:
-        """Return the total time spent over the limit and the length of the current period, for INFO."""
+        """Return the ms spent above `maxmemory` in total and in the current period (0 if not above it now), for INFO."""
         current = self._node.io.ticks_ns() - self._exceeded_since_ns if self._exceeded_since_ns else 0
         return (self._exceeded_ns + current) // 1_000_000, current // 1_000_000
 
     def reset_stats(self) -> None:
-        """Reset the time spent over the limit (CONFIG RESETSTAT)."""
+        """Reset the recorded time spent above `maxmemory` (CONFIG RESETSTAT)."""
         self._exceeded_since_ns = self._exceeded_ns = 0

@@ -42,12 +42,13 @@ class MemoryReport(Struct, frozen=True):
 
     @property
     def overhead(self) -> int:
-        """The memory used for everything except the dataset."""
+        """The bytes used for everything but keys and values: startup memory, buffers, scripts and hash tables."""
         buffers = self.backlog + self.replicas + self.clients
         return min(self.used, self.startup + buffers + self.scripts + sum(self.tables.values()))
 
     @property
     def dataset(self) -> int:
+        """The bytes used by keys and values: the used memory minus `overhead`."""
         return self.used - self.overhead
 
     @property
@@ -57,6 +58,7 @@ class MemoryReport(Struct, frozen=True):
 
     @property
     def peak_percent(self) -> float:
+        """The used memory as a percentage of its peak."""
         return 100 * self.used / max(1, self.peak)
 
 

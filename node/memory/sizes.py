@@ -42,7 +42,10 @@ def estimate_key_size(database: Database, key: bytes, samples: int = SAMPLES) ->
 
 
 def is_stored_natively(value: object) -> bool:
-    """Return whether the value's elements are in a native table, whose memory the native engine accounts for itself."""
+    """Return whether the collection `value` keeps its elements in a C hash table of the native engine.
+
+    The native engine counts the memory of such tables itself.
+    """
     return NATIVE and isinstance(getattr(value, "store", None), FieldTable)
 
 

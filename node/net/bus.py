@@ -86,6 +86,10 @@ class _BusConnection(asyncio.Protocol):
     """One cluster bus connection, inbound or outbound."""
 
     def __init__(self, bus: ClusterBus, link: int, outgoing: bool) -> None:
+        """Create the protocol for one cluster bus connection. `link` is the ID by which the state machine knows it.
+
+        `outgoing` is True if this node opens the connection.
+        """
         self.id = link
         self.outgoing = outgoing
         self.created_ms = time.time_ns() // 1_000_000
@@ -108,6 +112,7 @@ class _BusConnection(asyncio.Protocol):
             self.write(data)
 
     def connection_lost(self, exc: Exception | None) -> None:
+        """Report the closed connection to the bus, which forgets it and informs the cluster state machine."""
         self.transport = None
         self._bus.on_link_lost(self)
 
@@ -138,9 +143,11 @@ class _BusConnection(asyncio.Protocol):
 
     @property
     def unsent_bytes(self) -> int:
+        """The number of bytes waiting to be sent on this link, including those queued while it is still connecting."""
         return self.transport.get_write_buffer_size() if self.transport else sum(map(len, self._pending_writes))
 
     def abort(self) -> None:
+        """Close the connection at once, dropping unsent data. Does nothing if it is not connected."""
         if self.transport is not None:
             self.transport.abort()
 
@@ -149,6 +156,10 @@ class ClusterBus:
     """All cluster bus links of one node."""
 
     def __init__(self, node: Node, transports: TransportFactory, nodes_conf: Path, guard: LeaseGuard) -> None:
+        """Connect the node's cluster state machine to the network and to replication. `start` then opens the bus port.
+
+        The cluster state is saved to the file `nodes_conf`. `guard` is refreshed whenever the state machine has run.
+        """
         assert node.cluster is not None
         self._node = node
         self._cluster: ClusterMachine = node.cluster
@@ -250,17 +261,23 @@ class ClusterBus:
         self._run_machine(lambda now_ms: self._cluster.step(event, now_ms))
 
     def check_lease(self) -> None:
-        """Make the state machine re-evaluate its lease. Called when the guard's limit has passed or replies are waiting."""
+        """Make the cluster state machine re-evaluate this primary's lease now, and apply the resulting effects.
+
+        Called when the lease or the wait for write confirmation has run out, and while replies are held.
+        """
         self._run_machine(self._cluster.check_lease)
 
     def report_writes(self) -> None:
-        """Report recent writes to the state machine. Called before their replies are sent."""
+        """Give the cluster state machine the offset of recent writes, so that it can request write confirmation.
+
+        Called before their replies are sent.
+        """
         self._run_machine(self._cluster.on_writes)
 
     def _run_machine(self, transition: Callable[[int], Sequence[events.Effect]]) -> None:
-        """Call `transition` with the current time, and apply the effects that it returns.
+        """Call `transition`, a method of the cluster state machine, with the current time, and apply its effects.
 
-        Updates the stream offset first.
+        The state machine is first given the current replication offset.
         """
         self._cluster.stream_end = self._node.replication.offset
         with suppress(OSError):  # `apply_effects` has logged the error and is shutting down.
@@ -301,7 +318,10 @@ class ClusterBus:
             self.step(events.LinkClosed(link.id))
 
     def get_frame_limit(self, link: int) -> int:
-        """Return the maximum frame size in bytes for `link`, which is small until the peer is a known member."""
+        """Return the size limit in bytes of a bus message on the connection with ID `link`.
+
+        It is 64 KiB until the peer is known to be a cluster member, and then twice `proto-max-bulk-len`.
+        """
         known = self._cluster.member_of_link(link) is not None
         return self._node.config.proto_max_bulk_len * 2 if known else _UNKNOWN_PEER_FRAME_MAX
 
@@ -326,7 +346,7 @@ class ClusterBus:
         self.step(events.MessageReceived(link.id, message))
 
     def apply_partition(self) -> None:
-        """Close the links to members on the other side of the simulated partition (`node/clients/fault_injection.py`)."""
+        """Close the bus connections to the nodes that a test has made unreachable (`node/clients/fault_injection.py`)."""
         for link in list(self._links.values()):
             member = self._cluster.member_of_link(link.id)
             if member is not None and member.id in self._node.fault_injection.unreachable:
@@ -399,6 +419,7 @@ class ClusterBus:
         self._unsynced_ms = None if effect.durable else self._unsynced_ms or monotonic_ms()
 
     def _log(self, effect: events.Log) -> None:
+        """Write a message from the cluster state machine to the node's log, at the level that the effect gives."""
         log.log(_LEVELS[effect.level], "%s", effect.text)
 
     def _on_role_changed(self, effect: events.RoleChanged) -> None:
@@ -416,11 +437,14 @@ class ClusterBus:
         self._node.blocking.recheck_routing()
 
     def _on_data_dropped(self, effect: events.DataDropped) -> None:
-        """Flush all databases at the state machine's request."""
+        """Delete all keys in all databases, because CLUSTER RESET was run on this replica."""
         self._node.flush_databases(self._node.databases)
 
     def _pause_writes(self, effect: events.PauseWrites) -> None:
-        """Pause writes for a manual failover, and schedule the report of the final offset."""
+        """Pause client writes until `effect.until_ms` for a manual failover.
+
+        The replication offset at the pause is reported to the cluster state machine in the next event-loop iteration.
+        """
         self._node.pause_for_failover(effect.until_ms)
         # Report only after the remaining effects are applied, because they were decided first.
         self._loop.call_soon(self._report_writes_paused)
@@ -454,7 +478,10 @@ class ClusterBus:
         return False
 
     def _request_failover(self) -> None:
-        """Report a refused full sync to the state machine, so that this replica requests a failover."""
+        """Notify the cluster state machine that this replica refused a full sync from a primary with less data.
+
+        The state machine then requests a failover.
+        """
         self._run_machine(self._cluster.on_full_sync_refused)
 
     def _deliver(self, effect: events.DeliverPublish) -> None:

@@ -21,10 +21,16 @@ def validate_bus_protection(config: Config) -> str:
 
 
 def enforce_bus_protection(config: Config, bus_port: int) -> None:
-    """Warn if the bus is exposed without TLS, and make CONFIG SET reject settings that violate protected mode."""
+    """Log a warning if other hosts can reach the bus port without TLS, and register CONFIG SET checks.
+
+    The checks reject having `cluster-bus-port-protected-mode` on while `tls-cluster` is off.
+    """
 
     def tls_changed(on: bool) -> str | None:
-        """Reject disabling `tls-cluster` in protected mode; otherwise warn if that exposes the bus."""
+        """Check a CONFIG SET of `tls-cluster`: return an error message if protected mode requires TLS, otherwise None.
+
+        Logs a warning if turning TLS off leaves the bus open to other hosts.
+        """
         if validate_bus_protection(config):
             return (
                 "can't disable tls-cluster while cluster-bus-port-protected-mode is enabled: change both in one CONFIG SET"
@@ -34,7 +40,7 @@ def enforce_bus_protection(config: Config, bus_port: int) -> None:
         return None
 
     def protection_changed(_on: bool) -> str | None:
-        """Reject enabling protected mode while `tls-cluster` is off."""
+        """Return an error message if CONFIG SET enables bus protected mode while `tls-cluster` is off, otherwise None."""
         if validate_bus_protection(config):
             return (
                 "can't enable cluster-bus-port-protected-mode while tls-cluster is disabled: change both in one CONFIG SET"

@@ -64,6 +64,10 @@ class Connection(asyncio.Protocol):
     )
 
     def __init__(self, server: NodeServer, unix: bool = False) -> None:
+        """Create the protocol for a new client of `server`, and register its `Client` with the node.
+
+        `unix` is True if it connected through the Unix socket.
+        """
         node = server.node
         self._server = server
         self._node = node
@@ -133,9 +137,11 @@ class Connection(asyncio.Protocol):
         self._delayed_output = self._delayed_output and []
 
     def pause_writing(self) -> None:
+        """Start checking the output buffer limit, because the client is not reading its replies fast enough."""
         self._congested = True
 
     def resume_writing(self) -> None:
+        """Note that the client's output buffer has drained: stop checking its limit, and reset the soft limit's timer."""
         self._congested = False
         self.client.output_limit_since_ms = 0
         self.client.output_bytes = self.transport.get_write_buffer_size()
@@ -171,7 +177,11 @@ class Connection(asyncio.Protocol):
 
     @property
     def can_use_fast_path(self) -> bool:
-        """Whether the native engine may serve the next request: nothing is queued, and the client has no special state."""
+        """Whether the native engine may serve this client's next request without going through Python.
+
+        It may if no request or reply is queued or partly parsed, and the client is in no state, such as MULTI, that
+        needs Python.
+        """
         client, parser = self.client, self._parser
         has_backlog = (
             self._held_replies
@@ -190,14 +200,17 @@ class Connection(asyncio.Protocol):
         )
 
     def serve(self, requests: list[Args]) -> bool:
-        """Run requests that the native engine parsed but left to Python. Return `can_use_fast_path`."""
+        """Run `requests`, which the native engine parsed but cannot handle, in Python, and send their replies.
+
+        Return whether the native engine may serve the client's next request itself.
+        """
         self._serve(requests, ticks_ns())
         return self.can_use_fast_path
 
     def withhold_native_replies(self, data: bytes) -> bool:
-        """Check the lease guard for native replies whose time limit has passed.
+        """Check whether the native engine may send the replies `data` after the lease or write confirmation lapsed.
 
-        Returns True if the caller must not send `data`, because it is now held here or the connection was closed.
+        Return True if it must not, because `data` is now held here or the connection was closed.
         """
         return self._withhold_replies(data, first=True)
 
@@ -258,7 +271,11 @@ class Connection(asyncio.Protocol):
             self._close_after_replies()
 
     def _serve_slow_path(self, requests: list[Args]) -> None:
-        """Like `_serve`, for a client that is unauthenticated, has unfinished requests, or has sent invalid input."""
+        """Run `requests` for a client that is unauthenticated, has an unfinished request, or has sent invalid input.
+
+        They are queued if an earlier request is still waiting. After a protocol error, send the error and close the
+        connection.
+        """
         parser = self._parser
         if self._has_unfinished_request():
             self._pending_requests.extend(requests)
@@ -279,9 +296,9 @@ class Connection(asyncio.Protocol):
     # Waiting on the lease guard ---------------------------------------------------------------------------------------
 
     def _hold_requests_for_lease(self, requests: list[Args]) -> bool:
-        """Queue `requests` and pause reading if the guard says to wait for the expired lease.
+        """Queue `requests` and pause reading if they must wait for this node's expired lease to be renewed.
 
-        Return whether they were queued.
+        Return True if they were queued, and False if they may run now.
         """
         guard = self._guard
         assert guard is not None
@@ -293,10 +310,10 @@ class Connection(asyncio.Protocol):
         return True
 
     def _withhold_replies(self, data: bytes, *, first: bool = False) -> bool:
-        """Ask the guard whether the replies in `data` may be sent, given an expired lease or unconfirmed writes.
+        """Hold back the encoded replies `data` if an expired lease or unconfirmed writes forbid sending them.
 
-        Returns True if they may not: they are then held, or the connection is closed without them. With `first`, they
-        go before all replies already held.
+        Return False if the caller may send them. Return True if they are now held, or if the connection was closed
+        because the writes may be lost. With `first`, they go before all replies already held.
         """
         guard = self._guard
         assert guard is not None
@@ -314,9 +331,10 @@ class Connection(asyncio.Protocol):
         return verdict is not GuardVerdict.PROCEED
 
     def on_released(self, kept: bool) -> None:
-        """Resume after waiting on the lease guard or the AOF (implements `HeldConnection`).
+        """Send the held replies and resume reading, after waiting for the lease, write confirmation or the AOF.
 
-        If replies were withheld and `kept` is false, the writes may be lost, so the connection is closed instead.
+        `kept` is False if this node stopped serving or lost slots meanwhile. If replies were held, their writes may
+        then be lost, so the connection is closed instead. Implements `HeldConnection`.
         """
         was_withholding, self._replies_withheld = self._replies_withheld, False
         self.client.send = self._send
@@ -334,7 +352,10 @@ class Connection(asyncio.Protocol):
             self._server.loop.call_soon(self.resume)
 
     def withhold_until_fsync(self) -> None:
-        """Withhold replies and pause reading until the AOF has the client's writes and `on_released` is called."""
+        """Hold this client's replies and stop reading its requests until `on_released` is called.
+
+        The caller calls that once the client's writes are safely in the AOF.
+        """
         self._replies_withheld = True
         self.transport.pause_reading()
 
@@ -388,9 +409,10 @@ class Connection(asyncio.Protocol):
         self._send(data)
 
     def _send(self, data: bytes) -> None:
-        """Write `data` to the transport ahead of any held replies, or buffer it while output is delayed for this iteration.
+        """Write `data` to the socket now, or buffer it if output must wait for this iteration's replication stream.
 
-        Push messages and the replication stream call this directly.
+        It overtakes replies that are queued behind a blocked command. Push messages and the replication stream call
+        this directly.
         """
         if self._delayed_output is not None:
             self._delayed_output.append(data)
@@ -409,9 +431,9 @@ class Connection(asyncio.Protocol):
         return self.transport
 
     def _delay_until_stream_sent(self) -> None:
-        """Delay further output until the end of this event-loop iteration, after the replication stream is sent.
+        """Buffer this client's output until the replicas have been sent the writes of this event-loop iteration.
 
-        If the node stops in between, it has then acknowledged no write that only it has.
+        If the node crashes in between, it has then not acknowledged a write that no replica was sent.
         """
         if self._delay_natively is not None:
             self._delay_natively()
@@ -420,7 +442,10 @@ class Connection(asyncio.Protocol):
             self._server.flush_after_stream(self)
 
     def flush_delayed_output(self) -> None:
-        """Send the output that was delayed until the replication stream was sent, if the lease guard allows it."""
+        """Send the replies that were buffered until the replication stream had been sent.
+
+        They are held further, or dropped, if the lease has expired or write confirmation is overdue.
+        """
         delayed, self._delayed_output = self._delayed_output, None
         if delayed:
             data, guard, now_ns = b"".join(delayed), self._guard, ticks_ns()
@@ -433,7 +458,10 @@ class Connection(asyncio.Protocol):
             self.transport.close()
 
     def _defer(self, deferred: Deferred, out: list[bytes]) -> None:
-        """Send the finished replies in `out`, and queue `deferred` after them so that later replies keep their order."""
+        """Send and clear the finished replies in `out`, then queue `deferred`, a reply that is not ready yet.
+
+        Later replies wait behind it, so that they keep their order.
+        """
         if out:
             if self._node.replication.is_feeding and self._node.replication.has_unflushed_data:
                 self._delay_until_stream_sent()
@@ -447,7 +475,10 @@ class Connection(asyncio.Protocol):
         deferred.when_ready(self._flush_ready_replies)
 
     def _flush_ready_replies(self) -> None:
-        """Send held replies up to the first unresolved one. If none is left, resume queued requests or finish closing."""
+        """Send the queued replies in order, up to the first deferred reply that is not ready yet.
+
+        If none is left, go on with the queued requests, or close the connection if it is closing.
+        """
         held = self._held_replies
         if self._replies_withheld:
             return
@@ -533,9 +564,9 @@ class Connection(asyncio.Protocol):
 
 
 def flush_delayed_replies(connections: list[Connection], aof_writer: AofWriter) -> None:
-    """Send the delayed replies of `connections` at the end of an iteration, after the replication stream.
+    """Send the replies that `connections` buffered during this event-loop iteration. Call after sending to the replicas.
 
-    A connection whose writes the AOF has yet to persist waits for `aof_writer` first.
+    The replies of a client whose writes the AOF has yet to persist are held until `aof_writer` has done so.
     """
     is_holding = aof_writer.is_holding_replies()
     for connection in connections:

@@ -45,6 +45,11 @@ class BlockingClientSocket:
     """
 
     def __init__(self, descriptor: int, tls: TlsSession | None, parent_pid: int = 0) -> None:
+        """Give the Lua debugger blocking access to the client socket `descriptor`, encrypted with `tls` if given.
+
+        Reading ends when a signal arrives or, in a forked session, when the process `parent_pid` exits. `close` must be
+        called to give signal handling back to the event loop.
+        """
         self._descriptor = descriptor
         self._tls = tls
         self._parent_pid = parent_pid
@@ -88,7 +93,10 @@ class BlockingClientSocket:
                     rest = rest[os.write(self._descriptor, rest) :]
 
     def close(self) -> None:
-        """Give signal handling back to the event loop, forwarding the signals that arrived during the session."""
+        """Give signal handling back to the event loop, forwarding the signals that arrived during the debugger session.
+
+        The client's socket stays open.
+        """
         signal.set_wakeup_fd(self._previous_wakeup_fd)
         os.set_blocking(self._signal_reader, False)
         with suppress(OSError):
@@ -104,6 +112,10 @@ class DebugSessions:
     """
 
     def __init__(self, node: Node, connections: dict[int, Connection]) -> None:
+        """Register this object with `node` as the runner of Lua debugger sessions (SCRIPT DEBUG).
+
+        `connections` maps client IDs to their connections.
+        """
         self._node = node
         self._connections = connections
         self._child_pids: set[int] = set()
@@ -118,7 +130,11 @@ class DebugSessions:
         self._node.io.call_later(1, partial(self._run_session, client, session, reply, forked))
 
     def _run_session(self, client: Client, session: DebugSession, reply: Deferred, forked: bool) -> None:
-        """Run a session once the client's output is flushed: in a child if `forked`, else blocking this node."""
+        """Run a Lua debugger `session` on the client's socket: in a child process if `forked`, else blocking the node.
+
+        It is put off until the client's pending output is sent. A blocking session resolves `reply` with the script's
+        result.
+        """
         connection = self._connections.get(client.id)
         if connection is None or client.closing:
             return
@@ -170,13 +186,13 @@ class DebugSessions:
         connection.transport.abort()
 
     def _reap_children(self) -> None:
-        """Reap the sessions that have exited, and check again later if any remain."""
+        """Collect the forked Lua debugger processes that have exited, and check again in a second if any remain."""
         self._child_pids = {pid for pid in self._child_pids if not _has_exited(pid, os.WNOHANG)}
         if self._child_pids:
             self._node.io.call_later(_POLL_INTERVAL_MS, self._reap_children)
 
     def close(self) -> None:
-        """Kill and reap all forked sessions. Called at shutdown."""
+        """Kill all forked Lua debugger processes and wait for them to exit. Called at shutdown."""
         for pid in self._child_pids:
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
@@ -193,7 +209,7 @@ def _has_exited(pid: int, options: int) -> bool:
 
 
 def _isolate_child(client_fd: int) -> None:
-    """Isolate a forked session: ignore signals, and redirect all descriptors to /dev/null.
+    """Make a forked Lua debugger ignore SIGTERM and SIGINT, and redirect its inherited descriptors to /dev/null.
 
     Only stdio, the log and the socket `client_fd` stay usable.
     """

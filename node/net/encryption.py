@@ -27,7 +27,10 @@ class TlsSession:
     """Raised by `session.read` when no complete record is available. The native engine uses the SSL objects directly."""
 
     def __init__(self, context: ssl.SSLContext, *, server_side: bool) -> None:
-        """`server_side` is True if the peer opened the connection."""
+        """Create the in-memory TLS state of one connection, before its handshake.
+
+        `server_side` is True if the peer opened it.
+        """
         self.incoming, self.outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self.session = context.wrap_bio(self.incoming, self.outgoing, server_side=server_side)
         self.ready = False
@@ -134,7 +137,10 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
     # Protocol interface, for the event loop ---------------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Register an inbound handshake, or start an outbound one."""
+        """Attach the raw `transport`. For an outbound connection, send the first TLS handshake message.
+
+        For an inbound one, start the handshake's timeout.
+        """
         self._raw = cast(asyncio.Transport, transport)  # uvloop's transport is not a subclass
         peer = transport.get_extra_info("peername")
         self._peer = peer[0] if isinstance(peer, tuple) else ""
@@ -173,10 +179,11 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         return inner
 
     def _hand_over_socket(self, plaintext: bytes, unsent: bytes) -> bool:
-        """Pass a duplicate of the socket to `adopt` after the handshake, and drop the event loop's transport.
+        """After the TLS handshake, pass a duplicate of the socket to the `adopt` callback (the native engine).
 
-        Returns False if the transport still has unsent output or the session has ended; the connection then stays on
-        the event loop.
+        The callback also gets the `plaintext` already received and the `unsent` TLS output, and the event loop's
+        transport is dropped. Return True on success. Return False if the transport still has buffered output or the
+        session has ended; the connection then stays on the event loop.
         """
         adopt, self._adopt = self._adopt, None
         if adopt is None or self._raw.get_write_buffer_size() or self._tls.ended or self._tls.error is not None:
@@ -219,6 +226,9 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
     # Transport interface, for the plaintext protocol ------------------------------------------------------------------
 
     def write(self, data: bytes | bytearray | memoryview[Any]) -> None:
+        """Encrypt `data` and write it to the socket. Does nothing while closing, and aborts the
+        connection on a TLS error.
+        """
         if data and not self._raw.is_closing():
             try:
                 self._raw.write(self._tls.encrypt(data))
@@ -226,12 +236,14 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
                 self._raw.abort()
 
     def close(self) -> None:
+        """Send the TLS close_notify alert if the handshake was completed, and close once buffered output is sent."""
         if not self._raw.is_closing():
             if self._inner is not None and (last := self._tls.create_close_notify()):
                 self._raw.write(last)
             self._raw.close()
 
     def abort(self) -> None:
+        """Close the connection at once, without a TLS close_notify and without sending buffered output."""
         self._raw.abort()
 
     def is_closing(self) -> bool:
@@ -247,9 +259,11 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         self._raw.resume_reading()
 
     def get_write_buffer_size(self) -> int:
+        """Return the number of encrypted bytes that the underlying transport has not sent yet."""
         return self._raw.get_write_buffer_size()
 
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
+        """Set the high and low water marks of the underlying transport's write buffer."""
         self._raw.set_write_buffer_limits(high, low)
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
@@ -257,9 +271,11 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         return self._tls if name == "encryption" else self._raw.get_extra_info(name, default)
 
     def set_protocol(self, protocol: asyncio.BaseProtocol) -> None:
+        """Replace the protocol that receives the decrypted data."""
         self._inner = cast(asyncio.Protocol, protocol)
 
     def get_protocol(self) -> asyncio.BaseProtocol:
+        """Return the protocol that receives the decrypted data. Valid only after the handshake."""
         assert self._inner is not None
         return self._inner
 

@@ -23,7 +23,8 @@ _LOG_HISTORY_MAX = 1000
 
 
 class _PendingHandshake(Protocol):
-    def abort_handshake(self, reason: str) -> None: ...
+    def abort_handshake(self, reason: str) -> None:
+        """Close a connection whose TLS handshake has not finished, and log `reason`."""
 
 
 class HandshakeTracker:
@@ -33,12 +34,16 @@ class HandshakeTracker:
     """
 
     def __init__(self, count_free_connections: Callable[[], int]) -> None:
+        """Create a tracker that limits the number and duration of unfinished inbound TLS handshakes.
+
+        `count_free_connections` returns how many more connections `maxclients` allows.
+        """
         self._count_free_connections = count_free_connections
         self._timers: dict[_PendingHandshake, asyncio.TimerHandle] = {}
         self._last_logged_s: dict[tuple[str, str], float] = {}
 
     def add(self, link: _PendingHandshake) -> None:
-        """Register a new handshake and start its timeout, aborting the oldest ones if necessary."""
+        """Start the timeout of the inbound TLS handshake `link`, first aborting the oldest if too many are pending."""
         self.abort_excess()
         reason = f"the TLS handshake timed out after {HANDSHAKE_TIMEOUT_S:.0f} s"
         self._timers[link] = asyncio.get_running_loop().call_later(HANDSHAKE_TIMEOUT_S, link.abort_handshake, reason)
@@ -49,7 +54,10 @@ class HandshakeTracker:
             timer.cancel()
 
     def abort_excess(self) -> None:
-        """Abort the oldest pending handshakes until another connection fits."""
+        """Abort the oldest unfinished TLS handshakes until `maxclients` has room for another connection.
+
+        Fewer than `_MIN_HANDSHAKES` are always tolerated, so that other nodes can still connect.
+        """
         while len(self._timers) >= max(self._count_free_connections(), _MIN_HANDSHAKES):
             next(iter(self._timers)).abort_handshake("the TLS handshake was aborted because maxclients was reached")
 

@@ -25,6 +25,10 @@ class _TcpPort:
     """The listeners for `port` or `tls-port`, one per `bind` address."""
 
     def __init__(self, config: Config, create_listener: ListenerFactory, *, encrypted: bool) -> None:
+        """Prepare to listen on `tls-port` if `encrypted`, otherwise on `port`. Nothing is bound until `open`.
+
+        `create_listener` starts accepting clients on one bound socket.
+        """
         self._config = config
         self._create_listener = create_listener
         self._encrypted = encrypted
@@ -45,6 +49,7 @@ class _TcpPort:
 
     @property
     def _port_number(self) -> int:
+        """The configured port: `tls-port` for the TLS listener, otherwise `port`. 0 means disabled."""
         return self._config.tls_port if self._encrypted else self._config.port
 
     def close(self) -> None:
@@ -54,6 +59,7 @@ class _TcpPort:
         self._close_tcp()
 
     def _close_tcp(self) -> None:
+        """Close this port's listening sockets. Existing client connections stay open."""
         for listener in self._tcp:
             listener.close()
         self._tcp = []
@@ -78,9 +84,10 @@ class _TcpPort:
                 listeners[index].close()
 
     def _rebind(self, failure: str) -> str | None:
-        """Move the listeners to the addresses and port just set by CONFIG SET.
+        """Move the listeners to the addresses and port just set by CONFIG SET. Return None on success.
 
-        Returns `failure` if they cannot be bound. CONFIG SET then restores the old values and calls this again.
+        Return the error message `failure` if they cannot be bound. CONFIG SET then restores the old values and calls
+        this again.
         """
         if (self._config.bind, self._port_number) == self._bound_address:
             return None
@@ -106,6 +113,10 @@ class ClientListeners:
     def __init__(
         self, config: Config, create_listener: ListenerFactory, create_unix_listener: Callable[[str], Awaitable[Listener]]
     ) -> None:
+        """Prepare the node's TCP, TLS and Unix socket listeners. Nothing is bound until `open`.
+
+        `create_listener` starts accepting clients on a bound socket, and `create_unix_listener` on a path.
+        """
         self._config = config
         self._ports = [_TcpPort(config, create_listener, encrypted=encrypted) for encrypted in (False, True)]
         self._create_unix_listener = create_unix_listener

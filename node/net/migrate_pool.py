@@ -33,6 +33,7 @@ class MigrateConnectionPool:
     """A node's pool of connections to MIGRATE targets."""
 
     def __init__(self, node: Node, transports: TransportFactory) -> None:
+        """Create an empty pool of the connections over which MIGRATE sends keys to other servers."""
         self.node = node
         self.loop = transports.loop
         self._transports = transports
@@ -41,7 +42,7 @@ class MigrateConnectionPool:
         self._busy: set[_MigrateConnection | asyncio.Task[None]] = set()
 
     def send_batch(self, batch: MigrateBatch) -> None:
-        """Send `batch` to its target over an idle connection, or open a new one."""
+        """Send `batch`, the keys of one MIGRATE command, to its target server over an idle connection or a new one."""
         target = (batch.request.host, batch.request.port)
         if idle := self._idle.get(target):
             link = idle.pop()
@@ -110,6 +111,7 @@ class _MigrateConnection(asyncio.Protocol):
     """One connection to a MIGRATE target. `selected` is its current database, or -1 if unknown."""
 
     def __init__(self, pool: MigrateConnectionPool, target: Target) -> None:
+        """Create the protocol for one connection of `pool`, over which MIGRATE sends keys to the address `target`."""
         self.target = target
         self.selected = -1
         self._version: int | None = None
@@ -126,6 +128,7 @@ class _MigrateConnection(asyncio.Protocol):
         self._timer: asyncio.TimerHandle | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Store the transport, set its write buffer limit, and enable TCP_NODELAY."""
         self._transport = cast(asyncio.Transport, transport)  # uvloop's transport is not a subclass
         self._transport.set_write_buffer_limits(high=_WRITE_BYTES)
         sock = transport.get_extra_info("socket")
@@ -135,7 +138,7 @@ class _MigrateConnection(asyncio.Protocol):
     # Sending a batch --------------------------------------------------------------------------------------------------
 
     def send_batch(self, batch: MigrateBatch) -> None:
-        """Start sending `batch`, and start its timeout."""
+        """Start writing the RESTORE requests for `batch`, the keys of one MIGRATE command, and start its timeout."""
         self._stop_timer()
         self._batch = batch
         self._received.clear()
@@ -145,9 +148,9 @@ class _MigrateConnection(asyncio.Protocol):
         self._write_chunks()
 
     def _write_chunks(self) -> None:
-        """Write the batch's next chunks, up to the size and time limits of one slice.
+        """Write the next part of the current MIGRATE's requests: about 256 KiB or 2 ms of work.
 
-        Schedule another slice if more is left.
+        If more is left, continue in the next event-loop iteration, so that other clients are served in between.
         """
         self._write_scheduled = False
         batch, transport = self._batch, self._transport
@@ -178,16 +181,22 @@ class _MigrateConnection(asyncio.Protocol):
             self._complete_batch()  # All keys had expired, or all replies have already arrived.
 
     def pause_writing(self) -> None:
+        """Stop writing MIGRATE data, because the transport's write buffer is full."""
         self._congested = True
 
     def resume_writing(self) -> None:
+        """Continue writing MIGRATE data now that the write buffer has drained. This restarts the timeout."""
         self._congested = False
         self._progress_s = self._loop.time()
         if not self._write_scheduled:
             self._write_chunks()
 
     def data_received(self, data: bytes) -> None:
-        """Pass the target's reply lines to the current batch, and send any retries that it asks for."""
+        """Pass each reply line from the target to the MIGRATE in progress, and finish it after the last reply.
+
+        Keys whose payload the target rejected are sent again in a fallback RDB version. Unexpected data closes the
+        connection.
+        """
         batch = self._batch
         if batch is None:
             self.abort()  # No request is outstanding.
@@ -211,7 +220,7 @@ class _MigrateConnection(asyncio.Protocol):
             self.abort()
 
     def _complete_batch(self) -> None:
-        """Finish the current batch, and return this connection to the pool."""
+        """Finish the current MIGRATE after all its replies have arrived, and return this connection to the pool."""
         batch, self._batch = self._batch, None
         assert batch is not None
         self._stop_timer()
@@ -224,7 +233,7 @@ class _MigrateConnection(asyncio.Protocol):
     # Timeouts and closing ---------------------------------------------------------------------------------------------
 
     def _check_timeout(self) -> None:
-        """Fail the batch and close the connection if there was no progress within its timeout.
+        """Fail the current MIGRATE and close the connection if nothing was sent or received within its timeout.
 
         Otherwise check again later.
         """
@@ -241,13 +250,17 @@ class _MigrateConnection(asyncio.Protocol):
         batch.fail()
 
     def connection_lost(self, exc: Exception | None) -> None:
+        """Remove this connection from the pool, and retry or fail the MIGRATE that it was carrying, if any."""
         self._transport = None
         self._stop_timer()
         self._pool.remove(self)
         self._retry_or_fail_batch()
 
     def _retry_or_fail_batch(self) -> None:
-        """After a lost connection, resend the batch if it got no replies and has attempts left, or else fail it."""
+        """After a lost connection, send the current MIGRATE's keys again over another connection, or fail the command.
+
+        They are sent again only if the target had not replied at all and attempts are left.
+        """
         batch, self._batch = self._batch, None
         if batch is None:
             return
@@ -264,6 +277,7 @@ class _MigrateConnection(asyncio.Protocol):
             self._transport.abort()
 
     def _stop_timer(self) -> None:
+        """Cancel the pending timer, if any: the current MIGRATE's timeout, or the one that closes an idle connection."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None

@@ -44,7 +44,10 @@ class MigrationLinks:
     """Opens the connections that slot migration jobs need. Implements `MigrationNetwork`."""
 
     def __init__(self, node: Node, transports: TransportFactory, connections: dict[int, Connection]) -> None:
-        """`connections` maps client IDs to their connections."""
+        """Register this object with `node` as the opener of the connections that atomic slot migrations need.
+
+        `connections` maps client IDs to their connections.
+        """
         self._node = node
         self._transports = transports
         self._loop = transports.loop
@@ -56,7 +59,7 @@ class MigrationLinks:
         self._migrations.clock_ms = monotonic_ms
 
     def close(self) -> None:
-        """Cancel all connection attempts and control requests."""
+        """Cancel the connection attempts and the one-off requests to other nodes that slot migrations have in progress."""
         for task in self._tasks:
             task.cancel()
 
@@ -88,11 +91,11 @@ class MigrationLinks:
     # Exports ------------------------------------------------------------------------------------------------------
 
     def connect_to_target(self, job: ExportJob) -> None:
-        """Start connecting to the target of the export `job` in the background."""
+        """Start connecting, in the background, to the node that receives the slots of the outgoing migration `job`."""
         self._start_task(self._connect_to_target(job))
 
     async def _connect_to_target(self, job: ExportJob) -> None:
-        """Connect to the target of `job`, and report a failure to the job."""
+        """Connect to the node that receives the slots of the migration `job`. If that fails or times out, fail the job."""
         try:
             host, port = self._get_address(job.target)
             log.info("Connecting slot migration %s (ip: %s, port %d)", job.display_name, host, port)
@@ -114,7 +117,11 @@ class MigrationLinks:
     # Imports ------------------------------------------------------------------------------------------------------
 
     def adopt_import_connection(self, client_id: int) -> None:
-        """Switch a client's connection to `_ImportLink`, because it carries a slot import."""
+        """Treat the connection of client `client_id` as the stream of an incoming slot migration.
+
+        It gets a small receive buffer and yields to other clients after each read, so that it cannot monopolize the
+        node.
+        """
         connection = self._connections.get(client_id)
         if connection is not None:
             transport = connection.transport
@@ -132,7 +139,10 @@ class MigrationLinks:
             self._start_task(self._query_target(job))
 
     async def _query_target(self, job: ExportJob) -> None:
-        """Ask the target whether it has taken over the slots, and pass the result (None if unknown) to the job."""
+        """Ask the target node of the migration `job` whether it now owns the slots, and report the answer to the job.
+
+        The answer is None if the outcome is still open or the node cannot be reached.
+        """
         taken: bool | None = None
         try:
             requests = [[b"CLUSTER", b"GETSLOTMIGRATIONS"], [b"CLUSTER", b"MYID"], [b"CLUSTER", b"NODES"]]
@@ -234,12 +244,17 @@ class _ImportLink(asyncio.Protocol):
     """
 
     def __init__(self, connection: Connection, loop: asyncio.AbstractEventLoop, migrations: SlotMigrations) -> None:
+        """Wrap `connection`, which carries an incoming slot migration, so that it yields to clients after each read.
+
+        The bytes received are counted in `migrations`.
+        """
         self._connection = connection
         self._loop = loop
         self._migrations = migrations
         self._unread = UnreadInput(connection.transport)
 
     def data_received(self, data: bytes) -> None:
+        """Run the commands in `data` from the migration's source, and pause reading for one event-loop iteration."""
         transport = self._connection.transport
         transport.pause_reading()
         self._migrations.import_bytes += len(data)
@@ -247,19 +262,21 @@ class _ImportLink(asyncio.Protocol):
         self._loop.call_soon(self._resume_reading)
 
     def _resume_reading(self) -> None:
-        """Resume reading from the source, unless the connection is closing."""
+        """Resume reading from the slot migration's source node, unless the connection is closing."""
         transport = self._connection.transport
         if not transport.is_closing():
             transport.resume_reading()
 
     def pause_writing(self) -> None:
+        """Notify the wrapped client connection that the transport's write buffer is full."""
         self._connection.pause_writing()
 
     def resume_writing(self) -> None:
+        """Notify the wrapped client connection that the transport's write buffer has drained."""
         self._connection.resume_writing()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Apply everything that the source sent before the connection broke, then close it."""
+        """Run all commands that the migration's source sent before the connection broke, then clean up its client."""
         rest = self._unread.read()
         self._unread.close()
         self._migrations.import_bytes += len(rest)
@@ -277,6 +294,7 @@ class _ExportLink(asyncio.Protocol):
     """
 
     def __init__(self, node: Node, links: MigrationLinks, job: ExportJob) -> None:
+        """Create the protocol for the connection over which the migration `job` sends its slots to the target node."""
         self._node = node
         self._links = links
         self._job = job
@@ -288,7 +306,10 @@ class _ExportLink(asyncio.Protocol):
         self._closed = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Attach the connection to its job, and start the handshake with AUTH or ESTABLISH."""
+        """Hand the connection to the outgoing slot migration, and send AUTH or CLUSTER SYNCSLOTS ESTABLISH.
+
+        If the migration has ended in the meantime, close the connection instead.
+        """
         self._transport = cast(asyncio.Transport, transport)  # uvloop's transport is not a subclass
         self._transport.set_write_buffer_limits(high=_WRITE_HIGH_BYTES)
         self._unread = UnreadInput(transport)
@@ -319,17 +340,18 @@ class _ExportLink(asyncio.Protocol):
         self._step(migration.StageReached(Stage.READING_ESTABLISH))
 
     def _step(self, event: migration.Event) -> None:
-        """Feed `event` to the export job's state machine."""
+        """Feed `event` to the state machine of the outgoing slot migration that this connection belongs to."""
         self._migrations.step(self._job, event)
 
     def _close(self) -> None:
-        """Close the connection without reporting it to the job, which no longer needs it."""
+        """Abort the connection to the target without reporting it as lost, because the migration no longer needs it."""
         if not self._closed:
             self._closed = True
             self._unread.close()
             self._transport.abort()
 
     def data_received(self, data: bytes) -> None:
+        """Parse and handle each complete RESP message from the migration's target. Invalid RESP fails the migration."""
         self._node.set_time(time.time_ns() // 1_000_000)
         self._parser.feed(data)
         try:
@@ -339,7 +361,11 @@ class _ExportLink(asyncio.Protocol):
             self._step(migration.JobFailure(f"Cannot parse the target's reply: {error}"))
 
     def _handle_reply(self, reply: Any) -> None:
-        """Translate one reply or SYNCSLOTS message from the target into a job event, or continue the handshake."""
+        """Handle one parsed message from the slot migration's target.
+
+        A reply to AUTH or ESTABLISH advances the handshake, a CLUSTER SYNCSLOTS message goes to the migration's state
+        machine, and an error fails the migration.
+        """
         stage = self._job.stage
         if (
             isinstance(reply, list)
@@ -362,7 +388,7 @@ class _ExportLink(asyncio.Protocol):
             self._step(migration.JobFailure(f"The target replied with an error: -{reply}"))
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Process the target's unread messages, then report the broken connection to the job."""
+        """Handle what the target sent before the connection broke, then report the loss to the slot migration."""
         if not self._closed:
             self.data_received(self._unread.read())  # The target's last message may decide who owns the slots.
         if not self._closed:

@@ -51,6 +51,10 @@ class NativeClients:
     """Hands a server's clients to the native engine. `owns_sockets` says whether the engine can take over their sockets."""
 
     def __init__(self, server: NodeServer) -> None:
+        """Set up the native engine to serve the clients of `server` and to apply its primary's replication stream.
+
+        On Linux, also create the epoll in which the engine owns the client sockets, and add it to the event loop.
+        """
         node, self._server = server.node, server
         cluster = node.cluster
         served, readable = (
@@ -77,7 +81,10 @@ class NativeClients:
         self._poller.add_tls(sock, Connection(self._server), tls, received, unsent)
 
     def create_protocol(self, *, unix: bool = False) -> asyncio.BaseProtocol:
-        """Return the protocol for a client whose socket stays with the event loop."""
+        """Return an asyncio protocol that passes a new client's input to the native engine.
+
+        For sockets that the event loop owns, not the engine. `unix` is True for a client of the Unix socket.
+        """
         return core.TransportAdapter(self._service, Connection(self._server, unix))
 
 
@@ -87,6 +94,7 @@ class SocketAcceptor:
     def __init__(
         self, loop: asyncio.AbstractEventLoop, sock: socket.socket, on_connected: Callable[[socket.socket], None]
     ) -> None:
+        """Start accepting connections on the listening socket `sock`, passing each new socket to `on_connected`."""
         self._loop = loop
         self._socket = sock
         self._on_connected = on_connected

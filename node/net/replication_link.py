@@ -29,6 +29,7 @@ class ReplicaLink:
     """Keeps a connection to one primary open until `close`. The node must already be configured as its replica."""
 
     def __init__(self, node: Node, transports: TransportFactory, host: str, port: int) -> None:
+        """Prepare a replica's self-reconnecting link to its primary at `host` and `port`. `start` begins connecting."""
         assert node.replication.replica_side is not None
         self.node = node
         self.loop = transports.loop
@@ -78,7 +79,10 @@ class ReplicaLink:
             self.on_disconnected()
 
     def apply_partition(self) -> None:
-        """Drop the connection if a simulated partition blocks the primary. If disconnected, retry at once."""
+        """Abort the connection to the primary if a test has made the primary unreachable.
+
+        If the link is waiting to reconnect, try again at once instead.
+        """
         if self.transport is not None:
             if self.node.fault_injection.is_partitioned_from(self._host, self._port):
                 self.transport.abort()
@@ -87,7 +91,7 @@ class ReplicaLink:
             self._connect()
 
     def on_disconnected(self, reason: str = "") -> None:
-        """Report a lost or failed connection to the replica side, and schedule a retry."""
+        """Report a lost or failed connection to the primary to `ReplicaSide`, and schedule a reconnect."""
         self.transport = None
         if self._closed:
             return
@@ -103,6 +107,7 @@ class _PrimaryConnection(asyncio.Protocol):
     """
 
     def __init__(self, link: ReplicaLink) -> None:
+        """Create the protocol for one connection from this replica to its primary. `link` reconnects when it is lost."""
         self._link = link
         self._ended = False
         self._applying = False
@@ -112,7 +117,7 @@ class _PrimaryConnection(asyncio.Protocol):
         self._unread: UnreadInput
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Configure the socket, and hand the connection to the replica side, which starts the handshake."""
+        """Configure the socket, and hand the connection to `ReplicaSide`, which starts the replication handshake."""
         self._transport = cast(asyncio.Transport, transport)  # uvloop's transport is not a subclass
         self._link.transport = self._transport
         sock = self._transport.get_extra_info("socket")
@@ -133,19 +138,22 @@ class _PrimaryConnection(asyncio.Protocol):
             self._transport.write(data)
 
     def _close(self) -> None:
-        """Close the connection at the request of `ReplicaSide`, which has already updated its own state."""
+        """Abort the connection to the primary and schedule a reconnect.
+
+        Called by `ReplicaSide`, which has already updated its own state.
+        """
         if not self._ended:
             self._mark_ended()
             self._transport.abort()
             self._link.on_disconnected()
 
     def _mark_ended(self) -> None:
-        """Ignore all further events, and release the duplicate socket."""
+        """Ignore further callbacks on this connection, and close the socket duplicate kept for reading leftover data."""
         self._ended = True
         self._unread.close()
 
     def data_received(self, data: bytes) -> None:
-        """Pass `data` to the replica side. If it cannot apply all of it at once, pause reading until it has."""
+        """Apply `data` from the primary. If that is too much work for one step, pause reading and finish incrementally."""
         if self._ended:
             return
         self._refresh_time()
@@ -157,7 +165,10 @@ class _PrimaryConnection(asyncio.Protocol):
             self._link.loop.call_soon(self._apply_next_slice)
 
     def _apply_next_slice(self) -> None:
-        """Apply the next slice of buffered data. When none is left, resume reading or report a lost connection."""
+        """Apply the next part of the data buffered from the primary, and schedule another call if more is left.
+
+        When none is left, resume reading, or report the disconnect if the connection was lost meanwhile.
+        """
         if self._ended:
             return
         self._refresh_time()

@@ -76,6 +76,10 @@ class NodeServer:
         identity: ProcessIdentity | None = None,
         nodes_conf: Path | None = None,
     ) -> None:
+        """Create a node with its networking on `loop`. It does not listen or load data until `start`.
+
+        `cluster` is the cluster state machine, or None for a standalone server. Its state is saved to `nodes_conf`.
+        """
         self.loop = loop
         self.config = config
         self.connections: dict[int, Connection] = {}
@@ -138,7 +142,10 @@ class NodeServer:
         return loading
 
     def _on_data_loaded(self, error: LoadError | None) -> None:
-        """Finish startup after loading. On `error`, shut down without modifying any file."""
+        """Finish startup once the RDB file or AOF is loaded: start the AOF if it is enabled, and announce readiness.
+
+        On `error`, log it and shut down with status 1, without modifying any file.
+        """
         if error is None and self.config.appendonly:
             try:
                 self.node.aof.start()
@@ -214,6 +221,7 @@ class NodeServer:
         """Make the signal `number` trigger a graceful shutdown."""
 
         def on_signal() -> None:
+            """Log the signal, and request a shutdown with the options in its setting, such as `shutdown-on-sigterm`."""
             log.warning("Received %s scheduling shutdown...", number.name)
             self.request_shutdown(f"shutdown-on-{number.name.lower()}")
 
@@ -223,9 +231,9 @@ class NodeServer:
             signal.signal(number, lambda *_: self.loop.call_soon_threadsafe(on_signal))
 
     def request_shutdown(self, setting: str = "shutdown-on-sigterm") -> None:
-        """Shut down as SHUTDOWN does, with the options in `setting`. A second request skips waiting for replicas.
+        """Shut down as SHUTDOWN does, with the options (such as nosave) held by the config setting named `setting`.
 
-        A long-running script is aborted first.
+        A second request skips waiting for replicas. A long-running script is aborted first.
         """
         shutdown, busy = self.node.shutdown, self.node.script_runner.busy
         if busy.is_suspended:
@@ -288,7 +296,7 @@ class NodeServer:
         self._lazy_free.add(dropped)
 
     def is_freeing(self) -> bool:
-        """Return whether the lazy-free queue has work left."""
+        """Return whether any object passed to `free_later` is still waiting to be freed."""
         return bool(self._lazy_free)
 
     def release_unused_memory(self) -> None:
@@ -303,7 +311,7 @@ class NodeServer:
         evict_clients(self.node)
 
     def _free_next_slice(self) -> None:
-        """Free one slice of the lazy-free queue, and schedule the next if more is left."""
+        """Free a bounded part of the values passed to `free_later`, and schedule another call if more is left."""
         self.node.memory.free_pending(self._lazy_free, _FREE_SLICE)
         if self._lazy_free:
             self.loop.call_later(0.001, self._free_next_slice)
@@ -318,7 +326,7 @@ class NodeServer:
         self._stopped.set()
 
     def resume_clients(self) -> None:
-        """Schedule a retry of every client's postponed requests."""
+        """Schedule a retry of the requests of all clients that were made to wait, for example by CLIENT PAUSE."""
         for connection in list(self.connections.values()):
             self.loop.call_soon(connection.resume)
 
@@ -327,13 +335,14 @@ class NodeServer:
         self._migrate_pool.send_batch(batch)
 
     def apply_partition(self) -> None:
-        """Update the bus and replication links after the simulated partition has changed."""
+        """Close or reopen bus and replication links after a test has changed which nodes are unreachable."""
         if self.bus is not None:
             self.bus.apply_partition()
         if self._link is not None:
             self._link.apply_partition()
 
     def list_bus_links(self) -> list[LinkView]:
+        """Return the open cluster bus links to known nodes, for CLUSTER LINKS. Empty on a standalone server."""
         return [] if self.bus is None else self.bus.list_bus_links()
 
     def clock_ms(self) -> int:
@@ -343,6 +352,7 @@ class NodeServer:
         return now_ms
 
     def monotonic_ms(self) -> int:
+        """Return monotonic time in ms, offset to equal Unix time at process start."""
         return monotonic_ms()
 
     def generate_secret(self, size: int) -> bytes:
@@ -366,6 +376,7 @@ class NodeServer:
         """Run `work` in a disk thread, then `then` on the event loop."""
 
         def run() -> None:
+            """Call `work` in the worker thread, then schedule `then` on the event loop unless the loop has been closed."""
             work()
             with suppress(RuntimeError):  # The event loop has been closed.
                 self.loop.call_soon_threadsafe(then)
@@ -373,6 +384,7 @@ class NodeServer:
         self._threads.submit(run)
 
     def call_soon(self, action: Callable[[], None]) -> None:
+        """Run `action` in the next event-loop iteration, even if a long script is running."""
         self.loop.call_soon(action)
 
     # Connections --------------------------------------------------------------------------------------------------
@@ -470,13 +482,16 @@ class NodeServer:
         node.replication.flush()
 
     def flush_after_stream(self, connection: Connection) -> None:
-        """Schedule the connection's delayed replies for the end of this iteration, after the replication stream."""
+        """Schedule the replies that `connection` has buffered to be sent at the end of this event-loop iteration.
+
+        The iteration's writes are sent to the replicas first.
+        """
         if not self._delayed_connections:
             self.loop.call_soon(self._end_iteration)
         self._delayed_connections.append(connection)
 
     def _end_iteration(self) -> None:
-        """Send the replication stream, then the replies that were delayed for it."""
+        """Send this event-loop iteration's writes to the replicas, then the client replies buffered until then."""
         self.send_stream()
         connections, self._delayed_connections = self._delayed_connections, []
         flush_delayed_replies(connections, self.node.aof.writer)
@@ -490,9 +505,9 @@ class NodeServer:
         self._update_stream_sent()
 
     def _update_stream_sent(self) -> None:
-        """Report to the lease guard whether the replicas' sockets have sent the whole stream.
+        """Tell the `LeaseGuard` whether the replicas' sockets have sent the whole replication stream.
 
-        Unsent data dies with this process.
+        Until they have, it holds replies to writes, because unsent data would be lost if this process died.
         """
         if self.guard is not None:
             links = [

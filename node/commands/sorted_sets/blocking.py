@@ -46,6 +46,7 @@ def _pop_or_block(ctx: Context, args: Args, highest: bool) -> Reply:
     history=_TIMEOUT_HISTORY,
 )
 def bzpopmin(ctx: Context, args: Args) -> Reply:
+    """Run BZPOPMIN: pop the lowest-scoring member of the first non-empty sorted set, blocking while all are empty."""
     return _pop_or_block(ctx, args, False)
 
 
@@ -61,6 +62,7 @@ def bzpopmin(ctx: Context, args: Args) -> Reply:
     history=_TIMEOUT_HISTORY,
 )
 def bzpopmax(ctx: Context, args: Args) -> Reply:
+    """Run BZPOPMAX: pop the highest-scoring member of the first non-empty sorted set, blocking while all are empty."""
     return _pop_or_block(ctx, args, True)
 
 
@@ -75,6 +77,7 @@ def bzpopmax(ctx: Context, args: Args) -> Reply:
     complexity="O(K) + O(M*log(N)) for K keys, to pop M of N members.",
 )
 def bzmpop(ctx: Context, args: Args) -> Reply:
+    """Run BZMPOP: pop members like ZMPOP, but block while all the sorted sets are empty. A timeout replies nil."""
     wait_ms = parse_timeout_ms(args[1], ctx.now_ms)
     keys, highest, count = parse_zmpop_arguments(args, 2)
     for key in keys:

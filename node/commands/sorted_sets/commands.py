@@ -56,11 +56,12 @@ class _ZaddOptions:
     __slots__ = ("count_changed", "existing_only", "greater_only", "increment", "less_only", "new_only")
 
     def __init__(self, increment: bool) -> None:
+        """Start with no ZADD options set, except INCR if `increment` is true (for ZINCRBY)."""
         self.new_only = self.existing_only = self.greater_only = self.less_only = self.count_changed = False
         self.increment = increment
 
     def parse(self, args: Args) -> int:
-        """Parse the options from `args[2]` on, and return the index of the first score."""
+        """Record the ZADD options (NX, XX, GT, LT, CH, INCR) from `args[2]` on. Return the index of the first score."""
         index = 2
         while index < len(args):
             option = args[index].upper()
@@ -91,7 +92,10 @@ class _ZaddOptions:
             raise CommandError("ERR INCR option supports a single increment-element pair")
 
     def compute_new_score(self, current: float | None, score: float) -> float | None:
-        """Return the score to give a member whose score is `current` (None if it is new), or None if the options forbid it.
+        """Return the score that ZADD should store for a member, or None if NX, XX, GT or LT forbids the change.
+
+        `current` is the member's score, or None if it is new. `score` is from the request; with INCR it is added to
+        `current`.
 
         Raises: CommandError if an increment produces NaN.
         """
@@ -123,7 +127,10 @@ class _ZaddOptions:
     ),
 )
 def zadd(ctx: Context, args: Args) -> Reply:
-    """Add or update members. One member without options takes a fast path; everything else goes to `_execute_zadd`."""
+    """Run ZADD: add members or update their scores, and reply with the number added.
+
+    One member without options takes a fast path; everything else goes to `_execute_zadd`.
+    """
     if len(args) != 4:
         return _execute_zadd(ctx, args, increment=False)
     _, key, text, member = args
@@ -287,6 +294,10 @@ def _execute_pop(ctx: Context, args: Args, highest: bool) -> Reply:
     complexity="O(K) + O(M*log(N)) for K keys, to pop M of N members.",
 )
 def zmpop(ctx: Context, args: Args) -> Reply:
+    """Run ZMPOP: pop the lowest- or highest-scoring members of the first non-empty sorted set.
+
+    Replies with [key, member-score pairs], or nil if all the sorted sets are empty.
+    """
     keys, highest, count = parse_zmpop_arguments(args, 1)
     for key in keys:
         zset = lookup_for_write(ctx, key)
@@ -334,6 +345,7 @@ def zscore(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N requested members.",
 )
 def zmscore(ctx: Context, args: Args) -> Reply:
+    """Run ZMSCORE: reply with the score of each given member, or nil for a missing one."""
     zset = ctx.read_as(args[1], ZSet)
     return [None if zset is None else zset.get(member) for member in args[2:]]
 
@@ -430,7 +442,10 @@ def zrandmember(ctx: Context, args: Args) -> Reply:
     complexity="O(1) per call, O(N) for a full scan of N elements.",
 )
 def zscan(ctx: Context, args: Args) -> Reply:
-    """Reply with a page of members and scores. As in Redis, a skiplist's scores are formatted with 17 digits."""
+    """Run ZSCAN: reply with the next cursor and a page of members, each followed by its score unless NOSCORES.
+
+    As in Redis, the scores of a skiplist-encoded sorted set are formatted with 17 digits.
+    """
     zset, start_cursor = start_scan(ctx, args, ZSet)
     if zset is None:
         return [b"0", []]

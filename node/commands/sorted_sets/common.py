@@ -102,9 +102,9 @@ def _parse_lex_bound(text: bytes) -> LexBound:
 
 
 def lookup_for_write(ctx: Context, key: bytes) -> ZSet | None:
-    """Return the sorted set at `key` for writing, or None if the key does not exist.
+    """Return the sorted set at `key` for modification in place, or None if the key does not exist.
 
-    A sorted set that was just loaded gets its final encoding first.
+    If its encoding (listpack or skiplist) is still undecided after loading, it is chosen first.
 
     Raises: CommandError if the key holds another type.
     """

@@ -49,9 +49,10 @@ _DEFAULT_OPTIONS = _RangeOptions(b"RANK", False, False, 0, -1)
 
 
 def _parse_range_options(args: Args, index: int, by: bytes | None, reverse: bool | None, stores: bool) -> _RangeOptions:
-    """Parse the options of a range command from `args[index]` on.
+    """Parse the options of a ZRANGE-like command (BYSCORE, BYLEX, REV, LIMIT, WITHSCORES) from `args[index]` on.
 
-    `by` and `reverse` are fixed by the command, or None if an option may set them. `stores` is true for ZRANGESTORE.
+    `by` (RANK, SCORE or LEX) and `reverse` are what the command's name implies, or None to let the options decide.
+    `stores` is true for ZRANGESTORE, which always needs the scores and rejects WITHSCORES.
 
     Raises: CommandError if an option is invalid.
     """
@@ -148,9 +149,10 @@ def _apply_limit(start: int, stop: int, reverse: bool, offset: int, limit: int) 
 
 
 def _execute_range(ctx: Context, args: Args, by: bytes | None, reverse: bool | None) -> Reply:
-    """Run ZRANGE or one of its variants. `by` and `reverse` are fixed by the command, or None if options may set them.
+    """Run ZRANGE or a variant such as ZREVRANGEBYSCORE, and reply with the members in the range.
 
-    The encoded reply for a small (packed) sorted set is cached until it changes.
+    `by` (RANK, SCORE or LEX) and `reverse` are what the command's name implies, or None to let the options decide. The
+    encoded reply for a small sorted set is cached until the set changes.
     """
     options = _parse_range_options(args, 4, by, reverse, stores=False)
     zset, start, stop = _resolve_range(ctx, args[1], args[2], args[3], options)
@@ -270,6 +272,7 @@ def zrevrangebylex(ctx: Context, args: Args) -> Reply:
     complexity="O(log(N)+M) to store M of N members.",
 )
 def zrangestore(ctx: Context, args: Args) -> Reply:
+    """Run ZRANGESTORE: store the range that ZRANGE would return in the destination key, and reply with its size."""
     options = _parse_range_options(args, 5, None, None, stores=True)
     zset, start, stop = _resolve_range(ctx, args[2], args[3], args[4], options)
     members, scores = ([], []) if zset is None else _read_range(zset, start, stop, options)

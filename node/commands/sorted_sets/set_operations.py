@@ -69,7 +69,10 @@ class _SetOperation(Struct):
     limit: int = 0
 
     def get_input_scores(self, value: ZSet | Set) -> dict[bytes, float]:
-        """Return the unweighted scores of one input by member. With AGGREGATE COUNT they are all 1."""
+        """Return `{member: score}` for one input set of ZUNION or ZINTER, before WEIGHTS are applied.
+
+        With AGGREGATE COUNT, or for a plain set, every score is 1.
+        """
         return dict.fromkeys(_get_scores(value), 1.0) if self.counts_members else _get_scores(value)
 
     def sort_inputs_by_size(self) -> list[tuple[ZSet | Set | None, float]]:
@@ -79,7 +82,9 @@ class _SetOperation(Struct):
 
 
 def _parse_operation(ctx: Context, args: Args, index: int, allowed: frozenset[bytes]) -> _SetOperation:
-    """Parse `numkeys` at `args[index]`, look up the keys after it, and parse the options, which must be in `allowed`.
+    """Parse a ZUNION, ZINTER or ZDIFF-style request, and return its input sets with its options.
+
+    `args[index]` is `numkeys`. Only the options named in `allowed` are accepted.
 
     Raises: CommandError if an argument is invalid or a key holds neither a set nor a sorted set.
     """
@@ -212,6 +217,7 @@ def _build_sorted_reply(scores: dict[bytes, float], with_scores: bool) -> Reply:
     history=(("8.8.0", "Accepts `COUNT`."),),
 )
 def zunion(ctx: Context, args: Args) -> Reply:
+    """Run ZUNION: reply with the members of any input set, ordered by their aggregated scores."""
     operation = _parse_operation(ctx, args, 1, _COMBINE_OPTIONS)
     return _build_sorted_reply(_compute_union(operation), operation.with_scores)
 
@@ -244,6 +250,7 @@ def zunionstore(ctx: Context, args: Args) -> Reply:
     history=(("8.8.0", "Accepts `COUNT`."),),
 )
 def zinter(ctx: Context, args: Args) -> Reply:
+    """Run ZINTER: reply with the members that are in all input sets, ordered by their aggregated scores."""
     operation = _parse_operation(ctx, args, 1, _COMBINE_OPTIONS)
     return _build_sorted_reply(_compute_intersection(operation), operation.with_scores)
 
@@ -274,6 +281,7 @@ def zinterstore(ctx: Context, args: Args) -> Reply:
     complexity="O(N*K) at worst, for K inputs, the smallest of N members.",
 )
 def zintercard(ctx: Context, args: Args) -> Reply:
+    """Run ZINTERCARD: reply with the number of members that are in all input sets, counting no further than LIMIT."""
     operation = _parse_operation(ctx, args, 1, _INTERCARD_OPTIONS)
     (smallest, _), *others = operation.sort_inputs_by_size()
     if smallest is None:
@@ -306,6 +314,7 @@ def _count_common_members(members: Iterable[bytes], lookups: list[dict[bytes, fl
     complexity=_DIFFERENCE_COMPLEXITY,
 )
 def zdiff(ctx: Context, args: Args) -> Reply:
+    """Run ZDIFF: reply with the members of the first sorted set that are in none of the others, in score order."""
     operation = _parse_operation(ctx, args, 1, _DIFF_OPTIONS)
     return _build_sorted_reply(_compute_difference(operation), operation.with_scores)
 
@@ -320,4 +329,5 @@ def zdiff(ctx: Context, args: Args) -> Reply:
     complexity=_DIFFERENCE_COMPLEXITY,
 )
 def zdiffstore(ctx: Context, args: Args) -> Reply:
+    """Run ZDIFFSTORE: store the members of the first sorted set that are in no other, and reply with their number."""
     return store_result(ctx, args[1], "zdiffstore", _compute_difference(_parse_operation(ctx, args, 2, _NO_OPTIONS)))

@@ -36,7 +36,10 @@ _ENTRY_BYTES = 16
 
 
 def _parse_int_argument(text: bytes, name: str, command: str) -> int:
-    """Parse an integer argument. `name` and `command` are for the error message."""
+    """Return `text` as an integer.
+
+    Raises: CommandError ("Invalid `name` argument for `command`") if it is not one.
+    """
     value = parse_int(text)
     if value is None:
         raise CommandError(f"ERR Invalid {name} argument for {command}")
@@ -46,7 +49,11 @@ def _parse_int_argument(text: bytes, name: str, command: str) -> int:
 def _release_deleted_entry(
     ctx: Context, key_and_group: Args, consumer_group: ConsumerGroup, entry_id: int, id_text: bytes
 ) -> bool:
-    """Remove a deleted entry from the group's pending entries list, and propagate that. Return whether it was pending."""
+    """Drop `entry_id`, which no longer exists in the stream, from the group's pending entries list.
+
+    Return whether it was pending. The removal is propagated as an XCLAIM, using `key_and_group` (the key and the
+    group's name) and `id_text` (the formatted ID).
+    """
     delivery = consumer_group.pending.get(entry_id)
     if delivery is None:
         return False
@@ -102,7 +109,10 @@ def _parse_claim_options(ctx: Context, args: Args, index: int) -> _ClaimOptions:
 
 
 def _is_propagated_nack(ctx: Context, args: Args, options: _ClaimOptions) -> bool:
-    """Return whether this XCLAIM is an XNACK propagated by this node's primary (see `propagate_delivery`)."""
+    """Return whether this XCLAIM comes from our primary with an empty consumer name and TIME 0.
+
+    That is the form in which an XNACK is replicated (see `propagate_delivery`).
+    """
     return not args[3] and options.time_ms == 0 and ctx.client.is_primary
 
 
@@ -118,7 +128,7 @@ def _is_propagated_nack(ctx: Context, args: Args, options: _ClaimOptions) -> boo
     complexity="O(log N) for N pending entries of the group.",
 )
 def xclaim(ctx: Context, args: Args) -> Reply:
-    """Claim the listed entries that have been idle long enough, and reply with them.
+    """Run XCLAIM: give the consumer the listed pending entries that are idle long enough, and reply with them.
 
     Entries that were deleted from the stream are dropped from the pending entries list. Each change is propagated as a
     separate XCLAIM with explicit values.
@@ -306,10 +316,10 @@ def _parse_nack_options(args: Args) -> tuple[list[int], int | None, bool]:
     complexity="O(1) per entry.",
 )
 def xnack(ctx: Context, args: Args) -> Reply:
-    """Release pending entries from their consumers, and reply with their number.
+    """Run XNACK: take pending entries from their consumers, so that any consumer can claim them at once.
 
-    The mode sets the delivery count: SILENT decrements it, FAIL keeps it, and FATAL sets it to the maximum. RETRYCOUNT
-    overrides the mode.
+    Replies with the number of entries released. The mode sets the delivery count: SILENT decrements it, FAIL keeps it,
+    and FATAL sets it to the maximum. RETRYCOUNT overrides the mode.
     """
     stream_and_group = lookup_group(ctx, args[1], args[2])
     if stream_and_group is None:

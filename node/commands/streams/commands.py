@@ -67,7 +67,7 @@ class _AddTrimOptions(Struct):
     released_ids: dict[bytes, list[int]] = field(default_factory=dict)
 
     def trim(self, ctx: Context, stream: Stream) -> int:
-        """Trim `stream` by these options, and return the number of entries removed."""
+        """Remove the oldest entries of `stream` as the MAXLEN or MINID option asks, and return how many were removed."""
         one_by_one = self.policy in (b"DELREF", b"ACKED")
         whole_nodes = self.approximate and not one_by_one
         if self.strategy == b"MAXLEN":
@@ -88,7 +88,11 @@ class _AddTrimOptions(Struct):
         return stream.trim_before(self.threshold, whole_nodes, limit)
 
     def _trim_with_references(self, stream: Stream, limit: int) -> int:
-        """Trim under the ACKED or DELREF policy, removing at most `limit` entries (0: no limit). Return their number."""
+        """Trim a stream that has consumer groups, removing at most `limit` entries (0: no limit). Return their number.
+
+        With ACKED, entries that a group has not read or acknowledged are kept. With DELREF, the trimmed entries are
+        also removed from every pending entries list. The affected IDs are saved for `propagate`.
+        """
         acked = self.policy == b"ACKED"
         by_length = self.strategy == b"MAXLEN"
         max_length, min_id = (self.threshold, 0) if by_length else (None, self.threshold)
@@ -109,7 +113,10 @@ class _AddTrimOptions(Struct):
         return [*args[: index - 1], b"=", self._format_exact_threshold(stream), *args[index + 1 :]]
 
     def _format_exact_threshold(self, stream: Stream) -> bytes:
-        """Return the MAXLEN or MINID threshold that describes `stream` after it was trimmed."""
+        """Return the threshold for an exact trim that gives the same result as the trim just applied to `stream`.
+
+        That is the stream's length for MAXLEN, and its first ID for MINID.
+        """
         return b"%d" % stream.length if self.strategy == b"MAXLEN" else format_id(stream.first_stored_id())
 
     def propagate(self, ctx: Context, args: Args, stream: Stream, entry: Args) -> None:
@@ -129,7 +136,7 @@ class _AddTrimOptions(Struct):
 
 
 def _is_never_referenced(entry_id: int) -> bool:
-    """Return False. This is the "keep this entry?" callback for DELREF, which trims regardless of references."""
+    """Return False for every entry: the "must this entry be kept?" callback for trimming with the DELREF option."""
     return False
 
 
@@ -180,7 +187,12 @@ def _parse_add_trim_options(ctx: Context, args: Args, adding: bool) -> _AddTrimO
 
 
 def _parse_producer_option(options: _AddTrimOptions, args: Args, index: int, option: bytes) -> int:
-    """Parse the IDMP or IDMPAUTO option at `args[index]` into `options`. Return the index of its last argument."""
+    """Store the producer ID of XADD's IDMP or IDMPAUTO option, and IDMP's deduplication ID, in `options`.
+
+    `option` is the option's name, found at `args[index]`. Return the index of its last argument.
+
+    Raises: CommandError if the option is repeated or an ID is empty.
+    """
     if options.producer:
         raise CommandError("ERR syntax error, IDMP/IDMPAUTO specified multiple times")
     options.producer = args[index + 1]
@@ -196,9 +208,10 @@ def _parse_producer_option(options: _AddTrimOptions, args: Args, index: int, opt
 
 @lru_cache(maxsize=256)
 def _parse_capped_options(strategy: bytes, sign: bytes, threshold: bytes) -> _AddTrimOptions | None:
-    """Fast path for the common `MAXLEN ~ 1000 *` form of XADD: return its options, or None for any other form.
+    """Return the XADD options for three arguments such as `MAXLEN ~ 1000`, or None if they have another form.
 
-    The result is cached and shared, so callers must not modify it.
+    This is a fast path for adding to a capped stream with the ID `*`. The result is cached and shared, so callers must
+    not modify it.
     """
     strategy = strategy.upper()
     parsed_threshold = (
@@ -252,10 +265,10 @@ def _parse_trim_strategy(options: _AddTrimOptions, args: Args, index: int, strat
     ),
 )
 def xadd(ctx: Context, args: Args) -> Reply:
-    """Append an entry, trim if requested, and reply with the entry's ID.
+    """Run XADD: append an entry, trim if requested, and reply with the entry's ID.
 
-    With IDMP or IDMPAUTO, a duplicate adds nothing and gets the ID of the original entry. The command is propagated
-    with the actual ID and an exact trim threshold.
+    With IDMP or IDMPAUTO (deduplication), a repeated message adds nothing and gets the ID of the original entry. The
+    command is propagated with the actual ID and an exact trim threshold.
     """
     key = args[1]
     options, index = None, 2
@@ -312,9 +325,10 @@ def xadd(ctx: Context, args: Args) -> Reply:
 
 
 def _find_duplicate_id(ctx: Context, stream: Stream, options: _AddTrimOptions) -> bytes | None:
-    """Return the ID of the entry that this producer already added with this idempotent ID, or None if there is none.
+    """Return the ID of the original entry if this XADD repeats an earlier one, otherwise None.
 
-    Counts the duplicate in the stream's statistics.
+    A repeat has the same producer ID and deduplication ID (the IDMP and IDMPAUTO options). It is counted in the
+    stream's statistics.
     """
     producers = stream.producers
     entry_id = None if producers is None else producers.find(options.producer, options.idempotent_id, ctx.now_ms)
@@ -353,6 +367,7 @@ def _resolve_explicit_id(stream: Stream, options: _AddTrimOptions | None) -> int
     history=(("6.2.0", "Accepts `MINID` and `LIMIT`."), ("8.2.0", "Accepts `KEEPREF`, `DELREF` and `ACKED`.")),
 )
 def xtrim(ctx: Context, args: Args) -> Reply:
+    """Run XTRIM: remove the oldest entries by MAXLEN or MINID, and reply with the number removed."""
     options = _parse_add_trim_options(ctx, args, False)
     stream = ctx.write_as(args[1], Stream)
     if stream is None:
@@ -375,7 +390,10 @@ def xtrim(ctx: Context, args: Args) -> Reply:
     history=(("7.0.0", "Accepts `entries_added` and `max_deleted_entry_id`."),),
 )
 def xsetid(ctx: Context, args: Args) -> Reply:
-    """Set the stream's last ID and optionally its counters, after checking that they agree with its entries."""
+    """Run XSETID: set the stream's last ID and, if given, its ENTRIESADDED and MAXDELETEDID values.
+
+    Raises: CommandError if the key is missing, or the values contradict the stream's entries.
+    """
     last_id = parse_stream_id(args[2])
     added: int | None = None
     max_deleted = 0

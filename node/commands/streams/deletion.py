@@ -53,7 +53,9 @@ def xdel(ctx: Context, args: Args) -> Reply:
 
 
 def _parse_policy_and_ids(args: Args, index: int) -> tuple[bytes, Args]:
-    """Parse the optional policy and `IDS numids id ...`, in either order, from `args[index]` on. The IDs stay unparsed.
+    """Parse the arguments of XDELEX or XACKDEL from `args[index]` on, and return (policy, unparsed entry IDs).
+
+    The policy is KEEPREF, DELREF, ACKED, or empty if none is given. It may come before or after `IDS numids id ...`.
 
     Raises: CommandError if an argument is invalid.
     """
@@ -81,7 +83,11 @@ def _parse_policy_and_ids(args: Args, index: int) -> tuple[bytes, Args]:
 
 
 def _record_and_propagate(ctx: Context, key: bytes, deleted: list[int], released: dict[bytes, list[int]]) -> None:
-    """Count the `deleted` entries and `released` references as changes, notify, and propagate them as XACK and XDEL."""
+    """Finish XDELEX or XACKDEL: count its changes, send the "xdel" notification, and propagate XACK and XDEL.
+
+    `deleted` holds the IDs removed from the stream. `released` maps group names to the IDs removed from their pending
+    entries lists.
+    """
     if deleted:
         ctx.modified("xdel", key)
         ctx.dirty += len(deleted) - 1
@@ -102,7 +108,12 @@ def _record_and_propagate(ctx: Context, key: bytes, deleted: list[int], released
     complexity="O(1) per entry, however long the stream is.",
 )
 def xdelex(ctx: Context, args: Args) -> Reply:
-    """Reply for each ID with 1 (deleted), -1 (not found) or 2 (kept by ACKED because a group still references it)."""
+    """Run XDELEX: delete stream entries by ID, with an option for those that consumer groups still need.
+
+    KEEPREF leaves the pending entries lists alone, DELREF removes the IDs from them, and ACKED deletes only entries
+    that every group has read and acknowledged. Replies for each ID with 1 (deleted), -1 (not found) or 2 (kept by
+    ACKED).
+    """
     stream = ctx.write_as(args[1], Stream)
     policy, id_texts = _parse_policy_and_ids(args, 2)
     if stream is None:
@@ -133,7 +144,11 @@ def xdelex(ctx: Context, args: Args) -> Reply:
     complexity="O(1) per entry.",
 )
 def xackdel(ctx: Context, args: Args) -> Reply:
-    """Reply for each ID with 1 (acknowledged and deleted), -1 (not pending) or 2 (acknowledged, but kept by ACKED)."""
+    """Run XACKDEL: acknowledge pending entries for one group, and delete them from the stream.
+
+    With DELREF they also leave the other groups' pending entries lists; with ACKED an entry is kept while another group
+    needs it. Replies for each ID with 1 (acknowledged and deleted), -1 (not pending) or 2 (acknowledged, but kept).
+    """
     stream_and_group = lookup_group(ctx, args[1], args[2])
     policy, id_texts = _parse_policy_and_ids(args, 3)
     if stream_and_group is None:

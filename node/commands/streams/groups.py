@@ -45,7 +45,12 @@ def wrong_subcommand_error(args: Args) -> CommandError:
 
 
 def _parse_group_options(args: Args, create: bool) -> tuple[bool, int]:
-    """Parse the options of XGROUP CREATE (if `create` is set) or SETID. Return MKSTREAM and the ENTRIESREAD value."""
+    """Parse the options of XGROUP CREATE (if `create` is set) or XGROUP SETID.
+
+    Return whether MKSTREAM is given, and the ENTRIESREAD value (-1 if absent).
+
+    Raises: CommandError if an option is invalid.
+    """
     create_stream = False
     entries_read = UNKNOWN
     index = 5
@@ -102,6 +107,7 @@ def no_such_group_error(key: bytes, name: bytes) -> CommandError:
     of="XGROUP",
 )
 def xgroup_create(ctx: Context, args: Args) -> Reply:
+    """Run XGROUP CREATE: add a consumer group that reads the entries after an ID. MKSTREAM creates a missing stream."""
     create_stream, entries_read = _parse_group_options(args, True)
     key = args[2]
     stream = ctx.write_as(key, Stream)
@@ -132,6 +138,7 @@ def xgroup_create(ctx: Context, args: Args) -> Reply:
     of="XGROUP",
 )
 def xgroup_setid(ctx: Context, args: Args) -> Reply:
+    """Run XGROUP SETID: set the group's last delivered ID and its `entries-read` counter."""
     _, entries_read = _parse_group_options(args, False)
     consumer_group = _require_group(ctx, args)
     if len(args) not in (5, 7):
@@ -153,6 +160,7 @@ def xgroup_setid(ctx: Context, args: Args) -> Reply:
     of="XGROUP",
 )
 def xgroup_destroy(ctx: Context, args: Args) -> Reply:
+    """Run XGROUP DESTROY: delete a consumer group. Reply with 1, or with 0 if it did not exist."""
     if _require_stream(ctx, args[2]).groups.pop(args[3], None) is None:
         return 0
     ctx.modified("xgroup-destroy", args[2])
@@ -169,6 +177,7 @@ def xgroup_destroy(ctx: Context, args: Args) -> Reply:
     of="XGROUP",
 )
 def xgroup_createconsumer(ctx: Context, args: Args) -> Reply:
+    """Run XGROUP CREATECONSUMER: add a consumer to a group. Reply with 1, or with 0 if it already exists."""
     consumer_group = _require_group(ctx, args)
     if args[4] in consumer_group.consumers:
         return 0
@@ -186,6 +195,7 @@ def xgroup_createconsumer(ctx: Context, args: Args) -> Reply:
     of="XGROUP",
 )
 def xgroup_delconsumer(ctx: Context, args: Args) -> Reply:
+    """Run XGROUP DELCONSUMER: remove a consumer and its pending entries, and reply with how many were pending."""
     consumer_group = _require_group(ctx, args)
     if args[4] not in consumer_group.consumers:
         return 0

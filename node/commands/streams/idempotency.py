@@ -26,7 +26,10 @@ _OPTION_LIMITS = {b"IDMP-DURATION": (DURATION_S_LIMIT, "seconds"), b"IDMP-MAXSIZ
 
 
 def get_or_create_producers(ctx: Context, stream: Stream) -> Producers:
-    """Return the stream's record of idempotent producers, creating it with the configured limits on first use."""
+    """Return the stream's deduplication table for XADD IDMP, which maps each producer's message IDs to entry IDs.
+
+    On first use it is created with the `stream-idmp-duration` and `stream-idmp-maxsize` settings.
+    """
     if stream.producers is None:
         config = ctx.node.config
         stream.producers = Producers(config.stream_idmp_duration, config.stream_idmp_maxsize)
@@ -36,7 +39,10 @@ def get_or_create_producers(ctx: Context, stream: Stream) -> Producers:
 def record_idempotent_id(
     ctx: Context, key: bytes, stream: Stream, producer: bytes, idempotent_id: bytes, entry_id: int
 ) -> None:
-    """Remember that `producer` added `entry_id` under `idempotent_id`, and propagate that as XIDMPRECORD."""
+    """Remember that `producer` added `entry_id` with the deduplication ID `idempotent_id` (XADD IDMP).
+
+    A repeat of that XADD then adds nothing. The record is propagated as XIDMPRECORD.
+    """
     get_or_create_producers(ctx, stream).record(producer, idempotent_id, entry_id, ctx.now_ms)
     ctx.propagate(b"XIDMPRECORD", key, producer, idempotent_id, format_id(entry_id))
 
@@ -50,6 +56,10 @@ def record_idempotent_id(
     summary="Sets how many idempotent IDs a stream keeps per producer, and for how long. A change clears the stored IDs.",
 )
 def xcfgset(ctx: Context, args: Args) -> Reply:
+    """Run XCFGSET: set how long a stream keeps the deduplication IDs of XADD IDMP, and how many per producer.
+
+    Changing either limit clears the remembered IDs.
+    """
     stream = ctx.write_as(args[1], Stream)
     if stream is None:
         raise CommandError(NO_SUCH_KEY)
@@ -83,7 +93,12 @@ def xcfgset(ctx: Context, args: Args) -> Reply:
     summary="Records which entry a producer's idempotent ID refers to. Used in replication and in the AOF.",
 )
 def xidmprecord(ctx: Context, args: Args) -> Reply:
-    """Map a producer's idempotent ID to an existing entry. Fails if it is already mapped to a different entry."""
+    """Run XIDMPRECORD: record which entry a producer's deduplication ID (XADD IDMP) belongs to.
+
+    Used in replication and the AOF.
+
+    Raises: CommandError if the key or the entry is missing, or the ID already belongs to a different entry.
+    """
     _, key, producer, idempotent_id, text = args
     for name, part in (("producer", producer), ("idempotent", idempotent_id)):
         if not part:

@@ -52,6 +52,7 @@ def _require_stream(ctx: Context, key: bytes) -> Stream:
     of="XINFO",
 )
 def xinfo_consumers(ctx: Context, args: Args) -> Reply:
+    """Run XINFO CONSUMERS: reply with one map of details for each consumer of the group, sorted by name."""
     consumer_group = _require_stream(ctx, args[2]).groups.get(args[3])
     if consumer_group is None:
         raise no_such_group_error(args[2], args[3])
@@ -80,6 +81,7 @@ def _describe_consumer(consumer: Consumer, now_ms: int) -> dict[bytes, Any]:
     of="XINFO",
 )
 def xinfo_groups(ctx: Context, args: Args) -> Reply:
+    """Run XINFO GROUPS: reply with each consumer group's name, counts, last delivered ID and lag, sorted by name."""
     stream = _require_stream(ctx, args[2])
     return [
         {
@@ -150,7 +152,7 @@ def xinfo_stream(ctx: Context, args: Args) -> Reply:
 
 
 def _describe_stream(stream: Stream) -> dict[bytes, Any]:
-    """Return the fields that both forms of XINFO STREAM start with."""
+    """Return the XINFO STREAM fields that appear with and without FULL: the length, tree sizes, IDs and counters."""
     return {
         b"length": stream.length,
         b"radix-tree-keys": stream.node_count(),
@@ -163,9 +165,9 @@ def _describe_stream(stream: Stream) -> dict[bytes, Any]:
 
 
 def _describe_producers(stream: Stream, now_ms: int) -> dict[bytes, int]:
-    """Return the idempotency fields of XINFO STREAM.
+    """Return the XINFO STREAM fields about deduplication (XADD IDMP): its limits and counters.
 
-    Redis 7.2 does not have these fields, so they are reported only for streams that use idempotent producers.
+    Redis 7.2 does not have these fields, so the result is empty for a stream that has never used deduplication.
     """
     tracker = stream.producers
     if tracker is None:

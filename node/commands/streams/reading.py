@@ -188,9 +188,10 @@ def _resolve_start_id(ctx: Context, request: StreamReadRequest, key: bytes, inde
 
 
 def read_streams(ctx: Context, request: StreamReadRequest) -> NamedPairs | None:
-    """Return the available entries by key, leaving out streams that have none. Return None if nothing is available.
+    """Try an XREAD or XREADGROUP `request` once, and return (key, entries) pairs, or None if there is no data.
 
-    Keeps no state between attempts, so a blocked client is served by calling this again.
+    Streams with nothing to deliver are left out. Keeps no state between attempts, so a blocked client is served by
+    calling this again.
     """
     results = NamedPairs()
     for key, after_id in zip(request.keys, request.after_ids, strict=True):
@@ -240,9 +241,10 @@ def _read_for_group(
 def _claim_and_read(
     ctx: Context, request: StreamReadRequest, key_and_group: Args, stream: Stream, group: ConsumerGroup, consumer: Consumer
 ) -> list[Reply] | None:
-    """Run XREADGROUP CLAIM on one stream: claim the idle pending entries, then deliver new ones up to the count.
+    """Serve XREADGROUP's CLAIM option for one stream: give `consumer` the idle pending entries, then new entries.
 
-    Each entry is returned with its idle time and delivery count. Return None if there are no entries.
+    Return at most COUNT entries, each with its idle time and delivery count, or None if there are none. `key_and_group`
+    holds the key and the group's name, for propagation.
     """
     assert request.claim_idle_ms is not None
     results: list[Reply] = []
@@ -330,7 +332,10 @@ def _read_or_block(ctx: Context, args: Args, is_group_read: bool) -> Reply:
 
 
 def _compute_next_claim_ms(ctx: Context, request: StreamReadRequest, idle_ms: int) -> int:
-    """Return the earliest time at which a current or future pending entry can have been idle for `idle_ms`."""
+    """Return the Unix time in ms at which a blocked XREADGROUP with CLAIM should be retried.
+
+    That is the earliest time at which a current or future pending entry can have been idle for `idle_ms`.
+    """
     times = [ctx.now_ms + max(idle_ms, _RETRY_MS)]
     for key in request.keys:
         stream = _lookup_stream(ctx, key, True)

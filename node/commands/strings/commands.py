@@ -46,7 +46,7 @@ def _read_string(ctx: Context, key: bytes) -> bytes | None:
 
 
 def _notify(ctx: Context, event: str, key: bytes) -> None:
-    """Send a keyspace notification without counting another change."""
+    """Send the keyspace notification `event` for `key`. Unlike `ctx.modified`, this does not increment `ctx.dirty`."""
     if ctx.node.observers:
         ctx.node.notify_observers(ctx.database, event, key)
 
@@ -105,7 +105,7 @@ class _SetOptions:
     __slots__ = ("amount", "compare_value", "condition", "get", "keep_ttl", "persist", "unit")
 
     def __init__(self, args: Args, first: int, allowed: frozenset[bytes]) -> None:
-        """Parse the options from `args[first]` on.
+        """Parse the options of SET or GETEX (NX, GET, EX and so on) from `args[first]` on into attributes.
 
         Raises: CommandError if an option is not in `allowed` or conflicts with another.
         """
@@ -150,9 +150,10 @@ _GETEX_OPTIONS = EXPIRY_UNITS | {b"PERSIST"}
 
 
 def is_comparison_met(ctx: Context, key: bytes, comparison: bytes, expected: bytes) -> bool:
-    """Return whether the string at `key` satisfies `comparison`, one of `COMPARISONS`, against `expected`.
+    """Return whether the string at `key` passes the condition of a conditional SET or delete.
 
-    A missing key is not equal to anything.
+    `comparison` is IFEQ or IFNE (the string equals `expected`, or does not), or IFDEQ or IFDNE (the same for its
+    hexadecimal XXH3 digest). A missing key is not equal to anything.
 
     Raises: CommandError if the key holds another type or `expected` is not a valid digest.
     """
@@ -202,7 +203,10 @@ def set_(ctx: Context, args: Args) -> Reply:
 
 
 def _set_with_options(ctx: Context, args: Args) -> Reply:
-    """Run SET with options. It is propagated without GET or comparisons, and with a TTL converted to PXAT."""
+    """Run a SET that has options (NX, XX, GET, an expiry, or a condition such as IFEQ), and return its reply.
+
+    It is propagated without GET or conditions such as IFEQ, and with a TTL converted to PXAT.
+    """
     options = _SetOptions(args, 3, _SET_OPTIONS)
     key = args[1]
     expires_at_ms = parse_expiry_ms(options.unit, options.amount, ctx.now_ms, "set") if options.unit else None
@@ -355,7 +359,10 @@ def msetnx(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N keys.",
 )
 def msetex(ctx: Context, args: Args) -> Reply:
-    """Set all keys and reply with 1, or set none and reply with 0 if NX or XX fails for any. Propagated as SETs."""
+    """Run MSETEX: set several strings with one shared expiry option, and reply with 1.
+
+    If NX or XX fails for any key, set none and reply with 0. Propagated as one SET per key.
+    """
     count = parse_int(args[1])
     if count is None or not 0 < count <= INT_MAX:
         raise CommandError("ERR invalid numkeys value or out of range")

@@ -26,6 +26,7 @@ group = CommandGroup("string")
     complexity="O(N) for a string of N bytes.",
 )
 def digest(ctx: Context, args: Args) -> Reply:
+    """Run DIGEST: reply with the XXH3 hash of the string as 16 hexadecimal digits, or nil if the key is missing."""
     value = ctx.read(args[1])
     if value is None:
         return None
@@ -52,6 +53,10 @@ def _delete_key(ctx: Context, key: bytes) -> int:
     complexity="O(1) for IFEQ/IFNE, O(N) for IFDEQ/IFDNE on a string of N bytes.",
 )
 def delex(ctx: Context, args: Args) -> Reply:
+    """Run DELEX: delete a key, optionally only if its string passes a comparison. Reply with 1 if deleted, else 0.
+
+    IFEQ and IFNE compare the string with a value; IFDEQ and IFDNE compare its hash (see DIGEST).
+    """
     if len(args) not in (2, 4):
         raise arity_error("delex")
     key = args[1]
@@ -77,4 +82,5 @@ def delex(ctx: Context, args: Args) -> Reply:
     summary="Deletes a key only if it holds the given string.",
 )
 def delifeq(ctx: Context, args: Args) -> Reply:
+    """Run DELIFEQ: delete the key only if it holds the given string. Reply with 1 if deleted, else 0."""
     return _delete_key(ctx, args[1]) if is_comparison_met(ctx, args[1], b"IFEQ", args[2]) else 0

@@ -109,7 +109,10 @@ def decrby(ctx: Context, args: Args) -> Reply:
     summary="Adds a floating-point number to the value of a key; a missing key counts as 0.",
 )
 def incrbyfloat(ctx: Context, args: Args) -> Reply:
-    """Add in long double arithmetic. Propagated as SET, so that replicas cannot round differently."""
+    """Run INCRBYFLOAT: add a float to the number at the key, in long double precision, and reply with the result.
+
+    Propagated as SET, so that replicas cannot round differently.
+    """
     key = args[1]
     value = ctx.write(key)
     if value is not None and type(value) not in STRING_TYPES:

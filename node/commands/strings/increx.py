@@ -105,7 +105,7 @@ class _IncrexRequest:
     __slots__ = ("amount", "arithmetic", "expires_at_ms", "high", "low", "options")
 
     def __init__(self, ctx: Context, args: Args) -> None:
-        """Parse the arguments after the key.
+        """Parse an INCREX request: its increment (integer or float), its lower and upper bounds, and its expiry time.
 
         Raises: CommandError if an option is invalid or conflicts with another.
         """
@@ -124,7 +124,10 @@ class _IncrexRequest:
         self.expires_at_ms = parse_expiry_ms(unit, options[unit], ctx.now_ms, "increx") if unit else None
 
     def _parse_number(self, name: str, text: bytes) -> Any:
-        """Parse the value of an option as the request's number type. `name` is for the error message."""
+        """Parse `text` as a long double if the request has BYFLOAT, otherwise as an integer.
+
+        Raises: CommandError, which mentions the option `name`, if it is invalid.
+        """
         number = self.arithmetic.parse(text)
         if number is None:
             raise CommandError(f"ERR {name} is not {self.arithmetic.description}")
@@ -145,7 +148,10 @@ class _IncrexRequest:
         return number
 
     def compute_new_value(self, before: Any) -> Any | None:
-        """Return `before` plus the increment. If that is out of bounds, return the bound with SATURATE and None without."""
+        """Return `before` plus the request's increment, if the sum lies between LBOUND and UBOUND.
+
+        Otherwise return the bound that was crossed if the SATURATE option is given, and None if it is not.
+        """
         arithmetic = self.arithmetic
         total = arithmetic.add(before, self.amount)
         sort_key = arithmetic.sort_key(total)
@@ -178,9 +184,10 @@ class _IncrexRequest:
     summary="Increments a number within bounds and sets its expiry time. Returns the new value and the applied increment.",
 )
 def increx(ctx: Context, args: Args) -> Reply:
-    """Reply with the new value and the increment that was applied.
+    """Run INCREX: increment the number at a key within optional bounds, and optionally set its expiry time.
 
-    If the result is out of bounds and SATURATE is not given, nothing changes, and the reply is the current value and 0.
+    Replies with the new value and the increment that was applied. A result that is out of bounds is clamped with
+    SATURATE. Without it nothing changes, and the reply is the current value and 0.
     """
     request = _IncrexRequest(ctx, args)
     key = args[1]
@@ -235,6 +242,6 @@ def _store_result(ctx: Context, key: bytes, key_exists: bool, number: Any, reque
 
 
 def _notify(ctx: Context, event: str, key: bytes) -> None:
-    """Send a keyspace notification without counting another change."""
+    """Send the keyspace notification `event` for `key`. Unlike `ctx.modified`, this does not increment `ctx.dirty`."""
     if ctx.node.observers:
         ctx.node.notify_observers(ctx.database, event, key)

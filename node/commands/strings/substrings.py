@@ -156,6 +156,7 @@ def getrange(ctx: Context, args: Args) -> Reply:
     replaced_by="`GETRANGE`",
 )
 def substr(ctx: Context, args: Args) -> Reply:
+    """Run SUBSTR, the old name of GETRANGE: reply with the substring between two inclusive offsets."""
     return _execute_getrange(ctx, args)
 
 

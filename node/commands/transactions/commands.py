@@ -39,6 +39,10 @@ def multi(ctx: Context, args: Args) -> Reply:
     complexity="Depends on the commands in the queue.",
 )
 def exec_(ctx: Context, args: Args) -> Reply:
+    """Run EXEC: execute the queued commands and reply with their results, or nil if a watched key changed.
+
+    Raises: CommandError outside MULTI, or EXECABORT if a command could not be queued.
+    """
     client, node = ctx.client, ctx.node
     transaction = client.transaction
     if transaction is None or transaction.queued is None:

@@ -74,7 +74,7 @@ class _VaddRequest:
     """A parsed VADD request. `reduced_dimensions` is 0 without REDUCE, `ef` is EF, and `max_links` is M."""
 
     def __init__(self, args: Args) -> None:
-        """Parse the arguments after the key.
+        """Parse a VADD request: its vector, the element's name, and the quantization, index and attribute options.
 
         Raises: CommandError if the vector or an option is invalid.
         """
@@ -109,7 +109,10 @@ class _VaddRequest:
                     self.attributes = value
 
     def create_set(self) -> VectorSet:
-        """Create an empty vector set with this request's dimensions, quantization, M and projection."""
+        """Return an empty vector set with the dimensions, quantization and HNSW link count (M) that this VADD asks for.
+
+        With REDUCE, the set also gets a matrix that projects its vectors to fewer dimensions.
+        """
         if not self.reduced_dimensions:
             return VectorSet(self.quantization, self.dimensions, self.max_links)
         return VectorSet(
@@ -120,8 +123,9 @@ class _VaddRequest:
         )
 
     def check_compatible(self, vector_set: VectorSet) -> None:
-        """Raise CommandError if the request's quantization, M, dimensions or REDUCE conflict with the existing
-        `vector_set`.
+        """Raise CommandError unless this VADD request matches the parameters of the existing `vector_set`.
+
+        The quantization, the HNSW link count (M), the dimensions and the use of REDUCE must agree.
         """
         if vector_set.quantization != self.quantization:
             raise CommandError("ERR asked quantization mismatch with existing vector set")
@@ -164,6 +168,10 @@ def _project_vector(vector_set: VectorSet, vector: bytes) -> bytes:
     complexity="O(log(N)) for N elements.",
 )
 def vadd(ctx: Context, args: Args) -> Reply:
+    """Run VADD: add an element with its vector, or replace its vector. Reply with true if the element is new.
+
+    A missing vector set is created.
+    """
     request = _VaddRequest(args)
     key = args[1]
     vector_set = ctx.write_as(key, VectorSet)
@@ -188,6 +196,7 @@ def vadd(ctx: Context, args: Args) -> Reply:
     summary="Removes an element from a vector set. Removing the last element deletes the key.",
 )
 def vrem(ctx: Context, args: Args) -> Reply:
+    """Run VREM: remove an element from a vector set, and reply with whether it existed. An emptied set is deleted."""
     key = args[1]
     vector_set = ctx.write_as(key, VectorSet)
     if vector_set is None or not vector_set.remove(args[2]):
@@ -207,6 +216,7 @@ def vrem(ctx: Context, args: Args) -> Reply:
     summary="Sets the JSON attributes of an element, for use in filters. An empty string removes them.",
 )
 def vsetattr(ctx: Context, args: Args) -> Reply:
+    """Run VSETATTR: set an element's JSON attributes (empty removes them). Reply with whether the element exists."""
     vector_set = ctx.write_as(args[1], VectorSet)
     if vector_set is None or not vector_set.set_attributes(args[2], args[3]):
         return False
@@ -221,7 +231,7 @@ class _VsimOptions:
     """The parsed options of VSIM. `ef` and `filter_ef` are 0 for their defaults, and `exact` is the TRUTH option."""
 
     def __init__(self, args: Args, index: int) -> None:
-        """Parse the options from `args[index]` on.
+        """Parse the search options of VSIM (COUNT, FILTER, WITHSCORES and so on) from `args[index]` on into attributes.
 
         Raises: CommandError if an option is invalid.
         """
@@ -244,7 +254,10 @@ class _VsimOptions:
                 index += 1
 
     def _parse_value_option(self, option: bytes, value: bytes) -> None:
-        """Parse a VSIM option that takes a value: COUNT, EF, FILTER-EF, EPSILON or FILTER."""
+        """Validate and store the `value` of one VSIM option: COUNT, EF, FILTER-EF, EPSILON or FILTER.
+
+        Raises: CommandError if the option is unknown or its value is invalid.
+        """
         if option == b"COUNT":
             self.count = parse_int_or_raise(value, "ERR invalid COUNT", 1)
         elif option == b"EF":
@@ -265,7 +278,11 @@ class _VsimOptions:
             raise CommandError("ERR syntax error in VSIM command")
 
     def find_nearest(self, vector_set: VectorSet, vector: bytes) -> list[tuple[float, VectorElement]]:
-        """Return (distance, node) for the elements nearest to `vector` that pass FILTER and EPSILON, nearest first."""
+        """Search `vector_set`, and return up to COUNT (distance, element) pairs nearest to `vector`, nearest first.
+
+        Elements whose attributes fail the FILTER expression, or that are further away than EPSILON allows, are left
+        out.
+        """
         count = min(self.count, len(vector_set))
         attribute_filter = self.attribute_filter
         nearest = vector_set.search(
@@ -290,7 +307,10 @@ class _VsimOptions:
     complexity="O(log(N)) for N elements.",
 )
 def vsim(ctx: Context, args: Args) -> Reply:
-    """Reply with the elements most similar to a vector or to another element. Scores run from 1 (same) to 0 (opposite)."""
+    """Run VSIM: reply with the elements most similar to a given vector or element, most similar first.
+
+    The scores of WITHSCORES run from 1 (same) to 0 (opposite).
+    """
     vector_set = ctx.read_as(args[1], VectorSet)
     if vector_set is None:
         return []
@@ -322,7 +342,7 @@ def vsim(ctx: Context, args: Args) -> Reply:
 
 
 def _lookup_element(ctx: Context, args: Args) -> tuple[VectorSet, VectorElement] | None:
-    """Return the vector set at `args[1]` and the node of its element `args[2]`, or None if either is missing."""
+    """Return the vector set at the key `args[1]` and its element named `args[2]`, or None if either is missing."""
     vector_set = ctx.read_as(args[1], VectorSet)
     node = None if vector_set is None else vector_set.by_name.get(args[2])
     return None if vector_set is None or node is None else (vector_set, node)
@@ -337,6 +357,7 @@ def _lookup_element(ctx: Context, args: Args) -> tuple[VectorSet, VectorElement]
     summary="Counts the elements of a vector set.",
 )
 def vcard(ctx: Context, args: Args) -> Reply:
+    """Run VCARD: reply with the number of elements in a vector set, or 0 if the key is missing."""
     vector_set = ctx.read_as(args[1], VectorSet)
     return 0 if vector_set is None else len(vector_set)
 
@@ -350,6 +371,7 @@ def vcard(ctx: Context, args: Args) -> Reply:
     summary="Reports the number of dimensions of the vectors in a vector set.",
 )
 def vdim(ctx: Context, args: Args) -> Reply:
+    """Run VDIM: reply with the number of dimensions of a vector set's vectors. A missing key is an error."""
     vector_set = ctx.read_as(args[1], VectorSet)
     if vector_set is None:
         raise CommandError("ERR key does not exist")
@@ -366,7 +388,10 @@ def vdim(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N numbers.",
 )
 def vemb(ctx: Context, args: Args) -> Reply:
-    """Reply with the element's approximate vector. With RAW: the quantization, stored bytes, norm and, for Q8, range."""
+    """Run VEMB: reply with an element's vector as floats (approximate if quantized), or nil if it is missing.
+
+    With RAW, reply with the quantization's name, the stored bytes, the norm and, for 8-bit quantization, the range.
+    """
     if any(option.upper() != b"RAW" for option in args[3:]):
         raise CommandError("ERR invalid option")
     lookup = _lookup_element(ctx, args)
@@ -395,6 +420,7 @@ def vemb(ctx: Context, args: Args) -> Reply:
     summary="Reads the JSON attributes of an element.",
 )
 def vgetattr(ctx: Context, args: Args) -> Reply:
+    """Run VGETATTR: reply with an element's JSON attributes, or nil if it has none or does not exist."""
     lookup = _lookup_element(ctx, args)
     return None if lookup is None else lookup[1].attributes or None
 
@@ -409,6 +435,7 @@ def vgetattr(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N elements.",
 )
 def vinfo(ctx: Context, args: Args) -> Reply:
+    """Run VINFO: reply with a map of a vector set's parameters and size, or nil if the key is missing."""
     vector_set = ctx.read_as(args[1], VectorSet)
     if vector_set is None:
         return NULL_ARRAY
@@ -434,6 +461,7 @@ def vinfo(ctx: Context, args: Args) -> Reply:
     summary="Tests whether a vector set contains an element.",
 )
 def vismember(ctx: Context, args: Args) -> Reply:
+    """Run VISMEMBER: reply with whether the vector set contains the element."""
     return _lookup_element(ctx, args) is not None
 
 
@@ -446,6 +474,10 @@ def vismember(ctx: Context, args: Args) -> Reply:
     summary="Lists an element's neighbors in each layer of the HNSW graph, from the top layer down.",
 )
 def vlinks(ctx: Context, args: Args) -> Reply:
+    """Run VLINKS: reply with an element's neighbors in each layer of the HNSW search graph, top layer first.
+
+    WITHSCORES adds each neighbor's similarity. A missing element gives nil.
+    """
     if len(args) > 4 or (len(args) == 4 and args[3].upper() != b"WITHSCORES"):
         raise arity_error("vlinks")
     lookup = _lookup_element(ctx, args)
@@ -520,6 +552,7 @@ def _check_range_bound(text: bytes, which: str) -> bytes:
     complexity="O(log(N)+M) for N elements, M of them in the range. The first call after a change costs more.",
 )
 def vrange(ctx: Context, args: Args) -> Reply:
+    """Run VRANGE: reply with a vector set's element names in a lexicographic range, up to an optional count."""
     if len(args) > 5:
         raise arity_error("vrange")
     count = -1 if len(args) == 4 else parse_int_or_raise(args[4], "ERR invalid COUNT value", -(1 << 63))
