@@ -22,6 +22,10 @@ if TYPE_CHECKING:
 else:
 
     def __getattr__(name: str) -> object:
+        """Import and return the test helper `hashslot.Cluster` on first use of that name.
+
+        Raises: AttributeError for any other `name`.
+        """
         if name != "Cluster":
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
         from hashslot import Cluster

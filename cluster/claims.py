@@ -28,10 +28,10 @@ SETSLOT_REPLICATION_TIMEOUT_MS = 2000
 
 
 def on_verified_ping(core: ClusterCore, sender: Member, header: BusHeader) -> None:
-    """Process the slot claim in a verified ping from `sender`.
+    """Update the slot map from what `sender` claims in a trusted ping (one on a link that this node opened).
 
-    Applies the claim, sends UPDATEs for any part of it that is stale, and resolves a config epoch collision with this
-    node.
+    Also sends `sender` UPDATEs about slots that others own in a higher config epoch, and resolves a config epoch
+    collision with this node.
     """
     shard_primary = sender if sender.is_primary else sender.primary
     if shard_primary is not None and _differs_from_slot_map(core, shard_primary, header):
@@ -50,7 +50,7 @@ def on_verified_ping(core: ClusterCore, sender: Member, header: BusHeader) -> No
 def _differs_from_slot_map(core: ClusterCore, shard_primary: Member, header: BusHeader) -> bool:
     """Return whether the slots in `header` differ from what this node has recorded for `shard_primary`.
 
-    Also true if some of that primary's slots are marked unclaimed, since the header may claim them again.
+    Also true if that primary had stopped advertising some of its recorded slots, since the header may claim them again.
     """
     slotmap = core.slotmap
     unclaimed = slotmap.unclaimed and slotmap.unclaimed & slotmap.bits(shard_primary.id)
@@ -58,10 +58,11 @@ def _differs_from_slot_map(core: ClusterCore, shard_primary: Member, header: Bus
 
 
 def correct_unverified_claim(core: ClusterCore, sender: Member, header: BusHeader, link: BusLink) -> None:
-    """Answer a stale slot claim in an unverified ping by sending UPDATEs on the same inbound `link`.
+    """Send `sender` UPDATEs on `link` if its `header` claims slots that others own in a higher config epoch.
 
-    If `sender` really opened that link, it treats the UPDATEs as verified. They are sent before the PONG, so the sender
-    learns that it has lost the slots before the PONG can renew its lease.
+    `link` is inbound, so the sender's identity is unproven and the slot map is not changed. If `sender` really opened
+    that link, it trusts the UPDATEs. They are sent before the PONG, so the sender learns that it has lost the slots
+    before the PONG can renew its lease.
     """
     shard_primary = sender if sender.is_primary else sender.primary
     if shard_primary is not None and _differs_from_slot_map(core, shard_primary, header):
@@ -69,7 +70,10 @@ def correct_unverified_claim(core: ClusterCore, sender: Member, header: BusHeade
 
 
 def on_update(core: ClusterCore, update: Update) -> None:
-    """Apply a verified UPDATE message if it names a slot owner with a higher config epoch than this node has recorded."""
+    """Apply a trusted UPDATE message: make the node that it names a primary, and assign it the slots that it wins.
+
+    Ignored unless the message has a higher config epoch than this node has recorded for that node.
+    """
     member = core.members.get(update.node)
     if member is None or member.config_epoch >= update.config_epoch or not epochs.is_plausible(core, update.config_epoch):
         return
@@ -85,11 +89,14 @@ def on_update(core: ClusterCore, update: Update) -> None:
 
 
 def apply_claim(core: ClusterCore, claimant: Member, epoch: int, claimed: int, newly_claimed: int = 0) -> None:
-    """Assign to `claimant` those claimed slots that it is entitled to, and react if this node or its primary loses any.
+    """Assign to `claimant` the `claimed` slots that it wins: mainly unowned ones and those of a lower config epoch.
+
+    If this node's shard loses its last slot, this node normally becomes a replica of `claimant`. If this node loses
+    only some, `SlotsLost` is emitted.
 
     Args:
         epoch: The config epoch of the claim.
-        claimed: All slots that the claimant claims, as bits.
+        claimed: All slots that the claimant advertises as its own, as a bitmask (bit n is slot n).
         newly_claimed: Those that were not in its previous message.
     """
     slotmap, myself = core.slotmap, core.myself
@@ -127,11 +134,11 @@ def apply_claim(core: ClusterCore, claimant: Member, epoch: int, claimed: int, n
 
 
 def _slots_importing_from_other_shards(core: ClusterCore, claimant: Member) -> int:
-    """Return, as bits, the importing slots that `claimant` cannot win by a claim because SETSLOT decides their owner.
+    """Return a bitmask of the slots that this node is importing and for which it ignores a claim by `claimant`.
 
-    Not included are slots imported from the claimant's shard (it may be the source's successor), any slot if the
-    claimant is in this node's own shard, and slots that have no owner (the SETSLOT was a mistake). Always 0 on a
-    replica, whose open slots only mirror its primary's.
+    SETSLOT decides their owner instead. Not included are slots imported from the claimant's shard (it may have replaced
+    the source in a failover), any slot if the claimant is in this node's own shard, and slots that have no owner (the
+    SETSLOT was a mistake). Always 0 on a replica, whose importing marks only mirror its primary's.
     """
     if core.myself.is_replica:
         return 0
@@ -145,7 +152,7 @@ def _slots_importing_from_other_shards(core: ClusterCore, claimant: Member) -> i
 
 
 def _slots_migrating_to(core: ClusterCore, claimant: Member) -> int:
-    """Return, as bits, the slots that this node's shard is migrating to `claimant`.
+    """Return a bitmask of the slots that this node's shard is migrating to `claimant` (bit n is slot n).
 
     The claimant wins these with the first message that claims them, whatever its epoch, because the source may have
     bumped its own epoch in the meantime.
@@ -158,9 +165,9 @@ def _slots_migrating_to(core: ClusterCore, claimant: Member) -> int:
 
 
 def _slots_imported_from(core: ClusterCore, claimant: Member) -> int:
-    """Return, as bits, the slots that this shard recently imported from the shard of `claimant`, which may not know yet.
+    """Return a bitmask of the slots that this shard recently took with SETSLOT NODE from the shard of `claimant`.
 
-    Slots that are migrating away again are excluded.
+    The claimant may not know yet that it has lost them. Slots that are migrating away again are excluded.
     """
     bits = 0
     for source, recent in core.slotmap.recent_imports.items():
@@ -170,9 +177,9 @@ def _slots_imported_from(core: ClusterCore, claimant: Member) -> int:
 
 
 def _is_source_or_successor(core: ClusterCore, claimant: Member, source: NodeId) -> bool:
-    """Return whether `claimant` is the node `source`, or is in the same shard and so may have replaced it.
+    """Return whether `claimant` is the node `source`, or is in its shard and so may have replaced it in a failover.
 
-    This node's own successor never counts, even if all three nodes are in one shard.
+    Another node of this node's own shard never counts, even if all three nodes are in one shard.
     """
     shard = claimant.shard_id
     if claimant.id == source or shard is None:
@@ -181,7 +188,10 @@ def _is_source_or_successor(core: ClusterCore, claimant: Member, source: NodeId)
 
 
 def _defend_imported_slots(core: ClusterCore, claimant: Member, epoch: int, defended: int) -> None:
-    """Bump this primary's config epoch above `epoch`, in which the former owner claims the imported slots `defended`.
+    """Keep just-imported slots that their former owner still claims, by taking a config epoch above its `epoch`.
+
+    `defended` is a bitmask of those slots. The new epoch is broadcast. Does nothing on a replica, if this node's epoch
+    is high enough, or if it may not take a new one now.
 
     The former owner's epoch may have grown for an unrelated reason. It must not win the slots back: their keys are
     here, and writes to them have been acknowledged.
@@ -193,7 +203,7 @@ def _defend_imported_slots(core: ClusterCore, claimant: Member, epoch: int, defe
 
 
 def expire_recent_imports(core: ClusterCore, now_ms: int) -> None:
-    """Forget the source of slots imported with SETSLOT NODE once none of its replicas can be elected with them.
+    """Stop tracking slots imported with SETSLOT NODE once no failover in their old shard can take them back.
 
     Called on every tick. That point is reached when the source has stopped claiming the slots and a majority has known
     the new owner for a full node timeout.
@@ -236,10 +246,10 @@ def expire_recent_imports(core: ClusterCore, now_ms: int) -> None:
 
 
 def _return_unconfirmed_imports(core: ClusterCore) -> None:
-    """Return just-imported slots to their source after a replica has replaced this primary.
+    """Reassign just-imported slots to their previous owners in the slot map, after this primary was failed over.
 
-    Applies only if every slot left on this node came by SETSLOT NODE and is still claimed by its source. No other node,
-    including the successor, believes that those slots are here.
+    Applies only if every slot left on this node came by SETSLOT NODE and is still claimed by its previous owner. No
+    other node, including the promoted replica, believes that those slots are here.
     """
     slotmap, myself = core.slotmap, core.myself
     unreleased = {source: recent.unreleased for source, recent in slotmap.recent_imports.items()}
@@ -250,7 +260,7 @@ def _return_unconfirmed_imports(core: ClusterCore) -> None:
 
 
 def _drop_imports_unclaimed_by_primary(core: ClusterCore, primary: Member) -> None:
-    """On a replica, forget recorded imports of slots that `primary` turns out not to own.
+    """On a replica, drop the record of slots imported with SETSLOT NODE if `primary` turns out not to own them.
 
     A replica applies SETSLOT before its primary does, and the primary may never do so: it dies first, or another
     replica acknowledges too late. The primary may also give the slot away again before this replica has seen it claim
@@ -280,7 +290,11 @@ def _drop_imports_unclaimed_by_primary(core: ClusterCore, primary: Member) -> No
 
 
 def _retarget_open_slots(core: ClusterCore, claimant: Member, won: int) -> None:
-    """Point open slots at `claimant` if it has just `won` slots within its own shard, that is, after a failover there."""
+    """After a failover, make migrating and importing marks that name the old primary name `claimant` instead.
+
+    `won` is a bitmask of the slots that `claimant` has just won. Only marks that name an owner of those slots in the
+    claimant's own shard change.
+    """
     slotmap = core.slotmap
     if not won or not (slotmap.migrating or slotmap.importing):
         return
@@ -299,10 +313,11 @@ def _replicate_winner(core: ClusterCore, winner: Member) -> None:
 
 
 def _slots_won_by(core: ClusterCore, claimant: Member, epoch: int, contested: int) -> int:
-    """Return, as bits, the `contested` slots that `claimant` wins with a claim in `epoch`.
+    """Return a bitmask of the slots, among the bitmask `contested`, that `claimant` wins in config epoch `epoch`.
 
-    It wins slots that no node claims and slots whose owner has a lower config epoch, subject to the newcomer rule in
-    the module docstring.
+    It wins slots that no node claims and slots whose owner has a lower config epoch. The exception is a primary from
+    another shard that owns no slots yet (`_is_newcomer_to`): it cannot take slots from a healthy owner unless they are
+    being migrated to it.
     """
     slotmap = core.slotmap
     won = contested
@@ -327,19 +342,20 @@ def _slots_won_by(core: ClusterCore, claimant: Member, epoch: int, contested: in
 
 
 def _is_ownership_current(core: ClusterCore) -> bool:
-    """Return whether this primary can trust its own slot ownership.
+    """Return whether this primary can be sure that its slots have not been reassigned without its knowledge.
 
-    After a restart, a suspension or an expired lease it cannot: other nodes may have marked it failed and reassigned
-    its slots.
+    It cannot just after a restart or a suspension of its process, or while its lease is expired: other nodes may have
+    marked it failed and reassigned its slots.
     """
     return not (core.rejoining or core.lease.revalidating_since_ms or lease.has_expired(core, core.gossip.ticked_ms))
 
 
 def _is_newcomer_to(claimant: Member, owner: Member) -> bool:
-    """Return whether `claimant` owns no slots and cannot be the successor of `owner`, which has not failed.
+    """Return whether `claimant` has no grounds to take slots from `owner`, whatever its config epoch.
 
-    A promoted replica always counts as a possible successor, whatever its last known shard: it may have moved to the
-    owner's shard (replica migration) without the owner's knowledge.
+    That is so if `owner` has not failed, and `claimant` owns no slots, is not known to be in the owner's shard, and was
+    never promoted from replica. A promoted replica may have replaced the owner, whatever its last known shard: it may
+    have moved to the owner's shard (replica migration) without the owner's knowledge.
     """
     if claimant.slot_count or claimant.was_promoted or owner.flags & FAIL:
         return False

@@ -32,6 +32,10 @@ class ClusterCore:
     """All known nodes by ID. Nodes in handshake are listed under a temporary random ID."""
 
     def __init__(self, settings: MachineSettings, random: RandomSource, now_ms: int) -> None:
+        """Create the cluster state of a node that started at `now_ms`: no slots, epoch 0 and `cluster_state` fail.
+
+        The subclass `ClusterMachine` sets `gossip`, `myself` and `members`.
+        """
         self.settings = settings
         self.random = random
         self.outbox: Outbox[Effect] = Outbox()
@@ -131,15 +135,16 @@ class ClusterCore:
 
     @property
     def is_failing_over(self) -> bool:
-        """Whether this primary has agreed to a manual failover that is still in progress."""
+        """Whether this primary has accepted a replica's CLUSTER FAILOVER request that is still in progress."""
         return self.manual_failover.replica is not None
 
     @property
     def can_bump_epoch(self) -> bool:
         """Whether this node may take a new config epoch without an election.
 
-        It may not while another node could be taking over its role or slots that it has granted, or could have done so
-        while this process was suspended.
+        It may not during a manual failover, while a migration target may be taking over some of its slots, or while it
+        is checking that it still owns its slots after its process was suspended. The new epoch could override the other
+        node's claim.
         """
         return not self.is_failing_over and not self.lease.revalidating_since_ms and not self.slotmap.grants
 
@@ -150,7 +155,7 @@ class ClusterCore:
     # Changes ------------------------------------------------------------------------------------------------------
 
     def assign_slots(self, bits: int, member: Member | None) -> None:
-        """Make `member` the owner of the slots in `bits`, or unassign them if it is None.
+        """Make `member` the owner of the slots in the bitmask `bits`, or unassign them if it is None.
 
         Also requests a save of nodes.conf and an update of `cluster_state`.
         """
@@ -197,7 +202,11 @@ class ClusterCore:
         self.manual_failover = ManualFailover()
 
     def refresh_slot_tables(self) -> None:
-        """Rebuild `served_slots` and `readable_slots` if the role, cluster state or slot map has changed."""
+        """Rebuild the per-slot tables that let requests skip routing, if the role, cluster state or slots have changed.
+
+        `served_slots` marks the slots that this primary serves, and `readable_slots` those that this replica serves to
+        READONLY clients. Migrating and importing slots are left out, and so are all slots while the cluster is down.
+        """
         myself = self.myself
         is_primary = myself.is_primary
         shard_primary = myself if is_primary else myself.primary
@@ -217,7 +226,7 @@ class ClusterCore:
     # What this node advertises ----------------------------------------------------------------------------------------
 
     def refresh_myself(self) -> None:
-        """Update this node's own member entry from the settings."""
+        """Copy the announced addresses, ports and names and the no-failover flag from the settings to `self.myself`."""
         settings, myself = self.settings, self.myself
         ip = settings.announce_ip or myself.address.ip
         myself.address = Address(
@@ -229,9 +238,9 @@ class ClusterCore:
         myself.flags = myself.flags & ~NOFAILOVER | LIGHT_HEADER | (NOFAILOVER if settings.replica_no_failover else 0)
 
     def build_header(self, extra_flags: MessageFlag = MessageFlag.NONE) -> BusHeader:
-        """Return the header for a message from this node, with `extra_flags` set for this message only.
+        """Return the bus message header that advertises this node's ID, address, role, epochs, offset and slots.
 
-        A replica sends its primary's slots and config epoch.
+        `extra_flags` are set for this message only. A replica sends its primary's slots and config epoch.
         """
         if self.manual_failover.paused:
             extra_flags |= MessageFlag.PAUSED

@@ -40,15 +40,15 @@ _LOG_REPEAT_MS = 10_000
 
 
 def attempt_timeout_ms(timeout_ms: int) -> int:
-    """Return how long one election attempt lasts in Redis, given the node timeout `timeout_ms`."""
+    """Return how long one election attempt lasts in Redis: twice the node timeout `timeout_ms`, and at least 2 s."""
     return max(_ATTEMPT_TIMEOUTS * timeout_ms, _MIN_ATTEMPT_MS)
 
 
 def advance_election(core: ClusterCore, now_ms: int) -> None:
-    """Take this replica's next step in an election, if one is called for. Called after every event.
+    """Drive this replica's failover election: schedule it, request votes when due, or retry. Called after every event.
 
-    An election is called for if the primary has failed, if a manual failover may start, or if the primary has restarted
-    with less data.
+    An election runs if the primary has failed, if a manual failover may start, or if the primary has restarted with
+    less data. Otherwise the election state is reset.
     """
     election, myself, manual = core.election, core.myself, core.manual_failover
     primary = myself.primary
@@ -108,24 +108,36 @@ def has_recent_data(core: ClusterCore, now_ms: int) -> bool:
 
 
 def _eligible_siblings(core: ClusterCore, primary: Member) -> list[Member]:
-    """Return the other replicas of `primary` that could be elected."""
+    """Return the other replicas of `primary` that could be elected: not FAIL, in handshake or `nofailover`."""
     excluded = NOFAILOVER | FAIL | HANDSHAKE
     return [replica for replica in primary.replicas if replica is not core.myself and not replica.flags & excluded]
 
 
 def _replica_rank(core: ClusterCore, primary: Member) -> int:
-    """Return this replica's rank: the number of eligible siblings with a higher replication offset."""
+    """Return how many other electable replicas of `primary` have a higher replication offset than this one.
+
+    This is the replica's election rank: 0 goes first.
+    """
     return sum(sibling.offset > core.advertised_offset for sibling in _eligible_siblings(core, primary))
 
 
 def _failed_shard_rank(core: ClusterCore, primary: Member) -> int:
-    """Return the number of failed voters with a lower ID than `primary`. Their replicas request votes first."""
+    """Return the number of failed slot-owning primaries with a lower ID than `primary`.
+
+    When several primaries fail together, their replicas request votes in that order, so that they do not split the
+    votes.
+    """
     owners = [core.members[node] for node in core.slotmap.owners()]
     return sum(owner.is_failed and owner.id < primary.id for owner in owners)
 
 
 def _schedule_election(core: ClusterCore, primary: Member, is_manual: bool, now_ms: int) -> None:
-    """Decide when this replica will request votes, and exchange offsets with its siblings in the meantime."""
+    """Set the time at which this replica will request votes to replace `primary`, and ping the other replicas.
+
+    The pings exchange replication offsets. There is no delay if `is_manual` (CLUSTER FAILOVER) or if this replica is
+    known to be the best candidate. Otherwise it is 0.5 to 1 s, plus 1 s for each replica with more data, and longer if
+    other failed shards go first.
+    """
     election = core.election
     election.planned_ms = now_ms
     election.epoch = 0
@@ -150,10 +162,10 @@ def _schedule_election(core: ClusterCore, primary: Member, is_manual: bool, now_
 
 
 def _is_known_best_candidate(core: ClusterCore, primary: Member, now_ms: int) -> bool:
-    """Return whether this replica may skip the election delay.
+    """Return whether this replica knows that it has the most data in its shard, and so may skip the election delay.
 
-    It may if every reachable sibling has reported since the election was scheduled and ranks below it, and the shards
-    ahead of this one have had their turn.
+    Every other reachable, electable replica must have reported since the election was scheduled, with a lower offset
+    (on a tie, a higher ID). Failed shards with a lower primary ID must also have had their head start.
     """
     election, myself = core.election, core.myself
     for sibling in _eligible_siblings(core, primary):
@@ -168,8 +180,9 @@ def _is_known_best_candidate(core: ClusterCore, primary: Member, now_ms: int) ->
 
 
 def _request_votes_when_due(core: ClusterCore, primary: Member, is_manual: bool, now_ms: int) -> None:
-    """Request votes if the election delay is over or can be skipped. Lengthen the delay if this replica's rank has
-    worsened.
+    """Request votes to replace `primary` if the election delay is over or can be skipped.
+
+    Unless `is_manual`, first add 1 s to the delay for each further replica that has turned out to have more data.
     """
     election = core.election
     assert election.due_ms is not None
@@ -211,12 +224,16 @@ def _request_votes(core: ClusterCore, primary: Member, now_ms: int) -> None:
 
 
 def _next_retry_ms(core: ClusterCore, now_ms: int) -> int:
-    """Return a randomized time 500 to 1000 ms from now."""
+    """Return when to repeat an unanswered vote request: a random time 500 to 1000 ms after `now_ms`."""
     return now_ms + DELAY_MS + int(core.random.random() * JITTER_MS)
 
 
 def _build_vote_request(core: ClusterCore) -> FailoverAuthRequest:
-    """Return the FAILOVER_AUTH_REQUEST for the current election, forced if the primary need not have failed."""
+    """Return the FAILOVER_AUTH_REQUEST message for the current election.
+
+    For a manual failover, or if the primary restarted with less data, it has the FORCE_VOTE flag, which asks for votes
+    even though the primary is not marked FAIL.
+    """
     flags = MessageFlag.NONE
     if core.election.is_manual:
         flags = MessageFlag.FORCE_VOTE
@@ -241,8 +258,10 @@ def _broadcast_on_inbound_links(core: ClusterCore, message: Fail | FailoverAuthR
 
 
 def _check_vote_timeouts(core: ClusterCore, now_ms: int) -> None:
-    """While waiting for votes, repeat the request when a retry is due, or abandon the epoch if it has expired or is
-    contested.
+    """While waiting for votes, resend the vote request when a retry is due.
+
+    If by then the votes have expired or another replica competes in the same epoch, give up this election instead, so
+    that a new one is scheduled.
     """
     election = core.election
     assert election.due_ms is not None
@@ -264,7 +283,10 @@ def _check_vote_timeouts(core: ClusterCore, now_ms: int) -> None:
 
 
 def _has_rivals(core: ClusterCore) -> bool:
-    """Return whether another node has requested votes in this election's epoch or taken it, so that votes may be used up."""
+    """Return whether another node has requested votes in this election's epoch, or has it as its config epoch.
+
+    Later epochs count too. Each voter has one vote per epoch, so a majority may then be out of reach.
+    """
     epoch = core.election.epoch
     return core.rival_election_epoch >= epoch or any(member.config_epoch >= epoch for member in core.members.values())
 
@@ -296,7 +318,7 @@ def on_vote(core: ClusterCore, voter: Member, header: BusHeader, now_ms: int) ->
 
 
 def _are_votes_in_time(core: ClusterCore, now_ms: int) -> bool:
-    """Return whether votes for the current election are still valid.
+    """Return whether votes that arrive now still count, that is, whether this replica's election has not timed out.
 
     A replica that was suspended (SIGSTOP) reads votes before its next tick can expire them. By then another replica may
     have been elected, or a primary that paused for a manual failover may have resumed writes.

@@ -31,7 +31,11 @@ MAX_EPOCH = 2**63 - 1
 
 
 def update_epoch_and_offset(core: ClusterCore, sender: Member, header: BusHeader, now_ms: int) -> None:
-    """Record the current epoch and the replication offset from the header of a verified message."""
+    """Raise this node's current epoch to that in `header`, and record the replication offset of `sender`.
+
+    The header must be from a trusted message (one on a link that this node opened). An implausibly high epoch is logged
+    and ignored.
+    """
     highest = max(header.current_epoch, header.config_epoch)
     if not is_plausible(core, highest):
         description = f"implausible epoch {highest} from {sender.display_name} (current epoch {core.current_epoch})"
@@ -46,7 +50,7 @@ def update_epoch_and_offset(core: ClusterCore, sender: Member, header: BusHeader
 
 
 def update_config_epoch(core: ClusterCore, sender: Member, header: BusHeader) -> None:
-    """Record the config epoch of `sender` from a verified ping.
+    """Raise the recorded config epoch of `sender` to that in the `header` of a trusted ping, if it is higher.
 
     Call this only for messages whose slots are processed too. A node that knew the epoch but not the slots would
     discard every UPDATE about them as stale.
@@ -61,7 +65,11 @@ def update_config_epoch(core: ClusterCore, sender: Member, header: BusHeader) ->
 
 
 def is_plausible(core: ClusterCore, epoch: int) -> bool:
-    """Return whether `epoch` is small enough to be accepted. See `MAX_EPOCH_JUMP`."""
+    """Return whether an `epoch` received from another node is believable, and not a forgery or a bug.
+
+    It may exceed the current epoch by at most `MAX_EPOCH_JUMP` (2**32). If this node's shard has no slots, any epoch up
+    to `MAX_EPOCH` is accepted.
+    """
     serves = core.shard_primary(core.myself).slot_count
     return epoch <= (min(core.current_epoch + MAX_EPOCH_JUMP, MAX_EPOCH) if serves else MAX_EPOCH)
 
@@ -72,13 +80,20 @@ def max_known_epoch(core: ClusterCore) -> int:
 
 
 def next_election_epoch(core: ClusterCore) -> int:
-    """Return the next epoch that is reserved for elections."""
+    """Return the epoch for a new election: the next multiple of (number of nodes + 1) above the current epoch.
+
+    Nodes never take such an epoch without an election, so it does not collide with a bumped config epoch.
+    """
     stride = _epoch_stride(core)
     return core.current_epoch // stride * stride + stride
 
 
 def next_own_epoch(core: ClusterCore) -> int:
-    """Return the lowest epoch that is reserved for this node and higher than every known epoch."""
+    """Return the config epoch that this node would take without an election: above all known ones, and its alone.
+
+    Of n nodes, the k-th in ID order uses only epochs congruent to k modulo n + 1, so two nodes that bump at once do not
+    collide.
+    """
     stride, myself = _epoch_stride(core), core.myself
     position = 1 + sum(member.id < myself.id for member in core.members.values() if not member.in_handshake)
     epoch = max_known_epoch(core) + 1
@@ -86,7 +101,11 @@ def next_own_epoch(core: ClusterCore) -> int:
 
 
 def _epoch_stride(core: ClusterCore) -> int:
-    """Return the modulus by which epochs are partitioned: the number of members plus one."""
+    """Return the number of known nodes plus one: the step between the epochs that any one node may take.
+
+    Each node uses its own remainder modulo this number, and elections use remainder 0, so that they do not pick the
+    same epoch.
+    """
     return 1 + sum(not member.in_handshake for member in core.members.values())
 
 

@@ -20,7 +20,10 @@ BOOT_DELAY_MS = 2000
 
 
 def rejoin_delay_ms(timeout_ms: int) -> int:
-    """Return how long a primary waits before serving after it regains a majority, given the node timeout `timeout_ms`."""
+    """Return how long a primary waits before serving after it regains contact with a majority.
+
+    This is the node timeout `timeout_ms`, clamped to between 0.5 and 5 s.
+    """
     return min(max(timeout_ms, REJOIN_DELAY_MIN_MS), REJOIN_DELAY_MAX_MS)
 
 
@@ -42,7 +45,12 @@ def _is_in_boot_delay(core: ClusterCore, now_ms: int) -> bool:
 
 
 def update_cluster_state(core: ClusterCore, now_ms: int) -> None:
-    """Recompute `cluster_state`, and emit `StateChanged` if it has changed."""
+    """Recompute `cluster_state` (`core.ok`), and emit `StateChanged` if it has changed.
+
+    It is fail if a slot has no working owner while full coverage is required, if no majority of the slot-owning
+    primaries is reachable, or if this primary's lease has expired. After a restart or a partition, a primary returns to
+    ok only after a delay.
+    """
     is_primary = core.myself.is_primary
     if is_primary and not core.ok and (restarts.should_wait_for_replica(core, now_ms) or _is_in_boot_delay(core, now_ms)):
         return

@@ -76,19 +76,23 @@ class Lease(Struct):
 
 
 def is_needed(core: ClusterCore) -> bool:
-    """Return whether this node needs a lease: it is a voter, and not the only one."""
+    """Return whether this node needs a lease to serve: it is a primary that owns slots, and not the only one."""
     return core.slotmap.owner_count > 1 and core.myself.is_voter
 
 
 def expiry_ms(core: ClusterCore) -> int:
-    """Return when the lease expires, given the answers received so far."""
+    """Return when the lease expires: one node timeout after it sent the last ping that a majority answered.
+
+    If a majority accepted it later in another way, such as by electing it, the timeout runs from then.
+    """
     return max(majority_acked_ms(core), core.lease.granted_ms) + core.settings.node_timeout_ms
 
 
 def majority_acked_ms(core: ClusterCore) -> int:
-    """Return the latest time such that a majority has answered pings sent then or later, or 0 if there is none.
+    """Return the send time of the latest pings that a majority of the voters has answered, or 0 if there is none.
 
-    Requires at least one other voter.
+    That is the latest time such that a majority has answered pings sent then or later. This node counts toward the
+    majority. Requires at least one other voter.
     """
     # A voter that may have been replaced does not count (see `voting.py`).
     acked_times = sorted(
@@ -99,8 +103,10 @@ def majority_acked_ms(core: ClusterCore) -> int:
 
 
 def has_expired(core: ClusterCore, now_ms: int) -> bool:
-    """Return whether this primary's lease has expired, so that it must not serve. An expiry is ignored
-    during revalidation.
+    """Return whether this primary's lease has expired, so that it must not serve.
+
+    Also true while its vote for its own replacement is unresolved. Otherwise false while it is checking that it still
+    owns its slots after its process was suspended, since clients are held anyway.
     """
     if now_ms < core.myself.lease_blocked_until_ms:
         return True  # It has voted for its own successor, and withholds its lease like any other voter.
@@ -120,10 +126,10 @@ def may_have_been_replaced(core: ClusterCore, now_ms: int) -> bool:
 
 
 def serves_until_ms(core: ClusterCore) -> int | None:
-    """Return the time until which client requests may be executed, or 0 during revalidation.
+    """Return the time until which this primary's lease lets it execute client requests.
 
-    Returns None if the lease sets no limit. That includes cluster state fail, when requests are rejected by slot
-    routing.
+    Returns 0 while it is checking that it still owns its slots after its process was suspended. Returns None if the
+    lease sets no limit. That includes cluster state fail, when requests are rejected by slot routing.
     """
     if not core.ok or not is_needed(core):
         return None
@@ -139,9 +145,11 @@ def other_voters(core: ClusterCore) -> list[Member]:
 
 
 def check_and_renew(core: ClusterCore, now_ms: int) -> None:
-    """Detect whether this process was suspended past its lease, and otherwise renew the lease if that is due.
+    """Renew this primary's lease by pinging voters if that is due, and update its expiry time.
 
-    Called on every tick, and when a request arrives after the lease's expiry.
+    If the process turns out to have been suspended (SIGSTOP, a paused machine) past the lease's end, instead hold all
+    clients and start checking with the other nodes that it still owns its slots. Called on every tick, and when a
+    request arrives after the lease's expiry.
     """
     lease = core.lease
     gap_ms = now_ms - lease.checked_ms if lease.checked_ms else 0
@@ -169,7 +177,7 @@ def check_and_renew(core: ClusterCore, now_ms: int) -> None:
 
 
 def _renew(core: ClusterCore, now_ms: int) -> None:
-    """Ping enough voters for a majority, skipping those that have answered recently."""
+    """Ping enough voters to renew this primary's lease with a majority, skipping those that have answered recently."""
     timeout_ms = core.settings.node_timeout_ms
     renew_ms = min(max(timeout_ms // RENEW_DIVISOR, cron.ping_period_ms(core.gossip)), timeout_ms // 2)
     ping_voters(core, now_ms, acked_since_ms=now_ms - renew_ms, max_wait_ms=timeout_ms // PING_WAIT_DIVISOR)
@@ -210,7 +218,11 @@ def _latest_ack_first(member: Member) -> int:
 
 
 def _begin_revalidation(core: ClusterCore, suspended_ms: int, now_ms: int) -> None:
-    """Stop serving clients and start revalidating this primary's slots after a suspension of `suspended_ms`."""
+    """Hold all clients, and start pinging the other nodes to check that this primary still owns its slots.
+
+    Called when the process was suspended for `suspended_ms`, past the end of its lease, so that it may have been
+    replaced.
+    """
     lease = core.lease
     cron.adjust_after_suspend(core.gossip, now_ms)
     lease.granted_ms = min(lease.granted_ms, now_ms - 1)
@@ -225,7 +237,10 @@ def _begin_revalidation(core: ClusterCore, suspended_ms: int, now_ms: int) -> No
 
 
 def _start_ping_round(core: ClusterCore, now_ms: int) -> None:
-    """Start a revalidation round by pinging every other voter and every replica of this node."""
+    """Ping every other slot-owning primary and this node's replicas, and record when this round of pings began.
+
+    After this primary's process was suspended, their answers show whether it still owns its slots.
+    """
     core.lease.round_started_ms = now_ms
     for member in [*other_voters(core), *core.myself.replicas]:
         if member.link is not None and member.link.opened:
@@ -233,9 +248,10 @@ def _start_ping_round(core: ClusterCore, now_ms: int) -> None:
 
 
 def on_alleged_owner(core: ClusterCore, update: Update, now_ms: int) -> None:
-    """During revalidation, note that an unverified UPDATE names another owner of this primary's slots.
+    """Record that `update`, an UPDATE from an unproven sender, names another owner for some of this primary's slots.
 
-    Revalidation then waits for that node's own answer.
+    This matters only while the primary is checking that it still owns its slots after its process was suspended. That
+    check then waits for the named node's own answer.
     """
     own_slots = core.slotmap.bits(core.myself.id)
     if core.lease.revalidating_since_ms and int.from_bytes(update.slots, "little") & own_slots:
@@ -243,7 +259,12 @@ def on_alleged_owner(core: ClusterCore, update: Update, now_ms: int) -> None:
 
 
 def after_event(core: ClusterCore, now_ms: int) -> None:
-    """After every event, start a lease if one has become necessary, and advance, complete or time out revalidation."""
+    """Update the lease after an event: start one if this node has just come to need it.
+
+    If this primary is checking that it still owns its slots after its process was suspended, also advance that check.
+    It resumes serving once a majority has answered two rounds of pings, and its lease ends if that takes longer than
+    the node timeout.
+    """
     lease = core.lease
     needed = is_needed(core)
     if needed and lease.needed is False:
@@ -279,7 +300,11 @@ def after_event(core: ClusterCore, now_ms: int) -> None:
 
 
 def _is_awaiting_replies(core: ClusterCore, now_ms: int) -> bool:
-    """Return whether revalidation is still waiting for one of this node's replicas or for an alleged owner of its slots."""
+    """Return whether this primary, resuming from a suspension, awaits a PONG from a node that may have its slots.
+
+    Those nodes are its live replicas and any node that an UPDATE named as the owner. Each is awaited for only a
+    fraction of the node timeout.
+    """
     lease, timeout_ms = core.lease, core.settings.node_timeout_ms
     if now_ms - lease.revalidating_since_ms <= timeout_ms // REPLICA_WAIT_DIVISOR:
         for replica in core.myself.replicas:
@@ -297,7 +322,7 @@ def _is_awaiting_replies(core: ClusterCore, now_ms: int) -> bool:
 
 
 def _end_revalidation(lease: Lease) -> None:
-    """Clear the revalidation state."""
+    """Stop holding clients after a suspension, by resetting the fields of `lease` that track the ownership check."""
     lease.revalidating_since_ms = lease.round_started_ms = 0
     lease.in_second_round = False
     lease.alleged_owners.clear()

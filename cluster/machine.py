@@ -65,7 +65,10 @@ class ClusterMachine(ClusterCore):
         node_id: NodeId | None = None,
         shard_id: ShardId | None = None,
     ) -> None:
-        """Create a primary without slots that knows no other node."""
+        """Create the state machine of a new primary that has no slots and knows no other node.
+
+        `node_id` and `shard_id` are drawn from `random` if they are not given.
+        """
         super().__init__(settings, random, now_ms)
         myself = self.myself = Member(
             node_id or random_id(random),
@@ -96,7 +99,7 @@ class ClusterMachine(ClusterCore):
     def from_saved(
         cls, saved: SavedState, settings: MachineSettings, random: RandomSource, *, now_ms: int
     ) -> ClusterMachine:
-        """Restore a node from its saved state, in which exactly one node must have the MYSELF flag."""
+        """Return a state machine restored from `saved`, the parsed nodes.conf. Exactly one node in it must be MYSELF."""
         (own,) = [node for node in saved.nodes if node.flags & NodeFlag.MYSELF]
         cluster = cls(settings, random, now_ms=now_ms, node_id=own.id, shard_id=own.shard_id)
         cluster._restore(saved, own, now_ms)
@@ -175,7 +178,7 @@ class ClusterMachine(ClusterCore):
     # Steps --------------------------------------------------------------------------------------------------------
 
     def step(self, event: Event, now_ms: int) -> list[Effect]:
-        """Process one bus event and return the effects."""
+        """Process one bus event (a message, a link change or a timer tick), and return the effects to apply in order."""
         is_tick = isinstance(event, Tick)
         if is_tick and self._must_announce_role:
             self._must_announce_role = False
@@ -187,7 +190,7 @@ class ClusterMachine(ClusterCore):
         return self._finish_step(now_ms)
 
     def _tick(self, now_ms: int) -> None:
-        """Run the periodic rules of this layer."""
+        """Run the periodic checks: failover and vote timeouts, lease renewal, write confirmation and migrations."""
         manual_failover.tick(self, now_ms)
         restarts.tick(self, now_ms)
         voting.tick(self, now_ms)
@@ -201,7 +204,7 @@ class ClusterMachine(ClusterCore):
             self.outbox.needs_state_update = True
 
     def _finish_step(self, now_ms: int) -> list[Effect]:
-        """Run the rules that follow every event, and return the step's effects."""
+        """Update the lease, cluster state, election and routing tables after an event, and return the queued effects."""
         lease.after_event(self, now_ms)
         write_confirmation.after_event(self, now_ms)
         if self.outbox.needs_state_update:
@@ -215,7 +218,7 @@ class ClusterMachine(ClusterCore):
         return self.outbox.finish()
 
     def check_lease(self, now_ms: int) -> list[Effect]:
-        """Check the lease and write confirmation between two ticks, and return the effects.
+        """Renew the lease and request write confirmation now, without waiting for the next tick. Return the effects.
 
         Call this when a request arrives after `serves_until_ms` or with a time before the last tick, or when replies
         are still withheld after `reply_deadline_ms`.
@@ -226,19 +229,26 @@ class ClusterMachine(ClusterCore):
 
     @property
     def serves_until_ms(self) -> int | None:
-        """The time until which client requests may be executed. None means no limit, and 0 means not at present."""
+        """The time until which this primary's lease lets it execute client requests.
+
+        None means no limit, and 0 means that requests must wait for now.
+        """
         return lease.serves_until_ms(self)
 
     def on_writes(self, now_ms: int) -> list[Effect]:
-        """Report client writes up to `stream_end`, and return the effects.
+        """Record executed client writes, ask the replicas to confirm them if that is due, and return the effects.
 
-        From `next_confirmation_request_ms` on, call this before sending their replies.
+        The writes end at the replication offset `stream_end`. From `next_confirmation_request_ms` on, call this before
+        sending their replies.
         """
         write_confirmation.on_writes(self, now_ms)
         return self._finish_step(now_ms)
 
     def on_getack_sent(self) -> None:
-        """Report that `RequestReplicaAcks` has been applied, so that `stream_end` includes the GETACK."""
+        """Record the replication offset just after a REPLCONF GETACK, so that later writes can be told apart from it.
+
+        Call this once the `RequestReplicaAcks` effect has been applied and `stream_end` includes the GETACK.
+        """
         self.confirmation.getack_end_offset = self.stream_end
 
     @property
@@ -253,17 +263,23 @@ class ClusterMachine(ClusterCore):
 
     @property
     def reply_deadline_ms(self) -> int | None:
-        """The time until which write replies may be sent, or None if only the lease limits them."""
+        """The time after which replies to writes must be withheld, because an earlier write is still unconfirmed.
+
+        A write is confirmed by the replicas or by a majority of the primaries. None if only the lease limits replies.
+        """
         return write_confirmation.reply_deadline_ms(self)
 
     @property
     def are_writes_stalled(self) -> bool:
-        """Whether write replies have been withheld for so long that no more writes should be executed."""
+        """Whether writes have gone unconfirmed by the replicas or a majority for so long that no more should run."""
         return self.ok and self.confirmation.stalled
 
     @property
     def next_confirmation_request_ms(self) -> int | None:
-        """The time from which writes must be reported with `on_writes`, or None if they currently need not be."""
+        """The time from which the caller must call `on_writes` after executing writes, so that they get confirmed.
+
+        0 means at once, and None that writes currently need no confirmation.
+        """
         return write_confirmation.next_request_ms(self)
 
     def new_link_id(self) -> LinkId:
@@ -303,37 +319,47 @@ class ClusterMachine(ClusterCore):
         return self._finish_step(now_ms)
 
     def on_writes_paused(self, offset: int, now_ms: int) -> list[Effect]:
-        """Report that `PauseWrites` has been applied and that the replication stream ends at `offset`.
-        Return the effects.
+        """Send the final replication `offset` to the replica that requested a manual failover, and return the effects.
+
+        Call this once the `PauseWrites` effect has been applied.
         """
         self.offset = offset
         manual_failover.on_writes_paused(self, now_ms)
         return self._finish_step(now_ms)
 
     def on_data_loaded(self, shard: str, offset: int) -> None:
-        """Report that the file being loaded holds the data of `shard` up to replication offset `offset`."""
+        """Record that the data file being loaded belongs to `shard` and reaches the replication `offset`.
+
+        This decides whether a restarted replica may use that data in a failover.
+        """
         self.offset = offset
         restarts.on_data_loaded(self, shard)
 
     def on_stream_started(self, offset: int) -> None:
-        """Report that this replica has synced with its primary and is receiving its stream from `offset`."""
+        """Record that this replica has synced with its primary and is receiving its replication stream from `offset`."""
         self.offset = offset
         restarts.on_stream_started(self)
 
     def can_accept_full_sync(self, offset: int) -> bool:
-        """Return whether this replica may replace its data by a full sync of a different history that ends at `offset`."""
+        """Return whether this replica may discard its data for a full sync whose replication offset is `offset`.
+
+        It may not if `offset` is below its own, which means that the primary has lost data, and it can still fail over
+        instead.
+        """
         return restarts.can_accept_full_sync(self, offset)
 
     def on_full_sync_refused(self, now_ms: int) -> list[Effect]:
-        """Report that this replica refused a full sync from a primary with less data.
-
-        Requests a failover and returns the effects.
+        """Start a failover because this replica has refused a full sync from a primary with less data.
+        Return the effects.
         """
         restarts.on_full_sync_refused(self, now_ms)
         return self._finish_step(now_ms)
 
     def should_defer_full_sync(self, offset: int) -> bool:
-        """Return whether this restarted primary must postpone a full sync to a replica whose data reaches `offset`."""
+        """Return whether this just-restarted primary must postpone a full sync, because the replica may have more data.
+
+        `offset` is the replica's replication offset. The sync would overwrite its data before it can take over.
+        """
         return restarts.should_defer_full_sync(self, offset)
 
     def publish(self, channel: bytes, message: bytes, sharded: bool) -> list[Effect]:
@@ -360,13 +386,19 @@ class ClusterMachine(ClusterCore):
         return self.slotmap.owner_count
 
     def on_verified_header(self, sender: Member, header: BusHeader, now_ms: int) -> None:
-        """Process the epoch, offset and flags in the header of any verified message."""
+        """Record the current epoch and replication offset in a trusted `header` (one from a link that this node opened).
+
+        If `sender` is this replica's primary, also notice whether it has paused for a manual failover or has lost data.
+        """
         epochs.update_epoch_and_offset(self, sender, header, now_ms)
         manual_failover.record_paused_offset(self, sender, header)
         restarts.check_primary_offset(self, sender, header, now_ms)
 
     def on_verified_ping(self, sender: Member, header: BusHeader, link: BusLink, now_ms: int) -> None:
-        """Process the config epoch, role and slot claim in a verified PING, PONG or MEET."""
+        """Update the config epoch, role and slots of `sender` from a PING, PONG or MEET on a link that this node opened.
+
+        Also settles any of this node's failover votes whose outcome the message reveals.
+        """
         epochs.update_config_epoch(self, sender, header)
         roles.update_role(self, sender, header)
         claims.on_verified_ping(self, sender, header)
@@ -374,16 +406,27 @@ class ClusterMachine(ClusterCore):
             voting.resolve_votes(self, sender, now_ms)
 
     def on_unverified_ping(self, sender: Member, header: BusHeader, link: BusLink, now_ms: int) -> None:
-        """React to the slot claim in an unverified PING or MEET, without applying it."""
+        """Send UPDATEs on `link` if a PING or MEET from an unproven `sender` claims slots that have a newer owner.
+
+        `link` is inbound, so the claim is not applied. If it shows that this restarted primary has been replaced, this
+        node resumes answering pings.
+        """
         restarts.unmute_if_superseded(self, header, now_ms)
         claims.correct_unverified_claim(self, sender, header, link)
 
     def on_unverified_update(self, sender: Member, update: Update, now_ms: int) -> None:
-        """Note an unverified UPDATE. The gossip layer is checking it with the owner that it names."""
+        """Record that an UPDATE from an unproven `sender` names another owner for this primary's slots. It is not applied.
+
+        A primary that is resuming from a suspension then waits for that owner's answer before it serves. The gossip
+        layer pings the owner.
+        """
         lease.on_alleged_owner(self, update, now_ms)
 
     def on_message(self, sender: Member, message: Message, link: BusLink, now_ms: int) -> None:
-        """Dispatch an UPDATE, a failover message or a published message. Module messages are ignored."""
+        """Pass an UPDATE, vote request, vote or MFSTART from `sender` to its handler, or deliver a pub/sub message.
+
+        Module messages are ignored.
+        """
         if isinstance(message, Update):
             claims.on_update(self, message)
         elif isinstance(message, FailoverAuthRequest):
@@ -432,7 +475,7 @@ class ClusterMachine(ClusterCore):
         return count_reports(self.members[node], now_ms, self.settings.node_timeout_ms)
 
     def _to_wall_clock_ms(self, time_ms: int) -> int:
-        """Convert a time on the machine's clock to wall-clock time, keeping 0 (never) as 0."""
+        """Convert `time_ms` from the state machine's monotonic clock to Unix milliseconds, keeping 0 (never) as 0."""
         return time_ms + self.gossip.wall_ahead_ms if time_ms else 0
 
     def node_view(self, member: Member) -> NodeView:

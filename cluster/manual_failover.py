@@ -37,6 +37,9 @@ class FailoverMode(Enum):
 def start_failover(core: ClusterCore, mode: FailoverMode, now_ms: int) -> None:
     """Start a CLUSTER FAILOVER on this replica.
 
+    By default, ask the primary to pause writes first. With `mode` FORCE, request votes without asking it. With
+    TAKEOVER, become the primary at once, without votes.
+
     Raises: ClusterError with Redis's message if this node is not a replica, or if `mode` needs a primary that is down.
     """
     primary = core.myself.primary
@@ -67,7 +70,11 @@ def start_failover(core: ClusterCore, mode: FailoverMode, now_ms: int) -> None:
 
 
 def on_mfstart(core: ClusterCore, replica: Member, now_ms: int) -> None:
-    """Handle MFSTART from `replica` by pausing writes. `on_writes_paused` continues once they are paused."""
+    """Pause writes on this primary because its `replica` has requested a manual failover (an MFSTART message).
+
+    `on_writes_paused` continues once they are paused. The request is ignored if `replica` is not this node's, or while
+    a slot migration is being finalized.
+    """
     if replica.primary is not core.myself or core.myself.is_replica:
         return
     if core.slotmap.grants:  # A successor would not know of the grants, and would claim slots that another node is taking.
@@ -124,10 +131,11 @@ def tick(core: ClusterCore, now_ms: int) -> None:
 
 
 def _is_awaiting_outcome(core: ClusterCore, now_ms: int) -> bool:
-    """Return whether this primary, past the deadline, must keep writes paused until its replica reports the outcome.
+    """Return whether writes must stay paused after a manual failover timed out, in case the replica won.
 
-    Pings the replica and extends the pause if so. A primary that was suspended has no other way to learn whether the
-    replica won. The replica's deadline is the earlier one, so it cannot win after it has answered.
+    If so, pings the replica and extends the pause, waiting up to `OUTCOME_WAIT_MS` for its answer. A primary that was
+    suspended has no other way to learn whether the replica won. The replica's deadline is the earlier one, so it cannot
+    win after it has answered.
     """
     manual = core.manual_failover
     replica = None if manual.replica is None else core.members.get(manual.replica)

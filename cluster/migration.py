@@ -95,6 +95,11 @@ class ExportJob(MigrationJob):
         pause_ms: int,
         timeout_ms: int,
     ) -> None:
+        """Create the source's side of the migration `name` of the slot `ranges` to `target`, in stage CONNECTING.
+
+        `pause_ms` limits how long writes may be paused before the target is permitted to take over. The job fails if
+        the target is silent for `timeout_ms`.
+        """
         super().__init__(name, source, target, ranges, Stage.CONNECTING, now_ms)
         self._pause_ms = pause_ms
         self._timeout_ms = timeout_ms
@@ -107,8 +112,9 @@ class ExportJob(MigrationJob):
 
     @classmethod
     def from_saved_grant(cls, grant: SlotGrant, source: NodeId, now_ms: int) -> ExportJob:
-        """Recreate the job of a source that restarted after sending `grant`.
+        """Recreate the export job of a source that restarted after permitting the target to take over the slots.
 
+        `grant` is that permission, as saved in nodes.conf. The job goes on to find out whether the target took them.
         The caller must keep writes to the slots paused.
         """
         job = cls(grant.job, source, grant.peer, grant.ranges, now_ms, pause_ms=0, timeout_ms=0)
@@ -118,7 +124,7 @@ class ExportJob(MigrationJob):
         return job
 
     def _step(self, event: Event, now_ms: int) -> None:
-        """Dispatch `event` to its handler."""
+        """Advance the export's state machine by one `event`, and queue the resulting effects for `step` to return."""
         match event:
             case StageReached(stage):
                 self._enter_stage(stage, now_ms)
@@ -150,8 +156,9 @@ class ExportJob(MigrationJob):
                 self._tick(now_ms)
 
     def _on_peer_message(self, message: SyncSlotsMessage, now_ms: int) -> None:
-        """Handle a SYNCSLOTS message from the target. Before the grant, a message that does not fit the stage fails the
-        job.
+        """Handle the target's CLUSTER SYNCSLOTS message: a keepalive, or a request to pause writes or take the slots.
+
+        A message that does not fit the stage fails the job, unless the target has already been permitted to take over.
         """
         self.acked_ms = now_ms
         if message is SyncSlotsMessage.ACK:
@@ -180,9 +187,9 @@ class ExportJob(MigrationJob):
         self._enter_stage(Stage.FAILOVER_PAUSED, now_ms)
 
     def _on_failure(self, reason: str, connection_lost: bool, now_ms: int) -> None:
-        """Fail the job if the grant has not been sent.
+        """Fail the export with `reason`, unless the target has already been permitted to take over the slots.
 
-        After the grant, a lost connection only makes the next query come sooner.
+        In that case the job must learn the outcome first, and `connection_lost` only makes it ask the target sooner.
         """
         if self.stage is not Stage.FAILOVER_GRANTED:
             self._abort(Stage.FAILED, reason, now_ms)
@@ -193,7 +200,11 @@ class ExportJob(MigrationJob):
             self._queried_ms = now_ms - QUERY_INTERVAL_MS // 2
 
     def _on_ownership(self, status: OwnershipStatus, now_ms: int) -> None:
-        """End the job if the slots have changed owner, and otherwise advance or consider reclaiming them."""
+        """React to the current owner of the slots in `status`: succeed if it is the target, fail if it is a third node.
+
+        The job also fails if this node is no longer a primary. If this node still owns the slots well after permitting
+        the target to take them, it starts or continues reclaiming them.
+        """
         self._failing_over = status.failing_over
         if status.owner == self.target:
             self._finish_and_resume(Stage.SUCCESS, "", now_ms)
@@ -208,9 +219,10 @@ class ExportJob(MigrationJob):
             self._reclaim_if_target_failed(status, now_ms)
 
     def _reclaim_if_target_failed(self, status: OwnershipStatus, now_ms: int) -> None:
-        """Reclaim the slots if the target has failed and a polled majority has reported no claim by it.
+        """Keep the slots on this source if the target, which was permitted to take them, failed without claiming them.
 
-        Such a report would come with the answers to the poll or just after them.
+        First pings the primaries, and reclaims the slots only shortly after a majority has answered. Any claim by the
+        target that they know of would come with those answers or just after them.
         """
         if not status.peer_failed:
             self._polled_ms = 0
@@ -220,20 +232,26 @@ class ExportJob(MigrationJob):
             self._poll_primaries(now_ms)
 
     def _reclaim(self, reason: str, now_ms: int) -> None:
-        """Keep the slots: override any claim by the target. The job fails with `reason` once a majority knows the new
-        epoch.
+        """Keep the slots on this source by taking a config epoch that overrides any claim by the target.
+
+        The job fails with `reason` once a majority knows the new epoch.
         """
         self._reclaim_reason = reason
         self._effects.append(JobAction.RECLAIM)
         self._poll_primaries(now_ms)
 
     def _poll_primaries(self, now_ms: int) -> None:
-        """Ping all primaries. `OwnershipStatus` reports their answers."""
+        """Queue the effect that pings all primaries. A later `OwnershipStatus` event says whether a
+        majority has answered.
+        """
         self._polled_ms = now_ms
         self._effects.append(JobAction.POLL)
 
     def _tick(self, now_ms: int) -> None:
-        """Enforce timeouts and send keepalives. After the grant, query the target periodically instead."""
+        """Fail the export if the target is silent or writes are paused for too long, and otherwise send keepalives.
+
+        Once the target has been permitted to take the slots, periodically ask it whether it has done so instead.
+        """
         if self.stage is Stage.FAILOVER_GRANTED:
             if now_ms - self._queried_ms >= QUERY_INTERVAL_MS:
                 self._queried_ms = now_ms
@@ -246,7 +264,7 @@ class ExportJob(MigrationJob):
             self._send_ack_if_due(now_ms)
 
     def _abort(self, stage: Stage, message: str, now_ms: int) -> None:
-        """End the job unsuccessfully, in the final `stage` given."""
+        """End the export as FAILED or CANCELLED (`stage`) with the reason `message`, and resume any paused writes."""
         self._finish_and_resume(stage, message, now_ms)
 
     def _finish_and_resume(self, stage: Stage, message: str, now_ms: int) -> None:
@@ -279,6 +297,11 @@ class ImportJob(MigrationJob):
         timeout_ms: int,
         tracking: bool = False,
     ) -> None:
+        """Create the target's side of the migration `name` of the slot `ranges` from `source`.
+
+        The job fails if the source is silent for `timeout_ms`. If `tracking` is true, this node is a replica of the
+        target, and the job only mirrors its primary's import.
+        """
         stage = Stage.ON_PRIMARY if tracking else Stage.WAITING_FOR_ACK
         super().__init__(name, source, target, ranges, stage, now_ms)
         self.tracking = tracking
@@ -299,9 +322,10 @@ class ImportJob(MigrationJob):
 
     @classmethod
     def from_saved_grant(cls, grant: SlotGrant, target: NodeId, now_ms: int, epoch: int) -> ImportJob:
-        """Recreate the job of a target that restarted after taking the slots in `grant`, before the source had noticed.
+        """Recreate the import job of a target that restarted just after taking the slots, before the source had noticed.
 
-        The slots count as the source's again. `epoch` is the target's config epoch.
+        `grant` is the source's permission to take them, as saved in nodes.conf. The slots count as the source's again
+        until the job has heard from it. `epoch` is the target's config epoch.
         """
         job = cls(grant.job, grant.peer, target, grant.ranges, now_ms, timeout_ms=0)
         job.stage, job._claim_epoch = Stage.FAILOVER_GRANTED, epoch
@@ -313,16 +337,16 @@ class ImportJob(MigrationJob):
         self.acked_ms = now_ms
 
     def finish_on_replica(self, stage: Stage, message: str, now_ms: int) -> list[Effect]:
-        """On a replica, end the job as its primary reports, and return the effects.
+        """End this replica's mirror of its primary's import, in the final `stage` reported, and return the effects.
 
-        The primary has already deleted any keys.
+        `message` is the reason for a failure. No keys are deleted here: the primary has already done that.
         """
         self._finish(stage, message, now_ms)
         effects, self._effects = self._effects, []
         return effects
 
     def _step(self, event: Event, now_ms: int) -> None:
-        """Dispatch `event` to its handler."""
+        """Advance the import's state machine by one `event`, and queue the resulting effects for `step` to return."""
         match event:
             case KeysRemoved():
                 if self.stage is Stage.CLEANING_UP:
@@ -349,9 +373,10 @@ class ImportJob(MigrationJob):
                 self._tick(now_ms)
 
     def _on_peer_message(self, message: SyncSlotsMessage, now_ms: int) -> None:
-        """Handle a SYNCSLOTS message from the source.
+        """Advance the import on a CLUSTER SYNCSLOTS message from the source.
 
-        Before the takeover, a message that does not fit the stage aborts the job.
+        At the end of the snapshot, ask the source to pause writes. Once it has, prepare to claim the slots, and take
+        them when it permits that. Until then, a message that does not fit the stage aborts the job.
         """
         self.acked_ms = now_ms
         stage = self.stage
@@ -381,8 +406,11 @@ class ImportJob(MigrationJob):
             self.abort(Stage.FAILED, "Unexpected state machine transition", now_ms)
 
     def _on_ownership(self, status: OwnershipStatus, now_ms: int) -> None:
-        """Advance or abort the job according to the current slot owner, this node's role and the answers
-        to the last poll.
+        """Advance or abort the import according to `status`: who owns the slots, this node's role, and who has answered.
+
+        The import is aborted if the slots leave the source before this node takes them, and fails if the source
+        reclaims them afterward. Answers from a majority let it go on to request the slots or, once it has them, to
+        accept writes.
         """
         self._can_bump_epoch = status.can_bump_epoch
         if self.stage is Stage.CLEANING_UP and not self._restarted:
@@ -418,10 +446,10 @@ class ImportJob(MigrationJob):
             self._request_failover_if_ready(now_ms)
 
     def _resolve_after_restart(self, status: OwnershipStatus, now_ms: int) -> None:
-        """After a restart, decide whether to claim the slots again.
+        """Settle an import that a restart interrupted just after this node took the slots: take them again, or abort.
 
-        If the source had noticed the takeover, it has stopped claiming the slots and this node takes them. Otherwise
-        the job is aborted.
+        Does nothing until the source and a majority have answered a ping. If the source had noticed the takeover, it
+        has stopped claiming the slots and this node takes them. Otherwise the job is aborted.
         """
         if (
             not status.can_bump_epoch
@@ -446,20 +474,29 @@ class ImportJob(MigrationJob):
         self._effects += [JobAction.RESERVE_EPOCH, JobAction.PAUSE, JobAction.TAKE_SLOTS, JobAction.POLL]
 
     def _request_failover_if_ready(self, now_ms: int) -> None:
-        """Request the grant once the source has paused, the replicas have synced and a majority knows the reserved epoch."""
+        """Ask the source for permission to take over the slots (REQUEST-FAILOVER), if this target is ready.
+
+        It is ready once the source has paused writes, this node's replicas have the data, and a majority knows the
+        epoch in which it will claim the slots.
+        """
         if self.stage is Stage.WAITING_FOR_PAUSED and self._replicated and self._claim_known:
             self._requested_ms = now_ms
             self._effects.append(SendToPeer(SyncSlotsMessage.REQUEST_FAILOVER))
             self._enter_stage(Stage.FAILOVER_REQUESTED, now_ms)
 
     def _resume_writes_if_safe(self, now_ms: int) -> None:
-        """After taking the slots, finish the job and accept writes once no other node can accept writes to them."""
+        """Finish the import and accept writes to the slots just taken, if no other node can accept writes to them.
+
+        That is so once a majority knows the new owner, and the source has disconnected or failed.
+        """
         if self._claim_known and self._source_released:
             self._finish_and_resume(Stage.SUCCESS, "", now_ms)
 
     def _on_promoted(self, status: OwnershipStatus, now_ms: int) -> None:
-        """Handle this replica's promotion: succeed if its former primary had taken the slots, and otherwise delete
-        their keys.
+        """End the import that this node mirrored as a replica, now that it has been promoted to primary.
+
+        The job succeeds if its former primary had taken the slots. Otherwise it fails, and the imported keys are
+        deleted.
         """
         self.tracking = False
         if status.owned_by_myself:
@@ -468,7 +505,10 @@ class ImportJob(MigrationJob):
             self.abort(Stage.FAILED, "A failover occurred during slot import", now_ms)
 
     def _tick(self, now_ms: int) -> None:
-        """Enforce timeouts and send keepalives. After the takeover, poll until a majority knows of the claim."""
+        """Abort the import if the source or a majority has not answered in time, and otherwise send keepalives.
+
+        After taking the slots, instead ping the primaries periodically until a majority knows the new owner.
+        """
         if self.stage is Stage.FAILOVER_REQUESTED and now_ms - self._requested_ms > TAKEOVER_WINDOW_MS:
             self.abort(Stage.FAILED, "The source did not grant the takeover in time", now_ms)
         elif (
@@ -485,12 +525,15 @@ class ImportJob(MigrationJob):
             self._send_ack_if_due(now_ms)
 
     def _finish_and_resume(self, stage: Stage, message: str, now_ms: int) -> None:
-        """End the job in the final `stage` given, and resume writes."""
+        """End the import in the final `stage`, with `message` as any failure's reason, and resume writes to its slots."""
         self._finish(stage, message, now_ms)
         self._effects.append(JobAction.RESUME)
 
     def abort(self, stage: Stage, message: str, now_ms: int) -> None:
-        """Disconnect and delete the imported keys. When that is done, the job ends in the final `stage` given."""
+        """Abort the import: queue the effects that disconnect from the source and delete the imported keys.
+
+        When the keys are gone, the job ends in `stage` (FAILED or CANCELLED) with the reason `message`.
+        """
         self.message = message
         self._final_stage = stage
         self._enter_stage(Stage.CLEANING_UP, now_ms)

@@ -27,6 +27,10 @@ class MigrationJob:
     def __init__(
         self, name: str, source: NodeId, target: NodeId, ranges: Sequence[SlotRange], stage: Stage, now_ms: int
     ) -> None:
+        """Create a job that migrates the slot `ranges` from `source` to `target`, starting in `stage`.
+
+        `name` is the job's ID, which is the same on both nodes.
+        """
         self.name = name
         """The job's ID: 40 hexadecimal digits."""
         self.source = source
@@ -47,7 +51,7 @@ class MigrationJob:
 
     @property
     def ranges_text(self) -> str:
-        """The slot ranges in the format of CLUSTER GETSLOTMIGRATIONS."""
+        """The slot ranges as text such as "0-99 200-200", the format of CLUSTER GETSLOTMIGRATIONS."""
         return " ".join(f"{first}-{last}" for first, last in self.ranges)
 
     @property
@@ -57,17 +61,17 @@ class MigrationJob:
 
     @property
     def grant(self) -> SlotGrant:
-        """The record of the source's permission to take this job's slots."""
+        """A `SlotGrant` with this job's name, peer and slots, for recording in nodes.conf that the target may take them."""
         return SlotGrant(self.name, self.peer, self.ranges)
 
     @property
     def in_progress(self) -> bool:
-        """Whether the job can still succeed."""
+        """Whether the job has neither ended nor begun deleting its keys after an abort."""
         return self.stage not in FINAL_STAGES and self.stage is not Stage.CLEANING_UP
 
     @property
     def display_name(self) -> str:
-        """The job's description in log lines, in Valkey's format."""
+        """The job's name, operation, peer and slots as `{name: ..., operation: ..., ...}`, as in Valkey's log lines."""
         side = "target" if self.operation == "EXPORT" else "source"
         where = f"{side}_node_id: {self.peer}, slots: {self.ranges_text}"
         return f"{{name: {self.name}, operation: {self.operation.lower()}, {where}}}"
@@ -104,7 +108,7 @@ class MigrationJob:
         self._effects += [JobAction.DISCONNECT, JobAction.END]
 
     def _send_ack_if_due(self, now_ms: int) -> None:
-        """Send a keepalive ACK if the last one is `ACK_INTERVAL_MS` old."""
+        """Queue a keepalive (CLUSTER SYNCSLOTS ACK) to the other node if none was sent in the last `ACK_INTERVAL_MS`."""
         if now_ms - self._ack_sent_ms >= ACK_INTERVAL_MS:
             self._ack_sent_ms = now_ms
             self._effects.append(SendToPeer(SyncSlotsMessage.ACK))

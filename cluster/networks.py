@@ -21,7 +21,10 @@ class InternalNetworks(Struct, frozen=True):
     outside: tuple[IPNetwork, ...] = ()
 
     def is_internal(self, peer: str) -> bool:
-        """Return whether a client that connects from the IP address `peer` is internal. Unix socket clients are not."""
+        """Return whether the client IP address `peer` is in one of the `inside` networks and none of the `outside` ones.
+
+        Such a client is on the nodes' own network. Unix socket clients are not internal.
+        """
         if not self.inside:
             return False
         try:

@@ -41,6 +41,7 @@ class NodesConfError(ValueError):
     """nodes.conf is invalid. `line` is 1-based, or 0 if the problem concerns the file as a whole."""
 
     def __init__(self, line: int, reason: str) -> None:
+        """Create the error with the message "nodes.conf line N: `reason`". A `line` of 0 stands for the whole file."""
         super().__init__(f"nodes.conf line {line}: {reason}" if line else f"nodes.conf: {reason}")
         self.line = line
         self.reason = reason
@@ -67,7 +68,10 @@ def format_nodes_conf(state: SavedState, *, tls_cluster: bool = False) -> bytes:
 
 
 def _format_extra_vars(state: SavedState) -> str:
-    """Return hashslot's own additions to the `vars` line, each with a leading space."""
+    """Return hashslot's own ` name value` pairs for the `vars` line of nodes.conf, or "" if there are none.
+
+    They record unfinished slot handovers, slots that their owner has stopped claiming, and unresolved failover votes.
+    """
     # Redis and Valkey skip variables that they do not know.
     unclaimed = bitmap_to_ranges(state.unclaimed)
     variables = {
@@ -81,7 +85,7 @@ def _format_extra_vars(state: SavedState) -> str:
 
 
 def _format_grant(grant: SlotGrant) -> str:
-    """Format a grant as `job:peer:ranges`."""
+    """Format `grant`, a migration target's permission to take over slots, as `job:peer:ranges` for nodes.conf."""
     return f"{grant.job}:{grant.peer}:{_format_ranges(grant.ranges)}"
 
 
@@ -91,7 +95,10 @@ def _format_ranges(ranges: Iterable[SlotRange]) -> str:
 
 
 def _format_node(state: SavedState, node: SavedNode, port_name: str) -> str:
-    """Return the nodes.conf line for `node`. `port_name` is the name of the secondary port's auxiliary field."""
+    """Return the nodes.conf line for `node`. This node's own line includes the migrating and importing slots in `state`.
+
+    `port_name` is "tls-port" or "tcp-port": the field under which the node's other client port is written.
+    """
     fields = [
         node.id,
         _format_long_address(node, port_name),
@@ -120,7 +127,10 @@ def _format_slot_bitmap(slots: bytes) -> str:
 
 
 def _format_long_address(node: SavedNode, port_name: str) -> str:
-    """Return the address field `ip:port@busport,hostname,name=value...`. `port_name` names the secondary port."""
+    """Return the nodes.conf address field of `node`: `ip:port@busport,hostname,name=value...`.
+
+    `port_name` is "tls-port" or "tcp-port": the field under which the node's other client port is written.
+    """
     # Like Redis, write the comma for an empty hostname too. Redis reads the auxiliary fields in any order.
     address = f"{node.address.ip}:{node.address.port}@{node.address.bus_port}"
     fields = [address, node.hostname or ""]
@@ -225,7 +235,10 @@ def _iter_lines(data: bytes) -> Iterator[tuple[int, str]]:
 
 
 def _parse_vars(parsed: _ParsedNodesConf, fields: list[str]) -> None:
-    """Parse the name-value pairs of the `vars` line into `parsed`."""
+    """Parse the name-value pairs of the `vars` line (epochs, votes and slot handovers), and store them in `parsed`.
+
+    Raises: _LineError if a value is malformed, a name is repeated, or an epoch is missing.
+    """
     if len(fields) % 2:
         raise _LineError("the vars line has a name without a value")
     values = dict(zip(fields[::2], fields[1::2], strict=True))
@@ -257,7 +270,10 @@ def _parse_vars(parsed: _ParsedNodesConf, fields: list[str]) -> None:
 
 
 def _parse_grant(text: str) -> SlotGrant:
-    """Parse a grant in the form `job:peer:ranges`."""
+    """Parse `job:peer:ranges`, the saved form of a migration target's permission to take over slots.
+
+    Raises: _LineError if it is malformed.
+    """
     parts = text.split(":")
     if len(parts) != 3:
         raise _LineError(f"granted slots are not job:node:ranges: {text!r}")
@@ -266,7 +282,10 @@ def _parse_grant(text: str) -> SlotGrant:
 
 
 def _parse_range(text: str) -> SlotRange:
-    """Parse `5` or `5-9` into an inclusive slot range."""
+    """Parse `5` or `5-9` into an inclusive slot range.
+
+    Raises: _LineError if it is malformed or out of range.
+    """
     match = _SLOTS.fullmatch(text)
     if not match:
         raise _LineError(f"{text!r} is neither a slot nor a range of slots")
@@ -277,7 +296,10 @@ def _parse_range(text: str) -> SlotRange:
 
 
 def _parse_node(parsed: _ParsedNodesConf, line: int, fields: list[str]) -> None:
-    """Parse the `fields` of the node on line number `line`, and add the node to `parsed`."""
+    """Parse the `fields` of the node on line number `line`, and add the node to `parsed` unless it is in handshake.
+
+    Raises: _LineError if a field is invalid or contradicts an earlier line.
+    """
     if len(fields) < _MIN_FIELDS:
         raise _LineError(f"a node needs at least {_MIN_FIELDS} fields, found {len(fields)}")
     name, address_text, flag_text, primary_text, ping, pong, epoch, link = fields[:_MIN_FIELDS]
@@ -324,21 +346,30 @@ def _parse_node(parsed: _ParsedNodesConf, line: int, fields: list[str]) -> None:
 
 
 def _parse_id(text: str, description: str) -> NodeId:
-    """Return `text` as a node ID. `description` names the field in the error raised if it is not one."""
+    """Return `text` as a node ID.
+
+    Raises: _LineError, which calls the field `description`, unless it is 40 hexadecimal characters.
+    """
     if not is_id(text):
         raise _LineError(f"{description} is not 40 hexadecimal characters: {text!r}")
     return NodeId(text)
 
 
 def _parse_number(text: str, description: str, maximum: int) -> int:
-    """Parse an integer from 0 to `maximum`. `description` names the field in the error raised if `text` is not one."""
+    """Parse `text` as a decimal integer from 0 to `maximum`.
+
+    Raises: _LineError, which calls the field `description`, if it is not one.
+    """
     if not _NUMBER.fullmatch(text) or int(text) > maximum:
         raise _LineError(f"{description} is not a number from 0 to {maximum}: {text!r}")
     return int(text)
 
 
 def _parse_flags(text: str) -> NodeFlag:
-    """Parse a comma-separated list of node flags, such as `myself,master`."""
+    """Parse a comma-separated list of node flags, such as `myself,master`.
+
+    Raises: _LineError if a flag is unknown, or both `master` and `slave` are given.
+    """
     flags = NodeFlag.NONE
     for name in text.split(","):
         if name not in _FLAGS_BY_NAME:
@@ -350,9 +381,11 @@ def _parse_flags(text: str) -> NodeFlag:
 
 
 def _parse_address_field(text: str) -> tuple[Address, str | None, dict[str, str]]:
-    """Parse `ip:port@busport[,hostname[,name=value]...]` into the address, the hostname and the auxiliary fields.
+    """Parse `ip:port@busport[,hostname[,name=value]...]` into (address, hostname or None, the name-value pairs).
 
     Before Redis 4 there was no `@busport`.
+
+    Raises: _LineError if it is malformed.
     """
     address, *names = text.split(",")
     client, at, bus_text = address.partition("@")
@@ -380,7 +413,10 @@ def _parse_address_field(text: str) -> tuple[Address, str | None, dict[str, str]
 
 
 def _parse_client_ip(aux: Mapping[str, str], name: str, version: int) -> str | None:
-    """Return the auxiliary field `name`, checked to be an address of IP `version`, or None if it is absent."""
+    """Return the IP address stored under `name` in `aux`, a node's `name=value` fields, or None if it is absent.
+
+    Raises: _LineError if it is not an address of IP `version` (4 or 6).
+    """
     ip = aux.get(name)
     if ip and not is_ip_of_version(ip, version):
         raise _LineError(f"{name} is not an IPv{version} address: {ip!r}")
@@ -388,8 +424,11 @@ def _parse_client_ip(aux: Mapping[str, str], name: str, version: int) -> str | N
 
 
 def _parse_slots(parsed: _ParsedNodesConf, node: NodeId, flags: NodeFlag, fields: Iterable[str]) -> list[SlotRange]:
-    """Return the slot ranges in a node's trailing `fields`, and record its open slots. Rejects a slot
-    that has two owners.
+    """Return the slot ranges in the trailing `fields` of the line for `node`.
+
+    Also records them, and any migrating or importing slots, in `parsed`.
+
+    Raises: _LineError if a field is malformed, a slot has two owners, or `flags` mark the node as a replica.
     """
     ranges: list[SlotRange] = []
     for text in fields:
@@ -411,7 +450,10 @@ def _parse_slots(parsed: _ParsedNodesConf, node: NodeId, flags: NodeFlag, fields
 
 
 def _parse_open_slot(parsed: _ParsedNodesConf, flags: NodeFlag, text: str) -> None:
-    """Parse `[slot->-node]` (migrating) or `[slot-<-node]` (importing) into `parsed`."""
+    """Parse `[slot->-node]` (migrating) or `[slot-<-node]` (importing), and record it in `parsed`.
+
+    Raises: _LineError if it is malformed, the slot is listed twice, or the line's `flags` lack `myself`.
+    """
     match = _OPEN_SLOT.fullmatch(text)
     if not match or int(match[1]) >= SLOT_COUNT:
         raise _LineError(f"{text!r} is not a migrating or importing slot")
@@ -424,7 +466,7 @@ def _parse_open_slot(parsed: _ParsedNodesConf, flags: NodeFlag, text: str) -> No
 
 
 def _check_references(parsed: _ParsedNodesConf) -> None:
-    """Check that every primary and every peer of an open slot is another node in the file.
+    """Check that each replica's primary and each migrating or importing slot's peer is another node in the file.
 
     Raises: NodesConfError if one is not.
     """

@@ -54,6 +54,10 @@ class ClusterOperations:
     """
 
     def __init__(self, core: ClusterCore, finish_step: Callable[[int], list[Effect]]) -> None:
+        """Create the administrative CLUSTER operations on the node state `core`.
+
+        Each operation ends by calling `finish_step` with the current time, and returns the effects that this gives.
+        """
         self._core = core
         self._finish_step = finish_step
         self._must_broadcast_import = False
@@ -71,7 +75,10 @@ class ClusterOperations:
     # Members ------------------------------------------------------------------------------------------------------
 
     def meet(self, ip: str, port: int, bus_port: int, now_ms: int) -> list[Effect]:
-        """CLUSTER MEET: start a handshake with the node at this address, unless one is in progress."""
+        """CLUSTER MEET: start a handshake with the node at this address, unless one is in progress.
+
+        Raises: ClusterError if `ip` or a port is invalid.
+        """
         try:
             normalized_ip = str(ip_address(ip))
         except ValueError:
@@ -82,7 +89,10 @@ class ClusterOperations:
         return self._finish_step(now_ms)
 
     def forget(self, node: str, now_ms: int) -> list[Effect]:
-        """CLUSTER FORGET: remove a member and ban it temporarily. Gossip spreads the ban to the other nodes."""
+        """CLUSTER FORGET: remove the member `node` and ban it temporarily. Gossip spreads the ban to the other nodes.
+
+        Raises: ClusterError if `node` is unknown, this node itself, or its primary.
+        """
         core = self._core
         member = core.members.get(NodeId(node))
         if member is None:
@@ -97,7 +107,11 @@ class ClusterOperations:
         return self._finish_step(now_ms)
 
     def replicate(self, node: str, has_keys: bool, now_ms: int) -> list[Effect]:
-        """CLUSTER REPLICATE: become a replica of the primary `node`."""
+        """CLUSTER REPLICATE: become a replica of the primary `node`.
+
+        Raises: ClusterError if `node` is not another known primary, or if this node is a primary that owns slots or
+            holds keys (`has_keys`).
+        """
         core = self._core
         primary = self._require_member(node)
         if primary is core.myself:
@@ -110,13 +124,19 @@ class ClusterOperations:
         return self._finish_step(now_ms)
 
     def failover(self, mode: FailoverMode, now_ms: int) -> list[Effect]:
-        """CLUSTER FAILOVER: start replacing this node's primary."""
+        """CLUSTER FAILOVER: start replacing this node's primary. `mode` is the default, FORCE or TAKEOVER.
+
+        Raises: ClusterError if this node is not a replica, or if the primary is down in the default mode.
+        """
         manual_failover.start_failover(self._core, mode, now_ms)
         return self._finish_step(now_ms)
 
     def inject_failures(self, nodes: Collection[str], now_ms: int) -> list[Effect]:
-        """REHEARSE FAILED: mark exactly the members `nodes` as FAIL, as if a majority had just agreed, and clear all
-        others.
+        """Mark exactly the members `nodes` as FAIL, as if a majority had just agreed, and clear FAIL on all others.
+
+        This implements the fault injection command REHEARSE FAILED.
+
+        Raises: ClusterError if a node is unknown.
         """
         core = self._core
         failed = {self._require_member(node).id for node in nodes}
@@ -129,7 +149,10 @@ class ClusterOperations:
         return self._finish_step(now_ms)
 
     def skip_rejoin_delay(self, now_ms: int) -> list[Effect]:
-        """REHEARSE AGREED: skip the delay after a restart or partition, because all members are known to be up to date."""
+        """Cancel the delay that a primary waits before serving after a restart or partition, and return the effects.
+
+        This implements the test command REHEARSE AGREED, whose caller knows that all nodes are up to date.
+        """
         core = self._core
         core.rejoining = False
         core.last_minority_ms = None
@@ -137,9 +160,11 @@ class ClusterOperations:
         return self._finish_step(now_ms)
 
     def reset(self, hard: bool, has_keys: bool, now_ms: int) -> list[Effect]:
-        """CLUSTER RESET: forget all other nodes and all slots.
+        """CLUSTER RESET: forget all other nodes and all slots. A replica becomes an empty primary.
 
         If `hard`, also reset the epochs and take new node and shard IDs.
+
+        Raises: ClusterError if this node is a primary that holds keys (`has_keys`).
         """
         core = self._core
         myself = core.myself
@@ -179,7 +204,10 @@ class ClusterOperations:
         return self._finish_step(now_ms)
 
     def flush_slots(self, has_keys: bool, now_ms: int) -> list[Effect]:
-        """CLUSTER FLUSHSLOTS: unassign all of this node's slots."""
+        """CLUSTER FLUSHSLOTS: unassign all of this node's slots.
+
+        Raises: ClusterError if the node holds any key (`has_keys`).
+        """
         core = self._core
         if has_keys:
             raise ClusterError("ERR DB must be empty to perform CLUSTER FLUSHSLOTS.")
@@ -246,17 +274,20 @@ class ClusterOperations:
         from_primary: bool = False,
         batched: bool = False,
     ) -> list[Effect]:
-        """CLUSTER SETSLOT: change a slot's migration state or its owner.
+        """CLUSTER SETSLOT: change a slot's migration state or its owner, and return the effects.
 
-        As in Redis, open-slot marks are saved without fsync, because resharding sets four of them per slot. A change of
-        owner is fsynced (`ClusterCore.assign_slots`). So is the migrating mark on a slot that was just imported: a node
-        that lost this mark would defend the slot against its new owner, which would do the same.
+        As in Redis, migrating and importing marks are saved without fsync, because resharding sets four of them per
+        slot. A change of owner is fsynced (`ClusterCore.assign_slots`). So is the migrating mark on a slot that was
+        just imported: a node that lost this mark would defend the slot against its new owner, which would do the same.
 
         Args:
+            has_keys_in_slot: This node holds keys in the slot, so as a primary it refuses to give the slot away.
             from_primary: The command is replicated. A replica records the same state, so that it can continue after a
                 failover.
             batched: More SETSLOTs may follow at once. The effects are deferred to the next step, or to
                 `finish_setslot_batch`.
+
+        Raises: ClusterError with Redis's reply if the request is refused.
         """
         member = self.validate_setslot(request, has_keys_in_slot, from_primary=from_primary)
         slotmap = self._core.slotmap
@@ -297,6 +328,9 @@ class ClusterOperations:
         """SETSLOT NODE: assign `slot` to the primary `node`.
 
         If that completes an import to this node, bump the config epoch.
+
+        Raises: ClusterError if it is refused, for example if this node would give away a slot in which it still holds
+            keys (`has_keys_in_slot`).
         """
         return self.set_slot(SetSlotRequest(slot, SlotAction.NODE, node), has_keys_in_slot, now_ms)
 
@@ -351,10 +385,10 @@ class ClusterOperations:
     # Atomic migrations ----------------------------------------------------------------------------------------------
 
     def grant_slots(self, grant: SlotGrant, now_ms: int) -> list[Effect]:
-        """On the source, permit the target to take the slots in `grant`, even if the target owns no other slot.
+        """On a migration's source, record that the target may take the slots in `grant`, and return the effects.
 
-        The grant is on disk before the target learns of it. A source that restarts must not serve the slots until it
-        knows whether the target has taken them.
+        The target's claim is then accepted even if it owns no other slot. The record is on disk before the target
+        learns of it. A source that restarts must not serve the slots until it knows whether the target has taken them.
         """
         self._core.slotmap.grants[grant.job] = grant
         # If the slots were recently imported from the target, stop defending them.
@@ -363,17 +397,20 @@ class ClusterOperations:
         return self._finish_step(now_ms)
 
     def revoke_grant(self, job: str, now_ms: int) -> list[Effect]:
-        """Drop the grant of migration `job`, on the source or the target, once both sides know who owns the slots."""
+        """Delete the saved record that the target of migration `job` may take its slots, and return the effects.
+
+        Call this on the source or the target once both sides know who owns the slots.
+        """
         slotmap = self._core.slotmap
         if slotmap.grants.pop(job, None) is not None or slotmap.accepted_grants.pop(job, None) is not None:
             self._core.outbox.mark_changed(update_state=False)
         return self._finish_step(now_ms)
 
     def reserve_epoch(self, now_ms: int) -> tuple[int, list[Effect]]:
-        """On the target, reserve the epoch in which it will claim the slots. Return that epoch and the effects.
+        """On a migration's target, choose the config epoch in which it will claim the slots. Return it and the effects.
 
         The epoch is above all known ones, and the next higher one is advertised as the current epoch. Once a majority
-        has seen that, no election can be won in the reserved epoch or below. So a successor of the source always
+        has seen that, no election can be won in the chosen epoch or below. So a replica that replaces the source always
         overrides the target's claim, never the reverse.
         """
         core = self._core
@@ -383,9 +420,10 @@ class ClusterOperations:
         return epoch, self._finish_step(now_ms)
 
     def take_slots(self, grant: SlotGrant, epoch: int, now_ms: int) -> list[Effect]:
-        """On the target, take the slots in `grant` under the reserved `epoch`, and announce that to all members.
+        """On a migration's target, become the owner of the slots in `grant` and announce that. Return the effects.
 
-        If this node restarts before the source has noticed (`revoke_grant`), it does not insist on the slots.
+        This node's config epoch is raised to `epoch`, which comes from `reserve_epoch`. If this node restarts before
+        the source has noticed (`revoke_grant`), it does not insist on the slots.
         """
         core = self._core
         core.slotmap.accepted_grants[grant.job] = grant
@@ -396,8 +434,7 @@ class ClusterOperations:
         return self._finish_step(now_ms)
 
     def reclaim_slots(self, now_ms: int) -> list[Effect]:
-        """On the source, keep the slots after a failed atomic migration by taking an epoch above any that the target
-        can have.
+        """On the source of a failed migration, keep the slots by announcing a config epoch above any of the target's.
 
         The target may have recorded a takeover that no other node has seen. It then loses the slots when it comes back.
         """
@@ -408,9 +445,10 @@ class ClusterOperations:
         return self._finish_step(now_ms)
 
     def ping_primaries(self, now_ms: int) -> list[Effect]:
-        """Ping all primaries at once. `has_answered_since` tells when a majority has answered.
+        """Ping all connected primaries now, and return the effects. `has_answered_since` tells when a majority has
+        answered.
 
-        By then those primaries know this node's claim, and have corrected it first if it is stale.
+        By then those primaries know which slots this node claims, and have sent UPDATEs first if the claim is stale.
         """
         core = self._core
         for member in core.members.values():
@@ -434,14 +472,18 @@ class ClusterOperations:
         return answers >= quorum(core.slotmap.owner_count)
 
     def ownership_status(self, job: MigrationJob, polled_ms: int | None) -> OwnershipStatus:
-        """Return the `OwnershipStatus` event for `job`.
+        """Return the event that tells the migration `job` who owns its slots and which nodes have answered its pings.
 
-        `polled_ms` is when the job polled the primaries, or None if it has not.
+        It also gives this node's role and whether the job's peer has failed. `polled_ms` is when the job pinged the
+        primaries, or None if it has not.
         """
         core = self._core
 
         def has_answered(node: NodeId | None = None) -> bool:
-            """Return whether `node`, or by default a majority, has answered since the poll."""
+            """Return whether `node`, or by default a majority of voters, has answered a ping sent at `polled_ms` or later.
+
+            False if `polled_ms` is None.
+            """
             return polled_ms is not None and self.has_answered_since(polled_ms, node)
 
         holder, peer = core.slot_owner(job.slots[0]), core.members.get(job.peer)
@@ -468,7 +510,11 @@ class ClusterOperations:
         return bumped, self._core.myself.config_epoch, self._finish_step(now_ms)
 
     def set_config_epoch(self, epoch: int, now_ms: int) -> list[Effect]:
-        """CLUSTER SET-CONFIG-EPOCH: set the config epoch of a new node that knows no other node."""
+        """CLUSTER SET-CONFIG-EPOCH: set the config epoch of a new node to `epoch`.
+
+        Raises: ClusterError if `epoch` is negative, or the node knows another node or already has a nonzero config
+            epoch.
+        """
         core = self._core
         if epoch < 0:
             raise ClusterError(f"ERR Invalid config epoch specified: {epoch}")

@@ -20,7 +20,11 @@ def _count_working_replicas(primary: Member) -> int:
 
 
 def migrate_if_needed(core: ClusterCore, now_ms: int) -> None:
-    """Switch this replica to an orphaned primary if it is the one that should move. Called on every tick."""
+    """Make this replica follow a primary that has had no working replica for five seconds (replica migration).
+
+    Only one replica moves: that with the lowest ID among the primaries with the most replicas, subject to
+    `cluster-migration-barrier`. Called on every tick.
+    """
     own_primary = core.myself.primary
     if own_primary is None or not core.ok or not core.settings.allow_replica_migration:
         core.orphaned_since_ms.clear()

@@ -46,7 +46,10 @@ Older pings may still be in flight when the replication link breaks.
 
 
 def max_wait_ms(timeout_ms: int) -> int:
-    """Return how long recovery may take, given the node timeout. After that, the primary serves the data it has."""
+    """Return how long a restarted primary waits for a replica with more data to take over: 4 node timeouts plus 5 s.
+
+    `timeout_ms` is the node timeout. After the wait, the primary serves the data it has.
+    """
     return WAIT_TIMEOUTS * timeout_ms + WAIT_EXTRA_MS
 
 
@@ -54,13 +57,14 @@ def max_wait_ms(timeout_ms: int) -> int:
 
 
 def _eligible_replicas(core: ClusterCore) -> list[Member]:
-    """Return the replicas of this node that are allowed to fail over."""
+    """Return the replicas of this node that do not have `cluster-replica-no-failover` set."""
     return [replica for replica in core.myself.replicas if not replica.flags & NOFAILOVER]
 
 
 def _find_replica_ahead(core: ClusterCore) -> Member | None:
-    """Return an eligible replica that has advertised a higher offset than this node's, preferably a
-    reachable one, or None.
+    """Return a replica of this node that may fail over and has advertised a higher replication offset, or None.
+
+    A reachable one is preferred.
     """
     ahead = [replica for replica in _eligible_replicas(core) if replica.offset > core.offset]
     return next((replica for replica in ahead if not replica.flags & _DOWN), ahead[0] if ahead else None)
@@ -76,9 +80,10 @@ def _is_loading(member: Member) -> bool:
 
 
 def should_wait_for_replica(core: ClusterCore, now_ms: int) -> bool:
-    """Return whether this restarted primary must keep waiting for a replica with more data to take over.
+    """Return whether this restarted primary must not serve yet, because a replica may have more data and take over.
 
-    Also starts and ends the wait, and mutes this node once it has waited for `MUTE_AFTER_MS`.
+    Also starts and ends the wait, which lasts at most `max_wait_ms`. After `MUTE_AFTER_MS` this node stops answering
+    pings, so that the others see it fail.
     """
     recovery, myself = core.recovery, core.myself
     if recovery.finished or not myself.slot_count or (recovery.waiting_since_ms is None and not core.rejoining):
@@ -111,9 +116,10 @@ def should_wait_for_replica(core: ClusterCore, now_ms: int) -> bool:
 
 
 def unmute_if_superseded(core: ClusterCore, header: BusHeader, now_ms: int) -> None:
-    """Resume answering pings if the unverified `header` claims this muted primary's slots in a higher epoch.
+    """Resume answering pings if `header` claims this restarted primary's slots in a higher config epoch.
 
-    The claim can only be verified by exchanging pings with the other nodes.
+    The primary had stopped answering so that a replica with more data would take over. The sender of `header` is
+    unproven, and the claim can only be checked by exchanging pings with the other nodes.
     """
     has_higher_epoch = header.config_epoch > core.myself.config_epoch
     if core.gossip.muted and has_higher_epoch and int.from_bytes(header.slots, "little") & core.slotmap.bits(core.myself.id):
@@ -122,14 +128,17 @@ def unmute_if_superseded(core: ClusterCore, header: BusHeader, now_ms: int) -> N
 
 
 def _stop_waiting(core: ClusterCore, now_ms: int) -> None:
-    """End this primary's wait for a replica, and resume answering pings."""
+    """End this restarted primary's wait for a replica with more data to take over, and resume answering pings."""
     core.recovery.finished = True
     core.recovery.waiting_since_ms = None
     core.gossip.unmute(now_ms)
 
 
 def should_defer_full_sync(core: ClusterCore, offset: int) -> bool:
-    """Return whether this restarted primary must refuse a full sync to a replica at `offset`, which may have more data."""
+    """Return whether this just-restarted primary must postpone a full sync, because the replica may have more data.
+
+    That is so while the primary is still loading, or if the replica's replication `offset` is above its own.
+    """
     recovery, myself = core.recovery, core.myself
     undecided = core.rejoining or recovery.waiting_since_ms is not None
     serves = myself.is_primary and myself.slot_count > 0
@@ -141,18 +150,29 @@ def should_defer_full_sync(core: ClusterCore, offset: int) -> bool:
 
 
 def _can_request_failover(core: ClusterCore) -> bool:
-    """Return whether this replica has loaded data of its own shard, is allowed to fail over, and has not given up."""
+    """Return whether this replica could take over from a primary that restarted with less data.
+
+    It must hold data of its own shard, have finished loading, not have `cluster-replica-no-failover` set, and not have
+    abandoned an earlier attempt.
+    """
     allowed = core.has_shard_data and not core.settings.replica_no_failover and not core.recovery.finished
     return allowed and core.offset > 0 and not core.loading
 
 
 def can_replace_primary(core: ClusterCore, primary: Member) -> bool:
-    """Return whether this replica holds data from the stream of `primary` and may still request a failover against it."""
+    """Return whether this replica may start a failover if `primary` turns out to have lost data in a restart.
+
+    It must have synced with that primary since its own start, hold data, be allowed to fail over, and not have
+    abandoned an earlier attempt.
+    """
     return _can_request_failover(core) and core.recovery.synced_with == primary.id
 
 
 def on_data_loaded(core: ClusterCore, shard: str) -> None:
-    """Record whether the data file being loaded, which belongs to `shard`, is from this node's own shard."""
+    """Record whether the data file being loaded, which was saved in `shard`, is from this node's own shard.
+
+    A replica may use the data in a failover only if it is.
+    """
     is_own_shard = shard == core.shard_name
     core.recovery.loaded_from_file = core.myself.is_replica and is_own_shard
     core.has_foreign_data = core.myself.is_replica and not is_own_shard
@@ -160,9 +180,9 @@ def on_data_loaded(core: ClusterCore, shard: str) -> None:
 
 
 def check_primary_offset(core: ClusterCore, sender: Member, header: BusHeader, now_ms: int) -> None:
-    """Request a failover if `header` shows that this replica's primary has lost data.
+    """Start a failover if `header` shows that this replica's primary has a lower replication offset. It has then lost data.
 
-    Called for every verified message. Acts only on those from the primary while the replication link is down.
+    Called for every trusted message. Acts only on those from the primary while the replication link is down.
     """
     recovery = core.recovery
     if sender is not core.myself.primary or core.replication_link.connected:
@@ -186,7 +206,11 @@ def check_primary_offset(core: ClusterCore, sender: Member, header: BusHeader, n
 
 
 def can_accept_full_sync(core: ClusterCore, offset: int) -> bool:
-    """Return whether this replica may replace its data by a full sync of a different history that ends at `offset`."""
+    """Return whether this replica may discard its data for a full sync whose replication offset is `offset`.
+
+    It may not if `offset` is below its own, which means that the primary has lost data, and it can still fail over
+    instead.
+    """
     primary = core.myself.primary
     return primary is None or not can_replace_primary(core, primary) or offset >= core.offset
 
@@ -199,7 +223,10 @@ def on_full_sync_refused(core: ClusterCore, now_ms: int) -> None:
 
 
 def _request_failover(core: ClusterCore, primary: Member, now_ms: int) -> None:
-    """Start requesting a failover, because `primary` has lost data that this replica still has."""
+    """Mark this replica as wanting to replace `primary`, which restarted with less data, and log that.
+
+    `elections.advance_election` then requests the votes. Does nothing if it is already marked.
+    """
     recovery = core.recovery
     if recovery.failover_requested_ms is not None:
         return
@@ -228,7 +255,10 @@ def _abandon_failover(core: ClusterCore) -> None:
 
 
 def on_election_won(core: ClusterCore, former: Member, now_ms: int) -> None:
-    """Record that this node has replaced the restarted primary `former`, which may keep serving until it learns of that."""
+    """Record that this node has replaced the restarted primary `former`, so that it waits before serving.
+
+    `former` may keep serving until it learns of that. The wait ends when it steps down, or after one node timeout.
+    """
     core.recovery.former_primary = former.id
     core.recovery.former_lease_end_ms = now_ms + core.settings.node_timeout_ms
 
@@ -253,7 +283,7 @@ def _has_stepped_down(core: ClusterCore, former: Member) -> bool:
 
 
 def on_stream_started(core: ClusterCore) -> None:
-    """Record that this replica is in sync with its primary's stream, and clear its recovery state."""
+    """Record that this replica is in sync with its primary, and drop any attempt to replace it after its restart."""
     recovery, primary = core.recovery, core.myself.primary
     if primary is not None:
         core.has_foreign_data, core.shared_history_end, core.last_synced_shard = False, None, primary.shard_id

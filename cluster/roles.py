@@ -11,8 +11,9 @@ from hashslot.gossip.messages import BusHeader
 
 
 def update_role(core: ClusterCore, sender: Member, header: BusHeader) -> None:
-    """Record the role that `sender` advertises in a verified header, and follow it if that reveals a failover in this
-    shard.
+    """Record whether `sender` is a primary or whose replica it is, according to its trusted `header`.
+
+    If `sender` is this node's primary and has become a replica, this node starts replicating the new primary.
     """
     if header.primary is None:
         set_primary_role(core, sender)
@@ -64,8 +65,10 @@ def _follow_new_primary(core: ClusterCore, sender: Member) -> None:
 
 
 def _demote_member(core: ClusterCore, sender: Member, primary: Member | None, header: BusHeader) -> None:
-    """Record that `sender`, known as a primary, has become a replica of `primary` (None if unknown), and
-    remove its slots.
+    """Record that `sender`, known as a primary, has become a replica of `primary` (None if unknown).
+
+    If both are in one shard, this was a failover, and the slots of `sender` pass to `primary` unless `header` is stale.
+    Otherwise they become unassigned.
     """
     same_shard = primary is not None and primary.shard_id is not None and primary.shard_id == sender.shard_id
     if primary is not None and same_shard and primary is not core.myself:

@@ -111,7 +111,7 @@ def _error_while_down(cluster: ClusterMachine, writes: bool, sharded_pubsub: boo
 
 
 def _migration_target(cluster: ClusterMachine, slot: int) -> Member:
-    """Return the member to which `slot` is migrating."""
+    """Return the node to which `slot`, which must be marked as migrating, is moving."""
     return cluster.members[cluster.slotmap.migrating[slot]]
 
 

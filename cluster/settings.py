@@ -58,7 +58,7 @@ class MachineSettings(Struct, frozen=True):
 
     @property
     def advertised_secondary_port(self) -> int:
-        """The advertised client port that is not the main one, or 0 if there is none."""
+        """The other client port advertised to nodes: the plain one if `tls_cluster` is set, else the TLS one. 0 if none."""
         if self.tls_cluster:
             return self.announce_port or self.port
         return self.announce_tls_port or self.tls_port

@@ -60,7 +60,7 @@ class SlotGrant(Struct, frozen=True):
 
     @property
     def bits(self) -> int:
-        """The granted slots, as bits."""
+        """The slots that the migration's target may take, as a bitmask in which bit n is slot n."""
         return ranges_to_bits(self.ranges)
 
 
@@ -78,7 +78,7 @@ class RecentImport(Struct):
 
     @property
     def bits(self) -> int:
-        """All of the slots, released or not, as bits."""
+        """A bitmask (bit n is slot n) of all the imported slots, whether or not their previous owner still claims them."""
         return self.unreleased | self.released
 
 
@@ -86,6 +86,7 @@ class SlotMap:
     """The owner of each slot (at most one), and the state of this node's slot migrations."""
 
     def __init__(self) -> None:
+        """Create a map in which no slot has an owner or is being migrated."""
         self._owner: list[NodeId | None] = [None] * SLOT_COUNT
         self._bits: dict[NodeId, int] = {}
         self._bitmaps: dict[NodeId, bytes] = {}
@@ -131,11 +132,14 @@ class SlotMap:
         return self._bits.get(node, 0).bit_count()
 
     def migrating_to(self, node: NodeId) -> int:
-        """Return, as bits, the slots that are marked as migrating to `node`."""
+        """Return a bitmask (bit n is slot n) of the slots that are marked as migrating to `node`."""
         return slots_to_bits(slot for slot, to in self.migrating.items() if to == node)
 
     def granted_to(self, node: NodeId) -> int:
-        """Return, as bits, the slots that atomic migrations have granted to `node`."""
+        """Return a bitmask (bit n is slot n) of the slots that this node has permitted `node` to take over.
+
+        The source of an atomic slot migration gives that permission in the last step.
+        """
         bits = 0
         for grant in self.grants.values():
             if grant.peer == node:
@@ -153,15 +157,18 @@ class SlotMap:
         return bitmap
 
     def claimed_bits(self, node: NodeId) -> int:
-        """Return, as bits, the slots that `node` owns and has not stopped claiming."""
+        """Return a bitmask (bit n is slot n) of the slots assigned to `node` that its pings still advertise."""
         return self._bits.get(node, 0) & ~self.unclaimed
 
     def is_unclaimed(self, slot: int) -> bool:
-        """Return whether `slot` is unassigned or its owner has stopped claiming it."""
+        """Return whether `slot` is unassigned, or its recorded owner no longer advertises it in its pings."""
         return self.owner_of(slot) is None or bool(self.unclaimed >> slot & 1)
 
     def recent_import_bits(self) -> int:
-        """Return, as bits, all slots that were recently imported with SETSLOT NODE."""
+        """Return a bitmask (bit n is slot n) of the slots that this shard recently received with SETSLOT NODE.
+
+        A slot stays in it until its previous shard can no longer claim it.
+        """
         bits = 0
         for recent in self.recent_imports.values():
             bits |= recent.bits
@@ -177,7 +184,7 @@ class SlotMap:
     # Changes ----------------------------------------------------------------------------------------------------------
 
     def assign(self, bits: int, node: NodeId | None) -> set[NodeId]:
-        """Assign the slots in `bits` to `node`, or unassign them if it is None.
+        """Assign the slots in the bitmask `bits` to `node`, or unassign them if it is None.
 
         Return the nodes whose slots may have changed.
         """
@@ -199,18 +206,28 @@ class SlotMap:
         return touched
 
     def record_import(self, bits: int, source: NodeId, now_ms: int) -> None:
-        """Record that the slots in `bits` were imported from `source` with SETSLOT NODE."""
+        """Record that the slots in the bitmask `bits` came from `source` with SETSLOT NODE.
+
+        Its stale claims to them are then ignored.
+        """
         recent = self.recent_imports.setdefault(source, RecentImport())
         recent.unreleased |= bits
         recent.imported_ms = now_ms
 
     def record_export(self, bits: int, target: NodeId) -> None:
-        """Record that the slots in `bits` were given to `target` with SETSLOT NODE."""
+        """Record that the slots in the bitmask `bits` were given to `target` with SETSLOT NODE.
+
+        This lets the source reclaim them if the target fails over and no node claims them.
+        """
         if bits:
             self.recent_exports[target] = self.recent_exports.get(target, 0) | bits
 
     def forget_imports(self, bits: int) -> None:
-        """Remove the slots in `bits` from `recent_imports`, because they have moved on or their ownership is settled."""
+        """Drop the record that the slots in the bitmask `bits` were recently imported with SETSLOT NODE.
+
+        Claims by their previous owner are then no longer ignored. Call this when they have moved on or their ownership
+        is settled.
+        """
         for source, recent in list(self.recent_imports.items()):
             recent.unreleased &= ~bits
             recent.released &= ~bits
@@ -224,7 +241,7 @@ class SlotMap:
         self.version += 1
 
     def close_all_slots(self) -> None:
-        """Clear all open slots and all records of recent imports and exports."""
+        """Clear all migrating and importing marks, and all records of slots recently moved with SETSLOT NODE."""
         self.recent_imports.clear()
         self.recent_exports.clear()
         self.migrating.clear()
@@ -232,7 +249,10 @@ class SlotMap:
         self.version += 1
 
     def close_slots_with(self, node: NodeId) -> None:
-        """Clear the open slots, recent imports and recent exports whose peer is `node`, which is leaving the cluster."""
+        """Clear the migrating and importing marks that name `node`, and the records of recent moves to or from it.
+
+        Call this when `node` leaves the cluster.
+        """
         self.recent_imports.pop(node, None)
         self.recent_exports.pop(node, None)
         for open_slots in (self.migrating, self.importing):
@@ -241,14 +261,14 @@ class SlotMap:
         self.version += 1
 
     def retarget_open_slots(self, former: NodeId, successor: NodeId) -> None:
-        """Replace `former` with `successor` as the peer of open slots, after a failover in their shard."""
+        """Make migrating and importing marks that name `former` name `successor`, which has replaced it in a failover."""
         for open_slots in (self.migrating, self.importing):
             for slot in [slot for slot, peer in open_slots.items() if peer == former]:
                 open_slots[slot] = successor
         self.version += 1
 
     def _set_bits(self, node: NodeId, bits: int) -> None:
-        """Store `bits` as the slots of `node`, drop its cached bitmap and ranges, and update `owner_count`."""
+        """Store the bitmask `bits` as the slots of `node`, drop its cached bitmap and ranges, and update `owner_count`."""
         self._bitmaps.pop(node, None)
         self._ranges.pop(node, None)
         if bits:

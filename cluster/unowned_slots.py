@@ -21,9 +21,10 @@ SOURCE_TIMEOUTS = 4
 
 
 def claim_unowned_slots(core: ClusterCore, now_ms: int) -> None:
-    """Claim slots that were migrating to or from this shard and that no node has claimed for a long time.
+    """Take ownership of slots that an interrupted SETSLOT migration to or from this shard left without an owner.
 
-    Called on every tick.
+    Acts only on a primary, after no node has claimed them for several node timeouts. Bumps the config epoch and
+    announces the change. Called on every tick.
     """
     slotmap, previous = core.slotmap, core.unowned_since_ms
     in_migration = slots_to_bits(slotmap.importing) | _slots_exported_to_demoted_nodes(core)
@@ -45,9 +46,10 @@ def claim_unowned_slots(core: ClusterCore, now_ms: int) -> None:
 
 
 def _slots_exported_to_demoted_nodes(core: ClusterCore) -> int:
-    """Return, as bits, the unclaimed slots that this shard handed to nodes that have since become replicas.
+    """Return a bitmask of the slots that this shard gave to a node that is now a replica, and that no node claims.
 
-    Also removes from `recent_exports` those of their slots that some node claims.
+    Also removes the slots of such nodes that some node does claim from `recent_exports`, the record of slots given
+    away.
     """
     slotmap, found = core.slotmap, 0
     for target in [node for node in slotmap.recent_exports if node in core.members and core.members[node].is_replica]:
@@ -60,7 +62,11 @@ def _slots_exported_to_demoted_nodes(core: ClusterCore) -> int:
 
 
 def _has_waited_long_enough(core: ClusterCore, slot: int, since_ms: int, now_ms: int) -> bool:
-    """Return whether this node may claim `slot`, which no node has claimed since `since_ms`."""
+    """Return whether this node has waited long enough to take `slot`, which no node has claimed since `since_ms`.
+
+    If it was importing the slot, it waits two node timeouts. If it gave the slot away, every possible owner must have
+    answered a ping sent over four node timeouts later.
+    """
     timeout_ms = core.settings.node_timeout_ms
     if not core.slotmap.is_unclaimed(slot):
         return False

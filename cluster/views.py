@@ -152,8 +152,9 @@ def format_open_slots(migrating: Mapping[int, NodeId], importing: Mapping[int, N
 
 
 def _announced_client_address(node: NodeView, viewer: ClientProfile) -> ClientAddress:
-    """Return the `cluster-announce-client-*` overrides of `node` that apply to the client `viewer`: none
-    if it is internal.
+    """Return the `cluster-announce-client-*` addresses and ports of `node` that apply to the client `viewer`.
+
+    The result is empty if the client is on the nodes' own network (`cluster-internal-networks`).
     """
     return NO_CLIENT_ADDRESS if viewer.internal else node.client_address
 
@@ -234,7 +235,7 @@ def build_replicas_reply(cluster: ClusterView, viewer: ClientProfile, primary: N
 
 
 def _build_endpoint_entry(cluster: ClusterView, node: NodeView, viewer: ClientProfile) -> Endpoint:
-    """Return the entry for `node` in a CLUSTER SLOTS reply."""
+    """Return `[endpoint, port, node ID, metadata]` for `node` in a CLUSTER SLOTS reply to the client `viewer`."""
     metadata: dict[bytes, bytes] = {}
     if viewer.endpoint is not EndpointType.IP:
         metadata[b"ip"] = client_ip(node, viewer).encode()

@@ -49,14 +49,17 @@ MIN_GRACE_MS = 3000
 
 
 def grace_period_ms(timeout_ms: int) -> int:
-    """Return how long after a primary's failure votes are reserved for its replica with the most data, given the node
-    timeout.
+    """Return how long after a primary's failure only its replica with the most data can get votes.
+
+    This is twice the node timeout `timeout_ms`, and at least 3 s.
     """
     return max(GRACE_TIMEOUTS * timeout_ms, MIN_GRACE_MS)
 
 
 def vote_validity_ms(core: ClusterCore, is_manual: bool) -> int:
-    """Return how long after the first request a vote remains valid, for a manual failover or an automatic one.
+    """Return how long a failover vote stays valid after it was first requested.
+
+    This is the manual failover timeout if `is_manual`, and otherwise the node timeout.
 
     For at least this long, a voter does not renew the old primary's lease, and a primary that paused for a manual
     failover accepts no writes.
@@ -65,7 +68,10 @@ def vote_validity_ms(core: ClusterCore, is_manual: bool) -> int:
 
 
 def on_vote_request(core: ClusterCore, candidate: Member, header: BusHeader, link: BusLink, now_ms: int) -> None:
-    """Handle a FAILOVER_AUTH_REQUEST: vote for `candidate`, or log why not. A node that is not a voter only records it."""
+    """Handle a FAILOVER_AUTH_REQUEST: vote for the replica `candidate`, or log why not.
+
+    A node that owns no slots cannot vote. If it is a replica, it records the request, because its primary may grant it.
+    """
     core.rival_election_epoch = max(core.rival_election_epoch, header.current_epoch)
     if not core.myself.is_voter:
         _record_request_as_replica(core, candidate, header, now_ms)
@@ -95,9 +101,10 @@ def _is_manual_failover(header: BusHeader) -> bool:
 
 
 def _record_request_as_replica(core: ClusterCore, candidate: Member, header: BusHeader, now_ms: int) -> None:
-    """Record a vote request for another shard in `core.inherited_votes`, if this node is a replica.
+    """If this node is a replica, remember that `candidate`, from another shard, has requested failover votes.
 
-    This replica's primary may grant the vote and then be replaced by this node, which must honour it.
+    This replica's primary may grant the vote and then be replaced by this node, which must honour it. The request is
+    stored in `core.inherited_votes`.
     """
     # Use the primary named in the request. The voter may know of a role change that this node has missed.
     primary = None if header.primary is None else core.members.get(header.primary)
@@ -107,7 +114,11 @@ def _record_request_as_replica(core: ClusterCore, candidate: Member, header: Bus
 
 
 def inherit_votes(core: ClusterCore, now_ms: int) -> None:
-    """After promotion, adopt the votes that the former primary may have granted and whose outcome is still unknown."""
+    """On a just-promoted replica, treat as its own the failover votes that its former primary may have cast.
+
+    Only votes whose outcome is still unknown count. This node then ignores the pings of the primaries that they were to
+    replace, so that their leases are not renewed.
+    """
     longest_ms = restarts.max_wait_ms(core.settings.node_timeout_ms)
     for node, vote in core.inherited_votes.items():
         primary, candidate = core.members.get(node), core.members.get(vote.candidate)
@@ -120,14 +131,17 @@ def inherit_votes(core: ClusterCore, now_ms: int) -> None:
 
 
 def restore_vote(core: ClusterCore, primary: Member, vote: SavedVote, now_ms: int) -> None:
-    """Restore a vote against `primary` that was granted before this node restarted, and block that primary's lease again."""
+    """After a restart, restore this node's saved `vote` for a replica to replace `primary`.
+
+    Until the outcome is known, this node again ignores the pings of `primary`, so that its lease is not renewed.
+    """
     expires_ms = now_ms + max(vote_validity_ms(core, is_manual) for is_manual in (False, True))
     core.votes[primary.id] = Vote(vote.candidate, 0, vote.epoch, expires_ms)  # With time 0, it delays no other candidate.
     block_lease(core, primary, now_ms)
 
 
 def votes_to_save(core: ClusterCore) -> dict[NodeId, SavedVote]:
-    """Return the votes whose outcome is unknown, keyed by the primary that was to be replaced, for nodes.conf.
+    """Return this node's failover votes with an unknown outcome, for nodes.conf, keyed by the primary to be replaced.
 
     A primary that has paused for a manual failover is saved as having voted for its replica in epoch 0, since the
     actual request is still to come.
@@ -143,13 +157,20 @@ def votes_to_save(core: ClusterCore) -> dict[NodeId, SavedVote]:
 
 
 def block_lease(core: ClusterCore, primary: Member, now_ms: int) -> None:
-    """Stop renewing the lease of `primary` until the outcome of this node's vote against it is known or has timed out."""
+    """Stop answering the pings of `primary`, which this node has voted to replace, so that its lease is not renewed.
+
+    This lasts until the election's outcome is known, or at most `restarts.max_wait_ms`.
+    """
     primary.lease_blocked_until_ms = now_ms + restarts.max_wait_ms(core.settings.node_timeout_ms)
     core.outbox.needs_state_update = core.outbox.needs_state_update or primary is core.myself
 
 
 def resolve_votes(core: ClusterCore, sender: Member, now_ms: int) -> None:
-    """Unblock or shorten the block on a primary's lease if the verified state of `sender` settles a vote against it."""
+    """Resume answering a primary that this node voted to replace, if a trusted ping from `sender` shows the outcome.
+
+    If `sender` is the candidate and has won or can no longer win, answers resume at once. If it is that primary, with a
+    config epoch above the vote's, they resume within one node timeout.
+    """
     timeout_ms = core.settings.node_timeout_ms
     for node, vote in core.votes.items():
         primary = core.members[node]
@@ -165,12 +186,15 @@ def resolve_votes(core: ClusterCore, sender: Member, now_ms: int) -> None:
 
 
 def _is_outcome_known(candidate: Member, vote: Vote) -> bool:
-    """Return whether `candidate` has announced that it won, or has answered a ping sent after `vote` expired."""
+    """Return whether the election in which `candidate` got `vote` is known to be over.
+
+    It is if the candidate has announced that it won, or has answered a ping sent after the vote expired.
+    """
     return (candidate.is_primary and candidate.config_epoch >= vote.epoch) or candidate.acked_ping_ms > vote.expires_ms
 
 
 def tick(core: ClusterCore, now_ms: int) -> None:
-    """Unblock the lease of each primary for which the wait for a vote's outcome has timed out."""
+    """Resume answering each primary that this node voted to replace, once the wait for the outcome has timed out."""
     for node in core.votes:
         primary = core.members[node]
         if primary.lease_blocked_until_ms and now_ms >= primary.lease_blocked_until_ms:
@@ -178,7 +202,10 @@ def tick(core: ClusterCore, now_ms: int) -> None:
 
 
 def _unblock_lease(core: ClusterCore, primary: Member, now_ms: int) -> None:
-    """Resume answering `primary` after a vote against it is settled, starting with the pings that were left unanswered."""
+    """Resume answering the pings of `primary`, which this node had voted to replace, and send the withheld PONGs.
+
+    The primary can then renew its lease again.
+    """
     primary.lease_blocked_until_ms = 0
     link = primary.inbound_link
     if link is not None and link.pongs_owed:
@@ -202,7 +229,10 @@ def _has_voted_for(core: ClusterCore, candidate: Member, header: BusHeader) -> b
 
 
 def _send_vote(core: ClusterCore, candidate: Member, link: BusLink) -> None:
-    """Send FAILOVER_AUTH_ACK to `candidate`, whose request arrived on `link`."""
+    """Send a failover vote (FAILOVER_AUTH_ACK) to `candidate`, whose request arrived on `link`.
+
+    The vote goes on the candidate's known link if that is open, and otherwise on `link`.
+    """
     # If the request certainly came from the candidate, prefer the link that it opened: there it trusts the vote at
     # once.
     preferred_link = (
@@ -247,8 +277,9 @@ def _denial_reason(core: ClusterCore, candidate: Member, header: BusHeader, now_
 
 
 def _stale_claim_reason(core: ClusterCore, header: BusHeader) -> str:
-    """Return a denial reason if `header` claims slots that another primary owns in a higher config
-    epoch, and otherwise "".
+    """Return why to deny a vote if the request's `header` claims slots that a primary owns in a higher config epoch.
+
+    Returns "" if it does not.
     """
     claimed = int.from_bytes(header.slots, "little")
     for node in core.slotmap.owners():
@@ -260,8 +291,9 @@ def _stale_claim_reason(core: ClusterCore, header: BusHeader) -> str:
 
 
 def _better_candidate_reason(core: ClusterCore, candidate: Member, primary: Member, now_ms: int) -> str:
-    """Return a denial reason if a live sibling of `candidate` has more data and the grace period is not over, and
-    otherwise "".
+    """Return why to deny `candidate` a vote if another live replica of `primary` has more data, and otherwise "".
+
+    Always "" once `primary` has been failed for `grace_period_ms`, in case that replica never wins.
     """
     offset = candidate.offset  # From its last header, or 0 if that offset belongs to another shard.
     timeout_ms = core.settings.node_timeout_ms

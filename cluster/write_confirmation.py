@@ -108,8 +108,9 @@ def failover_candidates(core: ClusterCore, now_ms: int) -> list[Member]:
 
 
 def is_needed(core: ClusterCore, now_ms: int) -> bool:
-    """Return whether writes need confirmation, that is, whether a replica could be elected while this primary is
-    partitioned.
+    """Return whether this primary's writes need confirmation, because it could be replaced while it is partitioned.
+
+    That is so if it has an electable replica, and the other slot-owning primaries form a majority without it.
     """
     if not core.myself.replicas or not lease.is_needed(core):
         return False
@@ -118,26 +119,39 @@ def is_needed(core: ClusterCore, now_ms: int) -> bool:
 
 
 def window_ms(core: ClusterCore) -> int:
-    """Return how old the oldest unconfirmed write may get before write replies are withheld."""
+    """Return how long a write may stay unconfirmed by the replicas or a majority before write replies are withheld.
+
+    This is normally 100 to 250 ms, and longer on a slow network or in a large cluster.
+    """
     return max(
         _base_window_ms(core), min(ROUND_TRIPS * min(core.confirmation.round_trips_ms), core.settings.node_timeout_ms // 2)
     )
 
 
 def _base_window_ms(core: ClusterCore) -> int:
-    """Return the confirmation window for this node timeout and cluster size, before allowing for a slow network."""
+    """Return how long a write may stay unconfirmed before write replies are withheld, ignoring network latency.
+
+    This is a twentieth of the node timeout, clamped to 100 to 250 ms, but at least 2 ms per other voter in a majority.
+    """
     wanted_ms = min(max(core.settings.node_timeout_ms // WINDOW_DIVISOR, MIN_WINDOW_MS), MAX_BASE_WINDOW_MS)
     return max(wanted_ms, PER_VOTER_MS * (quorum(core.slotmap.owner_count) - 1))
 
 
 def reply_deadline_ms(core: ClusterCore) -> int | None:
-    """Return the time until which write replies may be sent, or None if only the lease limits them."""
+    """Return the time after which replies to writes must be withheld, because an earlier write is still unconfirmed.
+
+    A write is confirmed by the replicas or by a majority of the primaries. Returns None if all writes are confirmed or
+    the cluster is down.
+    """
     since_ms = core.confirmation.unconfirmed_since_ms
     return None if since_ms is None or not core.ok else since_ms + window_ms(core)
 
 
 def next_request_ms(core: ClusterCore) -> int | None:
-    """Return the time from which writes must be reported with `on_writes`, or None if they currently need not be."""
+    """Return when the next request to confirm writes is due. From then on, call `on_writes` after executing writes.
+
+    Returns 0 if the next write must be reported at once, and None if writes currently need no confirmation.
+    """
     confirmation = core.confirmation
     if confirmation.unconfirmed_since_ms is None:
         return 0 if core.ok and is_needed(core, confirmation.last_event_ms) else None
@@ -153,7 +167,10 @@ def next_request_ms(core: ClusterCore) -> int | None:
 
 
 def _voter_fallback_ms(core: ClusterCore) -> int:
-    """Return the age of the oldest unconfirmed write at which other voters are pinged in addition to the replicas."""
+    """Return how long to wait for the replicas to confirm a write before also pinging other primaries to confirm it.
+
+    This is 70% of `window_ms`, the time after which write replies are withheld.
+    """
     return window_ms(core) * 7 // 10
 
 
@@ -161,7 +178,10 @@ def _voter_fallback_ms(core: ClusterCore) -> int:
 
 
 def on_writes(core: ClusterCore, now_ms: int) -> None:
-    """Record that this primary has executed writes whose replies are about to be sent, and request their confirmation."""
+    """Record that this primary has executed writes that it is about to answer, and request their confirmation.
+
+    The request is a REPLCONF GETACK to the replicas and, if they are late, pings to other primaries.
+    """
     if core.confirmation.unconfirmed_since_ms is None and is_needed(core, now_ms):
         majority_ms = lease.expiry_ms(core) - core.settings.node_timeout_ms
         is_silent = now_ms - majority_ms > cron.ping_period_ms(core.gossip) + SILENCE_MARGIN_MS
@@ -187,7 +207,10 @@ def request_confirmation(core: ClusterCore, now_ms: int) -> None:
 
 
 def _ping_voters_if_late(core: ClusterCore, now_ms: int) -> None:
-    """Ping other voters if the replicas are late in confirming writes, and mark writes as stalled after two windows."""
+    """Ping other primaries if the replicas are late in acknowledging writes, so that a majority confirms them.
+
+    Once a write has been unconfirmed for twice `window_ms`, also log that and set `stalled`, which stops new writes.
+    """
     confirmation = core.confirmation
     if confirmation.unconfirmed_since_ms is None:
         return
@@ -204,9 +227,10 @@ def _ping_voters_if_late(core: ClusterCore, now_ms: int) -> None:
 
 
 def on_replica_ack(core: ClusterCore, ip: str, port: int, offset: int, now_ms: int) -> None:
-    """Record that the replica at `ip`:`port` has acknowledged the stream up to `offset`.
+    """Record that the replica at `ip`:`port` has acknowledged the replication stream up to `offset`.
 
-    Once every failover candidate has, the writes made before the last GETACK are confirmed.
+    Once every replica that could replace this node has, the writes made before the last REPLCONF GETACK count as
+    confirmed.
     """
     confirmation = core.confirmation
     if confirmation.required_offset is None or offset < confirmation.required_offset:
@@ -227,7 +251,10 @@ def on_replica_ack(core: ClusterCore, ip: str, port: int, offset: int, now_ms: i
 
 
 def after_event(core: ClusterCore, now_ms: int) -> None:
-    """After every event, confirm writes if a majority has answered, or stop tracking them if no replica could be elected."""
+    """Mark this primary's pending writes as confirmed if a majority has answered a later ping. Called after every event.
+
+    If no replica could replace this primary any more, stop tracking the writes instead.
+    """
     confirmation = core.confirmation
     confirmation.last_event_ms = now_ms
     if confirmation.unconfirmed_since_ms is None and confirmation.required_offset is None:
@@ -240,9 +267,9 @@ def after_event(core: ClusterCore, now_ms: int) -> None:
 
 
 def _check_majority(core: ClusterCore, now_ms: int) -> None:
-    """Confirm the writes made before the latest ping that a majority has answered.
+    """Mark as confirmed the writes made before the latest ping that a majority of the voters has answered.
 
-    This is expensive in a large cluster, so it is done only when the replicas are late.
+    This is expensive in a large cluster, so it is done only when the replicas are late in acknowledging the writes.
     """
     confirmation = core.confirmation
     if confirmation.unconfirmed_since_ms is None or now_ms - confirmation.unconfirmed_since_ms < _voter_fallback_ms(core):
@@ -259,7 +286,10 @@ def _check_majority(core: ClusterCore, now_ms: int) -> None:
 
 
 def _mark_confirmed(core: ClusterCore, until_ms: int, now_ms: int, *, newer_writes: bool) -> None:
-    """Mark all writes made before `until_ms` as confirmed. `newer_writes` says that there may have been writes since."""
+    """Mark all writes made before `until_ms` as confirmed, so that they no longer hold back replies or new writes.
+
+    If `newer_writes` is true, there may have been writes since, which count as unconfirmed from `until_ms`.
+    """
     confirmation = core.confirmation
     if confirmation.unconfirmed_since_ms is None or until_ms < confirmation.unconfirmed_since_ms:
         return

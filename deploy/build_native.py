@@ -88,7 +88,7 @@ def build(target: Path, objects: Path, extra: Sequence[str] = ()) -> int:
         return result, changed
 
     def compile_core() -> tuple[Path, bool]:
-        """Translate and compile core.pyx."""
+        """Translate core.pyx to C with Cython and compile it. Return the object file and whether it was rebuilt."""
         return compile_file(cythonize(objects), ["-w"])  # Warnings about generated code are not useful.
 
     with ThreadPoolExecutor(os.cpu_count()) as pool:
@@ -164,7 +164,10 @@ class NativeBuildHook(BuildHookInterface):  # type: ignore[misc]
         return [CYTHON]
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
-        """Build the engine before the archive is written. `version` is "standard" or "editable"."""
+        """Compile the native engine before hatchling writes the package, and add the result to `build_data`.
+
+        If `version` is "editable", it is compiled in the checkout instead. An sdist gets only Cython's C output.
+        """
         self._temp_dir = TemporaryDirectory(prefix="hashslot-native-")
         directory = Path(self._temp_dir.name)
         if self.target_name == "sdist":
@@ -212,7 +215,10 @@ def _build_or_record_reason(directory: Path, objects: Path) -> Path:
 
 
 def main() -> int:
-    """Compile in place, or run tests on a sanitized engine. Return the exit status."""
+    """Compile the native engine in the checkout, and return the exit status.
+
+    With `--sanitize`, run pytest on a build with AddressSanitizer and UBSan instead, then restore the normal build.
+    """
     parser = argparse.ArgumentParser(description="Compile the native engine in place.")
     parser.add_argument(
         "--sanitize",
@@ -241,7 +247,10 @@ def main() -> int:
 
 
 def _run_sanitized(command: Sequence[str]) -> int:
-    """Run `command` with the sanitizer preloaded, since Python itself is not sanitized, and with all memory from malloc."""
+    """Run `command` with AddressSanitizer preloaded and Python allocating from malloc, and return its exit status.
+
+    The library must be preloaded because Python itself is not built with it.
+    """
     query = [*find_compiler(), "-print-file-name=libasan.so"]
     library = subprocess.run(query, capture_output=True, text=True, check=True).stdout.strip()
     settings = {

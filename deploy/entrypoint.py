@@ -121,7 +121,9 @@ def read_client_ip(environ: Mapping[str, str]) -> str:
 
 
 def plan_members(config: ContainerConfig, addresses: Mapping[str, str]) -> list[PlannedNode]:
-    """Return the planned nodes in member order. Every container computes the same result.
+    """Return the node ID, role and slots of each container in `config.members`, in that order.
+
+    Every container computes the same result.
 
     `addresses` maps host names to IP addresses; a member missing from it gets an empty address.
 
@@ -250,7 +252,10 @@ def prepare_nodes_conf(config: ContainerConfig, directory: Path) -> str:
 
 
 def build_announce_options(own_ip: str, client_ip: str, routes: str) -> dict[str, str]:
-    """Return the settings that announce `own_ip` on the container network and `client_ip` (if set) to external clients."""
+    """Return the settings that announce `own_ip` on the container network and any `client_ip` to external clients.
+
+    `routes` is the text of /proc/net/route, from which the container networks are derived.
+    """
     options = {"cluster-announce-ip": own_ip}
     if client_ip:
         options |= {
@@ -273,9 +278,11 @@ def build_node_options(config: ContainerConfig, directory: Path, own_ip: str, ro
 
 
 def build_launcher_options(own_ip: str | None, client_ip: str, routes: str) -> dict[str, str]:
-    """Return the `hashslot up` options for running all nodes in this container.
+    """Return the `hashslot up` options that set the announced addresses when all nodes run in this container.
 
-    `own_ip` is None or a loopback address if the container has no network of its own; nothing is announced then.
+    Other containers are given `own_ip`, and external clients `client_ip` (127.0.0.1 if empty). `routes` is the text of
+    /proc/net/route. `own_ip` is None or a loopback address if the container has no network of its own; nothing is
+    announced then.
     """
     if own_ip is None or ipaddress.IPv4Address(own_ip).is_loopback:
         return {}

@@ -176,13 +176,16 @@ def _decode_ping(header: BusHeader, frame: bytes, kind: int, count: int, extensi
 
 
 def _decode_fail(header: BusHeader, frame: bytes, kind: int, count: int, extensions: int) -> Message:
-    """Decode the body of a FAIL message. Like all `_BODY_DECODERS`, this takes header fields that it may not need."""
+    """Decode a FAIL message, whose body in `frame` is the failed node's ID.
+
+    `kind`, `count` and `extensions` are unused: all `_BODY_DECODERS` share one signature.
+    """
     expect_length(frame, HEADER_BYTES + ID_LENGTH)
     return Fail(header, decode_id(frame[HEADER_BYTES:]))
 
 
 def _decode_publish(header: BusHeader, frame: bytes, kind: int, count: int, extensions: int) -> Message:
-    """Decode the body of a PUBLISH or PUBLISHSHARD message that has a full header."""
+    """Decode a PUBLISH or PUBLISHSHARD `frame` (according to `kind`) whose regular bus `header` is already parsed."""
     channel, message = _decode_publish_payload(frame, HEADER_BYTES)
     return Publish(header, channel, message, kind == MessageType.PUBLISHSHARD)
 
@@ -223,7 +226,10 @@ def _decode_module(header: BusHeader, frame: bytes, kind: int, count: int, exten
 
 
 def _decode_light(frame: bytes, kind: int) -> Message:
-    """Decode a frame that has the light header. Only PUBLISH and PUBLISHSHARD are valid as its type `kind`."""
+    """Decode a pub/sub `frame` that has Valkey's short 16-byte header instead of the regular bus header.
+
+    Raises: CodecError unless its type `kind` is PUBLISH or PUBLISHSHARD and its lengths are valid.
+    """
     if kind not in _PUBLISH_TYPES:
         raise CodecError(f"message type {kind} with a light header")
     channel, message = _decode_publish_payload(frame, LIGHT_HEADER_BYTES)
@@ -321,7 +327,7 @@ def _encode_non_ping(message: Message) -> bytes:
 
 
 def _encode_light(message: LightPublish) -> bytes:
-    """Encode a PUBLISH or PUBLISHSHARD with the 16-byte light header."""
+    """Encode a PUBLISH or PUBLISHSHARD with Valkey's short 16-byte header, which omits the sender's state."""
     kind = MessageType.PUBLISHSHARD if message.sharded else MessageType.PUBLISH
     body = _PUBLISH.pack(len(message.channel), len(message.message)) + message.channel + message.message
     return _LIGHT_HEADER.pack(SIGNATURE, LIGHT_HEADER_BYTES + len(body), VERSION, kind | LIGHT_TYPE_FLAG) + body
@@ -334,7 +340,10 @@ def _check_slot_bitmap(slots: bytes) -> None:
 
 
 def _encode_with_header(header: BusHeader, kind: MessageType, body: bytes, count: int = 0, extensions: int = 0) -> bytes:
-    """Return a frame of type `kind`: the full header, then `body`. `count` and `extensions` are a ping's item counts."""
+    """Return a bus frame of type `kind`: the encoded `header`, then `body`.
+
+    For a ping, `count` is the number of gossip entries in `body`, and `extensions` the number of extensions.
+    """
     _check_slot_bitmap(header.slots)
     flag_bits = int(header.message_flags)
     if extensions:

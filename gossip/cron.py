@@ -97,10 +97,10 @@ def tick(gossip: Gossip, now_ms: int) -> None:
 
 
 def adjust_after_suspend(gossip: Gossip, now_ms: int) -> None:
-    """Adjust the ping timers after this process was suspended since the last tick.
+    """Adjust the ping timers after this process was suspended, so that the gap alone marks no member as failing.
 
-    Up to half a node timeout of the gap counts as silence of members with a pending ping. That way dead nodes are still
-    detected on a machine that suspends its processes repeatedly.
+    At most half a node timeout of the gap counts as silence of members with a pending ping. That way dead nodes are
+    still detected on a machine that suspends its processes repeatedly.
     """
     stopped_ms, gossip.ticked_ms = gossip.ticked_ms, now_ms
     counted_ms = min(now_ms - stopped_ms, gossip.timeout_ms // 2) if stopped_ms else 0
@@ -126,11 +126,11 @@ def ping_period_ms(gossip: Gossip) -> int:
 
 
 def _spread_suspicion(gossip: Gossip, suspects: list[Member], now_ms: int) -> None:
-    """Gossip new `suspects` at once to some voters and to the suspects' replicas, so that a quorum forms quickly.
+    """Notify some voters and the replicas of `suspects` at once that these members have just become PFAIL.
 
-    A PING is used where possible, because its answer shows whether the receiver agrees. In a large cluster only a few
-    voters are notified, and they notify others if they agree. Each receiver gets one message, however many suspects
-    there are.
+    That way a majority agrees on FAIL quickly. A PING is used where possible, because its answer shows whether the
+    receiver agrees. In a large cluster only a few voters are notified, and they notify others if they agree. Each
+    receiver gets one message, however many suspects there are.
     """
     voters = [
         candidate

@@ -43,7 +43,7 @@ def decode_extensions(raw: bytes, count: int) -> Extensions:
 
 @lru_cache(maxsize=2048)
 def _decode_cached(raw: bytes, count: int) -> Extensions:
-    """Decode extensions through a cache, since a node sends the same ones with every ping."""
+    """Decode `count` ping extensions from `raw`. The result is cached, since a node sends the same ones with every ping."""
     return _decode_uncached(raw, count)
 
 
@@ -113,7 +113,7 @@ def _decode_name(data: bytes, is_valid: Callable[[str], bool]) -> str | None:
 
 @lru_cache(maxsize=1024)
 def _decode_client_ip(data: bytes, version: int) -> str | None:
-    """Return the address of IP `version` in `data`, or None if `data` is not exactly the encoding of one.
+    """Decode a ping extension's `data` as a NUL-padded address of IP `version`. Return None if it is not exactly that.
 
     In that case it is another server's extension with the same type number.
     """

@@ -41,7 +41,11 @@ _INHERITED_FLAGS = PRIMARY | REPLICA | PFAIL | FAIL | NOFAILOVER | MIGRATE_TO | 
 
 
 def process_gossip(gossip: Gossip, sender: Member, entries: Iterable[GossipEntry], now_ms: int) -> None:
-    """Process the gossip entries of a verified ping: new nodes, failure reports, PONG times and address changes."""
+    """Update the member table from the gossip `entries` of a trusted ping (one on a link that this node opened).
+
+    Adds unknown nodes, records the failure reports of `sender`, adopts newer PONG times, and takes new addresses for
+    members that are down.
+    """
     find, myself, is_voter = gossip.members.by_id.get, gossip.myself, sender.is_voter
     for entry in entries:
         member = find(entry.node)
@@ -63,7 +67,10 @@ def process_gossip(gossip: Gossip, sender: Member, entries: Iterable[GossipEntry
 
 
 def _process_failure_report(gossip: Gossip, sender: Member, member: Member, is_down: bool, now_ms: int) -> None:
-    """Add or withdraw the failure report of the voter `sender` about `member`, and mark it FAIL if that makes a quorum."""
+    """Record that the voter `sender` reports `member` as down, or withdraw that report if `is_down` is false.
+
+    Marks `member` as FAIL if a majority now agrees.
+    """
     if is_down:
         if add_report(member, sender.id, now_ms):
             gossip.outbox.log(
@@ -75,7 +82,10 @@ def _process_failure_report(gossip: Gossip, sender: Member, member: Member, is_d
 
 
 def process_liveness_only(gossip: Gossip, entries: Iterable[GossipEntry], now_ms: int) -> None:
-    """Take only the PONG times of healthy members from the gossip entries of an unverified ping."""
+    """Update the last-PONG times of the members that the gossip `entries` report as healthy, and ignore the rest.
+
+    This is for pings on inbound links, whose sender is unproven.
+    """
     find, myself = gossip.members.by_id.get, gossip.myself
     for entry in entries:
         member = find(entry.node)
@@ -111,7 +121,10 @@ def has_changed_extensions(member: Member, extensions: Extensions) -> bool:
 
 
 def process_extensions(gossip: Gossip, sender: Member, message: Ping, now_ms: int) -> None:
-    """Apply the extensions of a verified ping: the sender's names, client address and shard ID, and forgotten nodes."""
+    """Update the hostname, node name, client address and shard ID of `sender` from the extensions of a trusted ping.
+
+    Also forgets the nodes that the ping lists as banned by CLUSTER FORGET.
+    """
     extensions = message.extensions
     if extensions is NO_EXTENSIONS or extensions == NO_EXTENSIONS:
         if int(message.header.message_flags) & _EXTENSIONS_FLAG:
@@ -135,7 +148,10 @@ def process_extensions(gossip: Gossip, sender: Member, message: Ping, now_ms: in
 
 
 def _process_forgotten_node(gossip: Gossip, node: NodeId, seconds: int, now_ms: int) -> None:
-    """Forget `node` and ban it for `seconds`, as another member has. This node and its primary are exempt."""
+    """Remove the member `node` and ban it for `seconds`, because another node's ping lists it as forgotten.
+
+    Does nothing if it is unknown, this node itself, or its primary.
+    """
     member = gossip.members.get(node)
     if member is not None and member is not gossip.myself and member is not gossip.myself.primary:
         gossip.forget_member(member, now_ms + seconds * 1000)

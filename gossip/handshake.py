@@ -29,7 +29,7 @@ MISSED_MEET_TTL_MS = 600_000
 
 
 def handshake_timeout_ms(timeout_ms: int) -> int:
-    """Return how long a handshake may take, given the node timeout `timeout_ms`."""
+    """Return how long a handshake may take: the node timeout `timeout_ms`, but at least one second."""
     return max(timeout_ms, MIN_HANDSHAKE_TIMEOUT_MS)
 
 
@@ -83,7 +83,7 @@ def on_ping_from_unknown(gossip: Gossip, link: BusLink, header: BusHeader, now_m
 def complete_handshake(
     gossip: Gossip, link: BusLink, sender: Member | None, header: BusHeader, now_ms: int
 ) -> Member | None:
-    """Complete the handshake on `link` with the node ID in `header`, and return the new member.
+    """Give the temporary member on `link` its real node ID from `header`, which ends the handshake, and return it.
 
     `sender` is the existing member with that ID, if there is one. In that case the temporary member is dropped, its
     address is checked as a possible new address of `sender`, and None is returned.

@@ -12,28 +12,37 @@ class ClusterLayer(Protocol):
     """The callbacks through which the gossip state machine reaches the cluster layer."""
 
     def build_header(self) -> BusHeader:
-        """Return the header for a message from this node."""
+        """Return the bus message header that advertises this node's ID, address, role, epochs, offset and slots."""
 
     def voter_count(self) -> int:
         """Return the number of primaries that own slots."""
 
     def on_verified_header(self, sender: Member, header: BusHeader, now_ms: int) -> None:
-        """Process the current epoch and replication offset in the header of any verified message."""
+        """Record the current epoch and the replication offset of `sender` from `header`.
+
+        Called for every trusted message, that is, one on a link that this node opened.
+        """
 
     def on_verified_ping(self, sender: Member, header: BusHeader, link: BusLink, now_ms: int) -> None:
-        """Process the role and slot claim in a verified PING, PONG or MEET."""
+        """Update the role and slots of `sender` from a trusted PING, PONG or MEET (one on a link that this node opened)."""
 
     def on_unverified_ping(self, sender: Member, header: BusHeader, link: BusLink, now_ms: int) -> None:
-        """Answer a stale slot claim in an unverified PING or MEET on the same `link`. Must not apply the claim."""
+        """Send UPDATEs on `link` if the `header` of a PING or MEET claims slots that have a newer owner.
+
+        `link` is inbound, so the identity of `sender` is unproven, and the claim must not be applied.
+        """
 
     def on_unverified_update(self, sender: Member, update: Update, now_ms: int) -> None:
-        """Note an unverified UPDATE, which gossip is checking with the owner that it names. Must not apply it."""
+        """Record that an UPDATE from an unproven `sender` names a new slot owner, without changing the slot map.
+
+        The gossip layer pings that owner to find out whether it is true.
+        """
 
     def on_message(self, sender: Member, message: Message, link: BusLink, now_ms: int) -> None:
-        """Process a message from a member that the gossip layer does not handle itself."""
+        """Handle a bus message that is neither a ping nor a FAIL: an UPDATE, or a failover, pub/sub or module message."""
 
     def on_address_changed(self, member: Member) -> None:
-        """React to a change of the address of `member`."""
+        """Reconnect replication if `member`, whose address has just changed, is this node's primary."""
 
     def on_member_removed(self, member: Member) -> None:
-        """Drop all references to `member`, which is about to be removed from the table."""
+        """Unassign the slots of `member`, which is about to be removed, and drop the migrations and votes that name it."""

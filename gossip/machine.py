@@ -74,6 +74,14 @@ class Gossip:
         timeout_ms: int,
         learns_own_ip: bool,
     ) -> None:
+        """Create the bus state machine of the node `myself`, with no other members or links yet.
+
+        Args:
+            cluster: Receives the callbacks about slots, epochs and failovers.
+            outbox: Collects the effects.
+            timeout_ms: The node timeout.
+            learns_own_ip: Take this node's IP address from its connections, because none is configured.
+        """
         self.myself = myself
         self.members = MemberTable(myself)
         self.random = random
@@ -111,7 +119,7 @@ class Gossip:
         """All messages that had arrived by this time have been processed, so timeouts up to this time can be trusted."""
 
     def step(self, event: GossipEvent, now_ms: int) -> None:
-        """Process one event, and append its effects to `outbox`."""
+        """Process one bus event (a message, a link change or a timer tick), and append its effects to `outbox`."""
         if isinstance(event, MessageReceived):
             self._on_message(event, now_ms)
         elif isinstance(event, Tick):
@@ -208,8 +216,8 @@ class Gossip:
     ) -> None:
         """Send a PING, PONG or MEET (`kind`) on `link`, with a gossip section unless `with_gossip` is false.
 
-        While this node is muted, nothing is sent unless `even_if_muted` is true. A suppressed PONG on an inbound link
-        is owed.
+        While this node is `muted` (silent on purpose, so that a replica replaces it), nothing is sent unless
+        `even_if_muted` is true. A PONG suppressed on an inbound link is sent later, by `unmute`.
         """
         if self.muted and not even_if_muted:
             link.pongs_owed += link.is_inbound and kind is MessageType.PONG
@@ -232,14 +240,14 @@ class Gossip:
     ) -> None:
         """Send `member` a PING on `link`, even if one is already pending.
 
-        Its timeout still runs from the first unanswered PING.
+        Its timeout still runs from the first unanswered PING. The keyword arguments are those of `send_ping`.
         """
         unanswered_ms = member.ping_sent_ms
         self.send_ping(link, MessageType.PING, now_ms, with_gossip=with_gossip, even_if_muted=even_if_muted)
         member.ping_sent_ms = unanswered_ms or member.ping_sent_ms
 
     def unmute(self, now_ms: int) -> None:
-        """Resume sending, and answer the pings that were ignored while muted.
+        """End this node's deliberate silence on the bus (`muted`), and answer the pings that it ignored meanwhile.
 
         Redis and Valkey send no new PING until the previous one is answered.
         """
@@ -283,9 +291,10 @@ class Gossip:
         self.outbox.mark_changed()
 
     def update_address(self, member: Member, header: BusHeader, now_ms: int) -> None:
-        """Handle the address in a verified header from `member`, if it has changed.
+        """Update the address of `member` if its trusted `header` announces a different one.
 
-        New client ports are accepted at once. A new bus address is probed first.
+        New client ports are accepted at once. A new IP or bus port is accepted only after the member has answered
+        there.
         """
         address = Address(header.ip or member.address.ip, header.port, header.bus_port, header.secondary_port)
         if address == member.address or not address.bus_port:
@@ -335,7 +344,11 @@ class Gossip:
                 self._on_verified_message(link, sender, message, now_ms)
 
     def _on_verified_message(self, link: BusLink, sender: Member | None, message: Message, now_ms: int) -> None:
-        """Handle a message on an outbound link, which proves who sent it. `sender` is None if its ID is not known yet."""
+        """Dispatch a message that arrived on a link that this node opened, and whose sender is therefore trusted.
+
+        Pings and FAIL messages are handled in this layer, and the rest go to the cluster layer. If `sender` is None
+        (not a member yet), only pings are handled.
+        """
         assert not isinstance(message, LightPublish)
         header = message.header
         if sender is not None:
@@ -354,7 +367,9 @@ class Gossip:
             self.cluster.on_message(sender, message, link, now_ms)
 
     def _process_header(self, sender: Member, header: BusHeader, now_ms: int) -> None:
-        """Record that a verified message has arrived from `sender`, and pass its header to the cluster layer."""
+        """Record that `sender` has sent a message on a link that this node opened, and give the cluster
+        layer its `header`.
+        """
         if int(header.message_flags) & _EXTENSIONS_FLAG:
             sender.flags |= EXTENSIONS
         sender.data_received_ms = now_ms
@@ -362,7 +377,10 @@ class Gossip:
         self.cluster.on_verified_header(sender, header, now_ms)
 
     def _on_own_message(self, link: BusLink, message: Message, now_ms: int) -> None:
-        """Handle a message that carries this node's own ID, which happens after a MEET to one of its own addresses."""
+        """Handle a ping that this node has sent to itself after a CLUSTER MEET with one of its own addresses.
+
+        A PING or MEET is answered, and the PONG then cancels the handshake. Other messages are ignored.
+        """
         if not isinstance(message, Ping):
             return
         if message.type is not MessageType.PONG:
@@ -393,8 +411,8 @@ class Gossip:
     def _identify_sender(self, link: BusLink, header: BusHeader, now_ms: int) -> Member | None:
         """Return the member that `header` names as its sender, or None if it is unknown or in handshake.
 
-        The first inbound link that names a member becomes its *established* link. A later one replaces it only after it
-        has fallen silent.
+        If `link` is inbound, also store it as that member's `inbound_link`, unless the member has one that has not
+        fallen silent.
         """
         member = link.member
         if member is not None and not member.flags & HANDSHAKE:
@@ -414,7 +432,9 @@ class Gossip:
         return sender
 
     def _on_verified_ping(self, link: BusLink, sender: Member | None, message: Ping, now_ms: int) -> None:
-        """Handle a PING, PONG or MEET on an outbound link: complete any handshake, then apply the sender's state and
+        """Handle a PING, PONG or MEET on a link that this node opened, whose sender is therefore trusted.
+
+        Answers it unless it is a PONG, completes any handshake, and then applies the sender's role, slots, address and
         gossip.
         """
         header = message.header
@@ -466,7 +486,10 @@ class Gossip:
             self.outbox.mark_changed(update_state=False)
 
     def _on_pong(self, member: Member, link: BusLink, now_ms: int) -> None:
-        """Record a verified PONG from `member`, and clear its PFAIL flag, or its FAIL flag if that is allowed."""
+        """Record a PONG from `member` on the outbound `link`, and clear its PFAIL flag.
+
+        A FAIL flag is cleared too, unless the member still owns slots and its replicas have not had time to take over.
+        """
         if self.own_ip_is_restored and self.learns_own_ip and link.local_ip:
             self.own_ip_is_restored = False
             self._set_own_ip(link.local_ip)

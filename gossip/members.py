@@ -179,6 +179,7 @@ class MemberTable:
     """All members by ID, including this node, and the blacklist of forgotten nodes."""
 
     def __init__(self, myself: Member) -> None:
+        """Create a table whose only member is `myself`, this node."""
         self.myself = myself
         self.by_id: dict[NodeId, Member] = {}
         self.all_members: list[Member] = []
@@ -188,9 +189,11 @@ class MemberTable:
         self.add(myself)
 
     def __len__(self) -> int:
+        """Return the number of members, including this node and those in handshake."""
         return len(self.all_members)
 
     def __iter__(self) -> Iterator[Member]:
+        """Iterate over all members, including this node, in arbitrary order."""
         return iter(self.all_members)
 
     def get(self, node: NodeId) -> Member | None:
@@ -256,12 +259,15 @@ class MemberTable:
         self.blacklist[node] = until_ms
 
     def is_banned(self, node: NodeId, now_ms: int) -> bool:
-        """Return whether `node` is on the blacklist."""
+        """Return whether `node` was forgotten (CLUSTER FORGET) and its ban has not expired.
+
+        Gossip must not add it again until then.
+        """
         self.expire_bans(now_ms)
         return node in self.blacklist
 
     def expire_bans(self, now_ms: int) -> None:
-        """Remove expired entries from the blacklist."""
+        """Remove the bans on forgotten nodes that have expired by `now_ms`."""
         if self.blacklist:
             expired = [node for node, until_ms in self.blacklist.items() if until_ms <= now_ms]
             for node in expired:

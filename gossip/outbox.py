@@ -45,6 +45,7 @@ class Outbox(Generic[ExtraEffectT]):
     """The effects of the current step, and the bus counters. `ExtraEffectT` covers the cluster layer's own effects."""
 
     def __init__(self) -> None:
+        """Create an outbox with no queued effects and all bus counters at zero."""
         self.effects: list[GossipEffect | ExtraEffectT] = []
         self.needs_persist = False
         """nodes.conf must be rewritten."""
@@ -58,7 +59,7 @@ class Outbox(Generic[ExtraEffectT]):
         self.bytes_received: dict[MessageType, int] = {}
 
     def put(self, effect: GossipEffect | ExtraEffectT) -> None:
-        """Append `effect` to the current step."""
+        """Queue `effect`, an action for the I/O layer, to be returned by the next `finish`."""
         self.effects.append(effect)
 
     def send(self, link: LinkId, message: Message) -> None:
@@ -93,14 +94,15 @@ class Outbox(Generic[ExtraEffectT]):
         self.received[kind] = self.received.get(kind, 0) + 1
 
     def count_bytes(self, message: Message, size: int, *, received: bool = False) -> None:
-        """Add `size` to the bytes sent, or `received`, for the type of `message`."""
+        """Add `size` to the byte counter for the type of `message`: that of bytes sent, or of bytes `received`."""
         counts, kind = self.bytes_received if received else self.bytes_sent, message_type(message)
         counts[kind] = counts.get(kind, 0) + size
 
     def defer(self, effects: list[GossipEffect | ExtraEffectT]) -> list[GossipEffect | ExtraEffectT]:
-        """Put the `effects` of a finished step back, to be emitted with the next step, and return an empty list.
+        """Requeue `effects`, a result of `finish`, so that the next `finish` returns them. Return those that cannot wait.
 
-        Only saves, messages and log lines can wait. If there is any other effect, all are returned unchanged.
+        Only saves, messages and log lines can wait, and the result is then empty. If there is any other effect, nothing
+        is requeued and all are returned unchanged.
         """
         if not all(isinstance(effect, Persist | SendMessage | Log) for effect in effects):
             return effects
@@ -112,9 +114,10 @@ class Outbox(Generic[ExtraEffectT]):
         return []
 
     def finish(self) -> list[GossipEffect | ExtraEffectT]:
-        """Return the effects of this step and clear them.
+        """Return the queued effects and clear the queue.
 
-        Any `Persist` comes first, so that no message is sent before the save.
+        If a save of nodes.conf was requested, its `Persist` effect comes first, so that no message is sent before the
+        save.
         """
         effects: Sequence[GossipEffect | ExtraEffectT] = self.effects
         result = [Persist(self.needs_fsync), *effects] if self.needs_persist else list(effects)

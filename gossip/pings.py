@@ -28,7 +28,7 @@ _NOT_GOSSIPED = HANDSHAKE | NOADDR
 def build_gossip_entry(member: Member, wall_ahead_ms: int) -> GossipEntry:
     """Return the gossip entry that describes `member`, reusing the last one if nothing has changed.
 
-    `wall_ahead_ms` converts the member's times to wall-clock time.
+    `wall_ahead_ms` is the wall clock minus the monotonic clock. It is added to the member's ping and PONG times.
     """
     address, cached = member.address, member.cached_entry
     ping_ms, pong_ms = member.ping_sent_ms, member.pong_received_ms
@@ -127,10 +127,10 @@ def _sample_adjacent_members(
 
 
 def build_own_extensions(members: MemberTable, receiver: Member | None, now_ms: int) -> Extensions:
-    """Return the extensions that describe this node and its blacklist, for a `receiver` that supports extensions.
+    """Return the ping extensions for `receiver`: this node's names, shard ID and client address, and banned nodes.
 
-    The client address is sent only to nodes that also accept light headers. Redis 8 gives extension type 4 another
-    meaning, and would read past the end of the address.
+    The client address is sent only to nodes that also accept Valkey's short pub/sub header (the LIGHT_HEADER flag).
+    Redis 8 gives extension type 4 another meaning, and would read past the end of the address.
     """
     myself = members.myself
     extensions = _cached_extensions(

@@ -90,8 +90,9 @@ class RejectionLog(Struct, eq=False):
 
 
 def log_rejection(gossip: Gossip, description: str, link: BusLink | None, now_ms: int) -> None:
-    """Log that the message in `description` was rejected. Logs at most one line per second, with a count
-    of those skipped.
+    """Log a warning that the bus message named by `description` was rejected, with the peer IP of `link` if known.
+
+    Logs at most one line per second, with a count of those skipped.
     """
     log = gossip.rejection_log
     if 0 <= now_ms - log.logged_ms < LOG_INTERVAL_MS:
@@ -120,10 +121,10 @@ def silence_ms(member: Member, now_ms: int, forever_ms: int) -> int:
 
 
 def request_verification(gossip: Gossip, member: Member, now_ms: int) -> None:
-    """Ping `member` on the outbound link, so that its PONG confirms or refutes an unverified message.
+    """Ping `member` on the link that this node opened, to check news that arrived in its name on an inbound link.
 
-    If such a PING is already pending, another is sent after its answer. Without an open link this does nothing, since a
-    PING is sent when the link opens.
+    Only the PONG is trusted. If such a PING is already pending, another is sent after its answer. Without an open link
+    this does nothing, since a PING is sent when the link opens.
     """
     link = member.link
     if link is None or not link.opened or member is gossip.myself:
@@ -137,8 +138,10 @@ def request_verification(gossip: Gossip, member: Member, now_ms: int) -> None:
 
 
 def on_verified_header(gossip: Gossip, member: Member, link: BusLink, header: BusHeader, now_ms: int) -> None:
-    """Store a verified `header` from `member` after it has been applied, and resolve the messages that
-    were waiting for it.
+    """Store `header` as the latest trusted state of `member`, from a ping on a link that this node opened.
+
+    Then deliver or reject the votes and vote requests from `member` that were held until such a ping could confirm
+    them.
     """
     previous = member.verified_header
     if previous is None or header.current_epoch > previous.current_epoch:
@@ -152,8 +155,9 @@ def on_verified_header(gossip: Gossip, member: Member, link: BusLink, header: Bu
 
 
 def has_unverified_changes(member: Member, header: BusHeader) -> bool:
-    """Return whether the unverified `header` differs from the last verified one of `member` in slots, epochs, role or
-    flags.
+    """Return whether `header`, from an inbound link, has news about the slots, epochs, role or flags of `member`.
+
+    It is compared with the member's last trusted header (from a link that this node opened). True if there is none yet.
     """
     verified = member.verified_header
     return header is not verified and (
@@ -168,9 +172,10 @@ def has_unverified_changes(member: Member, header: BusHeader) -> bool:
 
 
 def _resolve_unverified_messages(gossip: Gossip, member: Member, header: BusHeader, now_ms: int) -> None:
-    """Deliver the held votes and vote requests of `member` whose epoch its verified `header` has reached.
+    """Pass to the cluster layer the held votes and vote requests from `member` that its trusted `header` confirms.
 
-    The others are held until the node timeout, and then rejected.
+    They were held because they arrived on an inbound link, whose sender is unproven. One is confirmed when the header's
+    current epoch has reached its own. The others are held until the node timeout, and then rejected.
     """
     still_held: list[tuple[Message, BusLink, int]] = []
     held, member.unverified_messages = member.unverified_messages, still_held
@@ -194,7 +199,12 @@ def _resolve_unverified_messages(gossip: Gossip, member: Member, header: BusHead
 
 
 def on_unverified_message(gossip: Gossip, link: BusLink, sender: Member | None, message: Message, now_ms: int) -> None:
-    """Handle a message on an inbound link. `sender` is the member that it claims to come from, or None if unknown."""
+    """Handle a message on an inbound link, whose sender is unproven: pings are answered, and news is checked first.
+
+    Votes, vote requests, UPDATEs and FAILs take effect only once this node's own pings confirm them. MFSTART and
+    pub/sub messages are accepted only on the sender's known inbound link. `sender` is the member that the message
+    claims to come from, or None if unknown.
+    """
     if isinstance(message, Ping):
         _on_unverified_ping(gossip, link, sender, message, now_ms)
         return
@@ -218,7 +228,11 @@ def on_unverified_message(gossip: Gossip, link: BusLink, sender: Member | None, 
 
 
 def _on_unverified_ping(gossip: Gossip, link: BusLink, sender: Member | None, message: Ping, now_ms: int) -> None:
-    """Handle a PING, PONG or MEET on an inbound link: answer it, and ask the sender to verify any news that it contains."""
+    """Handle a ping on an inbound link, whose sender is unproven: answer a PING or MEET, but do not apply its news.
+
+    If it has news (slots, epochs, role, names, address or a failure), ping `sender` on the link that this node opened,
+    so that its PONG confirms it. A MEET from an unknown node (`sender` is None) starts a handshake.
+    """
     header = message.header
     if message.type is not MessageType.PONG:
         gossip.learn_own_ip(link, message.type, sender)
@@ -252,7 +266,7 @@ def _on_unverified_ping(gossip: Gossip, link: BusLink, sender: Member | None, me
 def _send_pong(gossip: Gossip, link: BusLink, sender: Member | None, now_ms: int) -> None:
     """Answer a PING on `link`, unless that would renew the lease of a primary that this node has voted to replace.
 
-    In that case the PONG is owed, and `send_owed_pongs` sends it later.
+    In that case the PONG is only counted in `link.pongs_owed`, and `send_owed_pongs` sends it later.
     """
     if sender is not None:
         if sender.slot_count and now_ms < sender.lease_blocked_until_ms:
@@ -275,7 +289,10 @@ def send_owed_pongs(gossip: Gossip, link: BusLink, now_ms: int) -> None:
 
 
 def _has_new_failure_report(gossip: Gossip, sender: Member, message: Ping) -> bool:
-    """Return whether the voter `sender` gossips, for the first time, that a member which is PFAIL here is unreachable."""
+    """Return whether `message` has a failure report, not yet recorded, about a member that this node flags as PFAIL.
+
+    Always false unless `sender` is a primary that owns slots, since only their reports count.
+    """
     if not sender.is_voter:
         return False
     for entry in message.gossip:
@@ -287,7 +304,10 @@ def _has_new_failure_report(gossip: Gossip, sender: Member, message: Ping) -> bo
 
 
 def _on_unverified_update(gossip: Gossip, sender: Member, update: Update, now_ms: int) -> None:
-    """Handle an unverified UPDATE by pinging the owner that it names, if the UPDATE has a newer config epoch for it."""
+    """Check an UPDATE from an inbound link, whose sender is unproven, by pinging the slot owner that it names.
+
+    The UPDATE itself is not applied. It is ignored unless it has a newer config epoch for that owner.
+    """
     owner = gossip.members.get(update.node)
     if owner is not None and owner is not gossip.myself and owner.config_epoch < update.config_epoch:
         gossip.cluster.on_unverified_update(sender, update, now_ms)
@@ -295,9 +315,9 @@ def _on_unverified_update(gossip: Gossip, sender: Member, update: Update, now_ms
 
 
 def on_fail_message(gossip: Gossip, link: BusLink, sender: Member, message: Fail, now_ms: int) -> None:
-    """Apply a FAIL message if this node also finds the member silent.
+    """Mark the node named in a FAIL `message` as failed if it has also ignored this node for half the node timeout.
 
-    Otherwise hold it and ping the member, which may be back.
+    Otherwise hold the message and ping that node, which may be back. `tick` decides later.
     """
     member = gossip.members.get(message.node)
     if member is None or member.flags & (FAIL | MYSELF):
@@ -311,7 +331,11 @@ def on_fail_message(gossip: Gossip, link: BusLink, sender: Member, message: Fail
 
 
 def tick(gossip: Gossip, now_ms: int) -> None:
-    """Resolve held FAIL messages and advance the verification of new addresses. Called on every tick while there are any."""
+    """Apply or drop held FAIL messages, and advance the checks of members' reported new addresses.
+
+    A FAIL is applied once the node that it names has been silent for half the node timeout, and dropped if that node
+    answers. Called on every tick while there is anything to check.
+    """
     for node, (sender, message, link, since_ms) in list(gossip.pending_fails.items()):
         member, timeout_ms = gossip.members.get(node), gossip.timeout_ms
         if member is not None and not member.is_failed and member.acked_ping_ms < since_ms:
@@ -330,9 +354,9 @@ def tick(gossip: Gossip, now_ms: int) -> None:
 
 
 def on_unverified_address(gossip: Gossip, member: Member, address: Address, now_ms: int) -> None:
-    """Start verifying an unverified report that `member` is at `address`.
+    """Start checking a report from an untrusted source that `member` has moved to `address`.
 
-    The member is pinged at its known address, and probed at the new one if it is silent.
+    The member is pinged at its known address. If it is silent there, a test connection is opened to the new one.
     """
     if member.id in gossip.address_claims or not address.bus_port:
         return
@@ -346,9 +370,9 @@ def on_unverified_address(gossip: Gossip, member: Member, address: Address, now_
 
 
 def on_verified_address(gossip: Gossip, member: Member, address: Address, now_ms: int) -> None:
-    """Probe the new `address` that `member` has announced in a verified message.
+    """Open a test connection to the new `address` that `member` itself has announced in a trusted message.
 
-    The old link is kept until it answers there.
+    The old address and link are kept until it answers there.
     """
     claim = gossip.address_claims.get(member.id)
     if claim is not None:
@@ -372,9 +396,11 @@ def _drop_address_claim(gossip: Gossip, member: Member) -> None:
 
 
 def _advance_address_claim(gossip: Gossip, member: Member | None, claim: AddressClaim, now_ms: int) -> None:
-    """Accept, reject, expire or start probing the address `claim` of `member` (None if it was removed).
+    """Advance the check of `claim`, a report that `member` has a new address. Called on every tick.
 
-    Called on every tick.
+    Opens a test connection there, and switches to the address once it is confirmed. Drops the report if it times out,
+    if `member` is None (removed), or if the member still answers at the old address and did not announce the new one
+    itself.
     """
     if member is None:
         for node in [node for node, other in gossip.address_claims.items() if other is claim]:
@@ -401,7 +427,11 @@ def _advance_address_claim(gossip: Gossip, member: Member | None, claim: Address
 
 
 def _accept_address_if_confirmed(gossip: Gossip, member: Member, claim: AddressClaim, now_ms: int) -> None:
-    """Switch `member` to the address where it answered the probe, if it announced it or is silent at the old one."""
+    """Switch `member` to the new address in `claim`, at which it has answered a test connection.
+
+    Does nothing unless the member announced the address itself, or has been silent at the old one for a quarter of the
+    node timeout.
+    """
     timeout_ms = gossip.timeout_ms
     if not claim.self_reported and silence_ms(member, now_ms, timeout_ms) * MOVE_SILENCE_DIVISOR < timeout_ms:
         return
@@ -412,7 +442,10 @@ def _accept_address_if_confirmed(gossip: Gossip, member: Member, claim: AddressC
 
 
 def on_probe_reply(gossip: Gossip, link: BusLink, message: Message, now_ms: int) -> None:
-    """Handle a message on a probe link. A PONG from the expected member confirms the address; anything else rejects it."""
+    """Handle a `message` on `link`, a connection opened to test whether a member has moved to a new address.
+
+    A PONG from that member shows that it is there, so the address may be adopted. Anything else rejects the address.
+    """
     member = link.probed_member
     assert member is not None
     claim = gossip.address_claims.get(member.id)
@@ -426,7 +459,7 @@ def on_probe_reply(gossip: Gossip, link: BusLink, message: Message, now_ms: int)
 
 
 def on_probe_closed(gossip: Gossip, link: BusLink) -> None:
-    """Drop the address claim that `link` was probing, because the connection has failed or closed."""
+    """Discard the report of a member's new address, because the test connection `link` to it has failed or closed."""
     member = link.probed_member
     if member is not None:
         claim = gossip.address_claims.get(member.id)

@@ -7,12 +7,15 @@ import sys
 
 
 def enter() -> None:
-    """Run the garbage collector less often: imports create no garbage, and scanning for it takes 5 % of their time."""
+    """Raise the garbage collector's thresholds at startup, so that it runs less often.
+
+    Imports create no garbage, and scanning for it takes 5 % of their time.
+    """
     gc.set_threshold(100_000, 20, 100)
 
 
 def main() -> None:
-    """The `hashslot` command."""
+    """Run the `hashslot` command line. Exit with status 130 on Ctrl-C during startup."""
     enter()
     try:
         from hashslot.cli.main import main as run

@@ -77,7 +77,11 @@ _BLOCKING_KINDS = {"uncovered", "two-owners", "disagreement", "open", "strangers
 
 
 def find_blocking_problems(observed: ObservedCluster) -> list[Problem]:
-    """Return the problems that must be fixed before slots or nodes can be moved. An unreachable replica is not one."""
+    """Return the problems that must be fixed before slots or nodes can be moved.
+
+    These are slots with no owner or a disputed one, migrating or importing slots, nodes that do not know each other,
+    nodes flagged as failing or in `cluster_state:fail`, and unreachable slot owners. An unreachable replica is not one.
+    """
     return [
         problem
         for problem in find_problems(observed)
@@ -173,8 +177,9 @@ def _check_epochs(observed: ObservedCluster) -> Iterator[Problem]:
 
 
 def _check_replicas(observed: ObservedCluster) -> Iterator[Problem]:
-    """Yield problems with replication: a primary without replicas, an unknown or chained primary, or a
-    link that is not up.
+    """Yield a problem for each replica whose primary is unknown or itself a replica, or whose link is not up.
+
+    Also yields a warning for each primary that owns slots and has no replica while other primaries do.
     """
     followed = {member.entry.primary for member in observed.members.values() if not member.is_primary}
     for member in observed.members.values():
@@ -248,9 +253,11 @@ def _check_conflicting_claims(observed: ObservedCluster) -> Iterator[Problem]:
 
 
 def find_owner_disagreements(observed: ObservedCluster) -> dict[tuple[NodeId, NodeId | None, NodeId], list[int]]:
-    """Return the slots for which some node reports the wrong owner, keyed by (that node, reported owner, actual owner).
+    """Return the slots for which a node's CLUSTER NODES reply names the wrong owner.
 
-    Slots that the node claims for itself are not included; see `find_conflicting_claims`.
+    The keys are (that node, the owner that it reports, the actual owner). The actual owner is the primary that claims
+    the slot itself with the highest config epoch. Slots that the node claims for itself are not included; see
+    `find_conflicting_claims`.
     """
     found: dict[tuple[NodeId, NodeId | None, NodeId], list[int]] = defaultdict(list)
     owners = observed.owners
@@ -266,7 +273,7 @@ def find_owner_disagreements(observed: ObservedCluster) -> dict[tuple[NodeId, No
 
 
 def _check_owner_agreement(observed: ObservedCluster) -> Iterator[Problem]:
-    """Yield a problem for each node and wrong slot owner that it reports."""
+    """Yield a problem for each case in which a node's CLUSTER NODES reply names the wrong owner for some slots."""
     for (node, reported, owner), slots in find_owner_disagreements(observed).items():
         belief = f"{observed.display_name(reported)} owns" if reported else "no node owns"
         text = (

@@ -94,7 +94,11 @@ def _match_primaries_to_hosts(groups: list[list[HostPort]], max_per_host: int) -
     chosen: dict[int, HostPort] = {}
 
     def assign(index: int, visited: set[str]) -> bool:
-        """Choose a primary for group `index`, reassigning other groups if necessary. Return whether that succeeded."""
+        """Choose a primary for group `index` on a host below `max_per_host`, and return whether that succeeded.
+
+        Moves the primaries of other groups to other hosts if that makes room. The choice is stored in `chosen`.
+        `visited` collects the hosts that this search has already tried.
+        """
         for node in groups[index]:
             if node.name in visited:
                 continue

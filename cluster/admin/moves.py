@@ -31,7 +31,7 @@ class Move(Struct, frozen=True):
 
     @property
     def ranges(self) -> list[SlotRange]:
-        """The slots as a minimal list of ranges."""
+        """The slots to move, as a minimal list of inclusive (first, last) ranges."""
         return slots_to_ranges(self.slots)
 
 
@@ -62,9 +62,10 @@ def _pick_slots_to_move(slots: Sequence[int], count: int) -> list[int]:
 
 
 def _distribute_surplus(surplus: Mapping[NodeId, list[int]], wanted: Mapping[NodeId, int]) -> list[Move]:
-    """Return moves that give each node's `surplus` slots to the nodes in `wanted`, which maps them to the number they need.
+    """Return moves that hand the `surplus` slots of each donor node to the nodes that need more.
 
-    The two totals must be equal. The largest are matched first, which keeps the number of moves small.
+    `wanted` maps each recipient to the number of slots that it needs. The two totals must be equal. The largest donors
+    and recipients are matched first, which keeps the number of moves small.
     """
     moves = []
     donors = ((list(slots), node) for node, slots in surplus.items() if slots)

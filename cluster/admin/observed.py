@@ -46,6 +46,7 @@ class NodeEntry(Struct, frozen=True):
 
     @property
     def is_primary(self) -> bool:
+        """Whether this CLUSTER NODES line has the `master` flag."""
         return "master" in self.flags
 
     @property
@@ -173,10 +174,12 @@ class ObservedNode(Struct, frozen=True):
 
     @property
     def id(self) -> NodeId:
+        """The node's 40-character cluster ID."""
         return self.entry.id
 
     @property
     def is_primary(self) -> bool:
+        """Whether the node is a primary, by its own report or, if it is unreachable, by another node's."""
         return self.entry.is_primary
 
     @property
@@ -196,7 +199,10 @@ class ObservedCluster(Struct, frozen=True, dict=True):
     members: Mapping[NodeId, ObservedNode]
 
     def display_name(self, node: NodeId | None) -> str:
-        """Return the name to use for `node` in messages, even if it is None or unknown."""
+        """Return the name of `node` for messages: its address, with its human-readable name if it has one.
+
+        Returns "no node" for None, and a shortened ID marked "(unknown node)" for an ID that no node knows.
+        """
         if node is None:
             return "no node"
         member = self.members.get(node)
@@ -252,13 +258,16 @@ class ObservedCluster(Struct, frozen=True, dict=True):
         return [min(claim, key=self._claim_priority) if claim else None for claim in self.claims]
 
     def _claim_priority(self, node: NodeId) -> tuple[int, NodeId]:
-        """Sort key that puts the winning claimant first."""
+        """Return a sort key that puts first the `node` that wins a contested slot: highest config epoch, then lowest ID."""
         # In an epoch collision, the node with the lower ID takes a new, higher epoch.
         return -self.members[node].entry.config_epoch, node
 
     @cached_property
     def slots(self) -> dict[NodeId, list[int]]:
-        """Primary -> its slots in ascending order. Failed primaries are included only if they own slots."""
+        """A dict from each primary's ID to the slots that it owns, in ascending order.
+
+        Failed primaries are included only if they own slots.
+        """
         slots: dict[NodeId, list[int]] = {member.id: [] for member in self.primaries}
         for slot, owner in enumerate(self.owners):
             if owner is not None:

@@ -65,13 +65,14 @@ class RepairPlan(Struct):
     skipped: list[str] = field(default_factory=list)
 
     def __bool__(self) -> bool:
-        """Return whether the plan has anything to do."""
+        """Return whether the plan contains any CLUSTER MEET or slot repair."""
         return bool(self.meetings or self.slots)
 
 
 def find_broken_slots(observed: ObservedCluster) -> list[int]:
-    """Return the slots that may need repair, in ascending order. Their keys must be counted before `plan_repairs` is
-    called.
+    """Return, in ascending order, the slots that are migrating, importing, or without one agreed, reachable owner.
+
+    Their keys must be counted before `plan_repairs` is called.
     """
     found = set(find_uncovered_slots(observed)) | set(_slots_of_unreachable_owners(observed))
     for slots in (*find_conflicting_claims(observed).values(), *find_owner_disagreements(observed).values()):
@@ -106,9 +107,10 @@ def plan_meetings(observed: ObservedCluster) -> list[PlannedMeet]:
 def plan_repairs(
     observed: ObservedCluster, keys: KeyCounts, slots: Iterable[int], *, reassign_unreachable: bool = False
 ) -> RepairPlan:
-    """Plan the repair of `slots`, given their key counts in `keys`.
+    """Return a plan that gives each of `slots` one owner and moves its keys there. It also has any CLUSTER MEETs needed.
 
     Args:
+        keys: Node -> slot -> number of keys, for at least `slots`.
         slots: The result of `find_broken_slots`, or all slots if the keys of all were counted.
         reassign_unreachable: Also reassign slots whose owner is unreachable and reported as down. Its keys are lost.
     """
@@ -122,6 +124,11 @@ class _RepairPlanner:
     """Decides slot by slot, and groups the slots that need the same repair."""
 
     def __init__(self, observed: ObservedCluster, keys: KeyCounts, reassign_unreachable: bool) -> None:
+        """Prepare to plan slot repairs for the cluster `observed`, given the key counts per node and slot in `keys`.
+
+        If `reassign_unreachable` is true, the slots of an owner that is down are given to other nodes instead of being
+        skipped.
+        """
         self._observed = observed
         self._primaries = _reachable_primaries(observed)
         self._views = {member.id: member.view for member in self._primaries if member.view is not None}
@@ -136,7 +143,10 @@ class _RepairPlanner:
             self._disputed.update(disputed)
 
     def plan_slot(self, slot: int) -> None:
-        """Choose the repair for `slot` and record it. Does nothing if the slot is healthy."""
+        """Decide which node should own `slot` and whose keys must move there, and record that for `build_repairs`.
+
+        Does nothing if the slot is healthy.
+        """
         owner = self._observed.owners[slot]
         holders = [node for node in self._views if self._keys.get(node, {}).get(slot)]
         open_on = tuple(node for node, view in self._views.items() if slot in view.migrating or slot in view.importing)
@@ -165,14 +175,17 @@ class _RepairPlanner:
         self._groups[SlotRepair((), new_owner, key_sources, owner, open_on, contested, reason, ownerless)].append(slot)
 
     def _can_reassign_from(self, owner: NodeId) -> bool:
-        """Return whether the slots of the unreachable `owner` may be given to other nodes."""
+        """Return whether the slots of the unreachable `owner` may be given to other nodes.
+
+        They may if the user asked for that (`reassign_unreachable`) and another node also reports `owner` as down.
+        """
         return self._reassign_unreachable and self._observed.is_reported_down(owner)
 
     def _choose_owner_for_ownerless(self, slot: int, holders: list[NodeId], open_on: tuple[NodeId, ...]) -> NodeId | None:
-        """Choose an owner for an ownerless `slot`: the one of the `holders` with most of its keys, or else a node that
-        has it open.
+        """Return the node that should get `slot`, which has no reachable owner, or None if no node is preferable.
 
-        Returns None if there is neither.
+        That is the one of `holders` (the nodes with keys in the slot) that has most of them, or else one of `open_on`
+        (the nodes that have it marked as importing or migrating).
         """
         if holders:
             return max(holders, key=lambda node: (self._keys[node][slot], node))
@@ -182,9 +195,10 @@ class _RepairPlanner:
     def _choose_owner_for_owned(
         self, slot: int, owner: NodeId, open_on: tuple[NodeId, ...], claims: list[NodeId]
     ) -> tuple[NodeId, str, bool]:
-        """Return (new owner, reason, whether it is contested) for a `slot` whose `owner` is reachable.
+        """Decide who should own `slot`, whose `owner` is reachable. Return (new owner, reason to display, contested).
 
-        The owner changes only if keys have already arrived at the target of an unfinished migration.
+        The owner changes only if keys have already arrived at the target of an unfinished migration. Outside a
+        migration, the slot is contested if `claims`, the primaries that claim it, has more than one.
         """
         target = self._views[owner].migrating.get(slot)
         if target in self._views and self._views[target].importing.get(slot) == owner:
@@ -217,8 +231,9 @@ class _RepairPlanner:
         return [self._explain_skip(node, slots) for node, slots in self._skipped.items()]
 
     def _explain_skip(self, node: NodeId | None, slots: list[int]) -> str:
-        """Return the message that explains why the `slots` of the unreachable `node` are skipped. None
-        stands for no owner.
+        """Return the message that tells the user why the `slots` of the unreachable `node` will not be repaired.
+
+        If `node` is None, the message says that no reachable primary can take them.
         """
         if node is None:
             return f"{format_slots(slots)}: no reachable primary can take them"
@@ -233,5 +248,5 @@ class _RepairPlanner:
 
 
 def _ownerless_reason(owner: NodeId | None) -> str:
-    """Return the reason to display for reassigning a slot whose `owner` is None or unreachable."""
+    """Return the reason to display for reassigning a slot: "no owner" if `owner` is None, else "owner unreachable"."""
     return "no owner" if owner is None else "owner unreachable"

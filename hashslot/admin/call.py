@@ -66,7 +66,10 @@ def format_reply_lines(reply: Any) -> Iterator[str]:
 
 
 def set_node_timeout(seed: HostPort, options: ConnectOptions, milliseconds: int) -> bool:
-    """Set `cluster-node-timeout` on all nodes and run CONFIG REWRITE. Return whether every node accepted the setting."""
+    """Set `cluster-node-timeout` on all nodes, run CONFIG REWRITE, and print each node's result.
+
+    Return whether every node accepted the setting. A failed rewrite is only noted.
+    """
     with RemoteCluster(seed, options) as cluster:
         members = list(cluster.observed.members.values())
         replies = cluster.execute_on_each(

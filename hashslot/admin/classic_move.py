@@ -51,6 +51,11 @@ class ClassicMove:
         progress: ProgressReporter,
         interrupt: InterruptHandler,
     ) -> None:
+        """Prepare to move the slots of `move` key by key, with SETSLOT and MIGRATE. Nothing is sent until `run`.
+
+        `progress` is notified of the slots and keys moved. A Ctrl-C seen by `interrupt` stops the move after the
+        current batches.
+        """
         self.cluster = cluster
         self.move = move
         self.transfer = migrate_options
@@ -62,8 +67,9 @@ class ClassicMove:
         self._pending_batches = deque(slots[start : start + BATCH_SLOTS] for start in range(0, len(slots), BATCH_SLOTS))
 
     def run(self) -> bool:
-        """Move the slots. Return True when all have moved, or False if the user stopped the move, which leaves no slot
-        open.
+        """Move the slots with SETSLOT and MIGRATE, several batches at a time, and return True when all have moved.
+
+        Returns False if the user stopped the move with Ctrl-C, which leaves no slot migrating or importing.
 
         Raises: AdminError if the move fails or is aborted by a second Ctrl-C.
         """
@@ -90,7 +96,10 @@ class ClassicMove:
         return True
 
     def next_batch(self) -> Sequence[int]:
-        """Return the next batch of slots for a worker, or an empty one if the worker should stop."""
+        """Remove and return the next batch of slots for a worker thread to move.
+
+        Returns an empty one if none is left, a worker has failed, or the user has pressed Ctrl-C.
+        """
         with self._lock:
             should_continue = self._pending_batches and not self.errors and not self._interrupt.stop_requested
             return self._pending_batches.popleft() if should_continue else ()
@@ -101,8 +110,9 @@ class ClassicMove:
             self._progress.advance(slots, keys)
 
     def _abort(self, reason: str, open_slots: Sequence[int]) -> None:
-        """Close as many of `open_slots` as possible, then raise an AdminError that gives `reason` and
-        the slots still open.
+        """Roll back the migration of those `open_slots` that have no keys on the target yet, then raise an AdminError.
+
+        The error gives `reason` and the slots that may still be marked as migrating or importing.
         """
         still_open = self._close_untouched_slots(open_slots)
         if not still_open:
@@ -111,9 +121,9 @@ class ClassicMove:
         raise AdminError(f"{reason}. Possibly left open: {format_slots(still_open)}; {next_step}") from None
 
     def _close_untouched_slots(self, slots: Sequence[int]) -> list[int]:
-        """Clear the migration state of those `slots` that have no keys on the target yet.
+        """Run SETSLOT STABLE on the source and the target for those `slots` that have no keys on the target yet.
 
-        Return the slots that may still be open.
+        Return the slots that may still be marked as migrating or importing: all of them if a command fails.
         """
         source, target = (self.cluster.connection_to(node) for node in (self.move.source, self.move.target))
         count_commands = [("CLUSTER", "COUNTKEYSINSLOT", slot) for slot in slots]
@@ -133,13 +143,17 @@ class _BatchWorker:
     """Moves one batch of slots after another. `batch` is the batch in progress, whose slots may be open."""
 
     def __init__(self, parent: ClassicMove) -> None:
+        """Create a worker that takes batches of slots from `parent` and moves them over its own connections."""
         self.batch: Sequence[int] = ()
         self._parent = parent
         self._key_mover = KeyMover(parent.cluster, parent.transfer, lambda count: parent.report_progress(0, count))
         self._aborted = False
 
     def run(self) -> None:
-        """Move batches until there are no more. An AdminError is added to the parent's `errors` instead of being raised."""
+        """Take batches of slots from the parent move and migrate each to the target, until there are no more.
+
+        An AdminError ends the loop, and is added to the parent's `errors` instead of being raised.
+        """
         move = self._parent.move
         try:
             while batch := self._parent.next_batch():

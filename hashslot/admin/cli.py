@@ -149,10 +149,11 @@ _MOVE_OPTIONS = combine_options(
 def _plan_and_move(
     connect_options: ConnectOptions, entry: HostPort, plan: Any, *, yes: bool, dry_run: bool, **more_options: Any
 ) -> None:
-    """Check that the cluster is healthy, compute moves by calling `plan` with the observed cluster, and run them if
-    confirmed.
+    """Plan slot moves for the cluster at `entry`, print them, and run them if the user confirms.
 
-    `more_options` holds the values of `_MOVE_OPTIONS`.
+    The cluster must be healthy. `plan` is called with the observed cluster and returns the moves. `yes` skips the
+    question, and `dry_run` only prints. `more_options` holds the values of --method, --pipeline, --migrate-timeout and
+    --replace.
     """
     from hashslot.admin import display, resharding
     from hashslot.admin.remote_cluster import RemoteCluster
@@ -204,7 +205,7 @@ def reshard(
     exact_slots = parse_slot_list(ranges) if ranges is not None else []
 
     def plan(observed: ObservedCluster) -> list[moves.Move]:
-        """Return the moves that the options ask for."""
+        """Return the slot moves to the --to primary: --slots slots from the --from primaries, or exactly the --ranges."""
         target_id = find_primary(observed, target).id
         if slots is None:
             return moves.plan_reshard_of_slots(observed.slots, exact_slots, target_id)
@@ -266,7 +267,7 @@ def rebalance(
     named_weights = parse_weights(weights)
 
     def plan(observed: ObservedCluster) -> list[moves.Move]:
-        """Return the moves that the options ask for."""
+        """Return the slot moves that balance the `observed` primaries according to --weight and --threshold."""
         by_id = {find_primary(observed, name).id: weight for name, weight in named_weights}
         return moves.plan_rebalance(observed.slots, by_id, threshold=threshold, use_empty=use_empty)
 

@@ -43,6 +43,7 @@ class NodeUnreachable(AdminError):
     """The node at `host` does not answer, or does not answer like a cluster node."""
 
     def __init__(self, host: HostPort, reason: str) -> None:
+        """Create the error for the node at `host`, with the message "host:port: `reason`"."""
         super().__init__(f"{host}: {reason}")
         self.host = host
         self.reason = reason
@@ -52,6 +53,7 @@ class ErrorReply(AdminError):
     """A node returned an error reply. `text` is its message, including Redis's error code unless that is ERR."""
 
     def __init__(self, host: HostPort, args: Sequence[CommandArg], text: str) -> None:
+        """Create the error for the node at `host`, which answered the command `args` with the error message `text`."""
         command = " ".join(_format_argument(arg) for arg in args[:6])
         super().__init__(f"{host} refused {command}: {text}")
         self.text = text
@@ -65,7 +67,7 @@ def raise_first_error(replies: Iterable[object]) -> None:
 
 
 def _format_argument(arg: CommandArg) -> str:
-    """Format a command argument for an error message."""
+    """Return the command argument `arg` as text for an error message. Bytes are decoded, and an empty one gives `""`."""
     text = arg.decode("utf-8", "replace") if isinstance(arg, bytes) else str(arg)
     return text if text else '""'
 
@@ -105,6 +107,7 @@ class AdminConnection:
     """
 
     def __init__(self, host: HostPort, connect_options: ConnectOptions) -> None:
+        """Store the node's address and the credentials, TLS and timeout options. The first request opens the connection."""
         self.host = host
         self._connect_options = connect_options
         self._connection: Any = None

@@ -26,6 +26,12 @@ class ClusterCreator:
     def __init__(
         self, nodes: Sequence[HostPort], replicas: int, connect_options: ConnectOptions, *, allow_few: bool = False
     ) -> None:
+        """Plan a cluster of `nodes` with `replicas` replicas per primary, and check that they answer and are unused.
+
+        Nothing is changed until `run`. If `allow_few` is true, fewer than three primaries are accepted.
+
+        Raises: AdminError if there are too few nodes, or one is unreachable or already in use.
+        """
         try:
             self.shards: list[PlannedShard] = plan_layout(nodes, replicas, allow_few=allow_few)
         except TopologyError as error:
@@ -42,7 +48,7 @@ class ClusterCreator:
             connection.close()
 
     def _query_nodes(self) -> dict[HostPort, ObservedNode]:
-        """Query all nodes in parallel.
+        """Query all nodes in parallel, and return each one's state by its address.
 
         Raises: AdminError that lists every node that did not answer.
         """

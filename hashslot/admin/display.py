@@ -61,7 +61,11 @@ def _order_by_shard(observed: ObservedCluster) -> list[ObservedNode]:
 
 
 def _format_node_state(observed: ObservedCluster, member: ObservedNode) -> str:
-    """Return the "state" cell for `member` in the node table, as rich markup."""
+    """Return the "state" cell for `member` in the node table, as rich markup.
+
+    It shows "unreachable", a failure flag or a replication link that is not up, and otherwise the node's
+    `cluster_state`.
+    """
     if not member.is_reachable:
         return "[red]unreachable[/]"
     flags = observed.reported_flags(member.id) & {"fail", "fail?"}
@@ -160,7 +164,7 @@ def cluster_to_json(observed: ObservedCluster) -> dict[str, Any]:
 
 
 def problem_to_json(problem: Problem) -> dict[str, Any]:
-    """Return `problem` as printed by `--json`."""
+    """Return `problem` as a JSON-serializable dict of its kind, severity, text, advice, slots and nodes."""
     return {
         "kind": problem.kind,
         "severity": problem.severity.value,
@@ -183,7 +187,10 @@ def print_layout(shards: Sequence[PlannedShard]) -> None:
 
 
 def print_moves(observed: ObservedCluster, moves: Sequence[Move], protocols: Sequence[str], keys: KeyCounts) -> None:
-    """Print a table of `moves`, each with its number of keys and its entry in `protocols`."""
+    """Print a table with each move's source, target, slots, number of keys and migration method.
+
+    `protocols` has the method's name for each of `moves`, and `keys` the key counts per node and slot.
+    """
     table = _make_table("from", "to", "slots", "ranges", "keys", "method", right=("slots", "keys"))
     for move, protocol in zip(moves, protocols, strict=True):
         count = sum(keys.get(move.source, {}).get(slot, 0) for slot in move.slots)
@@ -213,7 +220,7 @@ def print_slot_counts(observed: ObservedCluster, moves: Sequence[Move]) -> None:
 
 
 def print_repairs(observed: ObservedCluster, plan: RepairPlan) -> None:
-    """Print the meetings and slot repairs that `fix` would perform."""
+    """Print the CLUSTER MEETs and the table of slot repairs in `plan`, which the `fix` command would perform."""
     for meeting in plan.meetings:
         print_line(f"{observed.display_name(meeting.initiator)} meets {observed.display_name(meeting.target)}.")
     if plan.slots:
@@ -240,6 +247,10 @@ class ProgressBars:
     """
 
     def __init__(self, slots: int, keys: int) -> None:
+        """Create progress bars for a total of `slots` slots and `keys` keys. There is no bar for keys if `keys` is 0.
+
+        They are shown inside a `with` block, and only on a terminal.
+        """
         self._console = make_console()
         self._bars = Progress(
             TextColumn("{task.description:5}"),

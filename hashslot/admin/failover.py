@@ -18,7 +18,10 @@ _ATTEMPTS = 3
 
 
 def run_failover(seed: HostPort, connect_options: ConnectOptions, node: str, *, yes: bool, dry_run: bool) -> None:
-    """Run `failover`: promote the replica `node` and wait until its shard replicates it. Does nothing if it is a primary.
+    """Promote the replica `node` with CLUSTER FAILOVER, and wait until the rest of its shard replicates it.
+
+    Does nothing if it is a primary. Prints the plan and asks first, unless `yes`; `dry_run` only prints it. `seed` is
+    any node of the cluster.
 
     Raises: AdminError if the replica is not in sync or is not elected.
     """
@@ -78,6 +81,9 @@ def _wait_for_promotion(cluster: RemoteCluster, node: NodeId) -> bool:
 
 
 def _is_failover_complete(observed: ObservedCluster, node: NodeId, others: set[NodeId]) -> bool:
-    """Return whether all nodes agree, and all reachable nodes in `others` are in-sync replicas of the new primary `node`."""
+    """Return whether the new primary `node` is replicated, with the link up, by every reachable node in `others`.
+
+    All reachable nodes must also know each other and agree on the slot owners.
+    """
     in_sync = {member.id for member in observed.replicas_of(node) if member.link_status == "up"}
     return all_nodes_agree(observed) and others & {member.id for member in observed.reachable_nodes} <= in_sync

@@ -31,9 +31,11 @@ def fix_cluster(
     pipeline: int,
     migrate_timeout: float,
 ) -> None:
-    """Repair broken slots and introduce nodes that do not know each other.
+    """Run `hashslot cluster fix`: print a repair plan for the cluster at `seed`, and apply it if the user confirms.
 
-    `strays` is --search-multiple-owners and `unreachable` is --fix-with-unreachable-primaries. The other keyword
+    It gives each broken slot one owner, moves its keys there, and introduces nodes that do not know each other.
+    `strays` (--search-multiple-owners) searches all slots for keys on the wrong node. `unreachable`
+    (--fix-with-unreachable-primaries) reassigns the slots of dead primaries, whose keys are lost. The other keyword
     arguments are named after their options.
 
     Raises: AdminError if errors remain afterward.
@@ -71,7 +73,10 @@ def fix_cluster(
 
 
 def _build_plan(cluster: RemoteCluster, search_all_slots: bool, include_unreachable: bool) -> RepairPlan:
-    """Count the keys of the broken slots, or of all slots if `search_all_slots` is true, and plan their repair."""
+    """Count the keys of the broken slots, or of all slots if `search_all_slots` is true, and return a repair plan.
+
+    If `include_unreachable` is true, the plan also reassigns the slots of primaries that are down.
+    """
     slots = list(range(SLOT_COUNT)) if search_all_slots else find_broken_slots(cluster.observed)
     if not slots:
         return RepairPlan(plan_meetings(cluster.observed))
@@ -84,9 +89,9 @@ def _all_slots_covered(observed: ObservedCluster) -> bool:
 
 
 def _report_empty_plan(cluster: RemoteCluster, plan: RepairPlan) -> None:
-    """Report that there is nothing to repair.
+    """Print "Nothing to repair." for a `plan` without actions, unless the cluster still has errors.
 
-    Raises: AdminError if the cluster has errors that `fix` cannot repair.
+    Raises: AdminError, after printing the problems, if it has errors that `fix` skipped or cannot repair.
     """
     problems = find_problems(cluster.observed)
     if has_errors(problems):
@@ -96,6 +101,6 @@ def _report_empty_plan(cluster: RemoteCluster, plan: RepairPlan) -> None:
 
 
 def _raise_unfixable(plan: RepairPlan) -> NoReturn:
-    """Raise the AdminError which says that the remaining problems were skipped or cannot be repaired."""
+    """Raise an AdminError saying that `plan` skipped some slots, or otherwise that `fix` cannot repair the problems."""
     message = "some slots were skipped; see above" if plan.skipped else "`fix` cannot repair the problems above"
     raise AdminError(message)

@@ -20,6 +20,7 @@ class InterruptHandler:
     """
 
     def __init__(self, notify: Callable[[str], None]) -> None:
+        """Create a Ctrl-C handler, to be installed by `with`. On the first Ctrl-C, it calls `notify` with a message."""
         self.stop_requested = False
         self._notify = notify
         self._previous_handler: object = None

@@ -40,6 +40,10 @@ class KeyMover:
     """Moves the keys of slots that are open on the source. Calls `on_keys` with the number of keys moved in each round."""
 
     def __init__(self, cluster: RemoteCluster, options: MigrateOptions, on_keys: Callable[[int], None]) -> None:
+        """Create a mover that runs MIGRATE between the nodes of `cluster` over its own connections, opened on first use.
+
+        After each round of MIGRATE commands, `on_keys` is called with the number of keys moved.
+        """
         self._cluster = cluster
         self._options = options
         self._on_keys = on_keys
@@ -118,11 +122,12 @@ class KeyMover:
     # MIGRATE errors ---------------------------------------------------------------------------------------------------
 
     def _retry_keys_individually(self, source: NodeId, target: NodeId, keys: Sequence[bytes], error: ErrorReply) -> int:
-        """Retry a MIGRATE that failed with BUSYKEY one key at a time, resolving each conflict.
+        """Migrate `keys` one at a time after their MIGRATE failed with BUSYKEY, and return how many left the source.
 
-        Return the number of keys handled.
+        A key that the target already has is deleted from the source instead (`_resolve_conflict`).
 
-        Raises: AdminError if `error` is another error, or a conflict cannot be resolved.
+        Raises: AdminError if `error` is another error, or a key has different values and --on-conflict does not say
+            which to keep.
         """
         if "BUSYKEY" not in error.text:
             raise AdminError(self._explain_migrate_error(source, target, error.text))
@@ -139,7 +144,7 @@ class KeyMover:
     def _resolve_conflict(self, source: NodeId, target: NodeId, key: bytes) -> None:
         """Delete `key` from `source`, given that `target` has it too and keeps its own copy.
 
-        Raises: AdminError if the values differ and the conflict policy is STOP.
+        Raises: AdminError, without deleting, if the values differ and --on-conflict is `stop`.
         """
         source_connection, target_connection = (self.connection_to(node) for node in (source, target))
         source_value, target_value = (

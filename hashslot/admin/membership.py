@@ -42,7 +42,7 @@ def require_empty_node(cluster: RemoteCluster, node: HostPort) -> ObservedNode:
 
 
 def format_owned_slots(member: ObservedNode) -> str:
-    """Format the slots that `member` claims, for a message."""
+    """Return the slots that `member` claims as text for a message, such as "slots 0-9, 12 (11 in all)"."""
     return format_slots(slot for start, end in member.entry.slots for slot in range(start, end + 1))
 
 
@@ -173,7 +173,7 @@ def _count_leftover_keys(cluster: RemoteCluster, member: ObservedNode) -> int:
     """
 
     def key_count(observed: ObservedCluster) -> int:
-        """Return the member's number of keys, or 0 if it is a replica."""
+        """Return how many keys the node being removed holds according to `observed`, or 0 if it is a replica."""
         current = observed.members[member.id]
         return (current.keys or 0) if current.is_primary else 0
 

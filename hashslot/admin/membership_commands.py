@@ -22,7 +22,10 @@ def run_add_node(
     yes: bool,
     dry_run: bool,
 ) -> None:
-    """Run `add-node`: add the empty node `new` as a primary, or as a replica if `replica_of` or `replica` is given.
+    """Run `add-node`: add the empty node `new` to the cluster at `seed`, by default as a primary without slots.
+
+    `replica_of` names a primary for it to replicate, and `replica` picks the one with the fewest replicas. Prints the
+    plan and asks first, unless `yes`; `dry_run` only prints it.
 
     Raises: AdminError if the node is in use or the cluster is not healthy.
     """
@@ -47,9 +50,10 @@ def run_add_node(
 def run_del_node(
     seed: HostPort, connect_options: ConnectOptions, node: str, *, evacuate: bool, yes: bool, dry_run: bool, **move_args: Any
 ) -> None:
-    """Run `del-node`: remove `node` from the cluster and reset it, after moving its slots away if `evacuate` is true.
+    """Run `del-node`: remove `node` from the cluster and reset it, after moving its slots away if `evacuate`.
 
-    `move_args` holds the command's slot-moving options.
+    Prints the plan and asks first, unless `yes`; `dry_run` only prints it. `move_args` holds the values of --method,
+    --pipeline, --migrate-timeout and --replace.
 
     Raises: AdminError if the node owns slots and `evacuate` is false, or if moving them fails.
     """
@@ -86,7 +90,9 @@ def run_del_node(
 
 
 def run_forget(seed: HostPort, connect_options: ConnectOptions, node: str, *, yes: bool, dry_run: bool) -> None:
-    """Run `forget`: make all reachable nodes forget the dead node `node`.
+    """Run `forget`: send CLUSTER FORGET for the dead node `node` to all reachable nodes of the cluster at `seed`.
+
+    Prints the plan and asks first, unless `yes`; `dry_run` only prints it.
 
     Raises: AdminError if it still answers, owns slots or has replicas.
     """

@@ -72,11 +72,14 @@ def admin_command(group: click.Group, name: str, **click_settings: Any) -> Calla
     """
 
     def register(function: Callable[..., Any]) -> click.Command:
-        """Register `function` as the subcommand."""
+        """Register `function` as a click subcommand with connection options and error reporting, and return the command."""
 
         @functools.wraps(function)
         def run(connect_options: ConnectOptions, **params: Any) -> None:
-            """Call the command, and turn its errors into an exit status."""
+            """Call the subcommand's function with these arguments.
+
+            If it fails, print one line and exit with a nonzero status.
+            """
             _run_reporting_errors(name, lambda: function(connect_options, **params))
 
         return group.command(name, **click_settings)(with_connection_options(run))
@@ -91,7 +94,7 @@ def with_connection_options(function: Callable[..., None]) -> Callable[..., None
 
     @functools.wraps(function)
     def run(**params: Any) -> None:
-        """Call the command with the connection options combined into one argument."""
+        """Replace the password, user, TLS and timeout options in `params` by one `ConnectOptions`, and call `function`."""
         connect_options = _pop_connection_options(params)
         function(connect_options, **params)
 
@@ -179,7 +182,7 @@ def combine_options(*options: Callable[[CommandT], CommandT]) -> Callable[[Comma
     """Return one decorator that applies all the click `options`."""
 
     def decorate(function: CommandT) -> CommandT:
-        """Apply the options so that the help lists them in the order given."""
+        """Return `function` with all the click `options` applied, so that its help lists them in the order given."""
         for option in reversed(options):
             function = option(function)
         return function

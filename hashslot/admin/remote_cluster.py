@@ -103,6 +103,10 @@ class RemoteCluster:
     """
 
     def __init__(self, seed: HostPort, connect_options: ConnectOptions) -> None:
+        """Connect to the node at `seed`, discover and query the whole cluster, and store the result in `observed`.
+
+        Raises: AdminError if the seed node does not answer.
+        """
         self.seed = seed
         self.connect_options = connect_options
         self._connections: dict[HostPort, AdminConnection] = {}
@@ -138,8 +142,9 @@ class RemoteCluster:
         return entry if entry.host else replace(entry, host=self.connection_to_address(self.seed).resolve_ip())
 
     def _find_unvisited(self, members: dict[NodeId, ObservedNode]) -> list[NodeEntry]:
-        """Return the nodes that `members` know of but that have not been queried, each as its entry with
-        the highest epoch.
+        """Return the CLUSTER NODES entries of the nodes that `members` list but that are not among `members` yet.
+
+        If several members list a node, the entry with the highest config epoch is used. Nodes in handshake are skipped.
         """
         best: dict[NodeId, NodeEntry] = {}
         for member in members.values():
@@ -191,7 +196,9 @@ class RemoteCluster:
         targets = list(nodes)
 
         def execute_on(node: NodeId) -> list[Any]:
-            """Return the replies of one node."""
+            """Run `requests` on `node` and return its replies, or one `NodeUnreachable` per request if
+            it does not answer.
+            """
             try:
                 return self.connection_to(node).execute_many(requests)
             except NodeUnreachable as error:
@@ -243,14 +250,17 @@ class RemoteCluster:
             time.sleep(_POLL_S)
 
     def wait_until_agreed(self, description: str = "all nodes to agree on the slot owners") -> None:
-        """Wait until `all_nodes_agree` is true of the cluster.
+        """Poll until all reachable nodes know each other and report the same slot owners (`all_nodes_agree`).
 
-        Raises: AdminError that mentions `description` on timeout.
+        Raises: AdminError, which says that it was waiting for `description`, after `SETTLE_TIMEOUT_S` seconds.
         """
         self.wait_until(all_nodes_agree, description)
 
     def let_gossip_settle(self, timeout_s: float = 3.0) -> None:
-        """Wait up to `timeout_s` seconds for all nodes to agree. Unlike `wait_until_agreed`, a timeout is not an error."""
+        """Poll for up to `timeout_s` seconds until all reachable nodes know each other and report the same slot owners.
+
+        Unlike in `wait_until_agreed`, a timeout is not an error.
+        """
         deadline = time.monotonic() + timeout_s
         while not all_nodes_agree(self.observed) and time.monotonic() < deadline:
             time.sleep(_POLL_S)

@@ -60,6 +60,7 @@ class ImportTasks:
     """The import tasks requested on this node, newest first."""
 
     def __init__(self, node: Node, migrations: SlotMigrations) -> None:
+        """Create the empty list of this node's CLUSTER MIGRATION IMPORT requests, whose jobs `migrations` runs."""
         self._node = node
         self._migrations = migrations
         self._tasks: list[ImportTask] = []
@@ -72,7 +73,7 @@ class ImportTasks:
         del self._tasks[self._node.config.cluster_slot_migration_log_max_len + 1 :]
 
         def on_reply(error: str) -> None:
-            """Fail the task if the source refused the request before any job started."""
+            """Fail the import request if the source answered with `error` ("" means success) and no job has started."""
             if error and task.job is None and task.state == "connecting":
                 self._finish_task(task, "failed", error)
 
@@ -83,14 +84,17 @@ class ImportTasks:
         return task.id
 
     def on_job_started(self, job: ImportJob) -> None:
-        """Attach `job` to the waiting task with the same source and ranges, if there is one."""
+        """Link the import `job` that a source has started to the CLUSTER MIGRATION IMPORT request that asked for it.
+
+        That is the waiting request with the same source and slot ranges. Does nothing if there is none.
+        """
         for task in self._tasks:
             if task.state == "connecting" and task.source == job.source and task.ranges == job.ranges:
                 task.job, task.state = job, "running"
                 return
 
     def on_job_ended(self, job: MigrationJob) -> None:
-        """Finish the task that `job` belongs to, if there is one."""
+        """Copy the final state and error of `job` to the CLUSTER MIGRATION IMPORT request that started it, if any."""
         for task in self._tasks:
             if task.job is job:
                 self._finish_task(task, _STATES[job.stage], job.message)
@@ -101,11 +105,14 @@ class ImportTasks:
 
     @property
     def has_unstarted_task(self) -> bool:
-        """Whether some task is still waiting for its source to start the job."""
+        """Whether some CLUSTER MIGRATION IMPORT request is still waiting for the source node to start migrating."""
         return any(task.state == "connecting" for task in self._tasks)
 
     def cancel(self, task_id: str | None) -> int:
-        """Cancel the task or job with ID `task_id`, or all if it is None. Return the number cancelled."""
+        """Cancel the import request or migration job with the ID `task_id`, or all if it is None. Return how many were.
+
+        A job whose target may already have taken the slots cannot be cancelled.
+        """
         migrations, count = self._migrations, 0
         task_id_by_job = {id(task.job): task.id for task in self._tasks if task.job is not None}
         for task in self._tasks:
@@ -131,7 +138,11 @@ class ImportTasks:
         return entries
 
     def _format_status(self, task: ImportTask | None, job: MigrationJob | None) -> dict[bytes, Reply]:
-        """Return the STATUS entry for a task, a job, or a task together with its job."""
+        """Return the CLUSTER MIGRATION STATUS map (ID, slots, nodes, state, times) for one migration.
+
+        `task` is its IMPORT request, or None if it was started otherwise. `job` is None if the source has not started
+        one.
+        """
         migrations, cluster = self._migrations, self._node.cluster
         assert cluster is not None and (task is not None or job is not None)
         if job is None:

@@ -61,21 +61,30 @@ class MigrationNetwork(Protocol):
     """Opens the connections that slot migration needs. Implemented in `net/migration_link.py`."""
 
     def connect_to_target(self, job: ExportJob) -> None:
-        """Connect an export to its target, then call `SlotMigrations.on_export_connected` or give the
-        job a failure event.
+        """Start connecting to the target node of the export `job` in the background.
+
+        On success `SlotMigrations.on_export_connected` is called. On failure the job gets a `JobFailure` event.
         """
 
     def adopt_import_connection(self, client_id: int) -> None:
-        """Limit the event-loop time that this client, the source of an import, may use."""
+        """Throttle reads from the client `client_id`, which sends a slot import, so that other clients are still served."""
 
     def query_target(self, job: ExportJob) -> None:
-        """Query the target for the outcome of `job`, and give the answer to the job as an event."""
+        """Ask the target of `job` in the background whether it has taken over the slots.
+
+        The job gets the answer as a `TakeoverStatus` event.
+        """
 
     def request_export(self, source: NodeId, ranges: Sequence[SlotRange], done: Callable[[str], None]) -> None:
-        """Ask `source` to migrate `ranges` to this node. The callback receives its error, or ""."""
+        """Ask `source` to migrate the slot `ranges` to this node (CLUSTER MIGRATESLOTS), without waiting.
+
+        `done` is called with an error message, or "" if the source accepted.
+        """
 
     def request_failover(self, replica: NodeId, done: Callable[[str], None]) -> None:
-        """Ask a replica of this node to fail over. The callback receives its error, or ""."""
+        """Send CLUSTER FAILOVER to `replica`, without waiting. `done` is called with an error message, or "" if it
+        accepted.
+        """
 
 
 class SlotMigrations:
@@ -85,6 +94,10 @@ class SlotMigrations:
     """
 
     def __init__(self, node: Node) -> None:
+        """Create the manager of the atomic slot migrations of `node`, with no jobs.
+
+        The network layer sets `network` and `clock_ms` later.
+        """
         self._node = node
         self.jobs: list[MigrationJob] = []
         self.paused_slots: dict[int, int] = {}
@@ -110,7 +123,7 @@ class SlotMigrations:
 
     @property
     def is_exporting(self) -> bool:
-        """Whether writes to some slots are being forwarded to another node."""
+        """Whether this node is connected to the target of at least one outgoing atomic slot migration."""
         return bool(self._senders)
 
     def active_jobs(self, kind: type[MigrationJob]) -> list[MigrationJob]:
@@ -119,7 +132,7 @@ class SlotMigrations:
 
     @property
     def exporting_bitmap(self) -> int:
-        """The slots that are being exported, as a bitmap."""
+        """A bitmask (bit n is slot n) of the slots that this node is migrating to other nodes."""
         bits = 0
         for job in self.active_jobs(ExportJob) if self._senders else ():
             bits |= job.bits
@@ -131,7 +144,7 @@ class SlotMigrations:
         return next((slot for slot in slots if slot in moving), None)
 
     def get_sender(self, job: MigrationJob) -> ExportSender | None:
-        """Return the sender of `job` if it is a connected export, otherwise None."""
+        """Return the object that streams the data of `job` to its target, or None unless `job` is a connected export."""
         return self._senders.get(job) if isinstance(job, ExportJob) else None
 
     def get_import(self, client: Client) -> ImportJob | None:
@@ -167,7 +180,10 @@ class SlotMigrations:
         return job
 
     def resume_after_restart(self) -> None:
-        """Recreate the jobs whose handover was granted or accepted before a restart, so that they learn the outcome."""
+        """Recreate from nodes.conf the migration jobs that a restart interrupted during the handover of their slots.
+
+        Until the jobs learn who owns the slots, a source pauses writes to them, and a target hides their keys.
+        """
         cluster = self._node.cluster
         if cluster is None:
             return
@@ -191,9 +207,11 @@ class SlotMigrations:
             )
 
     def start_import(self, client: Client, name: str, source: NodeId | None, ranges: Sequence[SlotRange]) -> None:
-        """Start importing `ranges` from `source` (CLUSTER SYNCSLOTS ESTABLISH).
+        """Create the job `name` that imports the slot `ranges` from `source` (CLUSTER SYNCSLOTS ESTABLISH).
 
-        If `client` is this node's primary, the job only tracks the primary's import and hides the slots.
+        `client` is the connection on which the data will arrive. Keys in the slots are hidden from clients during the
+        import. If `client` is this node's primary, the job only mirrors the primary's import; otherwise any keys
+        already in the slots are deleted first.
         """
         node, cluster = self._node, self._node.cluster
         assert cluster is not None
@@ -227,7 +245,10 @@ class SlotMigrations:
         client.mark_as_primary()
 
         def discard_reply(value: resp.Reply) -> bytes:
-            """Drop a reply. An error reply fails the import."""
+            """Return b"" in place of the encoded reply `value`, so that the source gets none.
+
+            An error reply fails the import.
+            """
             if isinstance(value, CommandError):
                 log.warning("Slot migration %s: a command failed: %s", job.display_name, value.text)
                 reason = "Failed to process command during slot migration. Check logs for more information"
@@ -260,18 +281,25 @@ class SlotMigrations:
             self._apply_effect(job, effect)
 
     def cancel(self, jobs: Sequence[MigrationJob]) -> None:
-        """Send a cancel event to each of `jobs`."""
+        """Cancel each of `jobs`, except those whose target may already have taken over the slots."""
         for job in jobs:
             self.step(job, migration.CancelRequested())
 
     def on_primary_finished_import(self, job: ImportJob, stage: Stage, message: str) -> None:
-        """On a replica, end the tracking `job` with the outcome that the primary reported."""
+        """On a replica, end `job`, which mirrors the primary's slot import, in the final `stage` reported by it.
+
+        `message` is the reason for a failure. Does nothing if the job has ended or is not such a mirror.
+        """
         if job.tracking and job.stage not in FINAL_STAGES:
             for effect in job.finish_on_replica(stage, message, self.clock_ms()):
                 self._apply_effect(job, effect)
 
     def propagate_active_imports(self) -> None:
-        """Propagate ESTABLISH for each active import, so that a replica that starts a full sync hides the imported keys."""
+        """Send CLUSTER SYNCSLOTS ESTABLISH to the replicas for each slot import in progress.
+
+        A replica that is starting a full sync thus learns to hide the imported keys from clients. Does nothing on a
+        replica.
+        """
         node = self._node
         if node.slow_path_flags & SlowPathFlags.REPLICA:
             return
@@ -281,7 +309,10 @@ class SlotMigrations:
             node.propagate(node.databases[0], [b"CLUSTER", b"SYNCSLOTS", b"ESTABLISH", *args])
 
     def on_full_sync(self) -> None:
-        """On a replica, fail all tracked imports after a full sync. The primary announces its current imports again."""
+        """After a full sync, end this replica's mirrors of its primary's slot imports as failed.
+
+        The primary announces its current imports again.
+        """
         for job in self.active_jobs(ImportJob):
             assert isinstance(job, ImportJob)
             self.on_primary_finished_import(job, Stage.FAILED, "Full resynchronization occurred")
@@ -292,7 +323,10 @@ class SlotMigrations:
         self.step(job, migration.PeerMessage(message))
 
     def on_client_closed(self, client: Client) -> None:
-        """Fail the import, if any, whose source connection `client` was."""
+        """Notify the import job that was receiving its data from `client`, if any, that the connection is lost.
+
+        The job fails, unless it has already taken over the slots.
+        """
         job = self._imports_by_client.pop(client.id, None)
         self._client_seen_ms.pop(client.id, None)
         if job is not None:
@@ -311,9 +345,10 @@ class SlotMigrations:
         return bool(self._polled_ms)
 
     def check_ownership(self) -> None:
-        """Show each unfinished job the current slot owners, and finish cleaning slots that this node owns or imports again.
+        """Send each unfinished migration job an event with its slots' current owner, so that it can advance or end.
 
-        Call this whenever slots, roles or node states may have changed.
+        Also deletes at once any old keys still awaiting deletion in slots that this node owns or imports again. Call
+        this whenever slots, roles or node states may have changed.
         """
         cluster = self._node.cluster
         if cluster is None or self._node.slow_path_flags & SlowPathFlags.LOADING:
@@ -357,7 +392,7 @@ class SlotMigrations:
             self._apply_import_effect(job, effect)
 
     def _poll_cluster(self, job: MigrationJob) -> None:
-        """Ping the other nodes for their current view of the slots, and record when `job` first asked."""
+        """Ping all primaries for `job`, and record when it first did, so that later answers count toward its majority."""
         cluster = self._node.cluster
         assert cluster is not None
         now_ms = self._node.io.monotonic_ms()
@@ -377,11 +412,14 @@ class SlotMigrations:
     def on_export_connected(
         self, job: ExportJob, write: Callable[[bytes], None], unsent: Callable[[], int], close: Callable[[], None]
     ) -> None:
-        """Create the sender of `job`. The callbacks write to its connection, count unsent bytes, and close it."""
+        """Create the `ExportSender` that streams the data of `job`, now that its connection to the target is up.
+
+        `write` sends bytes on that connection, `unsent` returns how many are still buffered, and `close` closes it.
+        """
         self._senders[job] = ExportSender(self._node, self, job, write, unsent, close)
 
     def _apply_export_effect(self, job: ExportJob, effect: JobAction) -> None:
-        """Carry out an effect that is specific to the source of a migration."""
+        """Carry out an action that the export `job` requested, such as sending the snapshot or pausing writes."""
         sender = self._senders.get(job)
         cluster = self._node.cluster
         assert cluster is not None
@@ -410,7 +448,7 @@ class SlotMigrations:
             self._on_job_ended(job)
 
     def _apply_import_effect(self, job: ImportJob, effect: JobAction) -> None:
-        """Carry out an effect that is specific to the target of a migration."""
+        """Carry out an action that the import `job` requested, such as taking over the slots or deleting their keys."""
         if effect is JobAction.SYNC_REPLICAS:
             self._wait_for_replicas(job)
         elif effect in (JobAction.PAUSE, JobAction.RESUME):
@@ -437,14 +475,15 @@ class SlotMigrations:
             self._on_job_ended(job)
 
     def _on_job_ended(self, job: MigrationJob) -> None:
-        """Drop the bookkeeping for `job` and update its task."""
+        """Drop the epoch and ping time stored for the ended `job`, and record the outcome in its IMPORT request, if any."""
         self._reserved_epochs.pop(job, None)
         self._polled_ms.pop(job, None)
         self.tasks.on_job_ended(job)
 
     def _wait_for_replicas(self, job: ImportJob) -> None:
-        """Wait (with a timeout) until the replicas have the imported data, so that it survives a failover after the
-        handover.
+        """Send `job` a `ReplicasSynced` event once the replicas have the imported data, or after a timeout. Does not block.
+
+        That way the data survives a failover after this node has taken the slots.
         """
         node = self._node
         node.replication.flush()
@@ -460,7 +499,10 @@ class SlotMigrations:
         waiting.when_ready(lambda: self.step(job, migration.ReplicasSynced()))
 
     def _reserve_epoch(self, job: ImportJob) -> None:
-        """Reserve the config epoch under which `job` will claim its slots."""
+        """Choose and store the config epoch under which the import `job` will later claim its slots.
+
+        The cluster's current epoch is raised above it, so that any later failover overrides the claim.
+        """
         cluster = self._node.cluster
         assert cluster is not None
         self._polled_ms.pop(job, None)
@@ -479,7 +521,7 @@ class SlotMigrations:
         self._propagate_finish(job, b"success")
 
     def _unhide_slots(self, job: ImportJob) -> None:
-        """Make the keys in the slots of `job` visible, except in slots that are still being imported or cleaned."""
+        """Let clients see the keys in `job`'s slots, except in those that another job imports or that are being emptied."""
         still_importing = {slot for other in self.active_jobs(ImportJob) if other is not job for slot in other.slots}
         self._node.databases[0].unhide_slots(
             slot for slot in job.slots if slot not in still_importing and slot not in self.cleaner
@@ -499,7 +541,10 @@ class SlotMigrations:
     # Pausing writes ---------------------------------------------------------------------------------------------------
 
     def set_writes_paused(self, slots: Sequence[int], paused: bool) -> None:
-        """Add or remove one reason to postpone writes to `slots`. Removing one lets postponed clients try again."""
+        """Pause writes to `slots`, or undo one earlier pause if `paused` is false.
+
+        Pauses are counted per slot, and writes resume when none is left. Undoing one lets postponed clients try again.
+        """
         pause_counts = self.paused_slots
         for slot in slots:
             count = pause_counts.get(slot, 0) + (1 if paused else -1)
@@ -514,14 +559,17 @@ class SlotMigrations:
             self._node.blocking.retry_all()
 
     def _update_slow_path_slots(self, slots: Iterable[int]) -> None:
-        """Recompute which of `slots` need the slow path because they are being exported or are paused."""
+        """Update which of `slots` the native engine must leave to Python: those being exported or with writes paused."""
         exporting = set[int]().union(*[job.slots for job in self._senders])
         for slot in slots:
             self.slow_path_slots[slot] = slot in exporting or slot in self.paused_slots
         self._node.set_slow_path_flag(SlowPathFlags.EXPORTING, bool(self._senders or self.paused_slots))
 
     def must_postpone(self, client: Client, command: Command, args: Args) -> bool:
-        """Return whether the request must wait because it may modify a paused slot."""
+        """Return whether the request must wait because it may write to a slot that a migration has paused.
+
+        If so, the waiting clients are resumed when a pause ends.
+        """
         if not self.paused_slots or client.is_primary or client.is_replica:
             return False
         slot_of = self._node.databases[0].get_slot
@@ -532,6 +580,9 @@ class SlotMigrations:
     # Forwarding writes ------------------------------------------------------------------------------------------------
 
     def forward_write(self, slot: int, args: Args) -> None:
-        """Offer the command `args`, which modified a key in `slot`, to every export."""
+        """Forward the write command `args` to the target of any migration that is exporting `slot`.
+
+        It is skipped if the export's snapshot has not reached the slot yet, and so will include its effect.
+        """
         for sender in self._senders.values():
             sender.forward_write(slot, args)

@@ -29,6 +29,7 @@ def _empty_if_container(value: Any) -> Any:
 
 
 def _encode_json_set(key: bytes, path: str, value: Any) -> bytes:
+    """Return the RESP request `JSON.SET key path value`, with `value` serialized as JSON."""
     return encode_request([b"JSON.SET", key, path.encode(), serialize(value)])
 
 

@@ -84,12 +84,12 @@ class _SentPayload(Struct, frozen=True):
 
     @property
     def fallback_version(self) -> int:
-        """Another RDB version in which to try the value, or 0 if there is none."""
+        """The RDB version in which to serialize the value again if the target rejects this RESTORE, or 0 if none."""
         return fallback_rdb_version(self.tag) or 0
 
     @property
     def rejection_hint(self) -> str:
-        """The likely reason why the target rejected the payload."""
+        """A phrase for MIGRATE's error on why the target probably rejected this RESTORE, such as a missing module."""
         if self.tag == TAG_MODULE_2:
             return f"the target has no module for values of type {self.kind}"
         if min_rdb_version(self.tag) >= RDB_VERSION_FIELD_EXPIRY:
@@ -105,6 +105,10 @@ class MigrateBatch:
     """
 
     def __init__(self, migrator: KeyMigrator, request: MigrateRequest, client: Client, slot: int, keys: list[bytes]) -> None:
+        """Prepare the transfer of `keys`, all in `slot`, for the MIGRATE `request` of `client`. Nothing is sent yet.
+
+        `migrator` is notified when the transfer ends.
+        """
         self.request = request
         self.client = client
         self.database: Database = client.database
@@ -128,11 +132,11 @@ class MigrateBatch:
         """AUTH or SELECT failed, so a restored key may not be where it should be and must not be deleted here."""
 
     def encode_requests(self, selected: int, version: int | None = None) -> Iterator[bytes]:
-        """Start an attempt, and yield its AUTH, SELECT and RESTORE requests in chunks.
+        """Yield, in chunks, the AUTH, SELECT and RESTORE requests that send the batch's keys to the MIGRATE target.
 
-        An empty chunk means that some work was done, and the caller may serve other clients. `selected` is the
-        connection's current database (-1 if unknown), and `version` the RDB version that the target reads (None if
-        unknown).
+        Each call starts a new attempt. An empty chunk means that some work was done, and the caller may serve other
+        clients. `selected` is the connection's current database (-1 if unknown), and `version` the RDB version that the
+        target reads (None if unknown).
         """
         self.attempts += 1
         self.replies_received = 0
@@ -152,7 +156,7 @@ class MigrateBatch:
 
     @property
     def has_retries(self) -> bool:
-        """Whether all replies have arrived and `encode_retries` has something to send."""
+        """Whether all replies have arrived and values that the target rejected must be resent in another RDB version."""
         return bool(self._to_retry) and self._all_sent and not self._awaiting_reply
 
     def encode_retries(self) -> Iterator[bytes]:
@@ -195,7 +199,10 @@ class MigrateBatch:
         yield b"\r\n$7\r\nREPLACE\r\n" if self.request.replace else b"\r\n"
 
     def on_reply(self, line: bytes) -> bool:
-        """Handle the target's next reply `line` (without CRLF). Return whether the batch is complete."""
+        """Record the target's reply `line` (without CRLF) to the oldest unanswered request, as a success or an error.
+
+        Return whether every request of the batch has now been sent and answered.
+        """
         self.replies_received += 1
         sent = self._awaiting_reply.popleft() if self._awaiting_reply else None
         if line.startswith(b"-"):
@@ -245,7 +252,7 @@ class MigrateBatch:
 
     @property
     def confirmed_keys(self) -> list[bytes]:
-        """The keys that the target has confirmed."""
+        """The keys whose RESTORE the target has answered with success, so that they may be deleted here."""
         return self._confirmed_keys
 
 
@@ -276,6 +283,7 @@ class KeyMigrator:
     """All MIGRATE commands in progress on a node."""
 
     def __init__(self, node: Node) -> None:
+        """Create the tracker of the MIGRATE commands in progress on `node`, and of the keys that they are sending."""
         self.node = node
         self.cached_sockets = 0
         """Idle connections kept for the next MIGRATE to the same server (INFO migrate_cached_sockets)."""
@@ -285,7 +293,11 @@ class KeyMigrator:
         self._has_postponed_clients = False
 
     def start_batch(self, request: MigrateRequest, client: Client, slot: int, keys: list[bytes]) -> Deferred:
-        """Start migrating the existing `keys` of `slot`, and return the deferred reply to MIGRATE."""
+        """Start sending `keys`, which exist in `slot`, to the target of the MIGRATE `request`.
+
+        Return the reply for `client`, which is resolved when the transfer ends. Writes to the keys are postponed until
+        then.
+        """
         batch = MigrateBatch(self, request, client, slot, keys)
         self._batch_count += 1
         self._keys_in_transit.update(set(keys))
@@ -294,7 +306,10 @@ class KeyMigrator:
         return batch.deferred
 
     def must_postpone(self, client: Client, command: Command, args: Args) -> bool:
-        """Return whether the request must wait because it may modify a key in transit."""
+        """Return whether the request must wait because it may modify a key that a MIGRATE is still sending.
+
+        If so, the waiting clients are resumed when a MIGRATE ends.
+        """
         if client.is_primary or client.is_replica:
             return False
         postponed = may_modify_migrating_key(client, command, args, self._keys_in_transit.__contains__)

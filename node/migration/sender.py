@@ -37,6 +37,11 @@ class ExportSender:
         unsent: Callable[[], int],
         close: Callable[[], None],
     ) -> None:
+        """Create the sender of the export `job`. No keys are sent until `start_snapshot`.
+
+        `write` sends bytes on the connection to the target, `unsent` returns how many are still buffered, and `close`
+        closes it.
+        """
         self._node = node
         self._migrations = migrations
         self._job = job
@@ -56,7 +61,7 @@ class ExportSender:
 
     @property
     def refusal_hint(self) -> str:
-        """A sentence on why the target may have closed the connection, or "" if no likely reason is known."""
+        """A hint to append to a connection error: the target may lack the module for a value sent. "" if none was sent."""
         key = None if self._snapshot is None else self._snapshot.module_key
         if key is None:
             return ""
@@ -64,12 +69,15 @@ class ExportSender:
         return f" The target was sent module values, such as '{key_name}', and needs the modules for them."
 
     def send_now(self, data: bytes) -> None:
-        """Append `data` to the output and flush it."""
+        """Write `data` to the target immediately, after any output that is already buffered."""
         self._output.append(data)
         self.flush()
 
     def forward_write(self, slot: int, args: Args) -> None:
-        """Queue the command `args`, which modified `slot`, unless the snapshot will include its effect anyway."""
+        """Queue the write command `args` for the target, if `slot` is being exported and the snapshot has reached it.
+
+        Otherwise the snapshot will include its effect anyway, or the slot is not part of this migration.
+        """
         snapshot = self._snapshot
         if snapshot is None or not snapshot.must_forward_writes(slot):
             return
@@ -102,14 +110,17 @@ class ExportSender:
     # Snapshot ---------------------------------------------------------------------------------------------------------
 
     def start_snapshot(self) -> None:
-        """Start sending the keys, one slice per event-loop iteration."""
+        """Start sending the existing keys of the job's slots to the target, about a millisecond's work at a time."""
         node = self._node
         self._snapshot = SlotSnapshot(node.databases[0], self._job.slots, SaveOptions(version=11), node.io.free_later)
         self._output.append(resp.encode_request([b"SELECT", b"0"]))
         node.io.call_later(0, self._send_slice)
 
     def _send_slice(self) -> None:
-        """Send one slice of the snapshot unless the connection is congested. Schedule the next, or report completion."""
+        """Send the next keys of the snapshot (about a millisecond's work), and schedule the next call.
+
+        Waits instead while too much output is unsent. After the last key, the job gets a `SnapshotSent` event.
+        """
         snapshot = self._snapshot
         if snapshot is None or self._closed:
             return
@@ -144,7 +155,10 @@ class ExportSender:
     # Handover ---------------------------------------------------------------------------------------------------------
 
     def wait_for_drain(self) -> None:
-        """Notify the job once the unsent output is within `slot-migration-max-failover-repl-bytes` (-1: at once)."""
+        """Send the job a `BacklogDrained` event once the target has nearly caught up. Polls without blocking.
+
+        That is when the unsent output is within `slot-migration-max-failover-repl-bytes`, or at once if that is -1.
+        """
         if self._closed:
             return
         limit = self._node.config.slot_migration_max_failover_repl_bytes

@@ -23,12 +23,13 @@ class SetslotBatch:
     """The SETSLOT commands that have been applied but not yet saved and answered."""
 
     def __init__(self, node: Node) -> None:
+        """Create an empty batch, which lets pipelined CLUSTER SETSLOT commands on `node` share one write of nodes.conf."""
         self._node = node
         self._pending_replies: list[Deferred] = []
         self._size_at_last_check = 0
 
     def defer_reply(self) -> Deferred:
-        """Return the deferred reply for a SETSLOT command. It is resolved when the batch is committed."""
+        """Add an applied SETSLOT command to the batch, and return its reply, which is resolved once nodes.conf is saved."""
         reply = Deferred()
         if not self._pending_replies:
             self._node.io.call_soon(self._commit_if_idle)
@@ -36,7 +37,10 @@ class SetslotBatch:
         return reply
 
     def _commit_if_idle(self) -> None:
-        """Commit the batch if it is full or did not grow in the last event-loop iteration; otherwise check again later."""
+        """Save nodes.conf and answer the batched SETSLOTs, if no more arrived in the last event-loop iteration.
+
+        A batch of `_BATCH_MAX` commands is saved regardless. Otherwise check again in the next iteration.
+        """
         if self._size_at_last_check < len(self._pending_replies) < _BATCH_MAX:
             self._size_at_last_check = len(self._pending_replies)
             self._node.io.call_soon(self._commit_if_idle)

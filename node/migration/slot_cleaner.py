@@ -26,24 +26,30 @@ class SlotCleaner:
     """The slots that are being emptied."""
 
     def __init__(self, node: Node) -> None:
+        """Create an idle cleaner, which deletes in the background the keys of slots that `node` does not own."""
         self._node = node
         self._slots: dict[int, None] = {}
         self._callbacks: list[tuple[set[int], Callable[[], None]]] = []
         self._slice_scheduled = False
 
     def __bool__(self) -> bool:
+        """Return whether any slot still has keys to delete."""
         return bool(self._slots)
 
     def __contains__(self, slot: int) -> bool:
+        """Return whether the keys of `slot` are still being deleted."""
         return slot in self._slots
 
     @property
     def slot_bitmap(self) -> int:
-        """The slots being emptied, as a bitmap."""
+        """A bitmask (bit n is slot n) of the slots whose keys are still being deleted."""
         return slots_to_bits(self._slots)
 
     def clean_slots(self, slots: Iterable[int], on_done: Callable[[], None] | None = None) -> None:
-        """Hide `slots` and start emptying them; call `on_done` when they are empty. Some keys go before this returns."""
+        """Hide the keys of `slots` from clients and delete them incrementally. Call `on_done` when all are gone.
+
+        The first keys may be deleted, and `on_done` called, before this returns.
+        """
         keys = self._node.databases[0].slots
         nonempty = [slot for slot in slots if keys[slot]]
         self._node.databases[0].hidden.update(nonempty)
@@ -54,14 +60,17 @@ class SlotCleaner:
             self._delete_slice()
 
     def finish_slots(self, slots: Iterable[int]) -> None:
-        """Delete all remaining keys now in those of `slots` that are being emptied."""
+        """Delete at once all remaining keys in those of `slots` whose incremental deletion is in progress."""
         for slot in slots:
             if slot in self._slots:
                 self._delete_keys(slot, 1 << 62)
         self._run_due_callbacks()
 
     def _delete_slice(self) -> None:
-        """Delete one slice of keys, and schedule the next if any remain."""
+        """Delete up to `_KEYS_PER_SLICE` keys from the slots being emptied, and schedule another call if any remain.
+
+        On a replica, give up instead: its primary deletes the keys.
+        """
         self._slice_scheduled = False
         if self._node.slow_path_flags & _REPLICA:
             # Only its primary may change a replica's data, and the primary cleans the same slots.
@@ -77,7 +86,10 @@ class SlotCleaner:
             self._node.io.call_later(1, self._delete_slice)
 
     def _delete_keys(self, slot: int, count: int) -> int:
-        """Delete up to `count` keys of `slot`, and propagate that. Return the number deleted, plus a fixed cost per call."""
+        """Delete up to `count` keys of `slot`, and propagate that as UNLINK commands.
+
+        Return the work done, for the caller's budget: the number of keys deleted, plus 4 for the call itself.
+        """
         node = self._node
         database, context = node.databases[0], node.context
         saved_context = context.client, context.database, context.slot

@@ -39,6 +39,11 @@ class SlotSnapshot:
     def __init__(
         self, database: Database, slots: Sequence[int], options: SaveOptions, free: Callable[[list[Any]], None]
     ) -> None:
+        """Start a snapshot of `slots`, and register it with `database` to be notified before keys change.
+
+        `options` control how values are serialized for RESTORE. At the end, `free` is called with the snapshot's
+        leftover state, to release it incrementally.
+        """
         self.finished = False
         self.paused_slot = -1
         self.module_key: bytes | None = None
@@ -56,13 +61,16 @@ class SlotSnapshot:
         database.walkers.append(self)
 
     def must_forward_writes(self, slot: int) -> bool:
-        """Return whether writes to `slot` must be forwarded, because the snapshot includes it and has already reached it."""
+        """Return whether writes to `slot` must be sent on to the migration's target.
+
+        They must if the snapshot includes the slot and has already reached it, since it will not see their result.
+        """
         return bool(self._included_slots[slot]) and (self.finished or slot <= self._cursor.slot)
 
     # Keyspace callbacks -----------------------------------------------------------------------------------------------
 
     def before_change(self, database: Database, slot: int, key: bytes) -> None:
-        """Send `key` before it changes, if it is in the current slot and has not been sent."""
+        """Append `key` to the output before it is modified, if the snapshot is in its `slot` and has not encoded it yet."""
         cursor = self._cursor
         if self.finished or not self._included_slots[slot]:
             return
@@ -72,7 +80,10 @@ class SlotSnapshot:
             self._encode_key(slot, key)
 
     def send_keys_early(self, slot: int, keys: Iterable[bytes]) -> None:
-        """Send those of `keys` that are still unsent, because a command that may read them is about to be forwarded."""
+        """Append to the output now those of `keys` that the snapshot has not encoded yet, if it is currently in `slot`.
+
+        Call this before forwarding a command that may read them, so that the target has them first.
+        """
         if slot == self._cursor.slot and not self.finished:
             for key in keys:
                 if self._cursor.claim(slot, key):
@@ -86,11 +97,11 @@ class SlotSnapshot:
             self._output += encode_as_commands(key, value, cursor.expires.get(key), self._options)
 
     def before_flush(self, database: Database) -> None:
-        """End the snapshot, because a flush fails the migration."""
+        """Stop the snapshot because `database` is about to be flushed, which fails the migration."""
         self.close()
 
     def before_swap(self, first: Database, other: Database) -> None:
-        """End the snapshot. A cluster node has one database, and only a full sync swaps it."""
+        """Stop the snapshot because its database is about to be swapped. In a cluster, only a full sync does that."""
         self.close()
 
     # Producing output -------------------------------------------------------------------------------------------------
@@ -101,7 +112,10 @@ class SlotSnapshot:
         return out
 
     def step(self, cost_max: int) -> None:
-        """Encode more keys, doing about as much work as `cost_max` small strings take."""
+        """Encode the next keys as commands for `take_output`, and set `finished` after the last one.
+
+        `cost_max` limits the work: one unit is about the time that encoding one small string takes.
+        """
         cursor, budget = self._cursor, cost_max
         while budget > 0 and not self.finished:
             if self._chunks is not None:
@@ -120,7 +134,7 @@ class SlotSnapshot:
         self.paused_slot = cursor.slot if self._chunks is not None or self._large_keys else -1
 
     def _start_large_value(self, key: bytes) -> None:
-        """Start sending the large value at `key` in chunks, unless it was sent already."""
+        """Make the large value at `key` the one that `step` encodes chunk by chunk, unless it was already encoded."""
         cursor = self._cursor
         if key not in cursor.batch:
             return
@@ -131,7 +145,10 @@ class SlotSnapshot:
         self._chunks = encode_as_commands(key, value, cursor.expires.get(key), self._options)
 
     def _write_chunk(self, chunks: Iterator[bytes]) -> int:
-        """Append the next chunk of the current large value to the output, and return its cost."""
+        """Append the next command from `chunks`, the encoding of a large value, to the output.
+
+        Return the work done, in units of one small string. If there is none left, the value is marked as finished.
+        """
         chunk = next(chunks, None)
         if chunk is None:
             self._chunks = None
@@ -140,7 +157,11 @@ class SlotSnapshot:
         return _CHUNK_COST + len(chunk) // _CHUNK_BYTES_PER_COST
 
     def _write_small_keys(self, budget: int) -> int:
-        """Encode keys of the current batch up to a cost of `budget`, and return the cost. Plain strings are sent as MSET."""
+        """Append the commands for the next small keys of the current slot to the output, and return the work done.
+
+        Stops when the work reaches `budget`; one unit is about one small string. Strings without an expiry time are
+        combined into MSETs.
+        """
         cursor = self._cursor
         keys, batch, expires = cursor.slots[cursor.slot], cursor.batch, cursor.expires
         mset_pairs: list[bytes] = []

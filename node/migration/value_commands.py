@@ -90,7 +90,10 @@ def encode_as_commands(key: bytes, value: Value, expire_ms: int | None, options:
 
 
 def _encode_in_batches(name: bytes, key: bytes, texts: Iterator[bytes], texts_per_element: int) -> Iterator[bytes]:
-    """Yield repeated `name key ...` commands that together carry all of `texts`, never splitting an element."""
+    """Yield encoded `name key ...` commands of limited size that together carry all of `texts` as arguments.
+
+    Each group of `texts_per_element` arguments, such as a field and its value, stays in one command.
+    """
     args: list[bytes] = [name, key]
     size = 0
     while element := list(islice(texts, texts_per_element)):
