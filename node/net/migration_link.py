@@ -181,7 +181,7 @@ class MigrationLinks:
             (reply,) = await self._send_requests(node_id, [request])
             error = "" if reply == b"OK" else str(reply)
         except (OSError, TimeoutError, UnicodeError, hiredis.HiredisError) as failure:
-            error = f"the {role} is unreachable: {failure or 'timeout'}"
+            error = f"the {role} is unreachable: {str(failure) or 'timeout'}"
         done(error)
 
     async def _send_requests(self, node_id: NodeId, requests: list[list[bytes]]) -> list[Any]:

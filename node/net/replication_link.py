@@ -75,7 +75,7 @@ class ReplicaLink:
                 self.node.config.repl_timeout,
             )
         except (TimeoutError, OSError, UnicodeError) as error:  # UnicodeError: an invalid host name, such as `a..b`.
-            log.info("Error condition on socket for SYNC: %s", error or "timeout")
+            log.info("Error condition on socket for SYNC: %s", str(error) or "timeout")
             self.on_disconnected()
 
     def apply_partition(self) -> None:
