@@ -37,10 +37,11 @@ def start_scan(ctx: Context, args: Args, kind: type[T]) -> tuple[T | None, int]:
 
 
 def scan_page(ctx: Context, args: Args, cursor: int, source: AnyFieldTable | list[bytes]) -> ScanPage:
-    """Return the next cursor and the matching names for one HSCAN, SSCAN or ZSCAN call, with the options in `args`.
+    """Return one page of an HSCAN, SSCAN or ZSCAN: the next cursor and the fields or members that match.
 
-    `source` holds the collection's fields or members, and is not modified. A list is returned whole, and a hash table
-    in pages that start at `cursor`.
+    `args` is the request, with options such as MATCH and COUNT. `source` holds the collection's fields or members, and
+    is not modified. If `source` is a list, it is scanned in one page; if it is a hash table, the page starts at
+    `cursor`.
 
     Raises: CommandError for an invalid option.
     """

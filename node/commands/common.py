@@ -34,7 +34,7 @@ def build_save_options(node: Node) -> SaveOptions:
 
 
 def track_field_expiry(ctx: Context, key: bytes, hash_value: Hash) -> None:
-    """Schedule the background deletion of the fields of `hash_value`, stored at `key`, for when they expire.
+    """Schedule the fields of `hash_value`, which is stored at `key`, to be deleted in the background when they expire.
 
     Call this when a field may expire earlier than before, or when the hash has moved to another key.
     """

@@ -15,7 +15,10 @@ _WIDTH = 74
 
 
 def format_help_lines(command: Command) -> list[str]:
-    """Return the HELP lines of a container command, with a first line and a closing HELP entry as in Redis."""
+    """Return the lines of the HELP reply of `command`, such as OBJECT: the syntax and summary of each subcommand.
+
+    As in Redis, a usage line comes first and the entry for HELP itself last.
+    """
     name = command.name.upper()
     lines = [f"{name} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"]
     for subcommand in command.subcommands.values():
@@ -26,7 +29,11 @@ def format_help_lines(command: Command) -> list[str]:
 
 
 def add_help(group: CommandGroup, container: str, *, since: str, acl: tuple[str, ...] | None = None) -> None:
-    """Declare the HELP subcommand of `container` in `group`. Call this after declaring its other subcommands."""
+    """Register in `group` a HELP subcommand that lists the subcommands of the command `container`, such as "OBJECT".
+
+    `since` is the Redis version that introduced it, and `acl` its ACL categories. Call this after declaring the other
+    subcommands.
+    """
     group.command(
         f"{container} HELP",
         arity=2,
@@ -39,7 +46,7 @@ def add_help(group: CommandGroup, container: str, *, since: str, acl: tuple[str,
 
 
 def container_help(ctx: Context, args: Args) -> Reply:
-    """Handle the HELP subcommand of any container command."""
+    """Handle `<command> HELP`, such as OBJECT HELP: reply with the syntax and summary of each subcommand."""
     command = ctx.node.commands.find(args[0])
     assert command is not None
     return format_help_lines(command)

@@ -69,7 +69,7 @@ def get_or_create_bitmap(ctx: Context, key: bytes, size: int) -> tuple[bytearray
 
 
 def parse_bit_offset(ctx: Context, text: bytes, bits: int = 0) -> int:
-    """Parse a bit offset. If the field width `bits` is given, `#3` means the offset of the fourth field of that width.
+    """Parse `text` as a bit offset. If a BITFIELD field width `bits` is given, `#N` means the offset `N * bits`.
 
     Raises: CommandError if the offset is invalid or beyond `proto-max-bulk-len`. That limit does not apply to commands
         from this node's primary.
@@ -136,10 +136,10 @@ class _BitRange:
     __slots__ = ("end", "first")
 
     def __init__(self, start: int, stop: int, size: int, *, in_bits: bool) -> None:
-        """Convert the inclusive range `start` to `stop` to the bit offsets `first` (inclusive) and `end` (exclusive).
+        """Convert a BITCOUNT or BITPOS range to the bit offsets `self.first` (inclusive) and `self.end` (exclusive).
 
-        The indexes count bits if `in_bits` is set, otherwise bytes, in a string of `size` bytes. Negative ones count
-        from the end.
+        `start` and `stop` are inclusive indexes into a string of `size` bytes. They count bits if `in_bits` is set,
+        otherwise bytes. Negative indexes count from the end.
         """
         total = size * 8 if in_bits else size
         start = max(start + total, 0) if start < 0 else start
@@ -232,9 +232,10 @@ def _find_first_bit(text: bytes | bytearray, bit: int, first: int, end: int) -> 
     history=(("7.0.0", "Accepts `BYTE|BIT`."),),
 )
 def bitpos(ctx: Context, args: Args) -> Reply:
-    """Handle BITPOS: reply with the position of the first 1 or 0 bit, from the start of the string, or -1 if there is none.
+    """Handle BITPOS: reply with the position of the first bit that has the requested value, or -1 if there is none.
 
-    If the request gives no end, the string counts as followed by 0 bits.
+    The position counts from the start of the string, even if a range is given. If the request gives no end index, the
+    string is treated as padded with 0 bits.
     """
     bit = parse_integer(args[2])
     if bit not in (0, 1):

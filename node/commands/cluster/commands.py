@@ -42,7 +42,10 @@ group.container("CLUSTER", since="3.0.0", summary="Inspects and manages the clus
 
 
 def subcommand(syntax: str, **metadata: Any) -> Callable[[Handler], Handler]:
-    """Return a decorator that declares a CLUSTER subcommand. `metadata` is passed on to `Group.command`."""
+    """Return a decorator that registers a handler as the CLUSTER subcommand described by `syntax`.
+
+    `metadata` (arity, flags, summary and so on) is passed on to `CommandGroup.command`.
+    """
     return group.command(syntax, of="CLUSTER", **metadata)
 
 
@@ -58,7 +61,7 @@ def require_cluster(ctx: Context) -> ClusterMachine:
 
 
 def run_cluster_operation(ctx: Context, operation: Callable[[], Sequence[Effect]]) -> Reply:
-    """Call `operation` on the cluster state machine, apply the effects that it returns, and return OK.
+    """Call `operation`, which changes the cluster state machine, then apply the effects that it returns and return OK.
 
     Raises: CommandError if the state machine rejects the operation or nodes.conf cannot be written.
     """
@@ -310,7 +313,10 @@ def _decode_argument(text: bytes) -> str:
     summary="Removes another node from this node's view of the cluster.",
 )
 def forget(ctx: Context, args: Args) -> Reply:
-    """Handle CLUSTER FORGET: remove the given node from this node's view of the cluster, and ban it temporarily."""
+    """Handle CLUSTER FORGET: remove the given node from this node's view of the cluster.
+
+    The removed node is banned temporarily, so that gossip cannot add it again.
+    """
     cluster = require_cluster(ctx)
     return run_cluster_operation(ctx, lambda: cluster.operations.forget(parse_node_id(args[2]), ctx.node.io.monotonic_ms()))
 
@@ -404,7 +410,10 @@ def bumpepoch(ctx: Context, args: Args) -> Reply:
     summary="Gives a new node its first configuration epoch.",
 )
 def set_config_epoch(ctx: Context, args: Args) -> Reply:
-    """Handle CLUSTER SET-CONFIG-EPOCH: set this node's config epoch. Fails if it has one, or knows another node."""
+    """Handle CLUSTER SET-CONFIG-EPOCH: give a new node its first config epoch.
+
+    Fails if this node already has a config epoch or knows any other node.
+    """
     cluster = require_cluster(ctx)
     epoch = parse_integer(args[2])
     if epoch < 0:
@@ -437,7 +446,7 @@ def saveconfig(ctx: Context, args: Args) -> Reply:
     acl=("connection",),
 )
 def asking(ctx: Context, args: Args) -> Reply:
-    """Allow the client's next command to use a slot that is being imported."""
+    """Handle ASKING: allow the client's next command to use a slot that this node is importing."""
     require_cluster(ctx)
     ctx.client.set_slow_path_flag(SlowPathFlags.ASKING, True)
     return OK

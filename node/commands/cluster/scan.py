@@ -40,10 +40,11 @@ def _encode_tag(bits: int) -> bytes:
 
 @cache
 def _compute_crc_basis() -> dict[int, tuple[int, int]]:
-    """Compute the table that `find_tag_for_slot` uses to invert the slot hash.
+    """Return the table that `find_tag_for_slot` uses to construct a hash tag for any given slot.
 
-    CRC16 is linear: flipping a bit of the tag always flips the same bits of the slot. The table is a basis found by
-    Gaussian elimination. It maps the position of the highest flipped slot bit to (slot bits flipped, tag bits to flip).
+    Each value is a pair of bitmasks (slot bits, tag bits): flipping those tag bits flips exactly those bits of the slot
+    number, because CRC16 is linear. The key is the bit length of the slot mask. The table is a basis found by Gaussian
+    elimination.
     """
     base_slot, basis = key_slot(_encode_tag(0)), dict[int, tuple[int, int]]()
     for bit in range(3 * _TAG_LENGTH):

@@ -86,7 +86,10 @@ def _check_migration_allowed(cluster: ClusterMachine) -> None:
 
 
 def check_no_atomic_migration(ctx: Context, slot: int) -> None:
-    """Raise CommandError if `slot` is part of an atomic migration, with which SETSLOT would interfere."""
+    """Raise CommandError if an atomic slot migration is moving `slot`, because CLUSTER SETSLOT would interfere with it.
+
+    A running import does not block a command that is replicated from this node's primary.
+    """
     migrations = ctx.node.migrations
     if migrations.jobs:
         if migrations.find_migrating_slot(ExportJob, [slot]) is not None:
@@ -221,9 +224,10 @@ def cancelslotmigrations(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N slots.",
 )
 def migration(ctx: Context, args: Args) -> Reply:
-    """Handle CLUSTER MIGRATION: start an atomic IMPORT of slots into this node, or report (STATUS) or CANCEL migrations.
+    """Handle CLUSTER MIGRATION, which moves slots atomically into this node: run its IMPORT, STATUS or CANCEL action.
 
-    IMPORT replies with the new task's ID, and CANCEL with the number cancelled.
+    IMPORT starts a task and replies with its ID. STATUS replies with an entry for each selected migration, and CANCEL
+    with the number of migrations cancelled.
     """
     cluster = require_cluster(ctx)
     action = args[2].lower()
@@ -290,10 +294,10 @@ def _start_import_task(ctx: Context, cluster: ClusterMachine, args: Args) -> Rep
     complexity="O(1)",
 )
 def syncslots(ctx: Context, args: Args) -> Reply:
-    """Handle CLUSTER SYNCSLOTS, the internal messages that the source of an atomic slot migration sends to its target.
+    """Handle CLUSTER SYNCSLOTS, the internal command by which the source of an atomic slot migration drives the target.
 
-    ESTABLISH starts an import, and FINISH reports its outcome to the target's replicas. The messages that advance a
-    running import get no reply.
+    ESTABLISH starts an import on this node. FINISH is sent by the target to its own replicas, with the import's
+    outcome. The other subcommands advance the import that runs on the calling connection, and get no reply.
     """
     cluster = require_cluster(ctx)
     action = args[2].lower()
@@ -317,9 +321,10 @@ def syncslots(ctx: Context, args: Args) -> Reply:
 
 
 def _parse_named_fields(args: Args, names: tuple[bytes, ...]) -> dict[bytes, bytes]:
-    """Parse `args` as name-value pairs whose lower-case names are in `names`.
+    """Parse the `name value ...` arguments `args` of CLUSTER SYNCSLOTS into a dict keyed by lower-case name.
 
-    Raises: CommandError (syntax error) for an unknown or repeated name, a missing value, or an ID of the wrong length.
+    Raises: CommandError (syntax error) if a name is repeated or not in `names`, a value is missing, or the value of
+        SOURCE or NAME does not have the length of an ID.
     """
     fields: dict[bytes, bytes] = {}
     for index in range(0, len(args), 2):
@@ -333,10 +338,10 @@ def _parse_named_fields(args: Args, names: tuple[bytes, ...]) -> dict[bytes, byt
 
 
 def _syncslots_establish(ctx: Context, cluster: ClusterMachine, args: Args) -> Reply:
-    """Handle CLUSTER SYNCSLOTS ESTABLISH: create the import job for a migration that the source starts.
+    """Handle CLUSTER SYNCSLOTS ESTABLISH: start importing the given slots from the calling node, and send it OK.
 
-    A replica receives the command through the replication stream and skips the checks that its primary has already
-    made.
+    The command is propagated. A replica that receives it skips the checks that its primary has already made, and sends
+    no reply.
     """
     from_primary = ctx.client.is_primary
     if not from_primary:
@@ -371,7 +376,10 @@ def _syncslots_establish(ctx: Context, cluster: ClusterMachine, args: Args) -> R
 
 
 def _syncslots_finish(ctx: Context, args: Args) -> Reply:
-    """Handle CLUSTER SYNCSLOTS FINISH, by which a primary reports the outcome of an import to its replicas."""
+    """Handle CLUSTER SYNCSLOTS FINISH: record on a replica that its primary's slot import has succeeded or failed.
+
+    Replies OK. From any client other than this node's primary, the command is validated but changes nothing.
+    """
     fields = _parse_named_fields(args[3:], (b"state", b"name", b"message"))
     state = fields.get(b"state", b"").lower()
     if b"name" not in fields or b"state" not in fields:

@@ -99,7 +99,10 @@ def delslotsrange(ctx: Context, args: Args) -> Reply:
 
 
 def _add_or_delete_slots(ctx: Context, args: Args, *, adding: bool, ranges: bool = False) -> Reply:
-    """Handle ADDSLOTS or DELSLOTS, depending on `adding`, or their RANGE variants if `ranges` is true."""
+    """Assign the slots listed in `args` to this node if `adding` is true, otherwise unassign them. Return OK.
+
+    Implements CLUSTER ADDSLOTS and DELSLOTS or, if `ranges` is true, ADDSLOTSRANGE and DELSLOTSRANGE.
+    """
     cluster = require_cluster(ctx)
     if ranges and len(args) % 2:
         raise arity_error("cluster|" + args[1].lower().decode())
@@ -239,9 +242,10 @@ def _has_keys_in_slot(ctx: Context, slot: int) -> bool:
 
 
 def _apply_setslot_after_replicas(ctx: Context, order: SetSlotRequest, replicas: int, timeout_ms: int) -> Deferred:
-    """Apply the CLUSTER SETSLOT request `order` once `replicas` replicas have acknowledged it. Return the deferred reply.
+    """Apply the CLUSTER SETSLOT request `order` on this primary once `replicas` of its replicas have acknowledged it.
 
-    The reply is a NOREPLICAS error if they do not acknowledge it within `timeout_ms` (0 means no timeout).
+    The caller must already have propagated the request. Return the deferred reply, which is a NOREPLICAS error if the
+    replicas do not acknowledge within `timeout_ms` (0 means no timeout).
     """
     node = ctx.node
     offset = node.replication.offset
@@ -337,8 +341,8 @@ def getkeysinslot(ctx: Context, args: Args) -> Reply:
 def flushslot(ctx: Context, args: Args) -> Reply:
     """Handle CLUSTER FLUSHSLOT: delete all keys that this node has in the given slot.
 
-    Large values are freed incrementally with both ASYNC and SYNC. The command is propagated as DEL, because replicas
-    may not know it.
+    ASYNC and SYNC behave the same: large values are freed incrementally. The deletions are propagated as DEL, because
+    replicas may not support FLUSHSLOT.
     """
     require_cluster(ctx)
     if len(args) > 4:

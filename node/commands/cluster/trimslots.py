@@ -53,7 +53,10 @@ def trimslots(ctx: Context, args: Args) -> Reply:
 
 
 def _delete_slot_keys(ctx: Context, slots: list[int]) -> None:
-    """Delete all keys in `slots` synchronously, because later commands in the replication stream depend on it."""
+    """Delete all keys in `slots` now rather than in the background, for a TRIMSLOTS from this node's primary.
+
+    Later commands in the replication stream assume that the keys are gone.
+    """
     node, database = ctx.node, ctx.database
     for slot in slots:
         keys = list(database.slots[slot])

@@ -175,9 +175,9 @@ def client_setinfo(ctx: Context, args: Args) -> Reply:
     of="CLIENT",
 )
 def client_capa(ctx: Context, args: Args) -> Reply:
-    """Handle CLIENT CAPA: with REDIRECT, let a standalone replica redirect this client to its primary.
+    """Handle CLIENT CAPA: record the capabilities that this client declares. All but REDIRECT are ignored.
 
-    Other capabilities are ignored.
+    With REDIRECT, a replica outside cluster mode redirects the client's commands to the primary.
     """
     if any(capability.lower() == b"redirect" for capability in args[2:]):
         ctx.client.supports_redirect = True
@@ -248,8 +248,10 @@ def client_no_touch(ctx: Context, args: Args) -> Reply:
     of="CLIENT",
 )
 def client_import_source(ctx: Context, args: Args) -> Reply:
-    """Handle CLIENT IMPORT-SOURCE: while it is on, this connection sees expired keys. ON fails unless
-    `import-mode` is set.
+    """Handle CLIENT IMPORT-SOURCE ON or OFF: mark or unmark this connection as the source of a data import.
+
+    A marked connection still sees expired keys, because it decides when they are deleted. ON fails unless the
+    `import-mode` setting is on.
     """
     if not ctx.node.config.import_mode and args[2].lower() != b"off":
         raise CommandError("ERR Server is not in import mode")

@@ -121,9 +121,9 @@ def _parse_yes_no(text: bytes) -> bool:
 
 
 def _parse_positive(text: bytes, not_a_number: str, too_small: str) -> int:
-    """Parse a positive integer.
+    """Parse `text` as a positive integer.
 
-    Raises: CommandError with the message `not_a_number` or `too_small`.
+    Raises: CommandError with the message `not_a_number` if `text` is not an integer, or `too_small` if it is below 1.
     """
     number = parse_int(text)
     if number is None or number <= 0:
@@ -132,7 +132,9 @@ def _parse_positive(text: bytes, not_a_number: str, too_small: str) -> int:
 
 
 def _build_filter(ctx: Context, name: bytes, value: bytes) -> ClientFilter:
-    """Return the predicate for one filter, given its lower-case `name` and its `value`.
+    """Return a function that tests whether a client matches one CLIENT LIST or CLIENT KILL filter, such as `type pubsub`.
+
+    `name` is the filter's name in lower case, where a `not-` prefix negates it, and `value` is its argument.
 
     Raises: CommandError for an unknown filter or an invalid value.
     """

@@ -79,7 +79,10 @@ def client_trackinginfo(ctx: Context, args: Args) -> Reply:
     of="CLIENT",
 )
 def client_caching(ctx: Context, args: Args) -> Reply:
-    """Handle CLIENT CACHING: track (YES, in OPTIN mode) or do not track (NO, in OPTOUT mode) the next command's keys."""
+    """Handle CLIENT CACHING: choose whether the keys that the next command reads are tracked for client-side caching.
+
+    YES tracks them and requires OPTIN mode. NO leaves them untracked and requires OPTOUT mode.
+    """
     caching = ctx.client.tracking
     if caching is None:
         raise CommandError(
@@ -160,9 +163,10 @@ def _parse_tracking_options(ctx: Context, args: Args) -> tuple[int, list[bytes],
 
 
 def _check_tracking_options(current: TrackingOptions | None, prefixes: list[bytes], flags: set[bytes]) -> None:
-    """Check that the requested `prefixes` and `flags` agree with each other and with the client's `current` tracking state.
+    """Raise CommandError if the `prefixes` and `flags` of a CLIENT TRACKING request conflict.
 
-    Raises: CommandError with Redis's message for the first conflict.
+    They must agree with each other and with `current`, the client's existing tracking options (None if tracking is
+    off). The error is Redis's message for the first conflict.
     """
     broadcast, choices = b"bcast" in flags, flags & {b"optin", b"optout"}
     if prefixes and not broadcast:

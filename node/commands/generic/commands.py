@@ -69,7 +69,10 @@ def delete(ctx: Context, args: Args) -> Reply:
     ),
 )
 def unlink(ctx: Context, args: Args) -> Reply:
-    """Handle UNLINK, which is the same as DEL here: both free large values incrementally."""
+    """Handle UNLINK: delete the given keys, and reply with how many of them existed.
+
+    It is the same as DEL in hashslot, because both free large values incrementally.
+    """
     return delete(ctx, args)
 
 
@@ -216,7 +219,10 @@ def filter_scanned_keys(ctx: Context, keys: list[bytes], options: ScanOptions) -
 
 
 def _is_live_key(ctx: Context, key: bytes) -> bool:
-    """Return whether `key` exists and has not expired, deleting it if it has. Also selects the key's slot in `ctx`."""
+    """Return whether `key` exists and has not expired. An expired key is deleted.
+
+    As a side effect, the key's slot becomes the current slot of `ctx`.
+    """
     ctx.select_slot(ctx.database, ctx.database.get_slot(key))
     return ctx.peek(key) is not None
 
@@ -274,13 +280,14 @@ def rename(ctx: Context, args: Args) -> Reply:
     history=(("3.2.0", "The new name can be the old one, which was an error before."),),
 )
 def renamenx(ctx: Context, args: Args) -> Reply:
+    """Handle RENAMENX: rename a key and reply with 1, or reply with 0 if the new name is already taken."""
     return int(_rename_key(ctx, args[1], args[2], replace=False))
 
 
 def _rename_key(ctx: Context, source: bytes, target: bytes, replace: bool) -> bool:
-    """Rename `source` to `target`, keeping its TTL.
+    """Rename the key `source` to `target`, keeping its TTL, and return whether it was renamed.
 
-    Return False if they are equal, or `target` exists and `replace` is false.
+    Nothing changes if the two names are equal, or if `target` exists and `replace` is false.
 
     Raises: CommandError if `source` does not exist.
     """

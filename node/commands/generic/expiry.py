@@ -42,6 +42,7 @@ def expire(ctx: Context, args: Args) -> Reply:
     history=(("7.0.0", "Takes `NX`, `XX`, `GT` and `LT`."),),
 )
 def pexpire(ctx: Context, args: Args) -> Reply:
+    """Handle PEXPIRE: set a key's TTL in milliseconds. Reply with 1, or 0 if the key is missing or a condition fails."""
     return _set_key_expiry(ctx, args, "pexpire", 1, relative=True)
 
 
@@ -55,6 +56,7 @@ def pexpire(ctx: Context, args: Args) -> Reply:
     history=(("7.0.0", "Takes `NX`, `XX`, `GT` and `LT`."),),
 )
 def expireat(ctx: Context, args: Args) -> Reply:
+    """Handle EXPIREAT: like EXPIRE, but the argument is the Unix time in seconds at which the key expires."""
     return _set_key_expiry(ctx, args, "expireat", 1000, relative=False)
 
 
@@ -68,14 +70,15 @@ def expireat(ctx: Context, args: Args) -> Reply:
     history=(("7.0.0", "Takes `NX`, `XX`, `GT` and `LT`."),),
 )
 def pexpireat(ctx: Context, args: Args) -> Reply:
+    """Handle PEXPIREAT: like EXPIRE, but the argument is the Unix time in milliseconds at which the key expires."""
     return _set_key_expiry(ctx, args, "pexpireat", 1, relative=False)
 
 
 def _set_key_expiry(ctx: Context, args: Args, name: str, unit_ms: int, relative: bool) -> int:
     """Implement EXPIRE, PEXPIRE, EXPIREAT and PEXPIREAT. Return 1 if the expiry was set or the key deleted, else 0.
 
-    `name` is the lower-case command name, `unit_ms` the unit of the time argument, and `relative` says whether that
-    argument is a TTL. A time that has already passed deletes the key.
+    The time argument counts units of `unit_ms` milliseconds. It is a TTL if `relative` is true, otherwise a Unix time.
+    A time that has already passed deletes the key. `name` is the lower-case command name.
     """
     conditions = _parse_conditions(args)
     amount = parse_integer(args[2])
@@ -172,6 +175,7 @@ def ttl(ctx: Context, args: Args) -> Reply:
     history=(("2.8.0", "Replies -2 for a key that is not there."),),
 )
 def pttl(ctx: Context, args: Args) -> Reply:
+    """Handle PTTL: reply with a key's TTL in milliseconds, -1 if it has none, or -2 if the key does not exist."""
     return _get_ttl_ms(ctx, args[1])
 
 

@@ -39,7 +39,9 @@ class _SortOptions:
     __slots__ = ("alpha", "by", "count", "descending", "gets", "skip_sort", "start", "store")
 
     def __init__(self, ctx: Context, args: Args, *, allow_store: bool) -> None:
-        """Parse the options in `args`. `allow_store` is false for SORT_RO.
+        """Parse the options (BY, LIMIT, GET, ASC, DESC, ALPHA, STORE) of the SORT request `args` into attributes.
+
+        STORE is a syntax error unless `allow_store` is true; it is false for SORT_RO.
 
         Raises: CommandError for the first invalid argument.
         """
@@ -91,10 +93,10 @@ class _SortOptions:
 
 
 def _check_pattern(ctx: Context, pattern: bytes, args: Args, option: str) -> None:
-    """Check that the client may use `pattern` with the BY or GET `option`.
+    """Raise CommandError if the client may not use `pattern` as the argument of SORT's `option` ("BY" or "GET").
 
-    Raises: CommandError if, in cluster mode, the pattern's keys may be in another slot than the sorted key, or if the
-        ACL user cannot read all keys.
+    A pattern is refused if, in cluster mode, the keys that it names may be in another slot than the sorted key
+    `args[1]`, or if the ACL user cannot read all keys.
     """
     if ctx.node.clustered and pattern != b"#":
         slot = _find_pattern_slot(pattern)
@@ -108,7 +110,7 @@ def _check_pattern(ctx: Context, pattern: bytes, args: Args, option: str) -> Non
 
 
 def _find_pattern_slot(pattern: bytes) -> int | None:
-    """Return the slot of all keys that `pattern` can produce, or None if they may be in different slots."""
+    """Return the slot shared by all keys that SORT's BY or GET `pattern` can name, or None if their slots may differ."""
     tag_start = None
     for index, byte in enumerate(pattern):
         if byte in b"*?[\\":
@@ -124,10 +126,10 @@ def _find_pattern_slot(pattern: bytes) -> int | None:
 
 
 def _build_pattern_lookup(ctx: Context, pattern: bytes) -> Callable[[bytes], bytes | None]:
-    """Return a function that substitutes an element into a BY or GET `pattern` and fetches the value.
+    """Return a function that takes an element being sorted and returns the value that SORT's BY or GET `pattern` names.
 
-    The value is that of a string key, or of a hash field if the pattern ends in `->field`. It is None if there is no
-    such value.
+    The element replaces the `*` in `pattern` to form a key. The function returns that key's string, or a field of its
+    hash if the pattern ends in `->field`, or None if there is no such value. The pattern `#` gives the element itself.
     """
     text = pattern.partition(b"\0")[0]
     if text == b"#":
@@ -213,7 +215,11 @@ def _sort_elements(
 
 
 def _run_sort(ctx: Context, args: Args, options: _SortOptions) -> Sequence[bytes | None]:
-    """Sort the key's elements, apply LIMIT, and return the elements or the values of their GET patterns."""
+    """Return the elements of the collection at `args[1]`, sorted and limited as the SORT `options` specify.
+
+    With GET options, each element is replaced by the values that the GET patterns look up (None if missing). STORE is
+    left to the caller.
+    """
     value = ctx.read(args[1])
     elements = _list_elements(ctx, value)
     if options.skip_sort and not (isinstance(value, Set) and options.store is not None):

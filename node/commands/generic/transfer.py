@@ -40,7 +40,10 @@ _FIELDS_PER_HPEXPIREAT = 256
     keys=KEY_ACCESS_UPDATE,
 )
 def move(ctx: Context, args: Args) -> Reply:
-    """Handle MOVE: move a key to another database. Reply with 1, or 0 if it is missing here or already exists there."""
+    """Handle MOVE: move a key from the current database to another one, and reply with 1.
+
+    The reply is 0 if the key does not exist or the other database already has it. Not allowed in cluster mode.
+    """
     node = ctx.node
     if node.clustered:
         raise CommandError("ERR MOVE is not allowed in cluster mode")
@@ -192,10 +195,11 @@ def restore(ctx: Context, args: Args) -> Reply:
 
 
 def _propagate_restore(ctx: Context, args: Args, value: Value, expiry_ms: int, *, absolute: bool) -> None:
-    """Propagate a RESTORE with an absolute expiry time, followed by the expiry times of any hash fields.
+    """Propagate the RESTORE request `args`, which created `value`, to replicas and the AOF with an absolute expiry time.
 
-    The payload may come from a newer server, so it is converted to a format that every replica can read. `absolute` is
-    true if the request's TTL argument needs no conversion.
+    The request's TTL argument is replaced by the Unix time `expiry_ms`, unless `absolute` says that it is already
+    absolute or 0. The payload may come from a newer server, so it is converted to a format that every replica can read.
+    The expiry times of any hash fields follow as HPEXPIREAT.
     """
     payload = downgrade_payload(args[3], value, build_save_options(ctx.node))
     if absolute:

@@ -64,7 +64,10 @@ def parse_coordinates(longitude: bytes, latitude: bytes) -> GeoPoint:
     history=(("6.2.0", "Accepts `CH`, `NX` and `XX`."),),
 )
 def geoadd(ctx: Context, args: Args) -> Reply:
-    """Handle GEOADD: add or move members by running and propagating a ZADD with their geohashes as scores."""
+    """Handle GEOADD: add members at the given coordinates, or move existing ones, and reply as ZADD does.
+
+    It is run and propagated as a ZADD whose scores are the members' geohashes.
+    """
     first = 2
     options: list[bytes] = []
     while first < len(args) and (option := args[first].upper()) in (b"NX", b"XX", b"CH"):
@@ -122,7 +125,7 @@ def format_distance(distance: float) -> bytes:
     complexity="O(1) per member.",
 )
 def geohash_texts(ctx: Context, args: Args) -> Reply:
-    """Reply with the standard geohash string of each member, or nil for a missing member."""
+    """Handle GEOHASH: reply with the standard geohash string of each member, or nil for a missing member."""
     zset = ctx.read_as(args[1], ZSet)
     scores = [None if zset is None else zset.get(member) for member in args[2:]]
     return [None if score is None else geohash.format_geohash(score) for score in scores]

@@ -103,9 +103,9 @@ class _GeoSearch(Struct):
         return Box(self.center, width, height, self.unit_m)
 
     def parse_common_option(self, args: Args, index: int) -> int:
-        """Parse the option at `args[index]` if all geo searches accept it.
+        """Record the option at `args[index]` in this search if it is a WITH* option, ANY, ASC, DESC or COUNT.
 
-        Return the number of arguments consumed, or 0 if it is another option.
+        All geo search commands accept these. Return the number of arguments consumed, or 0 for any other option.
         """
         option = args[index].upper()
         if option == b"WITHDIST":
@@ -131,10 +131,10 @@ class _GeoSearch(Struct):
         return 1
 
     def parse_shape_option(self, args: Args, index: int, zset: ZSet | None) -> int:
-        """Parse the option at `args[index]` if it gives the center or the shape of a GEOSEARCH.
+        """Record the option at `args[index]` in this search if it gives the center (FROM*) or shape (BY*) of a GEOSEARCH.
 
         Return the number of arguments consumed, or 0 if it is another option or conflicts with an earlier one.
-        FROMMEMBER is looked up in `zset`.
+        FROMMEMBER is looked up in the searched set `zset`, which is None if the key does not exist.
         """
         option = args[index].upper()
         remaining = len(args) - index - 1
@@ -166,7 +166,10 @@ class _GeoSearch(Struct):
         return 0
 
     def check_store_options(self, name: str) -> None:
-        """Raise CommandError if a search that stores its result has a WITH* option. `name` is for the error message."""
+        """Raise CommandError if this search both stores its result and has WITHDIST, WITHHASH or WITHCOORD.
+
+        `name` is the command or option that the error message calls incompatible with them.
+        """
         if self.destination is not None and (self.with_distance or self.with_hash or self.with_coordinates):
             raise CommandError(f"ERR {name} is not compatible with WITHDIST, WITHHASH and WITHCOORD options")
 
@@ -223,9 +226,10 @@ def _get_result_distance(result: _SearchResult) -> float:
 
 
 def _run_search(ctx: Context, zset: ZSet | None, search: _GeoSearch, event: str) -> Reply:
-    """Run a parsed search and return its reply: the matching members, or their number if they are stored.
+    """Run the geo `search` on `zset` (None if the key does not exist), and return the matching members as a reply.
 
-    `event` is the keyspace notification for the destination key.
+    If `search` has a destination key, store the members there instead, send the keyspace notification `event`, and
+    return their number.
     """
     results = [] if zset is None else _find_members(zset, search)
     if search.destination is not None:
@@ -290,7 +294,11 @@ def geosearchstore(ctx: Context, args: Args) -> Reply:
 
 
 def _execute_geosearch(ctx: Context, args: Args, key_index: int, search: _GeoSearch) -> Reply:
-    """Parse and run GEOSEARCH or GEOSEARCHSTORE. The source key is `args[key_index]`; options are parsed into `search`."""
+    """Run a GEOSEARCH or GEOSEARCHSTORE request, and return the matching members, or their number if they are stored.
+
+    The source key is `args[key_index]`. The options after it are parsed into `search`, in which the caller has already
+    set the destination key, if any.
+    """
     zset = ctx.read_as(args[key_index], ZSet)
     index = key_index + 1
     while index < len(args):
@@ -324,7 +332,10 @@ def _make_store_key_specs(start: int) -> tuple[KeySpec, ...]:
 
 
 def _find_georadius_keys(args: Args, first_option: int) -> list[int]:
-    """Return the indexes of the keys in `args`: the source, and the destination after the last STORE or STOREDIST."""
+    """Return the indexes in `args` of a GEORADIUS request's keys: the source and, if there is one, the destination.
+
+    The destination follows the last STORE or STOREDIST. `first_option` is the index at which the options begin.
+    """
     destination_index = 0
     index = first_option
     while index < len(args):
@@ -412,7 +423,10 @@ def georadiusbymember_ro(ctx: Context, args: Args) -> Reply:
 
 
 def _search_around_coordinates(ctx: Context, args: Args, may_store: bool) -> Reply:
-    """Run GEORADIUS, or GEORADIUS_RO if `may_store` is false."""
+    """Run GEORADIUS: return the members within a radius of a longitude and latitude, or their number if stored.
+
+    `may_store` allows the STORE and STOREDIST options. It is false for GEORADIUS_RO.
+    """
     zset = ctx.read_as(args[1], ZSet)
     center = parse_coordinates(args[2], args[3])
     radius, unit_m = _parse_radius(args[4], args[5])
@@ -420,7 +434,10 @@ def _search_around_coordinates(ctx: Context, args: Args, may_store: bool) -> Rep
 
 
 def _search_around_member(ctx: Context, args: Args, may_store: bool) -> Reply:
-    """Run GEORADIUSBYMEMBER, or GEORADIUSBYMEMBER_RO if `may_store` is false."""
+    """Run GEORADIUSBYMEMBER: return the members within a radius of a given member, or their number if stored.
+
+    `may_store` allows the STORE and STOREDIST options. It is false for GEORADIUSBYMEMBER_RO.
+    """
     zset = ctx.read_as(args[1], ZSet)
     search = _GeoSearch(size=(0.0,))
     if zset is not None:
@@ -433,7 +450,11 @@ def _search_around_member(ctx: Context, args: Args, may_store: bool) -> Reply:
 def _execute_georadius(
     ctx: Context, args: Args, index: int, zset: ZSet | None, search: _GeoSearch, may_store: bool
 ) -> Reply:
-    """Parse the options of a GEORADIUS command from `args[index]` on into `search`, then run it on `zset`."""
+    """Finish a GEORADIUS or GEORADIUSBYMEMBER request: return the matching members, or their number if stored.
+
+    `search` already has the center and radius; the options from `args[index]` on are parsed into it. `zset` is the set
+    to search, or None if the key does not exist. STORE and STOREDIST are syntax errors unless `may_store` is true.
+    """
     while index < len(args):
         consumed = search.parse_common_option(args, index)
         if not consumed and may_store and index + 1 < len(args) and args[index].upper() in (b"STORE", b"STOREDIST"):

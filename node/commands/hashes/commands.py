@@ -135,7 +135,10 @@ def hmget(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for a hash of N fields.",
 )
 def hgetall(ctx: Context, args: Args) -> Reply:
-    """Reply with all fields and values. The encoded reply for a small (packed) hash is cached until it changes."""
+    """Handle HGETALL: reply with all fields and values of a hash.
+
+    For a small (packed) hash, the encoded reply is cached until the hash changes.
+    """
     hash_value = _lookup_visible_hash(ctx, args[1])
     store = hash_value.store
     if not isinstance(store, bytes):
@@ -224,7 +227,7 @@ def hstrlen(ctx: Context, args: Args) -> Reply:
     history=(("4.0.0", "Accepts more than one pair of `field` and `value`."),),
 )
 def hset(ctx: Context, args: Args) -> Reply:
-    """Set fields, remove their expiry times, and reply with the number of new fields."""
+    """Handle HSET: set hash fields, remove their expiry times, and reply with the number of new fields."""
     key = args[1]
     hash_value = ctx.keys.get(key)
     if (
@@ -261,6 +264,7 @@ def hset(ctx: Context, args: Args) -> Reply:
     replaced_by="`HSET` with multiple field-value pairs",
 )
 def hmset(ctx: Context, args: Args) -> Reply:
+    """Handle HMSET, the deprecated form of HSET: set hash fields, but reply OK instead of with a count."""
     if len(args) & 1:
         raise arity_error("hmset")
     _set_fields(ctx, args)
@@ -293,6 +297,7 @@ def _set_fields(ctx: Context, args: Args) -> int:
     summary="Writes a hash field only if it does not exist yet.",
 )
 def hsetnx(ctx: Context, args: Args) -> Reply:
+    """Handle HSETNX: set a hash field and reply with 1, or reply with 0 if the field already exists."""
     hash_value = _get_or_create_hash(ctx, args[1])
     if args[2] in hash_value:
         return 0
@@ -407,7 +412,10 @@ def hincrbyfloat(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N returned fields.",
 )
 def hrandfield(ctx: Context, args: Args) -> Reply:
-    """Reply with random fields: distinct ones for a positive count, possibly repeated ones for a negative count."""
+    """Handle HRANDFIELD: reply with one random field of a hash, or with a list of them if a count is given.
+
+    A positive count gives distinct fields, and a negative count allows repeats. WITHVALUES adds each field's value.
+    """
     random = ctx.node.random
     if len(args) == 2:
         hash_value = _lookup_visible_hash(ctx, args[1])

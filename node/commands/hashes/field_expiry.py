@@ -59,9 +59,9 @@ def _parse_fields(args: Args, index: int, bad_count: str) -> Args:
 
 
 def _parse_condition_and_fields(args: Args) -> tuple[bytes, Args]:
-    """Parse the condition (NX, XX, GT, LT or empty) and the fields of HEXPIRE and related commands.
+    """Return the condition (NX, XX, GT, LT, or empty if none) and the field names of an HEXPIRE request or a variant.
 
-    As in Redis 8.4 and later, the two may come in either order.
+    As in Redis 8.4 and later, the condition may come before or after FIELDS.
     """
     conditions: set[bytes] = set()
     fields: Args | None = None
@@ -124,10 +124,11 @@ class _FieldExpiryOptions:
     __slots__ = ("condition", "expires_at_ms", "expiry_option", "fields")
 
     def __init__(self, ctx: Context, args: Args, command: str, no_time_option: bytes, *, with_values: bool) -> None:
-        """Parse the arguments that follow the key of an HGETEX or HSETEX request.
+        """Parse the options of an HGETEX or HSETEX request into `condition`, `expiry_option`, `expires_at_ms` and `fields`.
 
-        `no_time_option` is the option that `command` accepts instead of a time: PERSIST or KEEPTTL. If `with_values` is
-        set, each field is followed by its value, and `fields` holds both.
+        `command` is the name for error messages, and `no_time_option` is the option that it accepts instead of a time:
+        PERSIST or KEEPTTL. If `with_values` is set (HSETEX), each field is followed by its value, and `fields` holds
+        both.
 
         Raises: CommandError if an option is invalid or FIELDS is missing.
         """
@@ -161,9 +162,10 @@ class _FieldExpiryOptions:
             raise CommandError(_FIELDS_MISSING)
 
     def _parse_field_list(self, args: Args, index: int, with_values: bool) -> int:
-        """Store in `fields` the arguments counted by `numfields` at `args[index]`, and return the index after them.
+        """Parse `numfields field ...`, starting at `args[index]`, into `self.fields`. Return the index after the last
+        field.
 
-        If `with_values` is set, each field is followed by its value.
+        If `with_values` is set, each field is followed by its value, and both are stored.
 
         Raises: CommandError if `numfields` is invalid or too few arguments follow.
         """
@@ -187,9 +189,10 @@ def _notify(ctx: Context, event: str, key: bytes) -> None:
 
 
 def _is_already_expired(ctx: Context, expires_at_ms: int) -> bool:
-    """Return whether fields with this expiry time must be deleted immediately.
+    """Return whether `expires_at_ms` has passed, so that hash fields given this expiry time must be deleted at once.
 
-    Always false for commands from the primary or an import source, which send their own deletions.
+    Always false for commands from this node's primary or a CLIENT IMPORT-SOURCE connection, which send their own
+    deletions.
     """
     return expires_at_ms <= ctx.now_ms and not ctx.sees_expired_keys
 
@@ -251,9 +254,10 @@ def _is_condition_met(condition: bytes, current_ms: int | None, expires_at_ms: i
 
 
 def _execute_expire(ctx: Context, args: Args, unit_ms: int, *, relative: bool) -> Reply:
-    """Run HEXPIRE, HPEXPIRE, HEXPIREAT or HPEXPIREAT. `unit_ms` and `relative` describe the time argument.
+    """Run HEXPIRE, HPEXPIRE, HEXPIREAT or HPEXPIREAT: set the expiry time of hash fields, and return a code for each.
 
-    The reply for each field is -2 (no such field), 0 (condition not met), 1 (expiry time set) or 2 (deleted).
+    The codes are -2 (no such field), 0 (condition not met), 1 (expiry time set) and 2 (deleted). The time argument
+    counts units of `unit_ms` milliseconds, and is a TTL if `relative` is true, otherwise a Unix time.
     """
     key, command = args[1], args[0].decode().lower()
     hash_value = ctx.write_as(key, Hash)
@@ -280,9 +284,10 @@ def _execute_expire(ctx: Context, args: Args, unit_ms: int, *, relative: bool) -
 
 
 def _register_expire_command(name: str, argument: str, summary: str, unit_ms: int, *, relative: bool) -> Handler:
-    """Register one of the HEXPIRE commands and return its handler.
+    """Register the command `name` (HEXPIRE, HPEXPIRE, HEXPIREAT or HPEXPIREAT) and return its handler.
 
-    Its time argument is called `argument` in the syntax, counts units of `unit_ms`, and is a TTL if `relative` is set.
+    `argument` is the name of its time argument in COMMAND DOCS, and `summary` its description there. That time counts
+    units of `unit_ms` milliseconds, and is a TTL if `relative` is true, otherwise a Unix time.
     """
 
     @group.command(
@@ -354,7 +359,11 @@ def hpersist(ctx: Context, args: Args) -> Reply:
 
 
 def _register_ttl_command(name: str, summary: str, unit_ms: int, *, relative: bool) -> Handler:
-    """Register a command that reports TTLs (if `relative`) or expiry times in units of `unit_ms`. Return its handler."""
+    """Register the command `name` (HTTL, HPTTL, HEXPIRETIME or HPEXPIRETIME) and return its handler.
+
+    The command reports the TTLs of hash fields if `relative` is true, otherwise their Unix expiry times, in units of
+    `unit_ms` milliseconds. `summary` is its description in COMMAND DOCS.
+    """
 
     @group.command(
         f"{name} key FIELDS <numfields field [field ...]>",
@@ -469,8 +478,8 @@ def hgetex(ctx: Context, args: Args) -> Reply:
 def hsetex(ctx: Context, args: Args) -> Reply:
     """Handle HSETEX: set hash fields and their expiry time. Reply with 1, or 0 if the FNX or FXX condition fails.
 
-    FNX requires that none of the fields exist, and FXX that all do. Propagated as HSET followed by HPEXPIREAT. HSET
-    clears expiry times, so with KEEPTTL they are sent again.
+    FNX requires that none of the fields exist, and FXX that all do. Propagated as HSET followed by HPEXPIREAT. With
+    KEEPTTL, the existing expiry times are propagated again, because HSET clears them.
     """
     key = args[1]
     options = _FieldExpiryOptions(ctx, args, "hsetex", b"KEEPTTL", with_values=True)

@@ -23,7 +23,7 @@ _CORRUPTED = "INVALIDOBJ Corrupted HLL object detected"
 
 
 def _check_hyperloglog(value: StringValue | None) -> bytes | bytearray | None:
-    """Return `value` if it is a valid HyperLogLog string or None.
+    """Return `value` unchanged after checking that it is a valid HyperLogLog string. None (a missing key) also passes.
 
     Raises: CommandError for any other value.
     """
@@ -102,9 +102,9 @@ def pfcount(ctx: Context, args: Args) -> Reply:
 
 
 def _count_and_cache(ctx: Context, key: bytes) -> int:
-    """Return the estimated cardinality of the HyperLogLog at `key`, and cache it in the value.
+    """Return the estimated cardinality of the HyperLogLog at `key` (0 if missing), and cache it in the stored value.
 
-    Updating the cache is a change that is propagated, although PFCOUNT is a read-only command.
+    Updating the cache counts as a write and is propagated, although PFCOUNT is a read-only command.
     """
     if _check_hyperloglog(ctx.read(key)) is None:
         return 0
@@ -173,10 +173,10 @@ def pfmerge(ctx: Context, args: Args) -> Reply:
     complexity="N/A",
 )
 def pfdebug(ctx: Context, args: Args) -> Reply:
-    """Handle PFDEBUG: reply with a HyperLogLog's ENCODING, its sparse opcodes (DECODE) or its registers (GETREG).
+    """Handle PFDEBUG: inspect or convert the internal representation of a HyperLogLog.
 
-    GETREG and TODENSE convert the value to the dense encoding. TODENSE replies with 1 if it was sparse, otherwise with
-    0.
+    ENCODING replies with "sparse" or "dense", and DECODE with the sparse opcodes. GETREG and TODENSE convert the value
+    to the dense encoding; GETREG then replies with the registers, and TODENSE with 1 if the value was sparse, else 0.
     """
     key = args[2]
     buffer = _lookup_for_write(ctx, key)
@@ -220,7 +220,10 @@ def _format_opcode(size: int, length: int, value: int) -> bytes:
     complexity="N/A",
 )
 def pfselftest(ctx: Context, args: Args) -> Reply:
-    """Check that the sparse and dense encodings agree, and that the estimate is within six standard errors."""
+    """Handle PFSELFTEST: test the HyperLogLog implementation on sample data, and reply OK or with a TESTFAILED error.
+
+    The sparse and dense encodings must agree, and the estimate must be within six standard errors.
+    """
     sparse, dense = hll.create_empty(), hll.create_empty()
     hll.to_dense(dense)
     for number in range(1, 1001):

@@ -43,7 +43,8 @@ _ARRAY_COMPLEXITY = "O(N) for one array of size N; O(N) for a document of size N
 def _select_arrays(document: Json, path: JsonPath) -> list[JsonMatch | None]:
     """Return the matches of `path` in `document` that are arrays.
 
-    For a JSONPath (`$...`), a match of another type is returned as None. For a legacy path it is left out.
+    If `path` is a JSONPath (`$...`), each match that is not an array appears as None. If it uses RedisJSON's legacy
+    syntax (no `$`), such matches are left out.
 
     Raises: CommandError if a legacy path matches no array.
     """
@@ -142,8 +143,9 @@ def json_arrpop(ctx: Context, args: Args) -> Reply:
     popped = 0
 
     def pop(match: JsonMatch) -> Reply:
-        """Remove the requested element from the matched array and return it in the requested format, or None if it is
-        empty.
+        """Remove the element at JSON.ARRPOP's index from the matched array and return it, or None if the array is empty.
+
+        The element is returned as JSON text, unless the request's FORMAT option asks for RESP3 types.
         """
         nonlocal popped
         array = match.value

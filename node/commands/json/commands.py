@@ -65,8 +65,8 @@ _ROOT_TARGET: list[tuple[Location, bool]] = [((), False)]
 def _find_write_targets(document: Json, path: JsonPath, replaces: bool = True) -> list[tuple[Location, bool]]:
     """Return the locations in `document` that a write to `path` would set, as (location, is_new) pairs.
 
-    They are the existing values that match, if there are any and `replaces` allows overwriting them. Otherwise they are
-    the new object member that the path names.
+    If `replaces` is true and `path` matches existing values, those are the locations. Otherwise the location is the
+    object member that the last step of `path` names, marked as new. The list is empty if nothing can be written.
 
     Raises: CommandError if nothing matches and the path does not name exactly one location.
     """
@@ -293,7 +293,10 @@ _DELETE_METADATA: dict[str, Any] = {
 @group.command("JSON.DEL key [path]", **_DELETE_METADATA)
 @group.command("JSON.FORGET key [path]", **_DELETE_METADATA)
 def json_del(ctx: Context, args: Args) -> Reply:
-    """Delete the values that the path matches and reply with their number. The root path deletes the key."""
+    """Handle JSON.DEL and its alias JSON.FORGET: delete the values that the path matches, and reply with their number.
+
+    The root path deletes the key.
+    """
     key, path = args[1], parse_optional_path(args, 2)
     document = lookup_for_write(ctx, key)
     if document is None:
@@ -309,7 +312,10 @@ def json_del(ctx: Context, args: Args) -> Reply:
 
 
 def _delete_matches(matches: list[JsonMatch]) -> int:
-    """Remove the matched values from their containers. Return how many, not counting those nested in other matches."""
+    """Delete the JSON values `matches` from their parent objects and arrays, and return how many were deleted.
+
+    A match that is nested inside another match is not counted.
+    """
     by_location = {(id(match.parent.value), match.key): match for match in matches if match.parent is not None}
     removals: dict[int, tuple[Any, set[str | int]]] = {}
     deleted = 0
@@ -389,7 +395,10 @@ class _OutputFormat:
         return serialize_pretty(value, indent, newline, space)
 
     def to_resp3(self, value: Any) -> Reply:
-        """Convert `value` to a RESP3 reply. Strings, arrays and objects stay JSON text unless the format is EXPAND."""
+        """Convert the JSON `value` to a RESP3 reply. Nulls, booleans and numbers always become the matching RESP3 type.
+
+        Strings, arrays and objects do so only with FORMAT EXPAND; otherwise they are returned as JSON text.
+        """
         kind = type(value)
         if value is None or kind is bool:
             return value
@@ -415,8 +424,9 @@ class _OutputFormat:
     complexity="O(N) for a document of size N.",
 )
 def json_get(ctx: Context, args: Args) -> Reply:
-    """Handle JSON.GET: reply with the JSON text of what the path matches, or of an object keyed by path
-    for several paths.
+    """Handle JSON.GET: reply with the JSON text of what the path matches, or nil if the key does not exist.
+
+    With several paths, the text is a JSON object that maps each path to its matches.
     """
     output_format, paths = _parse_get_options(ctx, args)
     document = lookup_for_read(ctx, args[1])
@@ -509,7 +519,10 @@ def convert_to_resp3(value: Any, format: bytes) -> Reply:
     hints=("request_policy:multi_shard",),
 )
 def json_mget(ctx: Context, args: Args) -> Reply:
-    """Handle JSON.MGET: reply, for each key, with the JSON text of what the path matches, or nil if it is not a document."""
+    """Handle JSON.MGET: reply with a list that has, for each key, the JSON text of what the path matches.
+
+    The entry is nil if the key does not hold a JSON document.
+    """
     path = parse_path_argument(args[-1])
     replies: list[bytes | None] = []
     for key in args[1:-1]:

@@ -184,13 +184,13 @@ def number_reply(value: int | float) -> int | float:
 
 
 def select_matches(document: Json, path: JsonPath, kinds: tuple[type, ...], otherwise: str) -> list[JsonMatch | None]:
-    """Return the matches of `path` whose values have one of the types `kinds`.
+    """Return the matches of `path` in `document` whose values have one of the types `kinds`.
 
-    For a JSONPath (`$...`), a match of another type is returned as None. For RedisJSON's legacy path syntax it is left
-    out.
+    If `path` is a JSONPath (`$...`), each match of another type appears as None. If it uses RedisJSON's legacy syntax
+    (no `$`), such matches are left out.
 
-    Raises: CommandError if a legacy path has no match of the right type. `otherwise` describes the wrong type in the
-        error text.
+    Raises: CommandError if a legacy path has no match of the right type. `otherwise`, such as "not an array", completes
+        the error text.
     """
     matches = find_matches(document, path)
     if not path.legacy:
@@ -206,8 +206,9 @@ def update_matches(
 ) -> Reply:
     """Call `update` on each match in `targets`, and return the results as the command's reply.
 
-    A target that is None gives None. For a JSONPath (`$...`) the reply lists all results; for a legacy `path` it is
-    only the last. If anything was updated, the keyspace notification `event` is sent for `key`.
+    A target that is None (a match of the wrong type) gives None. If `path` is a JSONPath (`$...`), the reply lists all
+    results; with RedisJSON's legacy syntax, it is only the last result. If anything was updated, the keyspace
+    notification `event` is sent for `key`.
     """
     replies = [None if match is None else update(match) for match in targets]
     if any(match is not None for match in targets):
@@ -216,12 +217,18 @@ def update_matches(
 
 
 def get_current_value(document: Json, match: JsonMatch) -> Any:
-    """Return the value that is now at the location of `match`. Its ancestors must not have been replaced since."""
+    """Return the value that is now in `document` at the location of `match`, which may be newer than `match.value`.
+
+    The objects and arrays that enclose the location must not have been replaced since the match was found.
+    """
     return document.root if match.parent is None else match.parent.value[match.key]
 
 
 def replace_value(document: Json, match: JsonMatch, value: Any) -> None:
-    """Replace the value at the location of `match`. Its ancestors must not have been replaced since the match."""
+    """Store `value` in `document` at the location of `match`, replacing the value there.
+
+    The objects and arrays that enclose the location must not have been replaced since the match was found.
+    """
     if match.parent is None:
         document.root = value
     else:

@@ -85,7 +85,9 @@ def _execute_arithmetic(ctx: Context, args: Args, event: str, multiplies: bool) 
 
 
 def _update_numbers(document: Json, numbers: list[JsonMatch], text: bytes, multiplies: bool) -> list[int | float]:
-    """Add the JSON number `text` to each of `numbers`, or multiply by it, and return the results.
+    """Add the JSON number `text` to each of the matches `numbers` in `document`, in place, and return the new values.
+
+    If `multiplies` is true, multiply instead of adding.
 
     Raises: CommandError if the operand or a result is invalid. The document is then unchanged.
     """

@@ -29,7 +29,10 @@ _TIMEOUT_HISTORY = (("6.0.0", "`timeout` can be fractional."),)
 
 
 def _pop_or_block(ctx: Context, args: Args, head: bool) -> Reply:
-    """Run BLPOP, or BRPOP if `head` is false: pop from the first non-empty list, or block until there is one."""
+    """Run BLPOP, or BRPOP if `head` is false: pop from the first non-empty list and return [key, element].
+
+    If all the lists are empty, block the client until one has an element or the timeout ends.
+    """
     wait_ms = parse_timeout_ms(args[-1], ctx.now_ms)
     keys = args[1:-1]
     for key in keys:
@@ -79,7 +82,10 @@ def brpop(ctx: Context, args: Args) -> Reply:
     summary="Works like LMOVE, but blocks while the source list is empty.",
 )
 def blmove(ctx: Context, args: Args) -> Reply:
-    """Handle BLMOVE: move an element between lists as LMOVE does, but block until the timeout while the source is empty."""
+    """Handle BLMOVE: move an element between lists as LMOVE does, and reply with it.
+
+    If the source is empty, block the client until it has an element, or reply nil when the timeout ends.
+    """
     from_head, to_head = parse_direction(args[3]), parse_direction(args[4])
     wait_ms = parse_timeout_ms(args[5], ctx.now_ms)
     value = move_element(ctx, args[1], args[2], from_head, to_head)
@@ -101,6 +107,7 @@ def blmove(ctx: Context, args: Args) -> Reply:
     replaced_by="`BLMOVE` with the `RIGHT` and `LEFT` arguments",
 )
 def brpoplpush(ctx: Context, args: Args) -> Reply:
+    """Handle BRPOPLPUSH, the deprecated form of BLMOVE RIGHT LEFT: like RPOPLPUSH, but block while the source is empty."""
     wait_ms = parse_timeout_ms(args[3], ctx.now_ms)
     value = move_element(ctx, args[1], args[2], False, True)
     if value is None:
@@ -119,7 +126,10 @@ def brpoplpush(ctx: Context, args: Args) -> Reply:
     complexity="O(N+M) for N keys and M popped elements.",
 )
 def blmpop(ctx: Context, args: Args) -> Reply:
-    """Handle BLMPOP: pop from the first non-empty list as LMPOP does, but block until the timeout while all are empty."""
+    """Handle BLMPOP: pop from the first non-empty list as LMPOP does, and reply with [key, elements].
+
+    If all the lists are empty, block the client until one has an element, or reply nil when the timeout ends.
+    """
     wait_ms = parse_timeout_ms(args[1], ctx.now_ms)
     keys, head, count = parse_lmpop_arguments(args, 2)
     for key in keys:

@@ -112,9 +112,10 @@ def _shrink_or_delete_list(ctx: Context, key: bytes, list_value: List) -> None:
 
 
 def move_element(ctx: Context, source: bytes, destination: bytes, from_head: bool, to_head: bool) -> bytes | None:
-    """Pop an element from `source`, push it onto `destination`, and return it. The two may be the same list.
+    """Pop an element from the list at `source`, push it onto the list at `destination`, and return the element.
 
-    Return None if `source` does not exist.
+    `from_head` and `to_head` choose the head (true) or tail (false) of each list. The two keys may be the same. Return
+    None if `source` does not exist.
     """
     source_list = ctx.write_as(source, List)
     if source_list is None:
@@ -174,6 +175,7 @@ def rpush(ctx: Context, args: Args) -> Reply:
     history=(("4.0.0", _MULTIPLE_ELEMENTS_HISTORY),),
 )
 def lpushx(ctx: Context, args: Args) -> Reply:
+    """Handle LPUSHX: like LPUSH, but if the key does not exist, reply with 0 instead of creating the list."""
     return _execute_push(ctx, args, True, create=False)
 
 
@@ -188,6 +190,7 @@ def lpushx(ctx: Context, args: Args) -> Reply:
     history=(("4.0.0", _MULTIPLE_ELEMENTS_HISTORY),),
 )
 def rpushx(ctx: Context, args: Args) -> Reply:
+    """Handle RPUSHX: like RPUSH, but if the key does not exist, reply with 0 instead of creating the list."""
     return _execute_push(ctx, args, False, create=False)
 
 
@@ -220,7 +223,10 @@ def rpop(ctx: Context, args: Args) -> Reply:
 
 
 def _execute_pop(ctx: Context, args: Args, head: bool) -> Reply:
-    """Run LPOP, or RPOP if `head` is false, with or without a count."""
+    """Run LPOP, or RPOP if `head` is false. Return the popped element, or a list of them if the request has a count.
+
+    The reply is nil if the key does not exist.
+    """
     key = args[1]
     if len(args) == 2:
         list_value = ctx.write_as(key, List)
@@ -287,7 +293,10 @@ def parse_lmpop_arguments(args: Args, index: int) -> tuple[list[bytes], bool, in
 
 
 def pop_for_lmpop(ctx: Context, key: bytes, list_value: List, head: bool, count: int) -> Reply:
-    """Pop up to `count` elements and return the LMPOP reply, [key, elements]. Propagated as LPOP or RPOP."""
+    """Pop up to `count` elements from `list_value`, stored at `key`, and return the LMPOP reply, [key, elements].
+
+    Pops from the head if `head` is true, otherwise from the tail. Propagated as LPOP or RPOP.
+    """
     values = list_value.pop_many(count, head, ctx.node.config)
     record_pop(ctx, key, list_value, head, len(values))
     ctx.propagate(b"LPOP" if head else b"RPOP", key, b"%d" % len(values))
@@ -319,6 +328,10 @@ def lmove(ctx: Context, args: Args) -> Reply:
     replaced_by="`LMOVE` with the `RIGHT` and `LEFT` arguments",
 )
 def rpoplpush(ctx: Context, args: Args) -> Reply:
+    """Handle RPOPLPUSH, the deprecated form of LMOVE RIGHT LEFT: move a list's last element to the head of another.
+
+    The reply is the element, or nil if the source does not exist.
+    """
     return move_element(ctx, args[1], args[2], False, True)
 
 
@@ -471,7 +484,10 @@ def lindex(ctx: Context, args: Args) -> Reply:
     complexity="O(S+N) for N elements starting at distance S from the head, or from the nearer end of a long list.",
 )
 def lrange(ctx: Context, args: Args) -> Reply:
-    """Reply with the elements in the range. The encoded reply for a medium-sized range is cached until the list changes."""
+    """Handle LRANGE: reply with the list elements in an inclusive range of indexes.
+
+    For a medium-sized range, the encoded reply is cached until the list changes.
+    """
     start, stop = parse_integer(args[2]), parse_integer(args[3])
     list_value = ctx.read_as(args[1], List)
     if list_value is None:
@@ -502,9 +518,10 @@ def lrange(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for a list of N elements; a match near the start, or MAXLEN, ends the search early.",
 )
 def lpos(ctx: Context, args: Args) -> Reply:
-    """Handle LPOS: reply with the list index of an element's first occurrence, or of the RANK-th.
+    """Handle LPOS: reply with the index at which an element first occurs in a list, or nil if it does not occur.
 
-    With COUNT, the reply is a list of indexes from that occurrence on.
+    RANK selects a later occurrence, counted from the tail if negative. With COUNT, the reply is a list of indexes from
+    that occurrence on.
     """
     rank = 1
     count: int | None = None

@@ -48,7 +48,9 @@ FilterFactory = Callable[[], Bloom]
 
 
 def _create_filter(capacity: int, error_rate: float, expansion: int) -> Bloom:
-    """Create a Bloom filter. An `expansion` of 0 makes it non-scaling.
+    """Return an empty Bloom filter for `capacity` items at the false-positive rate `error_rate`.
+
+    When full, it adds a sub-filter that is `expansion` times larger; with 0 it never grows.
 
     Raises: CommandError if the filter would be too large.
     """

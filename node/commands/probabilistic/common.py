@@ -73,7 +73,10 @@ def unwrap_single_reply(replies: list[Reply]) -> Reply:
 
 
 def record_changes(ctx: Context, event: str, key: bytes, changes: int = 1) -> None:
-    """Add `changes` to the dirty count and send the keyspace notification `event`. Does nothing if `changes` is 0."""
+    """Record that a command made `changes` changes to `key`, and send the keyspace notification `event`.
+
+    The number is added to the count of changes since the last save. Does nothing if `changes` is 0.
+    """
     if changes:
         ctx.modified(event, key)
         ctx.dirty += changes - 1

@@ -27,7 +27,7 @@ _TOO_LARGE = "CMS: invalid init arguments"
 
 
 def _store_new_sketch(ctx: Context, key: bytes, width: int, depth: int) -> Reply:
-    """Store an empty sketch at `key` and return OK.
+    """Store an empty count-min sketch with `depth` rows of `width` counters at `key`, and return OK.
 
     Raises: CommandError if the sketch would be too large.
     """

@@ -51,7 +51,7 @@ def _create_filter(
     max_iterations: int = DEFAULT_MAX_ITERATIONS,
     expansion: int = DEFAULT_EXPANSION,
 ) -> Cuckoo:
-    """Create a cuckoo filter.
+    """Return an empty cuckoo filter for about `capacity` items. The other arguments are the options of CF.RESERVE.
 
     Raises: CommandError if `capacity` is less than two buckets or the filter would be too large.
     """
@@ -164,7 +164,10 @@ def cf_addnx(ctx: Context, args: Args) -> Reply:
 
 
 def _execute_insert(ctx: Context, args: Args, *, unique: bool) -> Reply:
-    """Run CF.INSERT, or CF.INSERTNX if `unique` is set. The reply for an item that does not fit is -1."""
+    """Run CF.INSERT: add items to a cuckoo filter, and return for each whether it was added, or -1 if it does not fit.
+
+    If `unique` is set (CF.INSERTNX), items that seem to be present already are skipped.
+    """
     capacity, creates = DEFAULT_CAPACITY, True
     items: list[bytes] = []
     options = OptionReader(args, 2)

@@ -140,9 +140,10 @@ def tdigest_add(ctx: Context, args: Args) -> Reply:
     complexity="O(N*K) for K t-digests of N centroids.",
 )
 def tdigest_merge(ctx: Context, args: Args) -> Reply:
-    """Merge the sources into the destination, whose own observations are kept unless OVERRIDE is given.
+    """Handle TDIGEST.MERGE: merge the source t-digests into the destination key, and reply OK.
 
-    The compression defaults to the destination's if that is kept, otherwise to the highest among the sources.
+    An existing destination keeps its own observations and, by default, its compression. If the destination is new or
+    OVERRIDE is given, it starts empty, and the compression defaults to the highest among the sources.
     """
     key = args[1]
     destination = ctx.write_as(key, TDigest)
@@ -254,9 +255,10 @@ def tdigest_cdf(ctx: Context, args: Args) -> Reply:
 
 
 def _estimate_ranks(ctx: Context, args: Args, *, reverse: bool) -> list[int]:
-    """Return the estimated number of observations below each value in `args[2:]` (TDIGEST.RANK), or above it if `reverse`.
+    """Return the estimated number of observations below each value in `args[2:]`, or above it if `reverse` is true.
 
-    A value below the minimum gets -1, and one above the maximum gets the observation count. `reverse` swaps the two.
+    Implements TDIGEST.RANK and TDIGEST.REVRANK. A value below the t-digest's minimum gets -1, and one above its maximum
+    gets the observation count; with `reverse`, it is the other way round.
     """
     digest = require_for_read(ctx, args[1], TDigest, _MISSING)
     values = [parse_double_or_raise(text, "ERR T-Digest: error parsing value") for text in args[2:]]

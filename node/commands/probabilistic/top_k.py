@@ -78,8 +78,9 @@ def topk_reserve(ctx: Context, args: Args) -> Reply:
     complexity="O(n * k) for n items and a depth of k.",
 )
 def topk_add(ctx: Context, args: Args) -> Reply:
-    """Handle TOPK.ADD: count one occurrence of each item. Reply for each with the item it pushed out of
-    the top k, or nil.
+    """Handle TOPK.ADD: count one occurrence of each given item in a Top-K sketch.
+
+    The reply has one entry per given item: the item that it displaced from the top k, or nil.
     """
     sketch = require_for_write(ctx, args[1], TopK, _MISSING)
     expelled = [sketch.add(item) for item in args[2:]]
@@ -98,7 +99,10 @@ def topk_add(ctx: Context, args: Args) -> Reply:
     complexity="O(n * k * incr) for n items, a depth of k and increments of incr.",
 )
 def topk_incrby(ctx: Context, args: Args) -> Reply:
-    """Handle TOPK.INCRBY: increment the counts of items. Reply for each with the item it pushed out of the top k, or nil."""
+    """Handle TOPK.INCRBY: increase the counts of the given items in a Top-K sketch by the given amounts.
+
+    The reply has one entry per given item: the item that it displaced from the top k, or nil.
+    """
     if len(args) % 2:
         raise arity_error("topk.incrby")
     sketch = require_for_write(ctx, args[1], TopK, _MISSING)

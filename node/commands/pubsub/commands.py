@@ -57,6 +57,7 @@ def unsubscribe(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N patterns.",
 )
 def psubscribe(ctx: Context, args: Args) -> Reply:
+    """Handle PSUBSCRIBE: subscribe this client to all channels whose names match the given glob patterns."""
     return ctx.node.pubsub.subscribe(ctx.client, SubscriptionKind.PATTERN, args[1:])
 
 
@@ -69,6 +70,7 @@ def psubscribe(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N patterns.",
 )
 def punsubscribe(ctx: Context, args: Args) -> Reply:
+    """Handle PUNSUBSCRIBE: unsubscribe this client from the named patterns, or from all if none is named."""
     return ctx.node.pubsub.unsubscribe(ctx.client, SubscriptionKind.PATTERN, args[1:])
 
 
@@ -104,7 +106,7 @@ def sunsubscribe(ctx: Context, args: Args) -> Reply:
 
 
 def _publish_message(ctx: Context, args: Args, sharded: bool) -> int:
-    """Deliver a message to local subscribers and return their number.
+    """Run PUBLISH, or SPUBLISH if `sharded`: deliver the message to this node's subscribers and return their number.
 
     The message is also forwarded: over the cluster bus in cluster mode, otherwise to the replicas.
     """

@@ -104,7 +104,7 @@ def _check_flush_options(args: Args) -> None:
 
 
 def _finish_flush(ctx: Context, args: Args, removed: int) -> Reply:
-    """Count the `removed` keys as changes, propagate the flush and return OK.
+    """Finish the FLUSHALL or FLUSHDB request `args`: count its `removed` keys as changes, propagate it and return OK.
 
     The flush is propagated even if nothing was removed, because replicas may hold keys that this node does not.
     """
@@ -216,7 +216,10 @@ def monitor(ctx: Context, args: Args) -> Reply:
     summary="Draws a picture, followed by the server's version.",
 )
 def lolwut(ctx: Context, args: Args) -> Reply:
-    """Handle LOLWUT: reply with a text drawing of the slot ring (or Redis's "Schotter" for VERSION 5) and the version."""
+    """Handle LOLWUT: reply with a text drawing, followed by the server's version.
+
+    The drawing shows the hash slots as a ring. VERSION 5 selects Redis 5's drawing, "Schotter", instead.
+    """
     version, sizes = 0, args[1:]
     if len(args) >= 3 and args[1].lower() == b"version":
         version = parse_integer(args[2])

@@ -161,7 +161,7 @@ def _debug_sleep(ctx: Context, args: Args) -> Reply:
 
 
 def _require_value(ctx: Context, key: bytes) -> Value:
-    """Return the value at `key` without expiring or touching it.
+    """Return the value at `key`, even if the key has expired, without updating its access time.
 
     Raises: CommandError if the key does not exist.
     """
@@ -288,7 +288,7 @@ def _debug_pause_cron(ctx: Context, args: Args) -> Reply:
 
 
 def _debug_set_disable_deny_scripts(ctx: Context, args: Args) -> Reply:
-    """Handle DEBUG SET-DISABLE-DENY-SCRIPTS: allow or forbid `noscript` commands in scripts."""
+    """Handle DEBUG SET-DISABLE-DENY-SCRIPTS: let scripts call commands flagged `noscript` (1), or forbid that (0)."""
     ctx.node.debug.disable_deny_scripts = _atoi(args[2]) != 0
     return OK
 
@@ -309,7 +309,10 @@ def _debug_stringmatch_len(ctx: Context, args: Args) -> Reply:
 
 
 def _debug_quicklist_packed_threshold(ctx: Context, args: Args) -> Reply:
-    """Handle DEBUG QUICKLIST-PACKED-THRESHOLD: validate and store the size. hashslot has no quicklists."""
+    """Handle DEBUG QUICKLIST-PACKED-THRESHOLD: validate and store the given size, and reply OK.
+
+    The size has no effect, because hashslot has no quicklists.
+    """
     size = parse_memory(args[2])
     if size is None or size > _PACKED_MAX:
         raise CommandError("ERR argument must be a memory value bigger than 1 and smaller than 4gb")
@@ -341,7 +344,10 @@ def _debug_drop_cluster_packet_filter(ctx: Context, args: Args) -> Reply:
 
 
 def _debug_close_link_on_packet_drop(ctx: Context, args: Args) -> Reply:
-    """Handle DEBUG CLOSE-CLUSTER-LINK-ON-PACKET-DROP: choose whether dropping a packet also closes its link."""
+    """Handle DEBUG CLOSE-CLUSTER-LINK-ON-PACKET-DROP: set whether dropping a bus packet also closes its connection.
+
+    Packets are dropped by DEBUG DROP-CLUSTER-PACKET-FILTER.
+    """
     ctx.node.debug.close_link_on_drop = _atoi(args[2]) != 0
     return OK
 

@@ -31,9 +31,10 @@ def list_flag_names(command: Command) -> list[str]:
 
 
 def compute_legacy_key_range(command: Command) -> tuple[int, int, int]:
-    """Return the first key, last key and step that COMMAND reported before key specs existed.
+    """Return the (first key position, last key position, step) triple that COMMAND INFO reports for `command`.
 
-    Key specs that this form cannot express are skipped; the result is all zeros if none is left.
+    The triple is derived from the key specs, which replaced it in Redis 7. Specs that it cannot express are skipped;
+    the result is all zeros if none is left.
     """
     first, last, step, previous = 0, 0, 0, 0
     for spec in command.keys:
@@ -164,9 +165,10 @@ def build_command_docs(command: Command) -> dict[bytes, object]:
 
 
 def _iter_key_spec_indexes(command: Command) -> Iterator[int]:
-    """Yield 0, 1, 2 ... up to the index of the command's last key spec, then repeat that index forever.
+    """Yield the `key_spec_index` that COMMAND DOCS reports for each successive key argument of `command`.
 
-    COMMAND DOCS takes one index for each key argument. Yields nothing if the command has no key specs.
+    The indexes are 0, 1, 2 ... up to that of the last key spec, which then repeats forever. Yields nothing if the
+    command has no key specs.
     """
     yield from range(len(command.keys))
     while command.keys:
@@ -247,7 +249,12 @@ def _match_all(command: Command) -> bool:
 
 
 def _build_command_filter(kind: bytes, value: bytes) -> Callable[[Command], bool]:
-    """Return the predicate for `COMMAND LIST FILTERBY kind value`."""
+    """Return a function that tests whether a command passes `COMMAND LIST FILTERBY kind value`.
+
+    `kind` is "aclcat", "pattern" or "module", which matches no command.
+
+    Raises: CommandError for any other `kind`.
+    """
     if kind == b"module":
         return lambda command: False
     if kind == b"aclcat":

@@ -36,7 +36,10 @@ group.container("LATENCY", since="2.8.13", summary="Reports latency spikes and p
     of="LATENCY",
 )
 def latency_latest(ctx: Context, args: Args) -> Reply:
-    """Handle LATENCY LATEST: reply with each event's name, the time and duration of its latest spike, and its maximum."""
+    """Handle LATENCY LATEST: reply with one entry for each event that has had a latency spike.
+
+    An entry is [event name, Unix time of the latest spike, its duration in ms, the longest duration in ms].
+    """
     return [
         [name.encode(), series.samples[-1].time_s, series.samples[-1].ms, series.worst_ms]
         for name, series in ctx.node.latency.events.items()
@@ -114,7 +117,10 @@ def latency_reset(ctx: Context, args: Args) -> Reply:
     of="LATENCY",
 )
 def latency_histogram(ctx: Context, args: Args) -> Reply:
-    """Handle LATENCY HISTOGRAM: reply with the call count and cumulative histogram of the named commands, or of all."""
+    """Handle LATENCY HISTOGRAM: reply with the call count and cumulative latency histogram of each named command.
+
+    Without names, it reports every command that has been called.
+    """
     table = ctx.node.commands
     requested = [command for name in args[2:] if (command := table.find_by_full_name(name)) is not None]
     selected = (

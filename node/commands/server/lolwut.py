@@ -72,7 +72,10 @@ def draw_schotter(columns: int, per_row: int, rows: int, random: RandomSource) -
 
 
 def draw_slot_ring(shards: int, radius: int, random: RandomSource) -> str:
-    """Draw the hash slots as a ring of `shards` arcs, with random dots inside that represent keys."""
+    """Return LOLWUT's picture as braille text: the hash slots as a ring of `shards` arcs, `radius` dots in radius.
+
+    Random dots inside the ring represent keys.
+    """
     size = 2 * radius + 4
     canvas = Canvas(size, size)
     middle = size / 2

@@ -49,9 +49,9 @@ def save(ctx: Context, args: Args) -> Reply:
     history=(("3.2.2", "Takes `SCHEDULE`."), ("8.1.0", "Takes `CANCEL`, as in Valkey.")),
 )
 def bgsave(ctx: Context, args: Args) -> Reply:
-    """Start or cancel a background save.
+    """Handle BGSAVE: start writing the RDB file in the background, or stop such a save (CANCEL).
 
-    In Redis, SCHEDULE waits for another child process to exit. hashslot does not fork, so the save starts at once.
+    SCHEDULE makes no difference. In Redis it waits for another child process to exit, but hashslot does not fork.
     """
     option = args[1].lower() if len(args) == 2 else b""
     if len(args) > 1 and option not in (b"schedule", b"cancel"):
@@ -75,6 +75,7 @@ def bgsave(ctx: Context, args: Args) -> Reply:
     summary="Compacts the append-only file while clients are served.",
 )
 def bgrewriteaof(ctx: Context, args: Args) -> Reply:
+    """Handle BGREWRITEAOF: start or schedule a background rewrite of the AOF. Fails if one is already running."""
     return ctx.node.aof.request_rewrite()
 
 
@@ -91,4 +92,5 @@ def bgrewriteaof(ctx: Context, args: Args) -> Reply:
     hints=("nondeterministic_output",),
 )
 def lastsave(ctx: Context, args: Args) -> Reply:
+    """Handle LASTSAVE: reply with the Unix time in seconds of the last successful RDB save."""
     return ctx.node.last_save_ms // 1000

@@ -59,9 +59,10 @@ def _rehearse_answer(ctx: Context, args: Args) -> Reply:
 
 
 def _rehearse_cut(ctx: Context, args: Args) -> Reply:
-    """Handle `REHEARSE CUT CLIENTS | BUS [node-id ...]`: partition this node from the listed nodes.
+    """Handle `REHEARSE CUT CLIENTS | BUS [node-id ...]`: simulate a network partition between this and the listed nodes.
 
-    CLIENTS also makes the node unreachable for all clients except the caller.
+    With BUS, clients are still served. With CLIENTS, this node also stops serving all clients except the caller. Each
+    call replaces the previous partition.
     """
     scope = args[2].upper()
     if scope not in (b"CLIENTS", b"BUS"):
@@ -72,7 +73,10 @@ def _rehearse_cut(ctx: Context, args: Args) -> Reply:
 
 
 def _rehearse_failed(ctx: Context, args: Args) -> Reply:
-    """Handle `REHEARSE FAILED [node-id ...]`: mark exactly the listed nodes as failed, skipping the node timeout."""
+    """Handle `REHEARSE FAILED [node-id ...]`: flag the listed nodes as FAIL now, without waiting for the node timeout.
+
+    The FAIL flag is cleared on all nodes that are not listed.
+    """
     node = ctx.node
     try:
         failed = {node_id.decode("latin-1") for node_id in args[2:]}
@@ -101,7 +105,10 @@ def _rehearse_tell(ctx: Context, args: Args) -> Reply:
 
 
 def _rehearse_keep(ctx: Context, args: Args) -> Reply:
-    """Handle `REHEARSE KEEP`: have this node and its replicas copy their current data, for REHEARSE RESET to restore."""
+    """Handle `REHEARSE KEEP`: save an in-memory copy of all keys and function libraries for REHEARSE RESET to restore.
+
+    The command is propagated, so that each replica saves its own copy.
+    """
     node = ctx.node
     baseline: dict[int, dict[bytes, BaselineKey]] = {}
     for database in node.databases:
@@ -120,8 +127,8 @@ def _rehearse_keep(ctx: Context, args: Args) -> Reply:
 def _rehearse_reset(ctx: Context, args: Args) -> Reply:
     """Handle `REHEARSE RESET`: clear injected faults, restore the data saved by KEEP, and undo CONFIG and ACL changes.
 
-    The reply is sent once the replicas have reset too. It lets the caller detect topology changes: it has the number of
-    replicas and, in cluster mode, the current epoch, the slot map's version and the number of nodes.
+    The reply is sent once the replicas have reset too. It is a list from which the caller can detect topology changes:
+    the number of replicas and, in cluster mode, the current epoch, the slot map's version and the number of nodes.
     """
     node, rehearsal = ctx.node, ctx.node.fault_injection
     rehearsal.clear_faults()
@@ -159,7 +166,10 @@ def _get_change_marker(ctx: Context) -> tuple[int, ...]:
 
 
 def _restore_data(ctx: Context, baseline: BaselineData) -> None:
-    """Restore the keys and function libraries in `baseline`, rewriting only what differs, since most tests change little."""
+    """Make this node's keys and function libraries equal to `baseline`, the copy that REHEARSE KEEP saved.
+
+    Only what differs is rewritten, since most tests change little.
+    """
     node, previous_position = ctx.node, (ctx.database, ctx.slot)
     for database in node.databases:
         baseline_keys = baseline.keys.get(database.index, {})
@@ -206,12 +216,19 @@ def _are_values_equal(current: list[Value | None], baseline: list[Value]) -> boo
 
 
 def _to_comparable(values: Iterable[Value | None]) -> list[object]:
-    """Return `values` in a form that `==` compares by content: each hash without field TTLs is replaced by its storage."""
+    """Return `values` as a list that can be compared with `==`.
+
+    Each hash without field TTLs is replaced by its underlying storage, which compares by content. Other values are
+    unchanged.
+    """
     return [value.store if type(value) is Hash and value.expiries is None else value for value in values]
 
 
 def _restore_settings(node: Node) -> None:
-    """Undo all CONFIG SET changes since the first REHEARSE RESET. That first call only records the settings."""
+    """Undo CONFIG SET changes by restoring the settings that were recorded at the first REHEARSE RESET.
+
+    The first call only records the current settings.
+    """
     current, settings = vars(node.config), node.fault_injection.settings
     if not settings:
         settings.update(current)

@@ -43,6 +43,7 @@ def _parse_integer(text: bytes) -> int:
     summary="Makes this server a replica of another one, or a primary with NO ONE.",
 )
 def replicaof(ctx: Context, args: Args) -> Reply:
+    """Handle REPLICAOF: start replicating the given primary, or become a primary (NO ONE). Fails in cluster mode."""
     return _change_primary(ctx, args)
 
 
@@ -56,6 +57,7 @@ def replicaof(ctx: Context, args: Args) -> Reply:
     replaced_by="`REPLICAOF`",
 )
 def slaveof(ctx: Context, args: Args) -> Reply:
+    """Handle SLAVEOF, the old name of REPLICAOF: start replicating the given primary, or become a primary (NO ONE)."""
     return _change_primary(ctx, args)
 
 
@@ -134,7 +136,7 @@ def sync(ctx: Context, args: Args) -> Reply:
 
 
 def _accept_psync_failover(ctx: Context, replid: bytes) -> None:
-    """Handle PSYNC FAILOVER, which our primary sends after pausing its writes: promote this replica.
+    """Promote this replica to primary on PSYNC FAILOVER, which its primary sends during a FAILOVER after pausing writes.
 
     Raises: CommandError if this node is not a standalone replica whose replication ID is `replid`.
     """
@@ -151,7 +153,7 @@ def _accept_psync_failover(ctx: Context, replid: bytes) -> None:
 
 
 def _check_sync_allowed(ctx: Context) -> None:
-    """Raise NOMASTERLINK if this node is failing over, or is a replica whose own primary link is down."""
+    """Reject a SYNC or PSYNC with NOMASTERLINK if this node is failing over, or is a replica whose primary link is down."""
     if ctx.node.replication.failover.state != failover.NONE and not ctx.client.is_replica:
         raise CommandError("NOMASTERLINK Can't SYNC while failing over")
     replica_side = ctx.node.replication.replica_side
@@ -167,7 +169,11 @@ def _check_sync_allowed(ctx: Context) -> None:
     summary="Internal: a primary and a replica exchange capabilities and offsets.",
 )
 def replconf(ctx: Context, args: Args) -> Reply:
-    """Handle REPLCONF: a replica's handshake options before PSYNC, and ACK and GETACK after it, which get no reply."""
+    """Handle REPLCONF: record the handshake options that a replica sends before PSYNC, and reply OK.
+
+    Two options get no reply. ACK records the offset that the calling replica has reached. GETACK makes this replica
+    send an ACK to its primary.
+    """
     if len(args) % 2 == 0:
         raise CommandError(SYNTAX)
     for index in range(1, len(args), 2):
@@ -301,7 +307,10 @@ wait_group = CommandGroup("generic")
     hints=("request_policy:all_shards", "response_policy:agg_min"),
 )
 def wait(ctx: Context, args: Args) -> Reply:
-    """Block until enough replicas have acknowledged this client's writes or the timeout ends, and return how many have."""
+    """Handle WAIT: block the client until enough replicas have acknowledged its writes, or the timeout ends.
+
+    The reply is the number of replicas that have acknowledged them.
+    """
     node = ctx.node
     replication = node.replication
     if replication.is_replica:
@@ -347,9 +356,10 @@ def _parse_wait_timeout(text: bytes) -> int:
     hints=("request_policy:all_shards", "response_policy:agg_min"),
 )
 def waitaof(ctx: Context, args: Args) -> Reply:
-    """Block until this client's writes are fsynced to the local AOF and to those of enough replicas.
+    """Handle WAITAOF: block the client until its writes are fsynced to the AOF locally and on enough replicas.
 
-    The local AOF is fsynced at once, so the client does not wait for the next `everysec` sync.
+    The reply, also at the timeout, is [1 or 0 for the local AOF, the number of replicas that have fsynced]. If the
+    client waits for the local AOF, it is fsynced at once instead of at the next `everysec` sync.
     """
     node = ctx.node
     replication, gate, tail = node.replication, node.reply_gate, node.aof.writer

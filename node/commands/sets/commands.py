@@ -220,7 +220,10 @@ def smembers(ctx: Context, args: Args) -> Reply:
     history=(("3.2.0", "Accepts `count`."),),
 )
 def spop(ctx: Context, args: Args) -> Reply:
-    """Remove random members and reply with them. Propagated as SREM, so that replicas remove the same ones."""
+    """Handle SPOP: remove one random member from a set, or up to the given count, and reply with what was removed.
+
+    Propagated as SREM, so that replicas remove the same members.
+    """
     key = args[1]
     if len(args) > 2:
         return _spop_with_count(ctx, args)
@@ -240,7 +243,10 @@ def spop(ctx: Context, args: Args) -> Reply:
 
 
 def _spop_with_count(ctx: Context, args: Args) -> Reply:
-    """Run SPOP with a count. Propagated as batches of SREM, or as DEL or UNLINK if the whole set is popped."""
+    """Run `SPOP key count`: remove up to `count` random members from the set and return them.
+
+    Propagated as batches of SREM, or as DEL or UNLINK if the whole set is popped.
+    """
     if len(args) > 3:
         raise CommandError(SYNTAX)
     key = args[1]
@@ -276,7 +282,10 @@ def _spop_with_count(ctx: Context, args: Args) -> Reply:
     history=(("2.6.0", "Accepts `count`."),),
 )
 def srandmember(ctx: Context, args: Args) -> Reply:
-    """Reply with random members: distinct ones for a positive count, possibly repeated ones for a negative count."""
+    """Handle SRANDMEMBER: reply with one random member of a set, or with a list of them if a count is given.
+
+    A positive count gives distinct members, and a negative count allows repeats.
+    """
     random = ctx.node.random
     if len(args) == 2:
         set_value = ctx.read_as(args[1], Set)
@@ -325,7 +334,7 @@ def _lookup_sets(ctx: Context, keys: list[bytes]) -> list[Set | None]:
 
 
 def _compute_intersection(ctx: Context, keys: list[bytes], limit: int = 0) -> list[bytes]:
-    """Return the members that all sets at `keys` share: at most `limit` of them, unless it is 0."""
+    """Return the members that all sets at `keys` share. A non-zero `limit` caps how many are returned."""
     sets = _lookup_sets(ctx, keys)
     present = [set_value for set_value in sets if set_value is not None]
     return intersection(present, limit) if len(present) == len(sets) else []
@@ -337,7 +346,10 @@ def _compute_union(ctx: Context, keys: list[bytes]) -> list[bytes]:
 
 
 def _store_result(ctx: Context, key: bytes, event: str, result: Set) -> int:
-    """Store `result` at `key` and return its size. An empty result deletes the key. `event` is the keyspace event."""
+    """Store the set `result` at `key`, send the keyspace notification `event`, and return the set's size.
+
+    If `result` is empty, `key` is deleted instead.
+    """
     size = len(result)
     if size:
         ctx.set(key, result)
