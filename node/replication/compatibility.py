@@ -105,19 +105,19 @@ def _required_level_by_name(name: bytes) -> FeatureLevel | None:
 
 
 def highest_required_level(commands: Sequence[Args]) -> tuple[FeatureLevel, Args]:
-    """Return the highest `FeatureLevel` that a replica needs for any of `commands`, and the command that needs it.
+    """Return the `FeatureLevel` (set of supported commands) that a replica needs to apply all of `commands`.
 
-    Several commands count as a transaction, which can need more: a replica drops a whole transaction if it does not
-    know one of its commands.
+    The result is (level, the command that needs it). Several commands count as a transaction, which can need a higher
+    level: a replica drops a whole transaction if it does not know one of the commands.
     """
     if len(commands) == 1:
         return required_level(commands[0]), commands[0]
 
     def level_in_transaction(args: Args) -> FeatureLevel:
-        """Return the `FeatureLevel` that a replica needs for the command `args` inside MULTI/EXEC.
+        """Return the `FeatureLevel` (set of supported commands) that a replica needs to apply `args` inside MULTI/EXEC.
 
-        It is higher for commands that an older replica could safely skip on their own, because it would drop the whole
-        transaction.
+        Some commands, such as HEXPIRE, need a higher level there than on their own. An older replica can safely skip
+        such a command alone, but would drop a whole transaction that contains one.
         """
         level = required_level(args)
         return _LEVEL_IN_TRANSACTION.get(level, level)
@@ -127,10 +127,10 @@ def highest_required_level(commands: Sequence[Args]) -> tuple[FeatureLevel, Args
 
 
 def split_skippable_commands(group: CommandGroup) -> Iterator[CommandGroup]:
-    """Split the transaction `group`, in order, so that each command that older replicas skip is in a group of its own.
+    """Yield the transaction `group` in consecutive parts, with each command that older replicas lack in its own part.
 
-    Those are the commands for hash field expiry and idempotent stream producers. Inside a transaction, they would make
-    such a replica drop all of it.
+    This applies to the commands for hash field expiry and idempotent stream producers. An older replica can safely skip
+    such a command alone, but would drop a whole transaction that contains one.
     """
     part: list[tuple[int, Args]] = []
     for entry in group:
@@ -168,16 +168,17 @@ class UnsupportedKeyTracker:
         self._last_key: tuple[int, bytes] | None = None
 
     def remember(self, database: int, key: bytes) -> None:
-        """Record `key` in `database` as the latest to hold a module value, replacing the key recorded before.
+        """Record that `key` in `database` holds a module value, such as JSON, replacing the key recorded before.
 
-        Later full syncs check it, so that a replica that cannot load the value is refused at once.
+        Later full syncs check this key first, so that a replica that cannot load the value is refused at once.
         """
         self._last_key = database, key
 
     def describe_blocking_key(self, databases: Sequence[Database], level: FeatureLevel) -> str:
         """Return "<type> at '<key>'" if the last key passed to `remember` prevents a full sync, otherwise "".
 
-        It does if it still holds a module value that a replica with the features of `level` cannot load.
+        The key prevents the sync if it still holds a module value, such as JSON, that a replica with the features of
+        `level` cannot load.
         """
         if self._last_key is None:
             return ""

@@ -44,7 +44,7 @@ class DiskLoad:
 
     @property
     def is_loading(self) -> bool:
-        """Whether the old data has been dropped and the new data is being loaded."""
+        """Whether the received RDB is being loaded from the temporary file. The node's old data is gone by then."""
         return self._on_done is not None
 
     def write(self, data: bytes) -> str:
@@ -81,7 +81,11 @@ class DiskLoad:
             self._node.set_slow_path_flag(SlowPathFlags.LOADING, False)
 
     def _load_slice(self) -> None:
-        """Load the next chunk and schedule another, or finish and call `on_done`."""
+        """Load the next 32 KiB of the RDB's temporary file into the node, and schedule the next call.
+
+        At the end of the file or on an error, call the `on_done` callback given to `start_loading` instead. An error
+        also drops the partly loaded data.
+        """
         spool, on_done = self._spool, self._on_done
         if spool is None or on_done is None:
             return

@@ -36,7 +36,7 @@ class StandaloneFailover:
 
     @property
     def is_waiting_for_sync(self) -> bool:
-        """Whether the failover is waiting for a replica to catch up. Nothing may be added to the stream meanwhile."""
+        """Whether FAILOVER is waiting for a replica to catch up. The replication stream must not grow meanwhile."""
         return self.state == WAITING
 
     @property
@@ -56,10 +56,10 @@ class StandaloneFailover:
         return None
 
     def start(self, target: tuple[str, int] | None, timeout_ms: int, force: bool) -> None:
-        """Pause writes and wait for `target` to catch up, or for any replica if it is None.
+        """Start a FAILOVER to the replica at `target` (host, port), or to any replica if `target` is None.
 
-        A `timeout_ms` of 0 waits forever. With `force`, the failover proceeds after the timeout instead of being
-        aborted.
+        Writes are paused now, and `tick` swaps the roles once the replica has caught up. After `timeout_ms` (0 waits
+        forever) the failover is aborted, or with `force` goes ahead anyway.
         """
         self._target = target
         self._deadline_ms = self._node.io.monotonic_ms() + timeout_ms if timeout_ms else 0
@@ -69,7 +69,7 @@ class StandaloneFailover:
         log.log(NOTICE, "FAILOVER requested to %s.", f"{target[0]}:{target[1]}" if target else "any replica")
 
     def abort(self, reason: str) -> None:
-        """Cancel the failover, if any: become a primary again and resume writes."""
+        """Cancel the FAILOVER, if any, and log `reason`. This node remains or becomes the primary, and resumes writes."""
         if self.state == NONE:
             return
         log.log(NOTICE, "Aborting failover: %s", reason)
@@ -106,7 +106,7 @@ class StandaloneFailover:
             self._hand_over(self._target or ready[0].address)
 
     def _hand_over(self, target: tuple[str, int]) -> None:
-        """Become a replica of `target`. The handshake's `PSYNC ... FAILOVER` promotes it."""
+        """Swap roles with the replica at `target`: this node becomes its replica, and promotes it with PSYNC FAILOVER."""
         self.state = IN_PROGRESS
         self._replication.follow(*target)
 

@@ -36,11 +36,11 @@ class FullSync:
         diskless: bool = True,
         directory: str | None = None,
     ) -> None:
-        """Prepare to send the RDB from `snapshot`, taken at replication `offset`, to `replicas`; `step` does the sending.
+        """Prepare a full sync: `step` will send `replicas` the RDB from `snapshot`, taken at replication `offset`.
 
-        With `diskless`, replicas that support it get the bytes as they are produced, between two copies of `eof_mark`;
-        their header is sent now. For the others, the RDB is first written to a temporary file in `directory`. `on_sent`
-        is called with each replica that has been sent all of it.
+        With `diskless`, replicas that support it get the RDB as it is produced, between two copies of `eof_mark`; the
+        first copy is sent now. For the other replicas, the RDB is first written to a temporary file in `directory`.
+        `on_sent` is called with each replica once it has been sent the whole RDB.
         """
         self.offset = offset
         self._snapshot = snapshot

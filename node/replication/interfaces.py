@@ -57,16 +57,16 @@ class SlotImports(MigrationHooks, Protocol):
     """The slot imports of a primary, which its replicas track. Implemented in `migration/jobs.py`."""
 
     def start_import(self, client: Client, name: str, source: NodeId | None, ranges: Sequence[SlotRange]) -> None:
-        """Start the job `name`, which imports the slot `ranges` from the node `source` (None if unknown).
+        """Start a migration job called `name` that imports the slot `ranges` from the node `source` (None if unknown).
 
-        If `client` is this node's primary, the job only mirrors the primary's import, hiding the slots' keys until it
-        ends.
+        `client` is the connection that announced the import. If that is this node's primary, the primary does the
+        importing, and this replica only hides the slots' keys from clients until the import ends.
         """
 
     def on_full_sync(self) -> None:
-        """On a replica, mark the slot imports that it mirrors from its primary as failed, because of a full sync.
+        """On a replica that has done a full sync, mark as failed the slot imports that its primary announced earlier.
 
-        The primary announces its current imports again.
+        The primary announces again the imports that are still running.
         """
 
     def propagate_active_imports(self) -> None:

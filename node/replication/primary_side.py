@@ -76,7 +76,7 @@ class PrimarySide:
         return self._capabilities.setdefault(client.id, ReplicaCapabilities())
 
     def request_sync(self, client: Client, psync_request: tuple[bytes, int] | None) -> None:
-        """Register `client` as a replica, to be answered in the next event-loop iteration.
+        """Register `client` as a replica, and schedule its partial resync or full sync for the next event-loop iteration.
 
         `psync_request` is (replication ID, offset) for PSYNC, or None for SYNC.
         """
@@ -122,7 +122,7 @@ class PrimarySide:
         self.refresh()
 
     def disconnect_all(self) -> None:
-        """Disconnect all replicas, so that they must sync again after a change of this node's history."""
+        """Disconnect all replicas, so that they sync again after this node's replication ID or dataset has changed."""
         for replica in list(self.replicas.values()):
             replica.client.close()
             self.on_client_closed(replica.client)
@@ -130,7 +130,7 @@ class PrimarySide:
     # The stream ---------------------------------------------------------------------------------------------------
 
     def deliver(self, data: bytes) -> None:
-        """Pass the next bytes of the stream to every replica."""
+        """Send `data`, the next bytes of the replication stream, to every replica, or buffer it for those in a full sync."""
         for replica in self.replicas.values():
             replica.deliver(data)
         self._node.stats.net_repl_output_bytes += len(data) * len(self.replicas)
@@ -148,10 +148,10 @@ class PrimarySide:
         return all(self.replica_level(replica) >= level for replica in self.replicas.values())
 
     def require_level(self, level: FeatureLevel, args: Args, database: int, end: int) -> None:
-        """Disconnect the replicas that cannot apply the command `args`, because their features are below `level`.
+        """Disconnect the replicas that cannot apply the write command `args`, which needs the features of `level`.
 
-        Also remember `end`, the stream offset after the command, so that they cannot resync partially across it.
-        `database` is the one that the command ran on.
+        `end` is the replication offset after the command; such replicas are later refused a partial resync from before
+        `end`. `database` is the one that the command ran on.
         """
         self._last_offset_by_level[level] = end
         if level >= FeatureLevel.MODULES and len(args) > 1:
@@ -163,7 +163,10 @@ class PrimarySide:
                 )
 
     def reset_required_levels(self) -> None:
-        """Forget where the stream has commands that some replicas do not support, because a full sync has replaced it."""
+        """Forget the offsets of commands that some replicas cannot apply, which block those replicas' partial resyncs.
+
+        Call this after a full sync from this node's own primary, which makes the old offsets meaningless.
+        """
         self._last_offset_by_level.clear()
 
     def _has_unsupported_commands(self, replica: ConnectedReplica, offset: int) -> bool:
@@ -174,7 +177,8 @@ class PrimarySide:
     def _refuse_sync(self, replica: ConnectedReplica, reason: str) -> None:
         """Answer `replica` with a NOMASTERLINK error instead of a full sync, and stop treating it as a replica.
 
-        `reason` names a key with a module value that it cannot load. The replica logs the error and retries.
+        `reason` goes into the error, and names a key with a module value that the replica cannot load. The replica logs
+        the error and retries.
         """
         text = f"this replica cannot read module values, and there is {reason}"
         if self._last_refusals.get(replica.address) != reason:
@@ -216,7 +220,9 @@ class PrimarySide:
     # Syncing ------------------------------------------------------------------------------------------------------
 
     def _schedule_serve(self) -> None:
-        """Schedule `_serve_sync_requests` for the next event-loop iteration, unless it is already scheduled."""
+        """Arrange for pending SYNC and PSYNC requests to be answered in the next event-loop iteration,
+        if not yet arranged.
+        """
         if not self._serve_scheduled:
             self._serve_scheduled = True
             self._node.io.call_later(0, self._serve_sync_requests)
@@ -244,10 +250,10 @@ class PrimarySide:
             self._start_full_sync([replica for replica in full if replica.capabilities.without_keys], keys=False)
 
     def _delay_full_sync(self, waiting: list[ConnectedReplica]) -> bool:
-        """Return whether the `waiting` replicas' full sync must be postponed, so that more replicas can share it.
+        """Return whether to postpone the full sync of the `waiting` replicas, so that more replicas can share it.
 
-        It is until `repl-diskless-sync-delay` has passed or `repl-diskless-sync-max-replicas` are waiting. If so, a
-        retry is scheduled.
+        A diskless sync is postponed until `repl-diskless-sync-delay` has passed or `repl-diskless-sync-max-replicas`
+        are waiting. Returning True also schedules a retry.
         """
         config = self._node.config
         max_replicas = config.repl_diskless_sync_max_replicas
@@ -260,7 +266,10 @@ class PrimarySide:
         return left_ms > 0
 
     def _try_partial_resync(self, replica: ConnectedReplica) -> bool:
-        """Serve the replica's PSYNC from the backlog if possible, and return whether it was. Tried once per PSYNC."""
+        """Answer `replica`'s PSYNC with +CONTINUE and the missed bytes from the backlog, if possible, and return True.
+
+        Return False if the replica needs a full sync. Each PSYNC is tried only once.
+        """
         if replica.psync_request is None or replica.psync_request[0] == b"?":
             return False
         replid, offset = replica.psync_request
@@ -278,7 +287,10 @@ class PrimarySide:
         return True
 
     def _start_full_sync(self, replicas: list[ConnectedReplica], keys: bool) -> None:
-        """Start one full sync for `replicas`, or refuse it if they cannot read the dataset. `keys=False` omits the keys."""
+        """Start one full sync shared by `replicas`, or send them an error if they cannot load a value in the dataset.
+
+        If `keys` is false, the RDB has no keys, only the function libraries.
+        """
         node, replication = self._node, self._replication
         level = (
             max(map(self.replica_level, replicas), default=FeatureLevel.LEGACY_VALUES)
@@ -335,13 +347,16 @@ class PrimarySide:
         )
 
     def _build_aux_fields(self) -> list[tuple[bytes, bytes | int]]:
-        """Return the RDB aux fields for a full sync at the current replication position."""
+        """Return the metadata (name, value) pairs for a full sync's RDB, including the current replication ID and offset."""
         replication = self._replication
         position = (replication.stream_database, replication.id, replication.offset)
         return build_aux_fields(replication.server_version, self._node.now_ms // 1000, 0, False, position)
 
     def _step_full_syncs(self) -> None:
-        """Advance each running full sync by one slice, and schedule the next slice."""
+        """Send the next part of the RDB for each running full sync, and schedule another call until all have ended.
+
+        If a sync fails, its replicas are disconnected.
+        """
         congested = False
         for sync in list(self._syncs):
             try:
@@ -367,8 +382,8 @@ class PrimarySide:
     def _on_payload_sent(self, replica: ConnectedReplica) -> None:
         """Mark `replica` as online after its RDB has been sent, and start sending the commands buffered meanwhile.
 
-        After a diskless sync, those wait for its first ACK. A client that wanted only the RDB is disconnected instead,
-        once its output has drained.
+        After a diskless sync, the commands are held until the replica's first ACK. A client that wanted only the RDB
+        gets no commands, and is disconnected once its output has drained.
         """
         self._put_online(replica)
         self._last_refusals.pop(replica.address, None)
@@ -380,7 +395,10 @@ class PrimarySide:
             self._send_buffered(replica)
 
     def _send_buffered(self, replica: ConnectedReplica) -> None:
-        """Send the stream that was buffered during a full sync, one slice at a time: there may be a minute's worth."""
+        """Send `replica` the next part of the commands buffered during its full sync, and reschedule until all are sent.
+
+        They are sent in parts because there may be a minute's worth.
+        """
         replica.waits_for_ack = False
         if replica.client.id not in self.replicas:
             return
@@ -399,9 +417,10 @@ class PrimarySide:
         self._replication.ping_if_stream_empty()
 
     def _close_when_drained(self, replica: ConnectedReplica) -> None:
-        """Close the connection of a client that wanted only the RDB (`redis-cli --rdb`), if all its output has been sent.
+        """Disconnect `replica`, a client that wanted only the RDB (`redis-cli --rdb`), once all its output has been sent.
 
-        Otherwise check again in a second. `repl-timeout` covers a stalled one.
+        While output remains, this checks again every second. A client that stops reading is disconnected by
+        `repl-timeout`.
         """
         if replica.client.id not in self.replicas:
             return
@@ -422,7 +441,11 @@ class PrimarySide:
     # Periodic work ----------------------------------------------------------------------------------------------------
 
     def tick(self, now_ms: int) -> None:
-        """Send keepalives to replicas that wait for a payload, and disconnect those that timed out. Called once a second."""
+        """Send keepalives to replicas that wait for an RDB, and disconnect replicas past `repl-timeout` or the buffer
+        limit.
+
+        Also rechecks `min-replicas-to-write`. Called once a second.
+        """
         for replica in self.replicas.values():
             if replica.phase is ReplicaPhase.WAITING:
                 replica.client.send(b"\n")
@@ -451,10 +474,11 @@ class PrimarySide:
         self.direct_links, self._direct_links_valid = None, False
 
     def update_direct_links(self) -> None:
-        """Set `direct_links` to the replicas' transports if the native engine may write the stream to them itself.
+        """Decide whether the native engine may write the replication stream straight to the replicas' sockets.
 
-        It may if all replicas are online with nothing buffered, and the AOF is off. Does nothing unless
-        `invalidate_direct_links` was called. Call this only when the stream is fully flushed.
+        Sets `direct_links` to the replicas' transports if all replicas are online with nothing buffered and the AOF is
+        off, otherwise to None. Does nothing unless `invalidate_direct_links` was called. Call this only when the stream
+        is fully flushed.
         """
         if not self._direct_links_valid:
             all_streaming = all(
@@ -475,7 +499,8 @@ class PrimarySide:
     def refresh(self) -> None:
         """Recompute whether `min-replicas-to-write` refuses writes, after the replicas, the role or a setting changed.
 
-        Also stops the native engine from writing to the replicas' sockets itself, until that has been checked again.
+        Also stops the native engine from writing straight to the replicas' sockets, until `update_direct_links` allows
+        it again.
         """
         self.invalidate_direct_links()
         config = self._node.config

@@ -120,7 +120,7 @@ class ReplicaSide:
     def on_connected(
         self, send: Callable[[bytes], None], close: Callable[[], None], read_rest: Callable[[], bytes] = bytes
     ) -> None:
-        """Start the handshake on a new connection.
+        """Start the replication handshake on a new connection to the primary, by sending PING with `send`.
 
         `close` closes the connection and calls `on_disconnected` before it returns. `read_rest` returns bytes that have
         reached the socket but were not read.
@@ -152,7 +152,7 @@ class ReplicaSide:
         )
 
     def on_data(self, data: bytes) -> bool:
-        """Process bytes from the primary.
+        """Buffer `data` received from the primary, and process a bounded amount: handshake replies, RDB bytes or commands.
 
         Return True if work remains. The caller must then stop reading, and call `process_slice` in the next event-loop
         iteration.
@@ -193,7 +193,10 @@ class ReplicaSide:
         return self._disk_load is not None and self._disk_load.is_loading
 
     def on_disconnected(self, reason: str = "") -> None:
-        """Apply what was received and reset the link, after the connection was lost or could not be made."""
+        """Handle a lost or failed connection to the primary: apply the commands already received, and prepare to reconnect.
+
+        `reason` is logged. The delay before the next attempt doubles, up to a limit, if the link never came up.
+        """
         if self._stopped:
             return
         if self._session is not None and reason:
@@ -229,7 +232,10 @@ class ReplicaSide:
             self._drain()
 
     def _drain(self) -> None:
-        """Apply all buffered input even if paused, because the primary may never send it again."""
+        """Apply all input buffered from the primary now, even during CLIENT PAUSE or while the AOF waits for the disk.
+
+        The primary may never send this input again.
+        """
         self._draining = True
         while self.process_slice():
             continue
@@ -245,7 +251,7 @@ class ReplicaSide:
             close()
 
     def _reset_connection_state(self) -> None:
-        """Discard the connection and its unapplied input, which the next PSYNC requests again."""
+        """Forget the connection to the primary and any input not yet applied. The next PSYNC requests that input again."""
         self._session = None
         self._send = self._close = None
         self._read_rest = bytes
@@ -336,10 +342,10 @@ class ReplicaSide:
                     self._disconnect(reason)
 
     def _accepts_full_sync(self, replid: str, offset: int) -> bool:
-        """Return whether to accept a full sync at `offset` of the replication ID `replid`, which replaces this node's data.
+        """Return whether this replica lets a full sync, offered at `replid` and `offset`, replace its data.
 
-        It is refused only in a cluster, if the primary has another ID and a lower offset (it restarted and lost data)
-        and this replica can replace it. A failover is then requested.
+        The answer is False only in a cluster, when the primary has another replication ID and a lower offset (it
+        restarted and lost data), and this replica can take over as primary. In that case a failover is also requested.
         """
         replication = self._replication
         return not self._has_history or replid == replication.id or replication.accepts_history(offset)
@@ -389,9 +395,11 @@ class ReplicaSide:
         self._register_imports(self._imports)
 
     def _on_disk_load_done(self, error: str, database: int) -> None:
-        """Finish a full sync that was loaded from a file. After an `error` the node has no data.
+        """Finish a full sync after its RDB file was loaded: adopt the primary's offset and start applying its commands.
 
-        `database` is the stream's selected database. The connection may have been lost during loading.
+        If `error` is not empty, loading failed: the node has no data, and disconnects. `database` is the one that the
+        replication stream has selected. If the connection was lost during loading, only the replication ID and offset
+        are adopted.
         """
         node, sync = self._node, self._sync
         imports = self._disk_load.imports if self._disk_load is not None else []
@@ -411,16 +419,16 @@ class ReplicaSide:
             self._register_imports(imports)
 
     def _register_imports(self, imports: list[SlotImport]) -> None:
-        """Mirror the primary's running slot `imports` on this replica, so that their keys stay hidden until they end.
+        """Register the slot `imports` that the primary is running, so that this replica hides their keys until they end.
 
-        They come from the full sync's RDB, which is how a Valkey primary announces them to a new replica.
+        `imports` comes from the full sync's RDB, which is how a Valkey primary announces imports to a new replica.
         """
         if self.client is not None and self._node.cluster is not None:
             for slot_import in imports:
                 self._node.migrations.start_import(self.client, slot_import.name, None, slot_import.ranges)
 
     def _start_streaming(self) -> None:
-        """Create the client that represents the primary, mark the link as up, and send the first acknowledgement."""
+        """Begin applying the primary's commands after a sync: create their client, mark the link as up, and send an ACK."""
         node = self._node
         client = node.new_client()
         client.mark_as_primary()
@@ -441,8 +449,9 @@ class ReplicaSide:
     # The stream ---------------------------------------------------------------------------------------------------
 
     def _apply_commands(self) -> bool:
-        """Apply up to one slice of the stream's commands and forward them to sub-replicas. Return True
-        if more may remain.
+        """Execute a bounded batch of the commands buffered from the primary. Return True if more may remain.
+
+        The executed commands are forwarded to the backlog, sub-replicas and the AOF.
         """
         client = self.client
         if client is None:
@@ -490,10 +499,10 @@ class ReplicaSide:
             self._send(resp.encode_request([b"REPLCONF", b"ACK", b"%d" % self._replication.offset, *fack_args]))
 
     def send_extra_ack(self) -> None:
-        """Repeat the acknowledgement while no data has followed a full sync. Called ten times a second.
+        """Resend REPLCONF ACK after a full sync, up to ten times, until the primary starts sending commands.
 
-        A primary that sends the `$EOF:` format starts the stream at the first acknowledgement. Redis ignores one that
-        arrives before it has noticed its child's exit, and the next regular one is a second away.
+        Called ten times a second. After a diskless sync, the primary sends nothing until it gets an ACK. Redis ignores
+        an ACK that arrives before it has noticed its child's exit, and the next regular one is a second away.
         """
         if self._extra_acks_left and self.is_connected:
             self._extra_acks_left -= 1
@@ -502,7 +511,9 @@ class ReplicaSide:
     # Periodic work and reporting --------------------------------------------------------------------------------------
 
     def tick(self, now_ms: int) -> None:
-        """Send an acknowledgement, and close a link that was silent for longer than `repl-timeout`. Called once a second."""
+        """Send REPLCONF ACK, and disconnect if the primary was silent for longer than `repl-timeout`.
+        Called once a second.
+        """
         self.send_ack()
         if self._unprocessed or self.is_paused or self.is_loading:
             self._last_io_ms = now_ms  # The primary is not silent: its data is waiting to be processed.
@@ -553,9 +564,10 @@ class ReplicaSide:
 
 
 def _apply_replicated_command(node: Node, client: Client, args: list[bytes]) -> None:
-    """Execute `args` as the primary's `client`. No reply is sent, because the primary would take it for a request.
+    """Execute the replicated command `args` as `client`, which represents this node's primary, and discard the reply.
 
-    Errors are logged, not raised. They mean that this replica's data may differ from the primary's.
+    The primary would take a reply for a request. Errors are logged, not raised; they mean that this replica's data may
+    differ from the primary's.
     """
     client.last_seen_ms = node.now_ms
     client.commands += 1

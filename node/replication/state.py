@@ -127,7 +127,7 @@ class Replication:
         return before
 
     def _select(self, database: int) -> None:
-        """Append SELECT if the stream has another database selected."""
+        """Append SELECT `database` to the replication stream, unless the stream already has that database selected."""
         if database != self._selected:
             self._selected = database
             self._append(resp.encode_request([b"SELECT", b"%d" % database]))
@@ -152,17 +152,17 @@ class Replication:
             self._require_level(level, command, group[0][0], 0)
 
     def _require_level(self, level: FeatureLevel, args: Args, database: int, size: int) -> None:
-        """Disconnect the replicas that cannot apply the command `args`, because their features are below `level`.
+        """Disconnect the replicas that cannot apply the write command `args`, which needs the features of `level`.
 
-        They are first sent what is buffered so far. `size` is the number of bytes about to be appended for the command,
-        which ran on `database`.
+        The replication stream buffered so far is sent first. `size` is the number of bytes about to be appended for the
+        command, which ran on `database`.
         """
         if self._pending:
             self._dispatch_pending()
         self.primary_side.require_level(level, args, database, self.offset + size)
 
     def _feed_transaction(self, group: CommandGroup) -> None:
-        """Append the commands of `group`, between MULTI and EXEC if there are several."""
+        """Append the (database, command) pairs of `group` to the replication stream, in MULTI/EXEC if there are several."""
         if len(group) > 1:
             self.feed(group[0][0], [b"MULTI"])
         for database, args in group:
@@ -219,17 +219,19 @@ class Replication:
         self.primary_side.update_direct_links()
 
     def ping_if_stream_empty(self) -> None:
-        """Append a PING if a primary's stream is still empty. Called when a replica comes online.
+        """Append a PING to a primary's replication stream if its offset is still 0, so that replicas advance past 0.
 
-        A replica at offset 0 is hidden from cluster clients, because it may have no data.
+        Called when a replica comes online. A replica at offset 0 is not advertised to cluster clients, because it may
+        have no data.
         """
         if self.is_feeding and not self.offset and self.replica_side is None:
             self._append(_PING)
 
     def forward(self, data: bytes, commands: Sequence[Args] = ()) -> None:
-        """On a replica, append applied bytes of the primary's stream, for the backlog, sub-replicas and the AOF.
+        """On a replica, pass `data`, commands from the primary that were applied, to the backlog, sub-replicas and AOF.
 
-        `commands` are the parsed contents of `data`: one command, or a whole transaction.
+        This advances the replication offset. `commands` is `data` in parsed form (one command, or a whole transaction);
+        if given, sub-replicas that do not support those commands are disconnected.
         """
         if commands:
             level, command = highest_required_level(commands)
@@ -247,7 +249,10 @@ class Replication:
         self._acks_requested = self.is_feeding and bool(self.primary_side.replicas)
 
     def force_select(self) -> None:
-        """Precede the next command with SELECT, because a replica that starts a full sync has not seen the last one."""
+        """Make the replication stream send SELECT before its next command, even if the database has not changed.
+
+        A replica that starts a full sync has not seen the previous SELECT.
+        """
         self._selected = -1
 
     @property
@@ -270,11 +275,11 @@ class Replication:
         return self.stream_database, self.id, self.offset
 
     def restore_position(self, replid: str, offset: int, database: int, age_ms: int, *, as_replica: bool) -> None:
-        """Restore the replication position stored in a file that was written `age_ms` ago.
+        """Restore the replication ID, offset and selected `database` that were saved in a file `age_ms` ago.
 
-        A replica asks its primary to continue from there. A primary starts a new history derived from the stored one,
-        as after a promotion. Replicas at or before `offset` can then resync partially. One that is ahead cannot,
-        because it would keep data that the primary lacks.
+        With `as_replica`, the node will ask its primary to continue from `offset`. Otherwise the node takes a new ID
+        and keeps `replid` as its previous one, as after a promotion. Its replicas can then resync partially unless they
+        are past `offset`, which would leave them with data that the primary lacks.
         """
         self.offset = offset
         self.backlog = Backlog(self._node.config.repl_backlog_size, offset)
@@ -307,7 +312,9 @@ class Replication:
         self._node.io.connect_to_primary(replica_side.host, replica_side.port)
 
     def read_backlog(self, replid: bytes, offset: int) -> bytes | None:
-        """Return the stream from `offset` on for a replica of the history `replid`, or None if a full sync is needed."""
+        """Return the backlog's bytes from `offset` on, to answer PSYNC `replid` `offset`, or None if a
+        full sync is needed.
+        """
         known = replid == self.id.encode() or (replid == self.second_id.encode() and offset <= self.second_offset)
         if not known or self.backlog is None or not self.backlog.has_offset(offset):
             return None
@@ -430,7 +437,10 @@ class Replication:
         self._node.io.call_soon(self._node.io.release_unused_memory)
 
     def discard_data(self) -> None:
-        """Drop the dataset and the backlog before a full sync is loaded. Saving is disabled until it completes."""
+        """Drop the dataset and the backlog, and disconnect sub-replicas, before a full sync is loaded.
+
+        RDB saves are disabled until the sync completes.
+        """
         node = self._node
         self.flush()
         self.primary_side.abort_syncs()
@@ -514,7 +524,7 @@ class Replication:
 
     @property
     def _is_stream_frozen(self) -> bool:
-        """Whether nothing may be added to the stream: a manual failover is waiting, or the node has saved for shutdown."""
+        """Whether the replication stream must not grow: a manual failover is waiting, or the node has saved for shutdown."""
         return bool(self._node.pause.failover_until_ms) or self._node.shutdown.is_exiting
 
     def _can_ping(self) -> bool:
@@ -525,7 +535,7 @@ class Replication:
         return self.is_feeding and bool(self.primary_side.replicas) and not self._is_stream_frozen
 
     def on_client_closed(self, client: Client) -> None:
-        """Remove `client` if it was a replica."""
+        """Forget the disconnected `client`'s REPLCONF options, and remove it from this node's replicas if it was one."""
         self.primary_side.on_client_closed(client)
 
     # Reporting --------------------------------------------------------------------------------------------------------

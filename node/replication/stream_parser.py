@@ -77,7 +77,9 @@ class StreamParser:
         return self._consume([], end)[1]
 
     def _merge_chunks(self) -> None:
-        """Join the new chunks to the buffer, but only once there are enough bytes to make progress."""
+        """Append the chunks received by `feed` to the parse buffer, once they hold the bytes that the parser is waiting
+        for.
+        """
         if len(self._data) - self._position + self._new_bytes < self._need:
             return
         self._new_chunks.insert(0, self._data[self._position :] if self._position else self._data)
@@ -114,7 +116,7 @@ class StreamParser:
         return self._consume(args, position)
 
     def _wait_for_more(self, line_start: int, need_until: int) -> tuple[Args, bytes] | None:
-        """Record that the buffer must reach index `need_until` before parsing can continue, and return None.
+        """Note that the request being parsed is incomplete until the buffer reaches index `need_until`, and return None.
 
         Raises: ProtocolError if the unterminated line at `line_start` is too long.
         """

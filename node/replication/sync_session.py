@@ -183,16 +183,17 @@ class SyncSession:
         return True
 
     def _fail(self, reason: str, events: list[SyncEvent]) -> None:
-        """Enter the failed state and emit `SyncFailed`."""
+        """Mark the session as failed, so that it processes no more input, and append `SyncFailed(reason)` to `events`."""
         self.step = SyncStep.FAILED
         events.append(SyncFailed(reason))
 
     # Reply lines ------------------------------------------------------------------------------------------------------
 
     def _consume_line(self, events: list[SyncEvent]) -> bool:
-        """Consume and handle one reply line from the primary, appending to `events`. Return False if it is incomplete.
+        """Process the primary's next buffered handshake reply or RDB header line, and append the results to `events`.
 
-        Empty lines are keepalives, and are skipped.
+        Return True if a line was consumed, or False if no complete line is buffered. Empty lines are keepalives, and
+        are skipped.
         """
         line, found, rest = self._buffer.partition(b"\n")
         if not found:
@@ -206,7 +207,10 @@ class SyncSession:
         return True
 
     def _dispatch_line(self, text: str, events: list[SyncEvent]) -> None:
-        """Pass the reply line `text` to the handler of the current step."""
+        """Advance the handshake with `text`, the primary's reply to PING, AUTH, REPLCONF or PSYNC, or the RDB's header.
+
+        Any resulting event is appended to `events`: the next request to send, the start of a sync, or a failure.
+        """
         if self.step is SyncStep.PING:
             self._on_ping_reply(text, events)
         elif self.step in (SyncStep.AUTH, SyncStep.REPLCONF):
@@ -241,9 +245,9 @@ class SyncSession:
         events.append(SendToPrimary(b"".join(map(resp.encode_request, requests))))
 
     def _on_setup_reply(self, text: str, events: list[SyncEvent]) -> None:
-        """Handle a reply to AUTH or REPLCONF, and send PSYNC after the last one.
+        """Handle the primary's reply `text` to AUTH or REPLCONF. After the last one, add the PSYNC request to `events`.
 
-        An authentication error fails the session. Other REPLCONF errors are ignored, as in Redis.
+        An authentication error adds `SyncFailed` instead. Other REPLCONF errors are ignored, as in Redis.
         """
         awaited = self._awaited_replies.pop(0)
         if awaited == "AUTH" and text.startswith("-"):
@@ -261,9 +265,10 @@ class SyncSession:
             )
 
     def _on_psync_reply(self, text: str, events: list[SyncEvent]) -> None:
-        """Handle the reply `text` to PSYNC: append `FullResync` or `PartialResync` to `events`, and advance to that step.
+        """Handle the primary's reply `text` to PSYNC, appending the outcome to `events`.
 
-        Any reply other than +FULLRESYNC or +CONTINUE fails the session.
+        +FULLRESYNC gives `FullResync`, and an RDB is expected next. +CONTINUE gives `PartialResync`, and commands are
+        expected next. Any other reply gives `SyncFailed`.
         """
         tokens = text.split()
         if tokens[0] == "+FULLRESYNC" and len(tokens) >= 3 and len(tokens[1]) == 40 and tokens[2].isdigit():
@@ -322,10 +327,10 @@ class SyncSession:
             self._check_end_by_mark(events)
 
     def _emit_raw_payload(self, chunk: bytes, events: list[SyncEvent]) -> None:
-        """Append the RDB bytes `chunk` to `events` unparsed and without the EOF mark, and `PayloadComplete` after the last.
+        """Append the RDB bytes `chunk` to `events` unparsed, followed by `PayloadComplete` if the RDB ends here.
 
-        The mark is recognized only at the end of the input. That suffices, because the primary sends nothing more until
-        it is acknowledged.
+        The mark that ends a diskless sync is stripped. It is recognized only at the end of the input, which suffices
+        because the primary sends nothing more until it gets an ACK.
         """
         payload = self._payload
         if payload.length >= 0:
@@ -340,7 +345,10 @@ class SyncSession:
             self._complete_payload(events)
 
     def _check_end_by_length(self, events: list[SyncEvent]) -> None:
-        """Complete a length-prefixed payload if all its bytes have arrived. Fail if bytes follow the end of the RDB."""
+        """Append `PayloadComplete` to `events` if all bytes of an RDB announced as `$<length>` have arrived.
+
+        Appends `SyncFailed` instead if the RDB's contents end before that length.
+        """
         payload = self._payload
         if payload.reader.leftover:
             self._fail("the payload is longer than its RDB", events)
@@ -348,7 +356,7 @@ class SyncSession:
             self._complete_payload(events)
 
     def _check_end_by_mark(self, events: list[SyncEvent]) -> None:
-        """Complete a `$EOF:` payload if the mark follows the end of the RDB; otherwise fail."""
+        """Append `PayloadComplete` to `events` if a diskless sync's RDB is followed by its EOF mark, else `SyncFailed`."""
         payload = self._payload
         trailer = payload.reader.leftover
         if trailer[:_MARK_SIZE] != payload.mark:
@@ -358,7 +366,7 @@ class SyncSession:
         self._complete_payload(events)
 
     def _complete_payload(self, events: list[SyncEvent]) -> None:
-        """Emit `PayloadComplete` and switch to the command stream."""
+        """Append `PayloadComplete` to `events` at the end of the RDB, and treat further input as replicated commands."""
         self._payload = _PayloadState(reader=RdbReader(relaxed=self._info.relaxed))
         self.step = SyncStep.STREAM
         events.append(PayloadComplete())

@@ -37,19 +37,20 @@ class WritableReplicaExpiry:
         return len(self._keys)
 
     def refresh(self) -> None:
-        """Observe key changes if the node is a replica with `replica-read-only no`, and stop observing them otherwise."""
+        """Start or stop tracking the TTLs that local clients set: on only for a replica with `replica-read-only no`."""
         self._set_observing(self._node.replication.is_replica and not self._node.config.replica_read_only)
 
     def _on_read_only_changed(self, value: bool) -> str | None:
-        """Start or stop observing key changes when `replica-read-only` is set to `value`: only a writable replica does.
+        """Start or stop tracking the TTLs that local clients set, after `replica-read-only` is changed to `value`.
 
-        Always returns None, which accepts the value.
+        Tracking is on only for a writable replica. Always returns None, which tells CONFIG SET that the value is
+        accepted.
         """
         self._set_observing(self._node.replication.is_replica and not value)
         return None
 
     def _set_observing(self, observe: bool) -> None:
-        """Register or unregister as an observer of the node's key changes."""
+        """Start receiving the node's key changes in `on_key_changed` if `observe` is true, and stop otherwise."""
         if observe == self._is_observing:
             return
         self._is_observing = observe
@@ -63,14 +64,16 @@ class WritableReplicaExpiry:
     # Observer -----------------------------------------------------------------------------------------------------
 
     def on_key_changed(self, database: Database, event: str, key: bytes) -> None:
-        """Track `key` if a local client changed it and it has an expiry time; otherwise stop tracking it."""
+        """Track `key` for expiry on this replica if a local client changed it and it has a TTL;
+        otherwise stop tracking it.
+        """
         if key in database.expires and not self._node.context.client.is_primary:
             self._keys[database.index, key] = None
         else:
             self._keys.pop((database.index, key), None)
 
     def on_database_replaced(self, database: Database, by: Database | None) -> None:
-        """Forget the tracked keys of `database`, whose contents are being replaced."""
+        """Stop tracking the keys of `database` for local expiry, because its contents are being flushed or replaced."""
         self._keys = {(db_index, key): None for db_index, key in self._keys if db_index != database.index}
 
     # Periodic work ----------------------------------------------------------------------------------------------------

@@ -77,7 +77,7 @@ class _RedisLogFormatter(logging.Formatter):
 
 
 def set_up(logfile: str, level: str, role: Callable[[], str], syslog: tuple[str, str] | None = None) -> None:
-    """Configure the "hashslot" logger to write to `logfile`, or to standard output if that is "".
+    """Configure the "hashslot" logger to write messages of `level` and above to `logfile`, or to stdout if that is "".
 
     `role` returns "M" for a primary and "S" for a replica. `syslog` is an `(ident, facility)` pair that also enables
     syslog.
@@ -100,7 +100,10 @@ def set_up(logfile: str, level: str, role: Callable[[], str], syslog: tuple[str,
 
 
 def _make_syslog_handler(name: str, facility: str) -> logging.Handler:
-    """Return a handler for the local syslog socket of Linux or macOS, falling back to UDP port 514 on localhost."""
+    """Return a logging handler that writes to the syslog `facility`, tagging each message with `name` and the PID.
+
+    It uses the local syslog socket of Linux or macOS, or else UDP port 514 on localhost.
+    """
     from logging.handlers import SysLogHandler
 
     class SystemLog(SysLogHandler):

@@ -250,7 +250,10 @@ class Node:
             return error
 
     def feed_monitors(self, client: Client, args: Args, *, from_script: bool = False) -> None:
-        """Send a request from `client` to all clients in MONITOR mode, with passwords redacted."""
+        """Send `client`'s request `args` to all clients in MONITOR mode, with passwords redacted.
+
+        With `from_script`, the line shows "lua" in place of the client's address.
+        """
         seconds, ms = divmod(self.now_ms, 1000)
         formatted = b" ".join(quote_bytes(arg) for arg in redact_passwords(args))
         address = f"unix:{self.config.unixsocket}" if client.unix else client.address
@@ -296,10 +299,10 @@ class Node:
             self._resume_clients()
 
     def pause_while_unconfirmed(self, unconfirmed: bool) -> None:
-        """Pause new writes if `unconfirmed` is true, and resume them otherwise.
+        """Pause new write commands if `unconfirmed` is true, and lift that pause otherwise.
 
-        It is true while earlier writes lack confirmation that this primary has not been replaced. A paused write has
-        not been executed, so its client can still be safely redirected or given an error.
+        `unconfirmed` means that earlier writes still lack confirmation that this primary has not been replaced. A
+        paused write has not been executed, so its client can still be safely redirected or given an error.
         """
         self.pause.writes_unconfirmed = unconfirmed
         if unconfirmed:
@@ -358,8 +361,8 @@ class Node:
     def can_expire_keys(self) -> bool:
         """Return whether this node may delete expired keys now.
 
-        It may not if another server decides expiry, or while it is paused, loading, running a busy script or handing
-        over slots.
+        False on a replica or in `import-mode`, where another server decides expiry. Also False while clients are
+        paused, data is loading, a script is busy, or a migration is handing over slots.
         """
         frozen = SlowPathFlags.PAUSED | SlowPathFlags.LOADING | SlowPathFlags.BUSY
         return not self.is_expiry_external and not self.slow_path_flags & frozen and not self.migrations.paused_slots
@@ -481,15 +484,17 @@ class Node:
         return removed
 
     def drop_slots(self, slots: Sequence[int]) -> None:
-        """Hide the keys of `slots`, which another node owns now, and delete them incrementally."""
+        """Make the keys of `slots`, which another node owns now, invisible to clients at once, and delete them
+        incrementally.
+        """
         self.migrations.cleaner.clean_slots(slots)
 
     def deliver_message(self, channel: bytes, message: bytes, sharded: bool) -> None:
-        """Deliver a pub/sub message from another node to this node's subscribers."""
+        """Deliver a pub/sub `message` from another node to local subscribers of `channel`, a shard channel if `sharded`."""
         self.pubsub.publish(channel, message, sharded)
 
     def broadcast_message(self, channel: bytes, message: bytes, sharded: bool) -> None:
-        """Send a pub/sub message over the cluster bus, for the other nodes' subscribers.
+        """Send a pub/sub `message` over the cluster bus to all other nodes, or only to this shard's nodes if `sharded`.
 
         Does nothing on a standalone server.
         """

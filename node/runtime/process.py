@@ -127,7 +127,10 @@ def run_node(config: Config, arguments: Sequence[str] = (), parent_alive: int | 
 
 
 def _restart(arguments: Sequence[str]) -> None:
-    """Exec a new process for the same node (DEBUG RESTART). The exec releases this process's locks and sockets."""
+    """Replace this process with a new `hashslot node` that has the command line `arguments` (DEBUG RESTART).
+
+    The exec releases this process's locks and sockets.
+    """
     command, environment = build_node_command(arguments)
     os.execve(command[0], command, environment)
 
@@ -145,9 +148,10 @@ def _change_directory(directory: str) -> None:
 
 
 def _create_server(config: Config, arguments: Sequence[str]) -> tuple[NodeServer, IO[str] | None]:
-    """Perform every startup step before opening sockets. Return the server and the nodes.conf lock (None if standalone).
+    """Create the node's server without opening sockets. Return it and the nodes.conf lock (None if standalone).
 
-    The caller must keep a reference to the lock for as long as the node runs.
+    This also writes the PID file, locks the AOF, raises the open-file limit and loads nodes.conf. `arguments` is the
+    node's command line. The caller must keep a reference to the lock for as long as the node runs.
 
     Raises: StartError if the node cannot start with this configuration.
     """
@@ -208,7 +212,9 @@ def _lock_aof(config: Config) -> None:
     locks: list[IO[str]] = []
 
     def on_appendonly_change(enabled: bool) -> str | None:
-        """Take the lock if the AOF is being enabled. Return an error message on failure, otherwise None."""
+        """Lock the AOF against other servers when `appendonly` is `enabled`. Return an error message on
+        failure, else None.
+        """
         path = lock_file_path(Path(config.dir).absolute(), config.appendfilename)
         try:
             if enabled and not locks:
@@ -284,7 +290,11 @@ def _load_cluster(config: Config, path: Path, source: random.Random) -> ClusterM
 
 
 async def _serve(server: NodeServer, parent_alive: int | None) -> None:
-    """Install signal handlers, start `server`, and run it until it shuts down or the launcher exits."""
+    """Install signal handlers, start `server`, and run it until it shuts down.
+
+    `parent_alive`, if given, is the read end of a pipe from the launching process; the server shuts down when that pipe
+    closes.
+    """
     exits_on_stdin_eof = bool(os.environ.get(EXIT_ON_STDIN_EOF_VARIABLE))
     server.install_signal_handlers(("SIGTERM",) if parent_alive is not None or exits_on_stdin_eof else ("SIGTERM", "SIGINT"))
     await server.start()

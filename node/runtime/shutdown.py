@@ -119,7 +119,10 @@ class ShutdownController:
         self._save_and_exit(restart=True)
 
     def _start_failover(self) -> None:
-        """Ask the connected replica with the highest offset to fail over. Does nothing unless this node owns slots."""
+        """Before a shutdown, ask the connected replica with the highest offset to take over with CLUSTER FAILOVER.
+
+        Does nothing unless this node owns slots.
+        """
         node, cluster = self._node, self._node.cluster
         if cluster is None or node.migrations.network is None or not self._is_voter:
             return

@@ -81,10 +81,10 @@ class BusyScript:
     # Running ------------------------------------------------------------------------------------------------------
 
     def run(self, work: Callable[[], Reply]) -> Reply:
-        """Call `work` in the worker greenlet and return its reply, or raise its exception.
+        """Run the script function `work` in a greenlet that can be suspended, and return its reply or raise its exception.
 
-        If `work` runs longer than `busy-reply-threshold`, suspend it and return a `Deferred` that resolves when it
-        ends.
+        If `work` runs longer than `busy-reply-threshold`, it continues in time slices on the event loop, and this
+        returns a `Deferred` for its reply.
         """
         if self._in_worker:
             return work()  # A script inside a transaction: the whole transaction already runs in the worker.
@@ -108,11 +108,18 @@ class BusyScript:
         return self._reply
 
     def _create_worker(self) -> greenlet:
-        """Create and store the greenlet that runs scripts. It is reused, and passes back (reply, exception) for each one."""
+        """Create, store and return the reusable greenlet in which scripts run, so that a slow one can be suspended.
+
+        Switching to the greenlet with a function runs that function, and passes back (reply, exception).
+        """
         from greenlet import getcurrent, greenlet
 
         def serve(work: Callable[[], Reply]) -> None:
-            """Run `work`, pass its result to the parent greenlet, and repeat with the next script."""
+            """Run scripts forever in the worker greenlet, starting with `work`.
+
+            After each script, switch to the parent greenlet with (reply, exception), and receive the next script to
+            run.
+            """
             while True:
                 try:
                     result: tuple[Reply, Exception | None] = work(), None
@@ -133,7 +140,10 @@ class BusyScript:
         return reply
 
     def _suspend(self) -> None:
-        """Save the script's request context, mark the node as busy, and schedule the script's next time slice."""
+        """Let the node answer other clients, with BUSY, while a slow script is suspended, and schedule its next time slice.
+
+        The script's request context is saved for `_resume`.
+        """
         node, context = self._node, self._node.context
         self._saved_context = [getattr(context, name) for name in _CONTEXT_FIELDS]
         context.discard_effects()
@@ -228,7 +238,9 @@ class BusyScript:
         self._kill_error = b"ERR Script killed by user with SCRIPT KILL..."  # Redis uses this text for functions too.
 
     def abort_for_shutdown(self) -> None:
-        """Make the busy script end because the node is shutting down, unless it has already written."""
+        """Make the running script end with an error because the node is shutting down, unless the script
+        has written data.
+        """
         if not self.has_written:
             self._kill_error = b"ERR Script aborted because the node is shutting down"
 

@@ -175,7 +175,7 @@ class ScriptCalls:
     # Before and after a script ----------------------------------------------------------------------------------------
 
     def begin(self, client: Client, slot: int, *, read_only: bool, single_slot: bool, allow_oom: bool) -> None:
-        """Set up the restrictions for a script that `client` runs on the slow path.
+        """Set the restrictions on the `redis.call` commands of a script that `client` runs on the slow path.
 
         Args:
             slot: the slot of the declared keys, or -1 if there are none.
@@ -213,7 +213,10 @@ class ScriptCalls:
         ticks_ns, record_duration = node.io.ticks_ns, self._executor.record_call
 
         def call(*lua_args: Any) -> LuaValue:
-            """Run one command for the script and return its reply for Lua. Never raises."""
+            """Implement `redis.call`: run the command `lua_args` and return its reply as a value for Lua.
+
+            Never raises: an error is returned as (message, FAILED).
+            """
             if self.is_out_of_memory():
                 return NO_MEMORY
             try:
@@ -247,11 +250,17 @@ class ScriptCalls:
         return call
 
     def _make_pcall(self, call: Callable[..., LuaValue]) -> Callable[..., LuaValue]:
-        """Build `redis.pcall` on top of `call`. It counts errors in the statistics, because the script may swallow them."""
+        """Return the function that implements `redis.pcall`, by wrapping `call`, the implementation of `redis.call`.
+
+        The wrapper counts errors in INFO errorstats, because the script may swallow them.
+        """
         stats = self._node.stats
 
         def pcall(*lua_args: Any) -> LuaValue:
-            """Run one command like `call`, and count its error if it fails."""
+            """Implement `redis.pcall`: run the command `lua_args`, and return its reply or error as a value for Lua.
+
+            An error is also counted in INFO errorstats.
+            """
             result = call(*lua_args)
             if result.__class__ is tuple and result[1] == FAILED:
                 self._last_pcall_error_code = result[0].partition(b" ")[0].decode("utf-8", "surrogateescape")
@@ -261,16 +270,16 @@ class ScriptCalls:
         return pcall
 
     def _uncount_pcall_error(self) -> None:
-        """Undo the count of the last `redis.pcall` error.
+        """Subtract the last `redis.pcall` error from INFO errorstats, so that it is not counted twice.
 
-        The script is returning that error, so it will be counted again.
+        Called when the script returns that error as its own reply, which counts it again.
         """
         self._node.stats.undo_error(self._last_pcall_error_code)
 
     def _handle_internal_error(self, lua_args: tuple[Any, ...]) -> LuaValue:
-        """Log the unexpected exception being handled, which the script's command `lua_args` raised, and return a Lua error.
+        """Log the unexpected exception that the script's command `lua_args` raised, and return an "internal error" for Lua.
 
-        Anything that the command had queued for propagation is discarded.
+        Call this inside the `except` block. Anything that the command had queued for propagation is discarded.
         """
         log.exception("Internal error in %r, called by a script", lua_args[:1])
         self._context.discard_effects()
@@ -308,9 +317,11 @@ class ScriptCalls:
         return self._convert_reply(reply)
 
     def _admit_command(self, args: Args) -> tuple[Command, Args]:
-        """Look up the command for `args`, check that the script may run it, and cache it for the fast path.
+        """Look up the command that a script calls with `args`, and check that the script may run it.
 
-        Returns: the command, and `args` with a renamed command's original name.
+        The command is also shown to MONITOR clients, and cached so that later calls can skip these checks.
+
+        Returns: (command, `args`). If `rename-command` applies, the returned `args` start with the original name.
 
         Raises: CommandError if the command is unknown or is not allowed at the moment.
         """
@@ -379,7 +390,7 @@ class ScriptCalls:
             raise CommandError(errors.OUT_OF_MEMORY)
 
     def _route_command(self, command: Command, args: Args) -> None:
-        """Select the hash slot of the keys of a script's `command` in the execution context, after checking it may be used.
+        """Check that a script may access the keys of `command` on this node, and make their hash slot the current one.
 
         Raises: CommandError if the keys are migrating, are not served by this node, or are in a slot that the script
             may not use.
@@ -438,9 +449,9 @@ class ScriptCalls:
     # The rest of the Lua API ------------------------------------------------------------------------------------------
 
     def _mark_needs_reset(self) -> None:
-        """Note that `end` must be called after this script, because it used `redis.setresp` or `redis.set_repl`.
+        """Record that the script has changed a setting (`redis.setresp`, `redis.set_repl`) that `end` must restore.
 
-        Its remaining commands then run in Python instead of the native engine.
+        The script's remaining commands then run in Python instead of the native engine.
         """
         self.needs_reset = True
         if self.native is not None:

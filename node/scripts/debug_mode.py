@@ -28,10 +28,10 @@ class DebugSessionHost(Protocol):
     """The I/O side of debugging sessions, implemented in `net/debug_sessions.py`."""
 
     def start_session(self, client: Client, session: DebugSession, reply: Deferred, *, forked: bool) -> None:
-        """Run the Lua debugging `session` on `client`'s connection, once all earlier replies are sent; close it afterwards.
+        """Run the Lua debugging `session` on `client`'s connection, and then close the connection.
 
-        With `forked`, the session runs in a child process. Otherwise it blocks this one, and its result resolves
-        `reply`.
+        The session starts once all earlier replies are sent. With `forked`, it runs in a child process. Otherwise it
+        blocks the server, and the script's result resolves `reply`.
         """
 
 

@@ -124,10 +124,10 @@ class Debugger:
     # Called from Lua: see `lua/debugger.lua` --------------------------------------------------------------------------
 
     def on_line(self, line: int) -> HookRequest:
-        """Handle the script reaching `line`. At a breakpoint, step or timeout, stop and run the client's debugger commands.
+        """Handle the script reaching `line`: at a breakpoint, step or timeout, stop and run the client's debugger commands.
 
-        Return what the Lua line hook must do next: continue (PASS), end the script (FAIL), or inspect something and
-        call `on_result`.
+        Return the next action for the Lua line hook: continue (PASS), end the script (FAIL), or carry out a `print`,
+        `trace` or `eval` and pass the result to `on_result`.
         """
         self._line = line
         if self._is_out_of_memory():
@@ -143,9 +143,10 @@ class Debugger:
         return self._resume_command_loop(None)
 
     def on_result(self, *result: Any) -> HookRequest:
-        """Print the `result` of a `print`, `trace` or `eval` that Lua carried out, and go on with the client's commands.
+        """Show the client the `result` of the `print`, `trace` or `eval` that Lua carried out, and run its next commands.
 
-        Return what the Lua line hook must do next: continue (PASS), end the script (FAIL), or inspect something else.
+        Return the next action for the Lua line hook: continue (PASS), end the script (FAIL), or carry out another
+        `print`, `trace` or `eval`.
         """
         return self._resume_command_loop(result)
 
@@ -158,13 +159,17 @@ class Debugger:
         self._breakpoint_called = True
 
     def debug(self, line: int, values: bytes) -> None:
-        """Implement `redis.debug()`: print the formatted `values`. `line` is 0 for code run by the `eval` command."""
+        """Implement `redis.debug()`: show the client the already formatted `values`, labelled with the source `line`.
+
+        `line` is 0 for code run by the debugger's `eval` command; the script's current line is shown then.
+        """
         self._write_line(b"<debug> line %d: %b" % (line or self._line, values))
 
     def _resume_command_loop(self, result: Any) -> HookRequest:
-        """Resume executing the client's debugger commands, passing in the `result` of the last Lua inspection, if any.
+        """Run the client's debugger commands until one needs Lua, and return the next action for the Lua line hook.
 
-        Return what the Lua line hook must do next: inspect something, continue (PASS), or end the script (FAIL).
+        The action is to continue (PASS), to end the script (FAIL), or to carry out a `print`, `trace` or `eval`.
+        `result` is Lua's answer to the previous such request, or None if the script has just stopped.
         """
         try:
             return self._command_loop.send(result)
@@ -204,7 +209,7 @@ class Debugger:
             self._write_line(b"<error> " + (text[4:] if text.startswith(b"ERR ") else b"-" + text))
 
     def on_reply(self, reply: Reply, protocol: int) -> None:
-        """Print the reply to the script's command, if the client is stepping."""
+        """Show the client the `reply` to a script's `redis.call`, in RESP version `protocol`, if the client is stepping."""
         if self._stepping:
             encoded = (resp.encode3 if protocol == 3 else resp.encode2)(reply)
             if encoded.startswith(b"-"):

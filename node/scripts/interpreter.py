@@ -101,13 +101,13 @@ class Interpreter:
         return loaded if type(loaded) is tuple else (loaded,)
 
     def encode_reply(self, value: object, protocol: int) -> bytes | None:
-        """Encode a Lua table or userdata as a RESP reply. Return None for other values, such as a function."""
+        """Encode a Lua table or userdata as a reply in RESP version `protocol`. Return None for any other `value`."""
         return self._write_reply(value, protocol) if lua51.lua_type(value) in ("table", "userdata") else None
 
     def convert_exception(self, error: Exception) -> Outcome:
-        """Convert the exception `error` that ended a script to the form of a script error: (message, False, 0).
+        """Return the Python exception `error` that ended a script as the (message, source, line) tuple of a Lua error.
 
-        False and 0 mean that the source and line are unknown.
+        The source is False and the line is 0, which mean unknown.
         """
         text = OUT_OF_MEMORY if isinstance(error, MemoryError) else str(error).partition("\n")[0].encode()
         return text, False, 0

@@ -124,7 +124,7 @@ class Libraries:
         self._runner.collect_garbage()
 
     def run(self, client: Client, args: Args, *, read_only: bool) -> Reply:
-        """Run the function that the FCALL request `args` names, and return its reply.
+        """Run the function that the FCALL request `args` names, and return its reply. `read_only` is true for FCALL_RO.
 
         Raises: CommandError if the function does not exist, the number of keys is invalid, or the function fails.
         """
@@ -147,7 +147,9 @@ class Libraries:
         return [library.code for library in self.by_name.values()]
 
     def compile_all(self, sources: Iterable[bytes]) -> LibrarySet:
-        """Compile libraries from an RDB file, a primary or a payload without installing them; see `replace_all`.
+        """Compile the function library `sources` and return them as a set, which `replace_all` can then install.
+
+        The sources come from an RDB file, a primary or FUNCTION RESTORE.
 
         Raises: CommandError if one cannot be loaded.
         """

@@ -65,7 +65,7 @@ class ScriptRunner:
     memory_max = MEMORY_MAX
 
     def install_native_call(self, native: NativeCalls) -> Callable[..., Any]:
-        """Use `native` as `redis.call`. Return the Python implementation, which it falls back to."""
+        """Register `native`, the native engine's `redis.call`, and return the Python `redis.call` for it to fall back on."""
         self._calls.native = native
         return self._calls.call
 
@@ -84,9 +84,10 @@ class ScriptRunner:
         client.resp = 2  # RESP2 until the script calls `redis.setresp`; some handlers check this.
 
     def finish_native_script(self, client: Client, script: Runnable, outcome: Any, entered: bool) -> Any:
-        """Clean up after a script that the native engine ran, and convert its result or exception, `outcome`, to a reply.
+        """Clean up after the native engine ran `script`, and return the reply for `outcome`, its result or exception.
 
-        If `entered`, this undoes the changes that `enter_from_native` made to `client` and the execution context.
+        `entered` says that `enter_from_native` was called; its changes to `client` and the execution context are then
+        undone.
 
         Returns: bytes or an integer as they are; any other reply RESP-encoded, in a list of one.
         """
@@ -137,7 +138,10 @@ class ScriptRunner:
 
     @contextmanager
     def attach_debugger(self, text: bytes, connection: DebuggerConnection) -> Iterator[None]:
-        """Run the script with the source `text` under a debugger on `connection`, for the duration of the `with` block."""
+        """Attach a Lua debugger to the script that runs inside the `with` block, and end the session afterwards.
+
+        `text` is the script's source, for listings. The debugger talks to the client over `connection`.
+        """
         from hashslot.node.scripts.debugger import Debugger
 
         interpreter, calls, io = self.interpreter, self._calls, self._node.io
@@ -166,7 +170,11 @@ class ScriptRunner:
         return self._interpreter.memory_used() if self._interpreter is not None else 0
 
     def load_library(self, text: bytes) -> tuple[Any, ...]:
-        """Run a library's code under the FUNCTION LOAD time limit. See `Interpreter.load_library` for the result."""
+        """Run the function library source `text` under the FUNCTION LOAD time limit, and return what it registered.
+
+        Returns: on success True, followed by each function's name, body, description and flags. On failure (False,
+            whether it is a compile error, message).
+        """
         with self.busy.limit_load_time():
             return self.interpreter.load_library(disable_tail_calls(text))
 
@@ -188,7 +196,7 @@ class ScriptRunner:
         self.busy.kill(kind)
 
     def run(self, client: Client, script: Runnable, count: int, request: Args, *, read_only: bool) -> Reply:
-        """Run `script` for `client` and return its reply.
+        """Run `script` for `client` and return its reply. With `read_only`, the script may not write.
 
         `request` is the whole EVAL or FCALL request: from index 3 it holds `count` keys, then the other arguments. The
         common case, a loop-free script without flags on keys that this node serves, takes a fast path.
@@ -232,7 +240,10 @@ class ScriptRunner:
         return outcome
 
     def _run_slow_path(self, client: Client, script: Runnable, count: int, args: Args, read_only: bool) -> Reply:
-        """Run `script` with all checks, propagating its writes as one transaction. The first `count` of `args` are keys."""
+        """Run `script` for `client` with all checks and return its reply, propagating its writes as one transaction.
+
+        The first `count` of `args` are KEYS and the rest are ARGV. With `read_only`, the script may not write.
+        """
         node, interpreter = self._node, self.interpreter
         context, calls, flags = node.context, self._calls, script.flags
         if flags is not None:
@@ -256,9 +267,11 @@ class ScriptRunner:
         return reply
 
     def _check_flags(self, client: Client, flags: ScriptFlag, read_only: bool) -> None:
-        """Check that a script with the declared `flags` may run in the node's current state.
+        """Check that a script with the declared `flags` may run in the node's current state, such as out of memory.
 
-        Raises: CommandError, with Redis's message, if it may not.
+        `read_only` is true for EVAL_RO, EVALSHA_RO and FCALL_RO, which require the `no-writes` flag.
+
+        Raises: CommandError, with Redis's message, if the script may not run.
         """
         node = self._node
         if node.memory.is_full and not (flags & (ScriptFlag.ALLOW_OOM | ScriptFlag.NO_WRITES) or client.is_primary):

@@ -85,7 +85,11 @@ class ScriptCache:
         return script
 
     def _evict(self) -> None:
-        """Evict the oldest EVAL script that was not used since the last pass (second-chance eviction)."""
+        """Remove from the cache one script that EVAL added and that has not been used recently.
+
+        Scripts are tried oldest first. A recently used one loses that mark and moves to the back (second-chance
+        eviction).
+        """
         while True:
             name, script = next(iter(self._evictable.items()))
             del self._evictable[name]
@@ -113,7 +117,7 @@ class ScriptCache:
         self._runner.collect_garbage()
 
     def run(self, client: Client, script: Script, args: Args, *, read_only: bool) -> Reply:
-        """Run `script` and return its reply. `args` is the whole EVAL or EVALSHA request."""
+        """Run `script` for the EVAL or EVALSHA request `args`, and return its reply. With `read_only`, it may not write."""
         count = parse_numkeys(args)
         return self._runner.run(client, script, count, args, read_only=read_only)
 

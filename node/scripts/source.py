@@ -38,7 +38,7 @@ def parse_flags(names: Iterable[str], error_prefix: str) -> ScriptFlag:
 
 
 def _split_shebang(text: bytes) -> tuple[list[str], bytes]:
-    """Split the script `text` into the arguments on its first line and the rest, which starts with the newline.
+    """Return the arguments on the shebang line of the script `text`, and the rest of `text` from the newline on.
 
     The list is empty if `text` has no newline.
     """
@@ -112,7 +112,10 @@ _ARGUMENTS = re.compile(rb"\b(?:KEYS|ARGV)\b(?P<one>(?:(?<=S)\s*\[\s*[12]|(?<=V)
 
 
 def has_only_constant_indexes(text: bytes) -> bool:
-    """Return whether a script uses KEYS and ARGV only as KEYS[1] to KEYS[2] and ARGV[1] to ARGV[6]."""
+    """Return whether every use of KEYS and ARGV in the script `text` is a literal KEYS[1..2] or ARGV[1..6].
+
+    The Lua tables for KEYS and ARGV can then be reused between runs.
+    """
     return all(match["one"] for match in _ARGUMENTS.finditer(text))
 
 

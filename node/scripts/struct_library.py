@@ -56,7 +56,7 @@ def _parse_format(format: object, name: str, offset: _Offset) -> Iterator[_Forma
     pos, little, alignment = 0, True, 1
 
     def read_size(default: int) -> int:
-        """Consume the digits at the current position and return their value, or `default` if there are none."""
+        """Consume the digits that come next in the `struct` format string, and return their value, or `default` if none."""
         nonlocal pos
         start = pos
         while pos < len(format) and format[pos].isascii() and format[pos].isdigit():
@@ -173,7 +173,10 @@ def _pack(format: object = None, *values: Any) -> bytes:
 
 
 def _decode_integer(data: bytes, *, little: bool, signed: bool) -> int | float:
-    """Decode an integer from `data`, keeping its low 64 bits. Return a float if a Lua number cannot hold it exactly."""
+    """Decode `data` as an integer that is little-endian if `little` and two's complement if `signed`.
+
+    Only the low 64 bits are kept. Return a float if a Lua number cannot hold the value exactly.
+    """
     value = int.from_bytes(data, "little" if little else "big") & ((1 << 64) - 1)
     bits = min(8 * len(data), 64)
     if signed and bits and value >> (bits - 1):
@@ -235,7 +238,7 @@ def _wrap_for_lua(function: Callable[..., Any]) -> Callable[..., tuple[Any, ...]
     """Wrap `function` so that it returns (True, results ...) or (False, message) instead of raising."""
 
     def wrapper(*args: Any) -> tuple[Any, ...]:
-        """Call `function` with `args`, and return (True, results ...), or (False, message) if it raises."""
+        """Call the wrapped `struct` function with `args`. Return (True, results ...), or (False, message) if it raises."""
         try:
             result = function(*args)
         except _FormatError as error:

@@ -51,9 +51,9 @@ class SaveSchedule(Setting[SavePoints]):
         return " ".join(f"{seconds} {changes}" for seconds, changes in value)
 
     def format_config_lines(self, value: SavePoints) -> list[tuple[str, bool]]:
-        """Return the `save` lines for CONFIG REWRITE: one "seconds changes" per save point, or `""` if there is none.
+        """Return the `save` lines for CONFIG REWRITE, as (text, True) pairs; True means add the line if the file lacks it.
 
-        Each is paired with True, which means that it is written even if the file has no such line yet.
+        Each save point gives one "seconds changes" text. Without save points, the only text is `""`.
         """
         return [(f"{seconds} {changes}", True) for seconds, changes in value] or [('""', True)]
 
@@ -145,7 +145,7 @@ class KeyspaceEvents(Setting[str]):
         return classes + "".join(letter for letter in _KEYSPACE_OTHERS if letter in letters)
 
     def format_config_lines(self, value: str) -> list[tuple[str, bool]]:
-        """Return the one line for CONFIG REWRITE: `value` in quotes, paired with whether it differs from the default."""
+        """Return the setting's line for CONFIG REWRITE, as [(quoted `value`, whether it differs from the default)]."""
         return [(quote(value), value != self.default)]
 
 
@@ -169,8 +169,9 @@ class BindAddresses(Setting[tuple[str, ...]]):
         return " ".join(value)
 
     def format_config_lines(self, value: tuple[str, ...]) -> list[tuple[str, bool]]:
-        """Return the one line for CONFIG REWRITE: the addresses or `""`, paired with whether they differ
-        from the default.
+        """Return the `bind` line for CONFIG REWRITE, as [(text, whether `value` differs from the default)].
+
+        The text is the addresses joined with spaces, or `""` if there are none.
         """
         return [(self.format(value) or '""', value != self.default)]
 
@@ -202,7 +203,10 @@ class PrimaryAddress(Setting["tuple[str, int] | None"]):
         return f"{value[0]} {value[1]}" if value else ""
 
     def format_config_lines(self, value: tuple[str, int] | None) -> list[tuple[str, bool]]:
-        """Return the `replicaof` line for CONFIG REWRITE, paired with True (always write it), or [] to remove the line."""
+        """Return the `replicaof` line for CONFIG REWRITE, as [("host port", True)]; True means always write the line.
+
+        Return [] if `value` is None, which removes the line from the file.
+        """
         return [(self.format(value), True)] if value else []
 
 
@@ -258,7 +262,10 @@ class Percentiles(Setting[tuple[float, ...]]):
         return " ".join(format_trimmed_float(number) for number in value)
 
     def format_config_lines(self, value: tuple[float, ...]) -> list[tuple[str, bool]]:
-        """Return the one line for CONFIG REWRITE: the percentiles or `""`, paired with True (always write it)."""
+        """Return the setting's line for CONFIG REWRITE, as [(text, True)]; True means always write the line.
+
+        The text is the percentiles joined with spaces, or `""` if there are none.
+        """
         return [(self.format(value) or '""', True)]
 
 
@@ -276,7 +283,9 @@ class WorkingDirectory(Setting[str]):
     type_description = "directory"
 
     def __init__(self, default: str = "", *aliases: str, **flags: Any) -> None:
-        """Declare the `dir` setting. The default "" means the process's working directory; the rest goes to `Setting`."""
+        """Declare the `dir` setting. A `default` of "" means the working directory; `aliases` and
+        `flags` go to `Setting`.
+        """
         super().__init__(default, *aliases, **flags)
 
     def parse(self, args: Sequence[str], current: str, accumulate: bool = False) -> str:
@@ -297,5 +306,5 @@ class WorkingDirectory(Setting[str]):
         return path
 
     def format_config_lines(self, value: str) -> list[tuple[str, bool]]:
-        """Return the one line for CONFIG REWRITE: the quoted path, paired with True (always write it)."""
+        """Return the `dir` line for CONFIG REWRITE, as [(quoted path, True)]; True means always write the line."""
         return [(quote(value), True)]

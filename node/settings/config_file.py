@@ -39,7 +39,10 @@ def split_config_line(line: str) -> list[str] | None:
 
 
 def _split_user_arguments(args: list[str]) -> list[str]:
-    """Return the name and rules of a `user` line, splitting a single argument such as `--user 'ann on nopass'`."""
+    """Return the arguments `args` of a `user` line as [name, rule, ...].
+
+    If they were given as one string, as in `--user 'ann on nopass'`, that string is split.
+    """
     return (split_config_line(args[0]) or args) if len(args) == 1 else args
 
 

@@ -82,9 +82,10 @@ def _join_lines(lines: Sequence[str]) -> str:
 
 
 def rewrite_config_file(path: str, config: Config, user_lines: Sequence[str] | None = None) -> None:
-    """Rewrite or create the configuration file at `path` atomically, so that a crash cannot leave it half written.
+    """Write the current values of `config` to the configuration file at `path`, creating it if needed (CONFIG REWRITE).
 
-    The file keeps its permissions; a new file gets 0644 minus the umask.
+    `user_lines` replace the file's ACL `user` lines, unless None. The write is atomic, so a crash cannot leave the file
+    half written. The file keeps its permissions; a new file gets 0644 minus the umask.
 
     Raises: OSError if writing fails. The old file is then intact.
     """

@@ -69,8 +69,11 @@ class Setting(Generic[T]):
     ) -> None:
         """Declare a setting with its `default` value and other names (`aliases`), as a class attribute of a `Config` base.
 
-        `name` defaults to the attribute's name with dashes. `check` returns why a parsed value is invalid, or None. The
-        class docstring describes the flags.
+        `name` defaults to the attribute's name with dashes. `check` returns why a parsed value is invalid, or None.
+
+        CONFIG SET refuses an `immutable` setting, and needs `enable-protected-configs` for a `protected` one. CONFIG
+        GET returns a `hidden` one only by its exact name, and a `sensitive` value must not be logged. With
+        `always_notify`, listeners are called even if CONFIG SET leaves the value unchanged.
         """
         self.default = default
         self.aliases = aliases
@@ -381,8 +384,9 @@ class Text(Setting[str]):
         return text
 
     def format_config_lines(self, value: str) -> list[tuple[str, bool]]:
-        """Return the one line for CONFIG REWRITE, as (quoted `value`, whether it is not the default), or
-        [] if it is unset.
+        """Return the setting's line for CONFIG REWRITE, as [(quoted `value`, whether it differs from the default)].
+
+        Return [], which removes the line, if `value` is "" and that means unset for this setting.
         """
         if not value and not self.empty:
             return []

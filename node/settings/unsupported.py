@@ -56,5 +56,5 @@ def check_line_supported(config: Config, tokens: Sequence[str]) -> str | None:
 
 
 def _check_unsupported_value(name: str, value: object) -> str | None:
-    """Return why the unsupported setting `name` cannot have `value`, or None if `value` is its default."""
+    """Return an error message if `name`, a setting that hashslot does not support, has a non-default `value`, else None."""
     return None if value == BY_NAME[name].default else UNSUPPORTED[name]

@@ -106,8 +106,8 @@ class NativeCommandLog(Protocol):
     ) -> None:
         """Set the duration and sizes at which the native engine reports a request for SLOWLOG or COMMANDLOG.
 
-        `counts_spans` says whether it updates the per-command latency histograms. Up to `together` consecutive fast
-        requests may share one clock reading.
+        `counts_spans` turns on the per-command latency histograms. `together` is the most consecutive fast requests
+        that the engine may time with one clock reading.
         """
 
 
@@ -165,10 +165,10 @@ class CommandLog:
             )
 
     def record(self, client: Client, command: Command, args: Args, ns: int, size: int = -1, replied: int = -1) -> None:
-        """Add a request to the slow, large-request and large-reply logs whose thresholds it reaches.
+        """Add the request `args` to each of the slow, large-request and large-reply logs whose threshold it reaches.
 
-        A slow request is also reported to the latency monitor. `ns` is its duration, `size` its size in bytes and
-        `replied` that of its reply. Pass -1 for a value that another call reports.
+        `ns` is the request's duration, `size` its size in bytes, and `replied` the reply's size in bytes; -1 skips that
+        log. A slow request is also reported to the latency monitor.
         """
         if ns >= self.slow_ns:
             self._node.latency.record("fast-command" if command.flags & Flag.FAST else "command", ns // _NS_PER_MS)
@@ -186,7 +186,7 @@ class CommandLog:
     def record_large_replies(self, client: Client, requests: Sequence[Args], replies: Sequence[bytes]) -> None:
         """Add to COMMANDLOG's large-reply log each request whose reply reaches `commandlog-reply-larger-than` bytes.
 
-        If there are fewer `replies` than `requests`, they answer the final requests.
+        `requests` and `replies` are paired from the end, so earlier requests without a reply are skipped.
         """
         for args, reply in zip(reversed(requests), reversed(replies), strict=False):
             self._record_if_large(client, args, replied=len(reply))

@@ -127,7 +127,7 @@ class HotKeys:
         self._session = None
 
     def _set_active(self, on: bool) -> None:
-        """Start (`on`) or stop receiving the cost of every request, by joining or leaving the list `node.meters`."""
+        """Start measuring every request's CPU time and traffic for HOTKEYS if `on` is true, and stop otherwise."""
         meters = self._node.meters
         if on != self.is_active:
             (meters.append if on else meters.remove)(self)
@@ -144,8 +144,8 @@ class HotKeys:
     def record_request(self, command: Command, args: Args, slot: int, ns: int, bytes_out: int) -> None:
         """Add a request's CPU time (`ns`) and traffic (its own size plus `bytes_out`) to the HOTKEYS totals.
 
-        If `slot` passes the SLOTS filter and the request is picked by the SAMPLE ratio, both are also split evenly
-        among its keys.
+        If `slot` passes the SLOTS filter and the SAMPLE ratio picks the request, the time and traffic are also credited
+        to the request's keys, in equal shares.
         """
         session = self._session
         assert session is not None

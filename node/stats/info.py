@@ -124,7 +124,7 @@ def _build_clients_section(node: Node) -> InfoFields:
 
 
 def _build_pause_fields(node: Node) -> InfoFields:
-    """Return the fields that say whether clients are paused, why, and for how long."""
+    """Return the `paused_*` fields of INFO clients: why clients are paused, which commands, and for how long."""
     pause = node.pause
     reason = "none"
     if pause.is_active:
@@ -259,7 +259,7 @@ def _build_aof_fields(aof: AppendOnlyFile) -> InfoFields:
 
 
 def _build_slot_migration_fields(node: Node) -> InfoFields:
-    """Return Valkey 9's slot migration traffic fields, or nothing if there has been no migration job."""
+    """Return Valkey 9's INFO fields for the bytes imported and exported by slot migrations, or {} if there was no job."""
     migrations = node.migrations
     if not migrations.jobs:
         return {}
@@ -399,7 +399,11 @@ def list_modules() -> list[dict[bytes, object]]:
 
 
 def _build_modules_section(node: Node) -> InfoFields:
-    """Return INFO modules: one `module:name=...` line per built-in module, joined into a single key whose value is None."""
+    """Return the contents of INFO modules: one `module:name=...` line per built-in module.
+
+    The lines are joined into the only key of the result. Its value is None, so that `format_info` prints the key as it
+    is.
+    """
     template = "module:name={},ver={},api=1,filters=0,usedby=[],using=[],options=[]"
     return {"\r\n".join(template.format(*module) for module in MODULES.items()): None}
 
@@ -442,7 +446,10 @@ def _build_cluster_section(node: Node) -> InfoFields:
 
 
 def _build_keyspace_section(node: Node) -> InfoFields:
-    """Return one field per non-empty database. `avg_ttl` is estimated from a sample of keys."""
+    """Return the fields of INFO keyspace: `dbN` with `keys`, `expires` and `avg_ttl` for each non-empty database.
+
+    `avg_ttl` is estimated from a sample of keys.
+    """
     fields: InfoFields = {}
     for database in node.databases:
         if not len(database):

@@ -52,13 +52,15 @@ class SlotStats:
     def counters(self) -> tuple[array[int], array[int], array[int]] | None:
         """The arrays of CPU ns, bytes in and bytes out per slot, for the native engine to update directly.
 
-        None if slot statistics are off, or if something else (HOTKEYS) also measures requests, which the native engine
-        cannot do.
+        None if slot statistics are off, or while HOTKEYS is tracking, because requests must then be measured in Python.
         """
         return (self._cpu_ns, self._bytes_in, self._bytes_out) if self._node.meters == [self] else None
 
     def reset(self) -> None:
-        """Reset all counters. They take a third of a megabyte, so they are allocated only while enabled."""
+        """Set every slot's CPU time and traffic counters to zero, or free them if slot statistics are disabled.
+
+        They take a third of a megabyte.
+        """
         zeros = bytes(8 * SLOT_COUNT) if self.enabled else b""
         self._cpu_ns = array("Q", zeros)
         self._bytes_in = array("Q", zeros)
@@ -76,9 +78,9 @@ class SlotStats:
             self._bytes_out[slot] += bytes_out
 
     def reset_lost_slots(self, slots: int) -> None:
-        """Reset the counters of every slot that this node does not own, so that they start at zero if it regains the slot.
+        """Zero the counters of every slot that is not in `slots`, the bitmap of the slots that this node owns.
 
-        `slots` is a bitmap of the slots that it owns.
+        A slot that the node regains then starts from zero.
         """
         if not self.enabled:
             return

@@ -151,7 +151,10 @@ class _SyntaxParser:
         return inner
 
     def _parse_choice(self, end: str) -> Argument:
-        """Parse alternatives separated by `|`, up to the token `end`. Return a `oneof` group if there are several."""
+        """Parse and return alternatives such as `NX | XX`, up to the token `end`.
+
+        Several alternatives are returned as one `oneof` argument, and a single one as it is.
+        """
         ends = frozenset((end, "|"))
         branches = [self.parse_sequence(ends)]
         while self._peek() == "|":
@@ -188,12 +191,11 @@ class _SyntaxParser:
         return inner
 
     def _parse_repetition(self, arguments: list[Argument], starts: list[int], began: int) -> bool:
-        """Consume the bracket just opened and return True if it repeats what precedes it, as in "key value [key value
-        ...]".
+        """Return whether the `[` just read starts a repetition, as in "key value [key value ...]", and if so consume it.
 
-        The repeated part of `arguments` is then marked in place as `multiple`, and becomes one block if it is several
-        arguments. `starts` holds the token position of each argument, and `began` that of the bracket. Otherwise
-        nothing is consumed, and the result is False.
+        The repeated entries at the end of `arguments`, the list parsed so far, are then marked in place as `multiple`,
+        and merged into one block if there are several. `starts` holds the token position of each argument, and `began`
+        that of the `[`.
         """
         depth, pos = 1, self._position
         while depth:

@@ -38,9 +38,11 @@ _POWERS = [_compute_power_of_ten(power) for power in range(_FIRST_POWER, _LAST_P
 
 
 def _find_cached_power(exponent: int) -> tuple[int, int]:
-    """Find the power of ten that scales a number with the binary `exponent` into Grisu's working range.
+    """Find the precomputed power of ten by which Grisu multiplies a float with the binary `exponent`.
 
-    Returns: its index in `_POWERS` and its decimal exponent.
+    The product's binary exponent is from -60 to -32, as digit generation requires.
+
+    Returns: (index in `_POWERS`, decimal exponent) of that power.
     """
     index = int((int(-(exponent + 87) * _LOG10_OF_2) - _FIRST_POWER) / _POWER_STEP)
     while True:
@@ -81,12 +83,11 @@ def compute_digits(value: float) -> tuple[str, int]:
 
 
 def _generate_digits(high: int, delta: int, distance: int, shift: int) -> tuple[list[int], int]:
-    """Generate the decimal digits of `high * 2**-shift` until the remainder is within `delta` (Grisu's DigitGen).
+    """Return the decimal digits of a float and the decimal exponent of the last digit (Grisu's DigitGen).
 
-    `distance` is the distance from `high` to the exact value. After the decimal point the remainder must be strictly
-    below `delta`, as in Redis; this changes the output for about one short decimal in thousands.
-
-    Returns: the digits and the decimal exponent of the last one.
+    Any number from `high - delta` to `high`, in units of `2**-shift`, parses back to the float, whose exact value is
+    `high - distance`. Digits of `high` are generated until they fall in that range. After the decimal point the range
+    excludes its lower end, as in Redis; this changes the output for about one short decimal in thousands.
     """
     whole, fraction = high >> shift, high & ((1 << shift) - 1)
     digits: list[int] = []
@@ -110,10 +111,11 @@ def _generate_digits(high: int, delta: int, distance: int, shift: int) -> tuple[
 
 
 def _round_last_digit(digits: list[int], delta: int, rest: int, unit: int, distance: int) -> None:
-    """Decrement the last of `digits` while that brings them closer to the exact value and stays within `delta`.
+    """Decrement the last of a float's `digits`, in place, while that brings them closer to its exact value (Grisu).
 
-    This is Grisu's rounding step. `rest` is the remainder, `unit` the weight of the last digit, and `distance` the
-    distance from the upper bound to the exact value.
+    `rest`, `distance` and `delta` are measured down from the largest number that parses back to the float: to `digits`,
+    to the exact value, and to the smallest such number, which `digits` may not pass. `unit` is the weight of the last
+    digit.
     """
     while rest < distance and delta - rest >= unit and (rest + unit < distance or distance - rest > rest + unit - distance):
         digits[-1] -= 1

@@ -58,7 +58,10 @@ def _is_empty(text: bytes) -> bool:
 
 
 def _split_at_stars(pattern: bytes, nocase: bool) -> list[list[bytes]]:
-    """Split `pattern` at its stars. Each segment is a list of regular expressions that match one byte each."""
+    """Split the glob `pattern` at each `*`, and return each segment as a list of regular expressions, one per byte.
+
+    With `nocase`, the expressions ignore ASCII case.
+    """
     segments: list[list[bytes]] = [[]]
     pos, size = 0, len(pattern)
     while pos < size:
@@ -115,7 +118,10 @@ def _fold_case(byte: int, nocase: bool) -> int:
 
 
 def _to_signed_char(byte: int, nocase: bool) -> int:
-    """Return `byte` as Redis compares the ends of a range: as a signed char, so that 0xFF sorts before `a`."""
+    """Return `byte` as a signed char (-128 to 127), in ASCII lower case if `nocase` is set.
+
+    Redis compares the ends of a glob range such as `[a-z]` this way, so 0xFF sorts before `a`.
+    """
     return byte - 256 if byte > 127 else _fold_case(byte, nocase)
 
 

@@ -67,7 +67,11 @@ class _RegexTranslator:
         return self._pattern[self._position : self._position + 1]
 
     def _translate_alternatives(self, depth: int) -> bytes:
-        """Translate `a|b|...` up to the closing parenthesis, or to the end of the pattern if the nesting `depth` is 0."""
+        """Consume alternatives such as `a|b`, and return them in RE2 syntax.
+
+        `depth` is the number of enclosing groups. Parsing stops before the group's `)`, or at the end of the pattern if
+        `depth` is 0.
+        """
         output = b""
         while char := self._peek():
             if char == b")" and depth:
@@ -194,7 +198,7 @@ class _RegexTranslator:
     # Bracket expressions ----------------------------------------------------------------------------------------------
 
     def _translate_bracket(self) -> bytes:
-        """Translate a bracket expression such as `[a-z]`, after its opening bracket."""
+        """Consume a bracket expression such as `[a-z]` after its opening bracket, and return all of it in RE2 syntax."""
         output = b"["
         if self._peek() == b"^":
             self._position += 1
@@ -209,7 +213,9 @@ class _RegexTranslator:
         return output + b"]"
 
     def _translate_bracket_item(self, char: bytes) -> bytes:
-        """Translate the item of a bracket expression that starts with `char`: a byte, a range or a character class."""
+        """Consume one byte, range or character class inside `[...]`, and return it in RE2 syntax. `char`
+        is its first byte.
+        """
         kind = self._pattern[self._position + 1 : self._position + 2]
         if char == b"[" and kind in (b".", b"="):
             raise RegexError("Unknown collating element")
