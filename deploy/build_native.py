@@ -80,7 +80,10 @@ def build(target: Path, objects: Path, extra: Sequence[str] = ()) -> int:
     headers = list(SOURCES.rglob("*.h"))
 
     def compile_file(source: Path, warnings: Sequence[str] = WARNINGS) -> tuple[Path, bool]:
-        """Compile `source` if needed. Return the object file and whether it was rebuilt."""
+        """Compile the C file `source` with the `warnings` flags, unless its object file is up to date.
+
+        Returns the path of the object file and whether it was rebuilt.
+        """
         result = build_dir / f"{source.parent.name}-{source.stem}.o"
         changed = needs_rebuild(result, [source, *headers])
         if changed:
@@ -164,9 +167,10 @@ class NativeBuildHook(BuildHookInterface):  # type: ignore[misc]
         return [CYTHON]
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
-        """Compile the native engine before hatchling writes the package, and add the result to `build_data`.
+        """Compile the native engine before hatchling writes the wheel, and list the compiled file in `build_data`.
 
-        If `version` is "editable", it is compiled in the checkout instead. An sdist gets only Cython's C output.
+        For an editable install (`version` is "editable"), the engine is compiled in the checkout instead. An sdist gets
+        only Cython's C output.
         """
         self._temp_dir = TemporaryDirectory(prefix="hashslot-native-")
         directory = Path(self._temp_dir.name)
@@ -193,7 +197,9 @@ def _check_not_disabled() -> None:
 
 
 def _build_or_record_reason(directory: Path, objects: Path) -> Path:
-    """Build the module in `directory` and return its path. On failure, write the reason to a file and return that instead.
+    """Compile the native engine into `directory`, with object files in `objects`, and return the module's path.
+
+    If the build fails, write the reason to a text file in `directory` and return that file's path instead.
 
     Raises: NativeBuildError if the build fails and `HASHSLOT_NATIVE=1` is set.
     """

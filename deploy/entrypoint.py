@@ -139,7 +139,11 @@ def plan_members(config: ContainerConfig, addresses: Mapping[str, str]) -> list[
 
 
 def build_initial_nodes_conf(config: ContainerConfig, addresses: Mapping[str, str]) -> str:
-    """Return the initial nodes.conf of `config.me`: all members known, slots assigned, one config epoch per primary."""
+    """Return the text of this container's first nodes.conf, which describes an already formed cluster.
+
+    It lists all members of `config` with their slots, and one config epoch per primary. `addresses` maps host names to
+    IP addresses.
+    """
     planned = plan_members(config, addresses)
     state = build_saved_state(planned, planned[config.me.index].id)
     # Store the client address from the start, so that an early external client is never given the bus address.
@@ -228,9 +232,12 @@ def resolve_hosts(
 
 
 def prepare_nodes_conf(config: ContainerConfig, directory: Path) -> str:
-    """Create or update nodes.conf in `directory`, and return this member's IP address.
+    """Create this container's nodes.conf in `directory`, or on a restart update the members' IP addresses in it.
 
-    Raises: ContainerConfigError if this member does not resolve, or if any member does not on the first start.
+    Returns this container's own IP address.
+
+    Raises: ContainerConfigError if this container's host name does not resolve, or on the first start if any member's
+        does not.
     """
     path = directory / "nodes.conf"
     hosts = [member.host for member in config.members]
@@ -266,7 +273,11 @@ def build_announce_options(own_ip: str, client_ip: str, routes: str) -> dict[str
 
 
 def build_node_options(config: ContainerConfig, directory: Path, own_ip: str, routes: str) -> dict[str, str]:
-    """Return the `hashslot node` options for this member."""
+    """Return the `hashslot node` options for this container: data `directory`, port, cluster mode and addresses.
+
+    `own_ip` is the address announced to other containers. `routes` is the text of /proc/net/route, which is used to
+    tell other containers from external clients.
+    """
     return {
         "dir": str(directory),
         "port": str(config.me.port),

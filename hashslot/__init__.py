@@ -24,7 +24,10 @@ if TYPE_CHECKING:
 else:
 
     def __getattr__(name: str) -> object:
-        """Import a public name on first use. Hidden from type checkers, so that they reject misspelled names."""
+        """Return the public attribute `name` of the package, such as `Cluster`, importing its module on first use.
+
+        This function is hidden from type checkers, so that they reject misspelled names.
+        """
         if name == "Cluster":
             from hashslot.testing import cluster
 

@@ -65,10 +65,11 @@ class HashslotClusterContainer(ClusterEndpoint, DockerContainer):
         network: Network | None = None,
         **more: Any,
     ) -> None:
-        """Configure a Docker cluster of `nodes` nodes, with `replicas` per primary; nothing runs until `start`.
+        """Configure a cluster in Docker with `nodes` nodes and `replicas` replicas per primary. Call `start` to run it.
 
-        With `apart`, each node gets its own container. `settings` are redis.conf settings for all nodes, and `more`
-        goes to `DockerContainer`.
+        The nodes share one container of `image`, unless `apart` gives each its own. `password` is required of clients,
+        `settings` are redis.conf settings for all nodes, and `network` is the Docker network to join. `more` is passed
+        to `DockerContainer`.
         """
         if apart:
             more["hostname"] = "node-0"

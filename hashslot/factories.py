@@ -52,9 +52,10 @@ OPTIONS = {
 
 
 def _resolve_options(config: pytest.Config, fixture: str, **options: Any) -> dict[str, Any]:
-    """Return the keyword arguments for a fixture's server, with `settings` merged in and unset options left out.
+    """Return the keyword arguments for the cluster or server that the pytest fixture named `fixture` uses.
 
-    Each option in `options` that is None is taken from the command line, then from the ini file.
+    Each of `options` that is None is looked up as `<fixture>_<option>` on pytest's command line, then in the ini file,
+    and left out if it is still unset. The entries of the `settings` option become keyword arguments too.
 
     Raises: pytest.UsageError if a value is invalid.
     """
@@ -71,7 +72,10 @@ def _resolve_options(config: pytest.Config, fixture: str, **options: Any) -> dic
 
 
 def _parse_option(name: str, value: Any) -> Any:
-    """Convert the text of option `name` to a number, function or settings dict. Other values are returned unchanged.
+    """Parse the command-line or ini `value` of the fixture option `name`, and return the result.
+
+    "nodes", "replicas" and "port" become integers, "load" the function that "module:function" names, and "settings" a
+    dict. Other options, and values that are already parsed, are returned unchanged.
 
     Raises: ValueError if the text is invalid.
     """
@@ -307,7 +311,10 @@ _RUNNING: list[ManagedServers] = []
 
 @contextmanager
 def _run_and_track(servers: ServersT) -> Iterator[ServersT]:
-    """Run `servers` for the duration of the context, and register them for `reset_disturbed_servers`."""
+    """Start `servers` (a cluster or a single server), yield it, and stop it when the context ends.
+
+    Meanwhile it is registered with `reset_disturbed_servers`, which undoes injected failures after each test.
+    """
     with servers:
         _RUNNING.append(servers)
         try:

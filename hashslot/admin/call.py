@@ -38,7 +38,7 @@ def call_all_nodes(seed: HostPort, options: ConnectOptions, command: Sequence[st
 
 
 def _print_reply(member: ObservedNode, reply: Any) -> None:
-    """Print the `reply` of `member` after its name, on the same line if it has only one."""
+    """Print the name of the node `member` and its `reply`: on one line if the reply is one line, otherwise indented."""
     lines = list(format_reply_lines(reply))
     if len(lines) == 1:
         click.echo(f"{member.name}: {lines[0]}")
@@ -66,9 +66,10 @@ def format_reply_lines(reply: Any) -> Iterator[str]:
 
 
 def set_node_timeout(seed: HostPort, options: ConnectOptions, milliseconds: int) -> bool:
-    """Set `cluster-node-timeout` on all nodes, run CONFIG REWRITE, and print each node's result.
+    """Set `cluster-node-timeout` to `milliseconds` on all nodes of the cluster at `seed`, and print each result.
 
-    Return whether every node accepted the setting. A failed rewrite is only noted.
+    Also runs CONFIG REWRITE. Returns whether every node accepted the setting; a failed rewrite is printed but does not
+    count as a failure.
     """
     with RemoteCluster(seed, options) as cluster:
         members = list(cluster.observed.members.values())

@@ -105,14 +105,15 @@ class ClassicMove:
             return self._pending_batches.popleft() if should_continue else ()
 
     def report_progress(self, slots: int, keys: int) -> None:
-        """Pass a worker's progress, as additional `slots` and `keys` moved, to the reporter. Thread-safe."""
+        """Add `slots` moved slots and `keys` moved keys to the progress display. Safe to call from worker threads."""
         with self._lock:
             self._progress.advance(slots, keys)
 
     def _abort(self, reason: str, open_slots: Sequence[int]) -> None:
-        """Roll back the migration of those `open_slots` that have no keys on the target yet, then raise an AdminError.
+        """Abort the slot move: roll back what can be rolled back, then raise an AdminError that gives `reason`.
 
-        The error gives `reason` and the slots that may still be marked as migrating or importing.
+        `open_slots` are the slots marked as migrating or importing. The marks are cleared for slots that have no keys
+        on the target yet, and the error lists the others.
         """
         still_open = self._close_untouched_slots(open_slots)
         if not still_open:
@@ -212,9 +213,10 @@ def _build_setslot_commands(slots: Sequence[int], *args: CommandArg) -> list[Seq
 
 
 def announce_owner(cluster: RemoteCluster, slots: Sequence[int], owner: NodeId, informed: set[NodeId]) -> None:
-    """Run SETSLOT NODE on each primary outside `informed` that does not know yet that `owner` owns `slots`.
+    """Tell the reachable primaries that `owner` owns `slots`, with CLUSTER SETSLOT NODE.
 
-    Errors are ignored, since gossip will inform those nodes.
+    Skips the nodes in `informed` and those that already know. Errors are ignored, since gossip will spread the new
+    owner anyway.
     """
     others = [primary.id for primary in cluster.observed.primaries if primary.is_reachable and primary.id not in informed]
     for node, (reply,) in cluster.execute_on_each(others, [("CLUSTER", "NODES")]).items():

@@ -205,7 +205,11 @@ def reshard(
     exact_slots = parse_slot_list(ranges) if ranges is not None else []
 
     def plan(observed: ObservedCluster) -> list[moves.Move]:
-        """Return the slot moves to the --to primary: --slots slots from the --from primaries, or exactly the --ranges."""
+        """Return the slot moves that the `reshard` command's options ask for in the `observed` cluster.
+
+        They give the --to primary either the slots listed in --ranges, or --slots slots taken from the --from
+        primaries.
+        """
         target_id = find_primary(observed, target).id
         if slots is None:
             return moves.plan_reshard_of_slots(observed.slots, exact_slots, target_id)

@@ -26,7 +26,7 @@ class ClusterCreator:
     def __init__(
         self, nodes: Sequence[HostPort], replicas: int, connect_options: ConnectOptions, *, allow_few: bool = False
     ) -> None:
-        """Plan a cluster of `nodes` with `replicas` replicas per primary, and check that they answer and are unused.
+        """Plan a cluster of `nodes` with `replicas` replicas per primary, and check that the nodes answer and are unused.
 
         Nothing is changed until `run`. If `allow_few` is true, fewer than three primaries are accepted.
 
@@ -68,9 +68,12 @@ class ClusterCreator:
         return {node: result for node, result in results.items() if isinstance(result, ObservedNode)}
 
     def _check_nodes_are_unused(self) -> None:
-        """Check that the nodes are distinct, know no node outside this cluster, and hold no unplanned slots or keys.
+        """Check that the nodes given for the new cluster are distinct and not in use elsewhere.
 
-        Raises: AdminError if one of them fails the check.
+        A node may not know any node outside the new cluster, own slots other than those planned for it, or hold keys as
+        a primary without slots.
+
+        Raises: AdminError if a node fails the check.
         """
         ids = {member.id: node for node, member in self._members.items()}
         if len(ids) < len(self._members):

@@ -24,7 +24,10 @@ _PIPE_WIDTH = 110
 
 
 def make_console(*, stderr: bool = False) -> Console:
-    """Return a rich console for stdout or `stderr`. If that is not a terminal, it is made wide enough for the tables."""
+    """Return a rich console that writes to stdout, or to stderr if `stderr` is true.
+
+    If the output is not a terminal, the console is made wide enough for the tables.
+    """
     out = Console(stderr=stderr, highlight=False)
     return out if out.is_terminal else Console(stderr=stderr, highlight=False, width=_PIPE_WIDTH)
 

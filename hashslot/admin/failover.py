@@ -20,8 +20,8 @@ _ATTEMPTS = 3
 def run_failover(seed: HostPort, connect_options: ConnectOptions, node: str, *, yes: bool, dry_run: bool) -> None:
     """Promote the replica `node` with CLUSTER FAILOVER, and wait until the rest of its shard replicates it.
 
-    Does nothing if it is a primary. Prints the plan and asks first, unless `yes`; `dry_run` only prints it. `seed` is
-    any node of the cluster.
+    Does nothing if `node` is already a primary. `seed` is any node of the cluster. Prints the plan and asks for
+    confirmation first: `yes` skips the question, and `dry_run` stops after printing.
 
     Raises: AdminError if the replica is not in sync or is not elected.
     """
@@ -81,7 +81,7 @@ def _wait_for_promotion(cluster: RemoteCluster, node: NodeId) -> bool:
 
 
 def _is_failover_complete(observed: ObservedCluster, node: NodeId, others: set[NodeId]) -> bool:
-    """Return whether the new primary `node` is replicated, with the link up, by every reachable node in `others`.
+    """Return whether every reachable node in `others` now replicates the new primary `node`, with its link up.
 
     All reachable nodes must also know each other and agree on the slot owners.
     """

@@ -33,10 +33,13 @@ def fix_cluster(
 ) -> None:
     """Run `hashslot cluster fix`: print a repair plan for the cluster at `seed`, and apply it if the user confirms.
 
-    It gives each broken slot one owner, moves its keys there, and introduces nodes that do not know each other.
-    `strays` (--search-multiple-owners) searches all slots for keys on the wrong node. `unreachable`
-    (--fix-with-unreachable-primaries) reassigns the slots of dead primaries, whose keys are lost. The other keyword
-    arguments are named after their options.
+    The repair gives each broken slot one owner, moves the slot's keys there, and introduces nodes that do not know each
+    other.
+
+    `yes` skips the question, and `dry_run` only prints the plan. `strays` searches all slots for keys on the wrong
+    node. `unreachable` reassigns the slots of dead primaries, whose keys are lost. `on_conflict` says which value to
+    keep if two nodes have the same key. `pipeline` is the number of keys per MIGRATE, and `migrate_timeout` its timeout
+    in seconds.
 
     Raises: AdminError if errors remain afterward.
     """
@@ -89,9 +92,9 @@ def _all_slots_covered(observed: ObservedCluster) -> bool:
 
 
 def _report_empty_plan(cluster: RemoteCluster, plan: RepairPlan) -> None:
-    """Print "Nothing to repair." for a `plan` without actions, unless the cluster still has errors.
+    """Report the outcome of `fix` when `plan` has no repairs: print "Nothing to repair." or the remaining problems.
 
-    Raises: AdminError, after printing the problems, if it has errors that `fix` skipped or cannot repair.
+    Raises: AdminError if the cluster has errors that `fix` skipped or cannot repair.
     """
     problems = find_problems(cluster.observed)
     if has_errors(problems):
@@ -101,6 +104,10 @@ def _report_empty_plan(cluster: RemoteCluster, plan: RepairPlan) -> None:
 
 
 def _raise_unfixable(plan: RepairPlan) -> NoReturn:
-    """Raise an AdminError saying that `plan` skipped some slots, or otherwise that `fix` cannot repair the problems."""
+    """Raise the AdminError that ends `fix` when problems remain.
+
+    The message says that some slots were skipped if `plan` lists any, and otherwise that `fix` cannot repair the
+    problems.
+    """
     message = "some slots were skipped; see above" if plan.skipped else "`fix` cannot repair the problems above"
     raise AdminError(message)

@@ -26,7 +26,7 @@ class InterruptHandler:
         self._previous_handler: object = None
 
     def _on_signal(self, number: int, frame: FrameType | None) -> None:
-        """Handle SIGINT: request a stop the first time, and raise KeyboardInterrupt the second time."""
+        """Handle Ctrl-C: the first time, set `stop_requested` and tell the user; after that, raise KeyboardInterrupt."""
         if self.stop_requested:
             raise KeyboardInterrupt
         self.stop_requested = True

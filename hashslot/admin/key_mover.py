@@ -122,12 +122,12 @@ class KeyMover:
     # MIGRATE errors ---------------------------------------------------------------------------------------------------
 
     def _retry_keys_individually(self, source: NodeId, target: NodeId, keys: Sequence[bytes], error: ErrorReply) -> int:
-        """Migrate `keys` one at a time after their MIGRATE failed with BUSYKEY, and return how many left the source.
+        """Migrate `keys` one at a time after their joint MIGRATE failed with `error`. Return how many left `source`.
 
-        A key that the target already has is deleted from the source instead (`_resolve_conflict`).
+        Only a BUSYKEY error is retried. A key that `target` already has is deleted from `source` instead of moved.
 
-        Raises: AdminError if `error` is another error, or a key has different values and --on-conflict does not say
-            which to keep.
+        Raises: AdminError for any other error, or if a key has different values on the two nodes and --on-conflict does
+            not say which to keep.
         """
         if "BUSYKEY" not in error.text:
             raise AdminError(self._explain_migrate_error(source, target, error.text))
@@ -142,7 +142,7 @@ class KeyMover:
         return moved
 
     def _resolve_conflict(self, source: NodeId, target: NodeId, key: bytes) -> None:
-        """Delete `key` from `source`, given that `target` has it too and keeps its own copy.
+        """Resolve a `key` that exists on both nodes by deleting the copy on `source` and keeping the one on `target`.
 
         Raises: AdminError, without deleting, if the values differ and --on-conflict is `stop`.
         """

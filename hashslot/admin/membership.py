@@ -58,11 +58,12 @@ def choose_primary_for_replica(observed: ObservedCluster, exclude: NodeId | None
 
 
 def choose_replacement_primary(observed: ObservedCluster, leaving: ObservedNode) -> ObservedNode:
-    """Return the primary to which the replicas of the node `leaving` should move.
+    """Return a new primary for the replicas of the node `leaving`, which is being removed.
 
-    That is its own primary if it has become a replica, and otherwise the primary with the fewest replicas.
+    If `leaving` has itself become a replica of a reachable node, the result is that node. Otherwise it is the primary
+    with the fewest replicas.
 
-    Raises: AdminError if there is none.
+    Raises: AdminError if there is no suitable primary.
     """
     primary = observed.members.get(leaving.entry.primary) if leaving.entry.primary else None
     return (
@@ -71,7 +72,9 @@ def choose_replacement_primary(observed: ObservedCluster, leaving: ObservedNode)
 
 
 def add_member(cluster: RemoteCluster, member: ObservedNode, primary: ObservedNode | None) -> None:
-    """Add `member` to the cluster and wait until all nodes know it. If `primary` is given, make it a replica of that node.
+    """Add the node `member` to the cluster, and wait until all nodes know it.
+
+    If `primary` is given, `member` becomes a replica of `primary`.
 
     Raises: AdminError if a step fails or times out.
     """
@@ -100,7 +103,10 @@ def make_replica(cluster: RemoteCluster, node: NodeId, primary: ObservedNode) ->
 
 
 def _is_known_to_all(observed: ObservedCluster, node: NodeId) -> bool:
-    """Return whether `node` and all reachable nodes know each other, so that it can replicate any of them."""
+    """Return whether every reachable node lists `node` in CLUSTER NODES, and `node` lists each of them.
+
+    Only then can `node` replicate any of them.
+    """
     member = observed.members.get(node)
     return (
         member is not None
@@ -166,10 +172,10 @@ def remove_member(cluster: RemoteCluster, member: ObservedNode) -> list[str]:
 
 
 def _count_leftover_keys(cluster: RemoteCluster, member: ObservedNode) -> int:
-    """Return the number of keys that `member`, which owns no slots, still holds as a primary.
+    """Return how many keys are left on the node `member`, which owns no slots; 0 if it has become a replica.
 
-    Waits up to `EMPTY_TIMEOUT_S` for that to reach 0. A node that was just evacuated may still be deleting keys, or may
-    be about to become a replica of the new owner.
+    First waits up to `EMPTY_TIMEOUT_S` for the count to reach 0, because a node whose slots were just moved away may
+    still be deleting keys, or may be about to become a replica of the new owner.
     """
 
     def key_count(observed: ObservedCluster) -> int:

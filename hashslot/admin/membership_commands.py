@@ -24,8 +24,9 @@ def run_add_node(
 ) -> None:
     """Run `add-node`: add the empty node `new` to the cluster at `seed`, by default as a primary without slots.
 
-    `replica_of` names a primary for it to replicate, and `replica` picks the one with the fewest replicas. Prints the
-    plan and asks first, unless `yes`; `dry_run` only prints it.
+    With `replica_of`, the new node replicates the named primary; with `replica`, the primary that has the fewest
+    replicas. Prints the plan and asks for confirmation first: `yes` skips the question, and `dry_run` stops after
+    printing.
 
     Raises: AdminError if the node is in use or the cluster is not healthy.
     """
@@ -50,10 +51,10 @@ def run_add_node(
 def run_del_node(
     seed: HostPort, connect_options: ConnectOptions, node: str, *, evacuate: bool, yes: bool, dry_run: bool, **move_args: Any
 ) -> None:
-    """Run `del-node`: remove `node` from the cluster and reset it, after moving its slots away if `evacuate`.
+    """Run `del-node`: remove `node` from the cluster at `seed` and reset it. With `evacuate`, move its slots first.
 
-    Prints the plan and asks first, unless `yes`; `dry_run` only prints it. `move_args` holds the values of --method,
-    --pipeline, --migrate-timeout and --replace.
+    Prints the plan and asks for confirmation first: `yes` skips the question, and `dry_run` stops after printing.
+    `move_args` holds the values of --method, --pipeline, --migrate-timeout and --replace.
 
     Raises: AdminError if the node owns slots and `evacuate` is false, or if moving them fails.
     """
@@ -92,9 +93,9 @@ def run_del_node(
 def run_forget(seed: HostPort, connect_options: ConnectOptions, node: str, *, yes: bool, dry_run: bool) -> None:
     """Run `forget`: send CLUSTER FORGET for the dead node `node` to all reachable nodes of the cluster at `seed`.
 
-    Prints the plan and asks first, unless `yes`; `dry_run` only prints it.
+    Prints the plan and asks for confirmation first: `yes` skips the question, and `dry_run` stops after printing.
 
-    Raises: AdminError if it still answers, owns slots or has replicas.
+    Raises: AdminError if `node` still answers, owns slots or has reachable replicas.
     """
     with RemoteCluster(seed, connect_options) as cluster:
         member = cluster.observed.find_node(node)

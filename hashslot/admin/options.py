@@ -197,9 +197,10 @@ PLAN_OPTIONS = combine_options(
 
 
 def confirm_plan(yes: bool, dry_run: bool, question: str = "Continue?") -> bool:
-    """Return whether to execute the plan that was just printed: False for `dry_run`, True for `yes`, and otherwise ask.
+    """Return whether to execute the plan that was just printed, asking the user the yes/no `question` if necessary.
 
-    Exits with status 1 if the user declines.
+    Without asking, returns False if `dry_run` is set, or else True if `yes` is set. Exits with status 1 if the user
+    declines.
     """
     if dry_run:
         click.echo("Dry run: nothing was changed.")

@@ -137,14 +137,18 @@ class RemoteCluster:
         return self.observed
 
     def _fill_in_seed_host(self, entry: NodeEntry) -> NodeEntry:
-        """Return the seed node's `entry`, with the IP that this tool connects to if the node does not know its own."""
+        """Return `entry`, the seed node's own CLUSTER NODES line, with an empty host replaced by the seed's IP address.
+
+        The seed is the node that the user named on the command line.
+        """
         # A node learns its own address only when it meets another node.
         return entry if entry.host else replace(entry, host=self.connection_to_address(self.seed).resolve_ip())
 
     def _find_unvisited(self, members: dict[NodeId, ObservedNode]) -> list[NodeEntry]:
-        """Return the CLUSTER NODES entries of the nodes that `members` list but that are not among `members` yet.
+        """Return the CLUSTER NODES entries of the nodes that cluster discovery has yet to query.
 
-        If several members list a node, the entry with the highest config epoch is used. Nodes in handshake are skipped.
+        These are the nodes that the already queried `members` know, but that are not in `members` themselves. If
+        several members list a node, the entry with the highest config epoch is used. Nodes in handshake are skipped.
         """
         best: dict[NodeId, NodeEntry] = {}
         for member in members.values():
@@ -156,7 +160,10 @@ class RemoteCluster:
         return list(best.values())
 
     def _visit_node(self, entry: NodeEntry) -> ObservedNode:
-        """Query the node that `entry` describes. If that fails or another node answers, return it as unreachable."""
+        """Query the node that the CLUSTER NODES `entry` describes, and return its state.
+
+        The result is marked as unreachable if the query fails or a node with a different ID answers at that address.
+        """
         host = HostPort(entry.host or entry.hostname, entry.port)
         if "noaddr" in entry.flags or not host.name or not host.port:
             return ObservedNode(entry, host, error="its address is unknown")

@@ -63,10 +63,10 @@ class Repairer:
         progress: ProgressReporter,
         interrupt: InterruptHandler,
     ) -> None:
-        """Prepare to repair open or ownerless slots of `cluster`; nothing is sent until `run`.
+        """Prepare to repair the slots of `cluster` that have no owner, stray keys or an unfinished migration.
 
-        `migrate_options` control how keys are moved, `progress` is told of finished slots and keys, and `interrupt` is
-        polled for Ctrl-C between batches.
+        Nothing is sent until `run`. `migrate_options` control how keys are moved, `progress` is notified of finished
+        slots and keys, and `interrupt` is polled for Ctrl-C between batches.
         """
         self._cluster = cluster
         self._transfer = migrate_options
@@ -97,7 +97,9 @@ class Repairer:
                 self._bump_epoch_if_contested(repair)
 
     def _bump_epoch_if_contested(self, repair: SlotRepair) -> None:
-        """Run CLUSTER BUMPEPOCH on the new owner if another node may claim the slots of `repair`."""
+        """Run CLUSTER BUMPEPOCH on `repair.new_owner` if another node may claim the same slots, so that
+        the new owner wins.
+        """
         # A new config epoch overrides any claim that is still in flight.
         if repair.contested:
             self._cluster.execute(repair.new_owner, "CLUSTER", "BUMPEPOCH")
@@ -105,9 +107,10 @@ class Repairer:
     def _run_in_batches(
         self, repair: SlotRepair, step: Callable[[SlotRepair, Sequence[int]], None], size: int = BATCH_SLOTS
     ) -> None:
-        """Call `step` for each batch of `size` slots of `repair`, checking for Ctrl-C in between.
+        """Split `repair.slots` into batches of `size` slots, and call `step(repair, batch)` for each.
 
-        Raises: Interrupted on Ctrl-C, or AdminError that names the unfinished slots.
+        Raises: Interrupted if Ctrl-C was pressed between batches, or AdminError that names the unfinished slots if
+            `step` fails.
         """
         for start in range(0, len(repair.slots), size):
             if self._interrupt.stop_requested:
@@ -228,6 +231,7 @@ class Repairer:
 def _can_use_addslots(repair: SlotRepair) -> bool:
     """Return whether CLUSTER ADDSLOTS alone is enough to carry out `repair`.
 
-    It is if the slots have no owner, no node is importing or migrating them, and only the new owner holds keys of them.
+    True if the slots have no owner, no node is importing or migrating them, and no node but the new owner has keys in
+    them.
     """
     return repair.ownerless and not repair.key_sources and not repair.open_on

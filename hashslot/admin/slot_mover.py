@@ -57,10 +57,10 @@ class _AtomicMoveFailed(Exception):
 
 
 def choose_protocol(cluster: RemoteCluster, move: Move, method: str) -> str:
-    """Return the migration protocol for `move`: an atomic one if both nodes support it, or else CLASSIC.
+    """Return the protocol with which to migrate the slots of `move`: BY_SOURCE, BY_TARGET or CLASSIC.
 
-    BY_SOURCE is CLUSTER MIGRATESLOTS, BY_TARGET is CLUSTER MIGRATION IMPORT, and CLASSIC is SETSLOT with MIGRATE. If
-    `method` is "classic", the result is always CLASSIC.
+    The atomic protocols, BY_SOURCE (CLUSTER MIGRATESLOTS) and BY_TARGET (CLUSTER MIGRATION IMPORT), are preferred if
+    both nodes support one. CLASSIC (SETSLOT with MIGRATE) is the fallback, and is forced if `method` is "classic".
 
     Raises: AdminError if `method` is "atomic" and the nodes share no atomic protocol.
     """
@@ -95,7 +95,9 @@ class SlotMover:
         self._atomic_failed_pairs: set[tuple[NodeId, NodeId]] = set()
 
     def run(self, moves: Sequence[Move]) -> None:
-        """Execute `moves` in order. With method "auto", a failed atomic move is retried key by key.
+        """Migrate the slots of each of `moves`, in order, from its source node to its target node.
+
+        With `--method auto`, an atomic migration that fails is retried key by key with MIGRATE.
 
         Raises: AdminError if a move fails, or Interrupted on Ctrl-C.
         """
@@ -122,7 +124,10 @@ class SlotMover:
             raise Interrupted("stopped between two steps with no slot open; run the same command again to resume")
 
     def _move_key_by_key(self, move: Move) -> None:
-        """Execute `move` with SETSLOT and MIGRATE."""
+        """Migrate the slots of `move` from its source to its target key by key, with CLUSTER SETSLOT and MIGRATE.
+
+        Raises: AdminError if the move fails, or Interrupted on Ctrl-C.
+        """
         classic_move = ClassicMove(self._cluster, move, self._options.transfer, self._progress, self._interrupt)
         if not classic_move.run():
             self._stop_if_requested()

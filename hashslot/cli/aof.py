@@ -84,7 +84,10 @@ def check_file(path: Path, on_progress: Callable[[int], None] = lambda size: Non
 
 
 def _check_rdb_preamble(file: BinaryIO, parser: StreamParser, on_progress: Callable[[int], None]) -> int:
-    """Parse the RDB data at the start of `file` and return its length. Bytes read beyond it are fed to `parser`.
+    """Parse the RDB preamble at the start of the AOF `file`, and return the preamble's length in bytes.
+
+    Bytes read past its end are fed to `parser`, which parses the commands that follow. `on_progress` is called with the
+    size of each chunk that is read.
 
     Raises: CorruptAofError if the RDB data is invalid.
     """
@@ -103,7 +106,10 @@ def _check_rdb_preamble(file: BinaryIO, parser: StreamParser, on_progress: Calla
 def _iter_requests(
     file: BinaryIO, parser: StreamParser, on_progress: Callable[[int], None]
 ) -> Iterator[tuple[list[bytes], bytes]]:
-    """Yield the arguments and raw bytes of each complete request in the rest of `file`."""
+    """Feed the rest of the AOF `file` to `parser`, and yield the arguments and raw bytes of each complete request.
+
+    `on_progress` is called with the size of each chunk that is read.
+    """
     while True:
         while (request := parser.next_request()) is not None:
             yield request

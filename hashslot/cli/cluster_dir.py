@@ -118,10 +118,11 @@ def write_manifest(directory: Path, manifest: ClusterManifest) -> None:
 
 
 def load_membership(directory: Path, manifest: ClusterManifest) -> StoredMembership | None:
-    """Return the current members according to the newest nodes.conf, or None if no node has a readable one.
+    """Return the members of the cluster stored in `directory`, according to the most up-to-date nodes.conf there.
 
-    The members may differ from those in `manifest`. If the directory of an initial member is missing, its nodes.conf is
-    recreated, so that it restarts with the same ID and no data.
+    Returns None if no node has a readable nodes.conf. The members may differ from the initial ones in `manifest`. If an
+    initial member's directory is missing, its nodes.conf is recreated, so that the node restarts with the same ID and
+    no data.
     """
     states = dict(_read_saved_states(directory))
     if not states:
@@ -149,10 +150,10 @@ def load_membership(directory: Path, manifest: ClusterManifest) -> StoredMembers
 
 
 def _rebuild_state_for(state: SavedState, node: NodeId) -> SavedState:
-    """Return a nodes.conf state for the node with ID `node`, which has lost its own, from another node's `state`.
+    """Return the contents of a replacement nodes.conf for the node with ID `node`, built from another node's `state`.
 
-    The `myself` flag moves to `node`. Its voting history is lost, so it is recorded as having voted in the current
-    epoch.
+    The `myself` flag moves to `node`. Its voting history was lost with its file, so it is recorded as having voted in
+    the current epoch.
     """
     nodes = tuple(
         replace(saved, flags=saved.flags | NodeFlag.MYSELF if saved.id == node else saved.flags & ~NodeFlag.MYSELF)

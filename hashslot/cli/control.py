@@ -32,7 +32,11 @@ _BASELINE_RDB_FILE = "kept.rdb"
 
 
 def main() -> None:
-    """Start the cluster described by the first line of stdin, then execute commands until stdin is closed."""
+    """Run a local cluster for a parent process, which controls it with lines of JSON on stdin.
+
+    The first line holds the launch options, and each later line is a command such as killing a node. Every line gets a
+    JSON reply on stdout. The cluster stops when stdin is closed.
+    """
     for name in ("SIGINT", "SIGHUP"):
         if hasattr(signal, name):
             signal.signal(getattr(signal, name), signal.SIG_IGN)
@@ -146,9 +150,9 @@ def _execute_command(launcher: Launcher, do: str, node: int = 0) -> dict[str, An
 
 
 def _reset_node_directory(directory: Path) -> None:
-    """Reset a stopped node's `directory` to the data that was saved earlier as kept.rdb.
+    """Reset a stopped node's `directory` to the baseline data that was saved earlier as kept.rdb.
 
-    Deletes everything except that file and the log, then copies it, if it exists, to dump.rdb.
+    Deletes everything except kept.rdb and the log, then copies kept.rdb, if it exists, to dump.rdb.
     """
     for path in directory.iterdir():
         if path.is_dir():

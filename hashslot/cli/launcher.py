@@ -229,7 +229,7 @@ class Launcher(NodeSupervisor):
     def _plan_new_cluster(self) -> list[str]:
         """Assign addresses, roles and slots for a new cluster, and write each node's nodes.conf.
 
-        Returns the notices for the user, as `_load_existing_cluster` does; for a new cluster the list is empty.
+        Returns the notices to show to the user, which for a new cluster is always an empty list.
 
         Raises: LaunchError if the topology is invalid or the ports are unavailable.
         """
@@ -361,7 +361,10 @@ class Launcher(NodeSupervisor):
         return child
 
     def start_from_initial_topology(self) -> None:
-        """Rewrite every nodes.conf with the initial topology and start all nodes. All nodes must be stopped."""
+        """Start all nodes with the roles and slots that they had when the cluster was created, overwriting each nodes.conf.
+
+        All nodes must be stopped before the call.
+        """
         self._write_topology()
         for child in self.children:
             self._spawn(child)
@@ -392,7 +395,7 @@ class Launcher(NodeSupervisor):
         return _format_options(options) + list(self._manifest.options)
 
     def _spawn(self, child: ChildNode) -> None:
-        """Fork a process that runs `child`, or start a subprocess on systems without fork."""
+        """Start the node `child` in a new process and record its PID. Uses fork, or a subprocess where there is no fork."""
         arguments = self.build_node_arguments(child)
         child.command = format_node_command(arguments)
         if not hasattr(os, "fork"):
@@ -429,8 +432,8 @@ class Launcher(NodeSupervisor):
     def wait_until_usable(self, report: Callable[[str], None]) -> dict[str, StatusFields]:
         """Wait until every node reports `cluster_state:ok` and every replica is in sync. Return INFO fields by node name.
 
-        If this takes more than a few seconds, `report` is called with the reason. The timeout is suspended while
-        waiting for an external member, which only the user can start.
+        After a few seconds, `report` is called with a message about what is still missing. The timeout is suspended
+        while waiting for a member that runs outside this launcher, which only the user can start.
 
         Raises: LaunchError if a node exits or the timeout passes; StartInterrupted if a stop is requested.
         """
@@ -469,8 +472,9 @@ class Launcher(NodeSupervisor):
         return any(child.is_joining for child in self.children)
 
     def join_new_nodes(self) -> None:
-        """Add the new nodes to the running cluster with the existing replica ratio, and rebalance slots onto the new
-        primaries.
+        """Add the nodes that were started for a larger `--nodes` to the running cluster, and rebalance the slots.
+
+        The new nodes become primaries and replicas in the cluster's existing ratio.
 
         Raises: LaunchError if a `hashslot cluster` command fails.
         """
@@ -525,8 +529,9 @@ class Launcher(NodeSupervisor):
         return super().has_live_nodes() or any(child.restart_at for child in self.children)
 
     def poll_nodes(self) -> list[str]:
-        """Check the nodes once and, with `--restart`, restart those that are due. Return messages about
-        exits and restarts.
+        """Check once for nodes that have exited, and return messages for the user about exits and restarts.
+
+        With `--restart`, a node is started again by the first call that comes `_RESTART_PAUSE_S` after its exit.
         """
         if not self._requested.restart:
             return super().poll_nodes()

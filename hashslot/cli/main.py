@@ -49,7 +49,10 @@ class _LazyGroup(click.Group):
         return super().get_command(ctx, cmd_name)
 
     def resolve_command(self, ctx: click.Context, args: list[str]) -> Any:
-        """Resolve the subcommand. For a commonly guessed name such as `start`, fail with a hint about the right command."""
+        """Return click's (name, command, remaining arguments) for the subcommand that `args` starts with.
+
+        For a commonly guessed name that does not exist, such as `start`, fail with a hint about the right command.
+        """
         from hashslot.cli.suggestions import COMMAND_HINTS
 
         if self.get_command(ctx, args[0]) is None and args[0] in COMMAND_HINTS:

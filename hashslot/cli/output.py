@@ -46,7 +46,8 @@ def format_table(rows: Sequence[Sequence[str]]) -> str:
 def print_connect_hints(address: Address, directory: Path | None, tls_files: dict[str, str]) -> None:
     """Print how to connect to the node at `address` from Python and from the shell, and whether data is persisted.
 
-    `directory` is None for a temporary cluster. `tls_files` is keyed by redis-cli option name.
+    `directory` is where the data is stored, or None for a temporary cluster. `tls_files` maps redis-cli's TLS option
+    names to file paths, and is empty without TLS.
     """
     host, port = address.ip, address.port
     python = "".join(f', {_REDIS_PY_TLS_ARGUMENTS[name]}="{path}"' for name, path in tls_files.items())

@@ -79,7 +79,10 @@ def _open_decompressed(file: io.BufferedReader[_CountingReader]) -> tuple[io.Buf
 
 @contextmanager
 def _show_progress(name: str, size: int | None, source: _CountingReader) -> Iterator[Any]:
-    """Show a progress bar if stderr is a terminal. Yield a callback that updates it from `source.bytes_read`."""
+    """Show a progress bar labelled `name` for reading a file of `size` bytes, if stderr is a terminal.
+
+    Yields a callback that moves the bar to `source.bytes_read`. `size` is None if it is unknown.
+    """
     if not sys.stderr.isatty():
         yield lambda: None
         return
@@ -133,7 +136,10 @@ def read_records(path: Path) -> Iterator[RdbRecord]:
 
 
 def _make_read_error(name: str, compression: str, reader: RdbReader, error: Exception) -> UnreadableRdbFileError:
-    """Return the error to raise when reading or decompressing the file `name` has failed with `error`."""
+    """Return the exception to raise when reading or decompressing the RDB file `name` has failed with `error`.
+
+    The message gives the `compression` format ("" for none) and the byte offset that `reader` had reached.
+    """
     problem = f"{compression} decompression failed" if compression else "reading failed"
     reason = getattr(error, "strerror", None) or str(error)
     return UnreadableRdbFileError(f"{name}: {problem} after byte {reader.offset} of the RDB data: {reason}")
@@ -247,9 +253,10 @@ def as_json(file: Path, lines: bool) -> None:
 
 
 def _finish_json_output(out: IO[bytes], separator: bytes, lines: bool) -> None:
-    """Terminate the JSON array or the last line, so that the output is valid even if reading stopped early.
+    """End the JSON export on `out`: close the array, or with `lines` (JSON Lines) end the last line.
 
-    `separator` is what would have been written before the next key; it shows whether any key has been written.
+    This keeps the output valid even if reading the RDB file stopped early. `separator` is what would have been written
+    before the next key, which shows whether any key has been written.
     """
     if lines:
         out.write(separator)

@@ -107,7 +107,10 @@ _CONVERTERS: dict[type, Callable[[Any], Any]] = {
 
 
 def key_to_json(record: KeyRecord) -> bytes:
-    """Return `record` as one line of JSON. Types without a JSON form (filters, sketches) are given as a DUMP payload."""
+    """Return the RDB key `record` as one line of JSON, with its database, name, type, expiry time and value.
+
+    Values without a JSON form (filters, sketches) are given as a base64 DUMP payload.
+    """
     fields: dict[str, Any] = {"db": record.db, "key": bytes_to_json(record.key), "type": get_type_name(record.value)}
     if record.expire_ms is not None:
         fields["expires_ms"] = record.expire_ms

@@ -58,7 +58,7 @@ class RdbSummary:
             self.checksum_verified = record.checksum_verified
 
     def _add_key(self, record: KeyRecord) -> None:
-        """Count a key, and keep it in `biggest` if it is among the largest."""
+        """Add the key in `record` to the totals per database and type, and to the list of biggest keys if it qualifies."""
         value, name = record.value, get_type_name(record.value)
         elements = 1 if type(value) in STRING_TYPES or not hasattr(value, "__len__") else len(value)
         self.count += 1

@@ -73,7 +73,10 @@ class ReadinessCheck:
         return ""
 
     def _still_owns_slots(self, owner: StoredMember) -> bool:
-        """Return whether `owner` still has slots according to the first local node that responds. True if none responds."""
+        """Return whether the cluster member `owner` still owns slots, according to a local node's CLUSTER NODES.
+
+        Uses the first local node that responds, and returns True if none does.
+        """
         for probe in self._waiting.values():
             if (status := probe.fetch_status()) and "nodes" in status:
                 lines = [line.split() for line in status["nodes"].splitlines()]
@@ -91,7 +94,10 @@ def _is_listening(address: Address) -> bool:
 
 
 def _explain_not_ready(name: str, status: StatusFields) -> str:
-    """Return why the node `name` with the probed `status` is not ready, or "" if it is."""
+    """Return a message that says why the node `name` is not ready to serve, or "" if it is ready.
+
+    `status` holds the node's INFO and CLUSTER INFO fields, and is empty if the node did not respond.
+    """
     if not status:
         return f"{name} is not responding yet"
     if "refusal" in status:

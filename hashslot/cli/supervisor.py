@@ -28,10 +28,10 @@ class SupervisedProcess:
     """A node's process as its parent sees it. `name` identifies the node in messages."""
 
     def __init__(self, name: str, log_path: str, pid: int = 0, command: str = "") -> None:
-        """Track the child process `pid` (0 if not running) of a node that is called `name` in messages.
+        """Track the process `pid` (0 if not running) of the node that is called `name` in messages.
 
-        If it exits, the report quotes the last line of the log at `log_path` and the shell `command` that starts it
-        again.
+        If the process exits, the user is shown the last line of the log at `log_path`, and the shell `command` that
+        starts the node again.
         """
         self.name = name
         self.log_path = log_path
@@ -54,7 +54,10 @@ class SupervisedProcess:
         return os.waitstatus_to_exitcode(status) if pid else None
 
     def check_exited(self) -> str:
-        """If the process has exited since the last call, clear `pid` and return a message about it. Otherwise return ""."""
+        """Return a message with the cause of the node's exit if its process has ended since the last call, or else "".
+
+        An exit also resets `pid` to 0.
+        """
         status = self.poll() if self.pid else None
         if status is None:
             return ""

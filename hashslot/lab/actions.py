@@ -76,7 +76,9 @@ class LabActions:
         return ["load"] if self._has_load else []
 
     async def perform(self, action: str, **arguments: Any) -> str:
-        """Run `action`, add it to the timeline, and return the equivalent shell command.
+        """Run the lab action named `action` (such as "kill" or "rebalance") with `arguments`, and log it in the timeline.
+
+        Returns the shell command that would do the same, for display.
 
         Raises: ActionError if the action is unknown, not allowed, given invalid arguments, or fails.
         """
@@ -151,9 +153,10 @@ class LabActions:
         return await self._apply_partition()
 
     async def _apply_partition(self) -> str:
-        """Enforce the current set of partitioned nodes, and return the equivalent redis-cli commands.
+        """Cut each node in `self._partitioned` off from all others on the cluster bus, and restore all other links.
 
-        Sends each responding node REHEARSE CUT BUS with the peers that it must not reach on the cluster bus.
+        Sends each responding node REHEARSE CUT BUS with the peers that it must not reach. Returns the equivalent
+        redis-cli commands.
         """
         sample, commands = self._monitor.sample, []
         for node, node_sample in sample.nodes.items():
@@ -243,13 +246,16 @@ class LabActions:
         return shlex.join(["hashslot", "cluster", *args])
 
     async def _change_load(self, load: str) -> str:
-        """Switch the load generator to the load described by `load`, and return the equivalent shell command."""
+        """Switch the generated traffic to `load`, such as "zipf:1.1,rate=500". Return the equivalent shell command."""
         self._load_generator.set_load(parse_load(load))
         return shlex.join(["hashslot", "lab", self._find_entry_node(), "--load", str(self._load_generator.load)])
 
 
 async def explain_key(key: str, monitor: ClusterMonitor, connections: LabConnectionPool) -> Mapping[str, object]:
-    """Return the hash tag, slot and owner of `key`, and how each node responds to a request for it."""
+    """Return a dict with the hash tag, slot and owner of `key`, and each node's answer to EXISTS for it.
+
+    The answers, such as a MOVED error or "no reply", are under "told", keyed by node name.
+    """
     raw = key.encode("utf-8", "replace")
     slot = key_slot(raw)
     tag = hash_tag(raw)

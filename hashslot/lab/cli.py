@@ -139,7 +139,9 @@ async def _run_until_signal(coroutine: Any) -> None:
 
 
 def _parse_page_address(text: str, is_disabled: bool) -> tuple[str, int] | None:
-    """Parse `--page HOST:PORT`. Return None if `is_disabled`, because output goes to the terminal instead.
+    """Parse the `--page` value `text` into the host and port at which to serve the lab's web page.
+
+    Returns None if `is_disabled`, which means that output goes to the terminal instead.
 
     Raises: click.UsageError if `text` is not HOST:PORT.
     """
@@ -152,9 +154,10 @@ def _parse_page_address(text: str, is_disabled: bool) -> tuple[str, int] | None:
 
 
 def _make_frame_listener(watch: bool, as_json: bool, exit_stack: ExitStack) -> Callable[[Frame], None] | None:
-    """Return a callback that outputs each frame (a snapshot of the cluster's metrics), or None if no flag is set.
+    """Return the callback that shows each snapshot of the cluster in the terminal, or None if there is no such output.
 
-    With `watch` it redraws a terminal view, which `exit_stack` closes. With `as_json` it prints a line of JSON.
+    With `watch`, the callback redraws a live view, which `exit_stack` closes. With `as_json`, it prints a line of JSON.
+    With neither, the result is None.
     """
     if watch:
         from hashslot.lab.terminal import TerminalView

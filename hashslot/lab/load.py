@@ -174,7 +174,9 @@ class LoadGenerator:
             self._owners[start : end + 1] = [address] * (end - start + 1)
 
     def set_members(self, addresses: Collection[Address]) -> None:
-        """Restrict the generator to the nodes at `addresses`: drop connections and cached slots of all others."""
+        """Send load only to the nodes at `addresses`: close the connections to all others, and forget
+        which slots they own.
+        """
         self._connections.set_addresses(addresses)
         self._owners = [owner if owner in addresses else None for owner in self._owners]
 
@@ -194,9 +196,10 @@ class LoadGenerator:
         await asyncio.gather(*tasks, return_exceptions=True)
 
     async def _run_worker(self, index: int) -> None:
-        """Send worker number `index`'s share of the request rate until cancelled.
+        """Send random GETs and SETs at one worker's share of the request rate, and record their latency, until cancelled.
 
-        Latency is measured from the time a request was due, so that stalls are not hidden (coordinated omission).
+        The worker's `index` staggers its start. Latency is measured from the time a request was due, so that stalls are
+        not hidden (coordinated omission).
         """
         interval_s = WORKERS / self.load.rate
         due = time.monotonic() + interval_s * index / WORKERS
@@ -243,7 +246,8 @@ class LoadGenerator:
     def _record_redirect(self, kind: str, rest: str, connection: LabConnection) -> tuple[Address, bool]:
         """Count a redirect of `kind` ("MOVED" or "ASK"). Return its target address and whether ASKING must be sent first.
 
-        `rest` is the remainder of the error reply, "slot host:port". An unknown host means the host of `connection`.
+        `rest` is the remainder of the error reply, "slot host:port". If the host there is empty or "?", the host of
+        `connection`, on which the reply arrived, is used.
         """
         stats = self._intervals[-1]
         if kind == "MOVED":
@@ -275,7 +279,9 @@ class LoadGenerator:
         latencies = sorted(latency for interval in self._intervals for latency in interval.latencies)
 
         def quantile(fraction: float) -> float | None:
-            """Return the latency in ms at this quantile, or None if there were no requests."""
+            """Return the quantile `fraction` (0.99 for p99) of the recent request latencies in ms, or None if there are
+            none.
+            """
             return round(latencies[min(len(latencies) - 1, int(len(latencies) * fraction))], 2) if latencies else None
 
         self._intervals.append(IntervalStats())

@@ -46,7 +46,10 @@ class LabCluster:
         """Ports of the nodes that are suspended with SIGSTOP."""
 
     async def start(self, count: int, replicas: int | None, port: int, settings: Mapping[str, str]) -> tuple[str, int]:
-        """Start `count` nodes, wait until the cluster is usable, and return the first node's address.
+        """Start a local cluster of `count` nodes, wait until it is usable, and return the first node's host and port.
+
+        `replicas` is the number per primary (None for the default), `port` is the first node's port (0 for free ports),
+        and `settings` are redis.conf settings for all nodes.
 
         Raises: LabStartError if the nodes cannot be started.
         """
@@ -63,9 +66,10 @@ class LabCluster:
         return self._processes[0].host, self._processes[0].port
 
     async def send_command(self, do: str, port: int = 0) -> str:
-        """Have the launcher process apply `do` ("kill", "stop", "continue", "start" or "add") to the node at `port`.
+        """Kill, suspend, resume or restart the node at `port`, or add a node, through the launcher process.
 
-        Returns the equivalent shell command, for display.
+        `do` is "kill", "stop", "continue", "start" or "add" respectively. Returns the equivalent shell command, for
+        display.
 
         Raises: LabStartError if the launcher reports an error or has exited.
         """

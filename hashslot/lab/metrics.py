@@ -24,9 +24,9 @@ _MOVE_GAP_S = 10.0
 
 
 def find_common_host_prefix(frame: Frame) -> str:
-    """Return the prefix that all node names share, such as "127.0.0.1:", or "" if the nodes are on several hosts.
+    """Return the "host:" prefix shared by all node names in the cluster snapshot `frame`, or "" if the hosts differ.
 
-    Displays strip this prefix and show only the ports.
+    Displays strip this prefix, such as "127.0.0.1:", and show only the ports.
     """
     hosts = {node["name"].rpartition(":")[0] for node in frame["nodes"]}
     return f"{hosts.pop()}:" if len(hosts) == 1 else ""
@@ -53,8 +53,9 @@ class LabMetrics:
         self._keys_moved = 0
 
     def on_sample(self, before: ClusterSample, after: ClusterSample) -> list[LabEvent]:
-        """Update the keys-moved and outage metrics from two consecutive samples. Return events for
-        outages that have ended.
+        """Update the count of moved keys and the slot outages from two consecutive polls of the cluster.
+
+        Returns a timeline event for each outage that ended between `before` and `after`.
         """
         if moved := find_owner_changes(before, after):
             if after.at_s - self._changed_s > _MOVE_GAP_S:
@@ -64,7 +65,11 @@ class LabMetrics:
         return self._outages.on_sample(after)
 
     def on_node_stats(self, at_s: float, node: str, stats: NodeStats, bus_bytes: int | None) -> None:
-        """Record a node's INFO counters and bus byte count at time `at_s`, and update its rates."""
+        """Record the INFO counters `stats` of the node with ID `node` at time `at_s`, and update its per-second rates.
+
+        The rates are requests, CPU use and bus traffic. `bus_bytes` is the total that the node has sent on the cluster
+        bus, or None if it does not report that.
+        """
         previous_s, previous, previous_bytes = self._node_stats.get(node, (at_s, stats, bus_bytes))
         elapsed_s = at_s - previous_s
         if elapsed_s > 0 and stats.requests >= previous.requests:  # A lower counter means that the node restarted.
@@ -76,7 +81,10 @@ class LabMetrics:
         self._node_stats[node] = at_s, stats, bus_bytes
 
     def on_slot_stats(self, slot: int, keys: int, usec: int | None) -> None:
-        """Record the key count and cumulative CPU time of `slot`, as reported by its owner."""
+        """Record in the slot heat map that `slot` holds `keys` keys and has used `usec` microseconds of CPU time in total.
+
+        `usec` is None if the slot's owner does not measure it.
+        """
         self._heat.update(slot, keys, usec)
 
     def build_frame(self, sample: ClusterSample, events: Iterable[LabEvent], with_heat: bool) -> Frame:
@@ -164,7 +172,10 @@ class SlotHeatMap:
         return "processor time" if self._total_usec else "keys"
 
     def update(self, slot: int, keys: int, usec: int | None) -> None:
-        """Record the statistics of `slot`. `usec` is its CPU time on the current owner, or None if that is not measured."""
+        """Record that `slot` holds `keys` keys, and how much CPU time it has used since the previous update.
+
+        `usec` is the slot's total CPU time in microseconds on its current owner, or None if that is not measured.
+        """
         self.keys[slot] = keys
         if usec is not None:
             before = self._total_usec.get(slot, 0)
@@ -172,7 +183,10 @@ class SlotHeatMap:
             self._total_usec[slot] = usec
 
     def encode(self) -> str:
-        """Return one byte per slot, base64-encoded: 0 to 255 on a logarithmic scale relative to the busiest slot."""
+        """Return the heat map as base64 of one byte per slot: 0 for an idle slot, up to 255 for the busiest.
+
+        The scale is logarithmic. It measures recent CPU time if the nodes report it, and otherwise the number of keys.
+        """
         values = self._recent_usec if self._total_usec else self.keys
         scale = math.log1p(max(values)) or 1.0
         return base64.b64encode(bytes(round(255 * math.log1p(value) / scale) if value else 0 for value in values)).decode()

@@ -178,7 +178,7 @@ class ClusterMonitor:
     async def _refresh(self, briefly: bool) -> None:
         """Poll all nodes, replace `self.sample` with the result, and add what has changed to the event timeline.
 
-        With `briefly`, nodes whose CLUSTER NODES reply is cached get only a PING.
+        With `briefly`, a node only gets a PING if its previous CLUSTER NODES and CLUSTER INFO replies can be reused.
         """
         before, self.sample = self.sample, await self._take_sample(briefly=briefly)
         if before.nodes.keys() != self.sample.nodes.keys():
@@ -204,9 +204,10 @@ class ClusterMonitor:
         return build_sample(self.now_s, replies, self.sample, moving)
 
     async def _poll_view(self, address: Address, timeout_s: float) -> tuple[NodesReply, ClusterInfoSample] | None:
-        """Return the CLUSTER NODES and CLUSTER INFO of the node at `address`, or None if it does not reply in `timeout_s`.
+        """Return the parsed CLUSTER NODES and CLUSTER INFO of the node at `address`, or None on an error or a timeout.
 
-        If the node's view is cached, only a PING is sent.
+        If earlier replies of that node are cached, they are returned once it has answered a PING. `timeout_s` limits
+        the wait.
         """
         try:
             if address in self._views:
@@ -231,7 +232,7 @@ class ClusterMonitor:
             return None
 
     async def _poll_all_stats(self) -> None:
-        """Poll INFO and DBSIZE on all responding nodes concurrently."""
+        """Fetch INFO and DBSIZE from all responding nodes concurrently, and update each node's metrics."""
         await asyncio.gather(
             *(self._poll_node_stats(node) for node, node_sample in self.sample.nodes.items() if node_sample.is_responding)
         )
@@ -249,22 +250,22 @@ class ClusterMonitor:
             self._metrics.on_node_stats(self.now_s, node, stats, self.sample.nodes[node].cluster_info.bus_bytes)
 
     async def _watch_slot_stats(self) -> None:
-        """Poll the slot statistics of all primaries until the task is cancelled."""
+        """Keep the slot heat map current by polling CLUSTER SLOT-STATS on all primaries, until cancelled."""
         while True:
             pause_s = await self._poll_primaries(self._poll_slot_stats, *_SLOT_STATS_INTERVAL_RANGE_S)
             self._has_new_slot_stats = True
             await asyncio.sleep(pause_s)
 
     async def _watch_migrations(self) -> None:
-        """Poll the atomic slot migrations of all primaries until the task is cancelled."""
+        """Keep the list of running atomic slot migrations current by polling all primaries, until cancelled."""
         while True:
             await asyncio.sleep(await self._poll_primaries(self._poll_migrations, *_MIGRATION_INTERVAL_RANGE_S))
 
     async def _poll_primaries(self, poll: Callable[[str], Awaitable[bool]], shortest_s: float, longest_s: float) -> float:
-        """Call `poll` for each responding slot owner in turn, and return how many seconds to wait before the next round.
+        """Await `poll(node_id)` for each responding primary that owns slots. Return the seconds to wait before repeating.
 
-        `poll` returns whether the node replied. The wait grows with the slowest reply, within `shortest_s` and
-        `longest_s`.
+        `poll` returns whether the node replied. The wait is proportional to the slowest reply time, and lies between
+        `shortest_s` and `longest_s`.
         """
         slowest_s = 0.0
         for node in list(self.sample.slot_counts):
@@ -288,9 +289,10 @@ class ClusterMonitor:
         return True
 
     async def _poll_migrations(self, node: str) -> bool:
-        """Poll the atomic slot migrations of the node with ID `node`, and return whether it replied.
+        """Fetch and store the running atomic slot migrations of the node with ID `node`. Return whether that succeeded.
 
-        If the node rejects the command, the next call tries the next one in `MIGRATION_QUERIES`.
+        Valkey and Redis list migrations with different commands. If the node rejects one, the next call tries the other
+        (see `MIGRATION_QUERIES`).
         """
         address = self.get_address(node)
         index = self._migration_query_index.get(address, 0)

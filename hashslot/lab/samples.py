@@ -137,11 +137,11 @@ def build_sample(
     previous: ClusterSample,
     migrations: Mapping[int, tuple[str, str]] | None = None,
 ) -> ClusterSample:
-    """Merge the CLUSTER NODES and CLUSTER INFO `replies` of the responding nodes into one sample.
+    """Merge the responding nodes' CLUSTER NODES and CLUSTER INFO `replies` into the cluster's state at time `at_s`.
 
-    If no node responded, the `previous` topology is kept with every node marked as not responding. `migrations` lists
-    atomic slot migrations. They are polled separately and may be stale, so one is kept only if its source still owns
-    the slot.
+    If no node responded, the `previous` topology is kept with every node marked as not responding. `migrations` maps
+    slots in atomic migration to their (source ID, target ID). They are polled separately and may be stale, so one is
+    kept only if its source still owns the slot.
     """
     if not replies:
         return ClusterSample(
@@ -214,7 +214,7 @@ def parse_slot_migrations(reply: Any) -> dict[int, tuple[str, str]]:
 
 
 def fill_in_host(view: NodesReply, host: str) -> NodesReply:
-    """Return `view` with the node's own host set to `host` if it is empty.
+    """Return the parsed CLUSTER NODES reply `view`, with `host` filled in if the host of its `myself` entry is empty.
 
     A node does not know its own address until another node has met it.
     """
@@ -223,7 +223,7 @@ def fill_in_host(view: NodesReply, host: str) -> NodesReply:
 
 
 def parse_cluster_info(fields: Mapping[str, str]) -> ClusterInfoSample:
-    """Build a `ClusterInfoSample` from the fields of CLUSTER INFO."""
+    """Extract the cluster state, failover vote counts and bus bytes sent from the `fields` of CLUSTER INFO."""
     messages = "cluster_stats_messages_auth"
     return ClusterInfoSample(
         state=fields.get("cluster_state", ""),
@@ -234,7 +234,10 @@ def parse_cluster_info(fields: Mapping[str, str]) -> ClusterInfoSample:
 
 
 def parse_node_stats(fields: Mapping[str, str], keys: int) -> NodeStats:
-    """Build `NodeStats` from the fields of INFO and the key count from DBSIZE."""
+    """Extract a node's request, CPU, memory, client and replication statistics from the `fields` of INFO.
+
+    `keys` is the node's DBSIZE, which is included in the result.
+    """
     server_name = fields.get("server_name", "redis")
     version = fields.get(f"{server_name}_version") or fields.get("redis_version", "")
     is_replica = fields.get("role") == "slave"

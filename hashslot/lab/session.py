@@ -96,7 +96,7 @@ async def run_lab(options: LabOptions, echo: Callable[[str], None], on_frame: Ca
 
 
 def _broadcast(frame: Frame, listeners: Iterable[Callable[[Frame], None]]) -> None:
-    """Pass `frame` to every listener."""
+    """Call each of `listeners` with `frame`, a snapshot of the cluster's state and metrics."""
     for listener in listeners:
         listener(frame)
 
@@ -114,9 +114,10 @@ def _make_thread_safe_callbacks(
         return monitor.build_full_frame() | {"whole": True, "actions": actions.available}
 
     async def handle_post(request: dict[str, Any]) -> dict[str, Any]:
-        """Handle the page's POST `request`: look up where its "key" is served, or else perform its "action".
+        """Answer a POST from the lab's web page, whose JSON body `request` has either a "key" or an "action".
 
-        An action returns {"command": the equivalent shell command}, or {"error": message} if it fails.
+        For a key, return its slot and owner and each node's reply for it. An action, such as "kill", is performed, and
+        the result is {"command": the equivalent shell command}, or {"error": message} if it fails.
         """
         if "key" in request:
             return dict(await explain_key(str(request["key"]), monitor, connections))
@@ -141,10 +142,11 @@ def serve_page(
     open_browser: bool,
     echo: Callable[[str], None],
 ) -> Iterator[LabHttpServer]:
-    """Serve the lab's web page at `address` for the duration of the context, and print its URL with `echo`.
+    """Serve the lab's web page at `address` for the duration of the context, and yield the HTTP server.
 
-    `get_full_frame` supplies the cluster's state to a newly connected browser, and `handle_post` answers its POST
-    requests. A non-loopback address is protected by a random token in the URL.
+    The URL is printed with `echo`, and opened in a browser if `open_browser`. `get_full_frame` supplies the cluster's
+    state to a newly connected browser, and `handle_post` answers its POST requests. A non-loopback address is protected
+    by a random token in the URL.
 
     Raises: OSError if the address cannot be bound.
     """
@@ -173,8 +175,9 @@ def replay(
 ) -> None:  # fmt: skip
     """Play back `frames`, a recording's cluster snapshots, at `speed` times their original pace.
 
-    Each goes to `on_frame` and to a web page served at the address `page`, if given. With a page, this keeps serving
-    after the last frame until the user interrupts it.
+    Each snapshot is passed to `on_frame`, if given. If `page` is given, the snapshots are also shown on a web page at
+    that address, which is served until Ctrl-C, even after the last one. `open_browser` opens the page, and `echo`
+    prints status messages.
 
     Raises: InvalidRecordingError if reading `frames` fails; OSError if the page cannot be served.
     """
@@ -183,7 +186,9 @@ def replay(
     listeners: list[Callable[[Frame], None]] = [] if on_frame is None else [on_frame]
 
     def get_full_frame() -> Frame:
-        """Return the current state with all past events, for a page that is opened mid-replay."""
+        """Return the cluster snapshot that was replayed last, with the earlier events, for a browser that connects
+        mid-replay.
+        """
         return latest | {"events": list(past_events), "whole": True, "actions": []}
 
     def reject_post(request: dict[str, Any]) -> dict[str, Any]:

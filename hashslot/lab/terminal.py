@@ -77,7 +77,10 @@ class TerminalView:
         )
 
     def _render_nodes(self, frame: Frame, host_prefix: str) -> Table:
-        """Return the node table, with `host_prefix` removed from node names."""
+        """Return a table with a row for each node of the cluster snapshot `frame`: state, role, slots and statistics.
+
+        `host_prefix` is removed from the node names.
+        """
         table = Table(box=None, pad_edge=False)
         columns = _COLUMNS if self._console.width >= _WIDE_TERMINAL_WIDTH else _COLUMNS[:_NARROW_COLUMN_COUNT]
         for name in columns:
@@ -101,7 +104,11 @@ class TerminalView:
         return table
 
     def _render_slots(self, frame: Frame) -> list[Text]:
-        """Return the lines of the slot map. Each cell has the color of its first slot's owner, and is denser when busier."""
+        """Return the terminal lines that picture all slots of the cluster snapshot `frame`, one character per slot range.
+
+        A character has the color of the node that owns the range's first slot, and a denser shade the busier the range
+        is.
+        """
         owners = {
             cell: owner
             for start, end, owner in frame["slots"]
@@ -121,13 +128,13 @@ class TerminalView:
 
 
 def _render_lag(node: Frame) -> Text:
-    """Return a replica's replication lag, or its link status in red if the link is not up."""
+    """Return the table cell for the replica `node`: its lag in bytes, or its link status in red if the link is not up."""
     is_linked = node["link"] in ("up", "")
     return Text(decimal(node["lag"]) if is_linked else node["link"], "" if is_linked else "red")
 
 
 def _render_metrics(frame: Frame) -> Text:
-    """Return the lines that show the load, latency and cluster-wide metrics of `frame`."""
+    """Return the text lines that show the generated load, its latency and the cluster-wide metrics in `frame`."""
     client, metrics = frame["client"], frame["figures"]
     summary = f"\nload {frame['load']['text']}"
     if client and client["p50"] is not None:

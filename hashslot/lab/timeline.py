@@ -24,7 +24,10 @@ class LabEvent(Struct, frozen=True):
 
 
 def detect_events(before: ClusterSample, after: ClusterSample) -> list[LabEvent]:
-    """Return the events that describe the changes from `before` to `after`, with causes before their effects."""
+    """Compare two polls of the cluster, and return timeline events for what changed from `before` to `after`.
+
+    Examples are a node failing, a replica being promoted and slots moving. Causes are sorted before their effects.
+    """
     events = [
         LabEvent(round(after.at_s, 2), kind, text)
         for node, current in after.nodes.items()
@@ -60,9 +63,10 @@ def detect_events(before: ClusterSample, after: ClusterSample) -> list[LabEvent]
 def _describe_node_changes(
     before: ClusterSample, after: ClusterSample, previous: NodeSample | None, current: NodeSample
 ) -> Iterator[tuple[str, str]]:
-    """Yield the kind and text of an event for each change in one node's reachability, failure flags, votes or role.
+    """Yield a timeline event, as (kind, text), for each change in a node's reachability, failure flags, votes or role.
 
-    `previous` is the node in `before` (None if it is new), and `current` is the node in `after`.
+    `before` and `after` are consecutive polls of the cluster. `previous` is the node's state in `before` (None if the
+    node is new), and `current` is its state in `after`.
     """
     if previous is None:
         if before.nodes:
@@ -96,9 +100,9 @@ def _describe_node_changes(
 
 
 def _describe_cluster_state_changes(before: ClusterSample, after: ClusterSample) -> Iterator[tuple[str, str]]:
-    """Yield the kind and text of events for nodes that have started or stopped reporting the cluster as down.
+    """Yield timeline events, as (kind, text), for nodes whose `cluster_state` left or returned to "ok" between two polls.
 
-    A node that was not responding is not listed as recovered; `_describe_node_changes` reports that.
+    A node that was not responding in `before` is not listed as recovered; `_describe_node_changes` reports that.
     """
     previous_states = {node: node_sample.cluster_info.state for node, node_sample in before.nodes.items()}
     changed = [
@@ -207,8 +211,8 @@ class RedirectTracker:
     def on_counts(self, at_s: float, moved: int, ask: int) -> list[LabEvent]:
         """Record the load generator's total `moved` and `ask` redirect counts at time `at_s`. Call once per second.
 
-        Returns one timeline event that sums up the new redirects once they have paused for a second or lasted ten;
-        otherwise an empty list.
+        Returns an empty list, or one timeline event that sums up a burst of redirects. A burst is reported after a
+        second without new redirects, or when it has lasted ten seconds.
         """
         current = (moved, ask)
         before, self._last = self._last, current

@@ -52,7 +52,9 @@ class FrameBroadcaster:
         self._subscribers: set[queue.Queue[Frame | None]] = set()
 
     def publish(self, frame: Frame) -> None:
-        """Queue `frame` for every subscriber, and drop subscribers whose queue is full. Never blocks."""
+        """Queue the cluster snapshot `frame` for every subscribed browser, dropping those whose queue is full. Never
+        blocks.
+        """
         with self._lock:
             for subscriber in list(self._subscribers):
                 try:
@@ -77,7 +79,7 @@ class FrameBroadcaster:
         return subscriber in self._subscribers
 
     def unsubscribe(self, subscriber: queue.Queue[Frame | None]) -> None:
-        """Stop sending frames to `subscriber`."""
+        """Stop publishing cluster snapshots to the queue `subscriber`."""
         with self._lock:
             self._subscribers.discard(subscriber)
 
@@ -104,10 +106,10 @@ class LabHttpServer(ThreadingHTTPServer):
         self, address: tuple[str, int], token: str, frames: FrameBroadcaster, get_full_frame: Callable[[], Frame],
         handle_post: PostHandler,
     ) -> None:  # fmt: skip
-        """Listen on `address` for the lab's page, which streams the cluster snapshots that are published to `frames`.
+        """Listen on `address` for the lab's web page, and stream to it the cluster snapshots published to `frames`.
 
-        `get_full_frame` supplies the first snapshot of each stream, and `handle_post` answers POST requests. Both kinds
-        of request must carry `token`, which is "" on a loopback address.
+        `get_full_frame` supplies the first snapshot of each stream, and `handle_post` answers POST requests. Stream and
+        POST requests must carry the secret `token`, which is "" on a loopback address.
         """
         self.address_family = socket.AF_INET6 if ":" in address[0] else socket.AF_INET
         super().__init__(address, _LabRequestHandler)
@@ -158,7 +160,11 @@ class _LabRequestHandler(BaseHTTPRequestHandler):
             self._send_error_text(HTTPStatus.NOT_FOUND, "Not found. The lab's page is at /")
 
     def do_POST(self) -> None:
-        """Pass the JSON object in the request body to the server's `handle_post`, and reply with the result."""
+        """Answer a POST from the lab's page, which asks for a key lookup or an action such as killing a node.
+
+        The JSON body goes to the server's `handle_post`, whose result is sent back as JSON. A wrong host, token or body
+        gets an HTTP error.
+        """
         if not (self._check_host() and self._check_token()):
             return
         length = self.headers.get("Content-Length", "")
@@ -178,9 +184,9 @@ class _LabRequestHandler(BaseHTTPRequestHandler):
         self._send(HTTPStatus.OK, json.dumps(self.server.handle_post(request)).encode(), "application/json")
 
     def _check_host(self) -> bool:
-        """Return True if the Host header names this server or a token is required. Otherwise send a 421 and return False.
+        """Return whether the request's Host header is acceptable, and send a 421 response if it is not.
 
-        This prevents DNS rebinding.
+        To prevent DNS rebinding, the header must name this server. Any host is accepted if the server requires a token.
         """
         host = re.sub(r":\d*$", "", self.headers.get("Host", "").lower())
         if host in self.server.get_allowed_hosts() or self.server.token:

@@ -86,7 +86,7 @@ def _list_scenarios() -> None:
 
 
 def _read_scenario_source(name: str) -> str:
-    """Return the source text of a built-in scenario or a scenario file."""
+    """Return the source text of the scenario `name`, which is a file path or the name of a built-in scenario."""
     from inspect import getsourcefile
 
     from hashslot.simulation.scenario import load_scenario
@@ -135,7 +135,10 @@ def _run_and_report(
 
 
 def _create_progress_bar() -> Any:
-    """Return a context manager that yields a progress callback, or None if standard error is not a terminal."""
+    """Return a context manager that shows a progress bar for simulation runs, and yields the callback that updates it.
+
+    If stderr is not a terminal, the context manager shows nothing and yields None.
+    """
     if not sys.stderr.isatty():
         return nullcontext()
     from hashslot.simulation.progress import RunProgressBar

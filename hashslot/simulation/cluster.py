@@ -91,8 +91,9 @@ class SimulatedCluster(World):
     ) -> None:
         """Build a simulated cluster of `nodes` hosts, run it until it has converged, and start its clients' writes.
 
-        `latency`, `loss` and `disk` set the network delay, packet loss and fsync time. Clients send `writes` writes per
-        second to each shard, and WAIT for `wait` replicas. `tells` records a timeline of events.
+        `seed` makes the run reproducible, and `replicas` is the number per primary. `latency`, `loss` and `disk` set
+        the network delay, packet loss and fsync time. Clients send `writes` writes per second to each shard, and WAIT
+        for `wait` replicas. If `tells` is true, a timeline of events is recorded.
 
         Raises: ScenarioError if a parameter is invalid.
         """
@@ -132,7 +133,10 @@ class SimulatedCluster(World):
             self._send_client_write()
 
     def new_host(self, name: str, ip: str, settings: MachineSettings) -> SimulatedHost:
-        """Create the next host, named p1, p2, ... or r1, r2, ... by its initial role instead of `name`."""
+        """Create a simulated host at `ip` with `settings`, add it to `hosts`, and return it.
+
+        `name` is ignored: the initial primaries are named p1, p2, ... and the replicas r1, r2, ...
+        """
         index = len(self.hosts)
         name = f"p{index + 1}" if index < self.primary_count else f"r{index + 1 - self.primary_count}"
         host = SimulatedHost(self, name, ip, settings)
@@ -290,9 +294,10 @@ class SimulatedCluster(World):
         end_description: str = "",
         end: Callable[[SimulatedHost], None] | None = None,
     ) -> None:
-        """Apply `begin` to each of `hosts` and record `description` in the timeline.
+        """Start a simulated fault by calling `begin` on each of `hosts`, and record `description` in the timeline.
 
-        If `lasts` is given, apply `end` to each host after that duration and record `end_description`.
+        If the duration `lasts` is given, end the fault after that time: call `end` on each host and record
+        `end_description`.
         """
         for host in hosts:
             if begin is not None:
@@ -303,7 +308,9 @@ class SimulatedCluster(World):
             return
 
         def undo() -> None:
-            """End the injected fault: call `end` on each affected host, and record that in the timeline."""
+            """End a simulated fault whose duration is over: undo it on each affected host, and record
+            that in the timeline.
+            """
             for host in hosts:
                 end(host)
                 self._record_event(host.name, end_description)
@@ -317,16 +324,17 @@ class SimulatedCluster(World):
             self.recorder.record_event(name, text)
 
     def _record_state(self, host: SimulatedHost) -> None:
-        """Add the current state of `host` to the timeline, if one is being recorded."""
+        """Add the current state of `host` (serving, replica, down and so on) to the timeline, if one is being recorded."""
         if self.recorder is not None:
             self.recorder.record_state(host)
 
     # Clients ------------------------------------------------------------------------------------------------------
 
     def _send_client_write(self) -> None:
-        """Send one write to the next shard in turn, and schedule the following write.
+        """Simulate a client's write to a random slot, taking the shards round-robin, and schedule the next write.
 
-        Clients can reach every host, and know at once which hosts serve a slot.
+        The write counts as refused if no host accepts it. Clients can reach every host, and know at once which hosts
+        serve a slot.
         """
         shard, self._writes_sent = self._writes_sent % self.primary_count, self._writes_sent + 1
         first, end = (*self._first_slots, SLOT_COUNT)[shard : shard + 2]
@@ -359,7 +367,10 @@ class SimulatedCluster(World):
         self.acknowledged.append(value)
 
     def _find_shard(self, value: int) -> int:
-        """Return the index of the shard that initially owned the slot of the write `value` (`value` modulo 16384)."""
+        """Return the index of the shard that a simulated write belongs to in the initial slot layout.
+
+        The integer `value` identifies the write, and its slot is `value` modulo 16384.
+        """
         return bisect(self._first_slots, value % SLOT_COUNT) - 1
 
     def longest_outage_ms(self, shard: int) -> int:
@@ -412,7 +423,7 @@ def _parse_loss_rate(given: Any) -> float:
 
 
 def _build_network_faults(latency: Any, loss: Any) -> NetworkFaults:
-    """Return the network faults for a mean one-way `latency` and a packet `loss` rate."""
+    """Return the simulated network's delay range and loss rate for a mean one-way `latency` and a packet `loss` rate."""
     mean_ms = parse_duration_ms(latency, "latency")
     return NetworkFaults(loss=_parse_loss_rate(loss), delay_ms=(mean_ms // 2, mean_ms + (mean_ms + 1) // 2))
 

@@ -119,7 +119,10 @@ _OLD_MEMBERS = {
 
 
 def execute_user_file(path: Path, module_name: str) -> ModuleType:
-    """Execute the Python file at `path` as a module that can import hashslot's old module names, and return it."""
+    """Execute the user's scenario file at `path` as a module called `module_name`, and return the module.
+
+    The file may import hashslot modules by the names that they had in earlier versions.
+    """
     spec = importlib.util.spec_from_file_location(module_name, path)
     assert spec is not None and spec.loader is not None
     module = importlib.util.module_from_spec(spec)
@@ -149,7 +152,10 @@ def _import_with_old_names(
 
 @cache
 def _create_stand_in(old_name: str) -> ModuleType:
-    """Return a module object with the members that the old module or package `old_name` had."""
+    """Return a substitute for the renamed hashslot module or package `old_name`, so that older scenario files run.
+
+    The substitute offers the current module's public members, under their former names too.
+    """
     stand_in = ModuleType(old_name)
     if old_name in _OLD_MODULES:
         current_name, renamed = _OLD_MODULES[old_name]

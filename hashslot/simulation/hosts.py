@@ -41,9 +41,9 @@ class SimReplicationLink:
 
     @property
     def is_up(self) -> bool:
-        """Whether both processes that opened this replication link are still running, without a restart.
+        """Whether this replication link is still alive: neither the primary nor the replica has stopped or restarted.
 
-        Also False once the primary's data has been replaced, as by a full sync.
+        The link also ends when the primary's own data is replaced, as by a full sync.
         """
         ends = (self._connection.a, self._connection.b)
         return (
@@ -53,22 +53,28 @@ class SimReplicationLink:
 
     @property
     def _is_current(self) -> bool:
-        """Whether the replica still reads this link as its primary's stream. A promoted replica does not."""
+        """Whether the replica still replicates over this link. False once it is promoted or follows another primary."""
         return self.replica.stream is self and self.replica.following[0] == self.primary.id
 
     def send(self) -> None:
-        """Send the primary's writes so far over the simulated network; on arrival, the replica applies those it lacks."""
+        """Send the primary's write log over the simulated network. On arrival, the replica applies the writes that it
+        lacks.
+        """
         until = len(self.log)
         self._transmit(self._connection.a, lambda: self._apply_log(until))
 
     def request_ack(self, on_ack: Callable[[int], None]) -> None:
-        """Send REPLCONF GETACK after all logged writes. If the ACK arrives, call `on_ack` with the replica's offset."""
+        """Simulate REPLCONF GETACK: have the replica apply all writes so far and acknowledge its offset.
+
+        If the acknowledgement reaches the primary, `on_ack` is called with that offset.
+        """
         until = len(self.log)
 
         def send_ack() -> None:
-            """On the replica, handle a GETACK: apply the writes that preceded it, and send the offset to the primary.
+            """Handle a simulated REPLCONF GETACK on the replica: apply the writes sent before it, and reply with the
+            offset.
 
-            Does nothing if the replica no longer follows this link.
+            Does nothing if the replica no longer replicates over this link.
             """
             if self._is_current:
                 self._apply_log(until)
@@ -83,12 +89,18 @@ class SimReplicationLink:
             self._connection.b.in_flight.clear()
 
     def _transmit(self, source: ConnectionEnd, action: Callable[[], None]) -> None:
-        """Send a message from the `source` end. `action` runs when the other host receives it."""
+        """Simulate a message from `source`, one end of this replication link, to the other end.
+
+        The message has no content: `action` is called when the other host receives it.
+        """
         network = self.primary.world.network
         network.transmit_reliably(self._connection, source, lambda target: target.host.receive(action))
 
     def _apply_log(self, until: int) -> None:
-        """Bring the replica's data up to the primary's first `until` writes, if it still follows this link."""
+        """Apply to the replica those of the primary's first `until` writes that it lacks.
+
+        Does nothing if the replica no longer replicates over this link.
+        """
         replica = self.replica
         if self._is_current and len(replica.writes) < until:
             replica.writes += self.log[len(replica.writes) : until]
@@ -117,7 +129,7 @@ class SimulatedHost(ServingNode):
     def start(self, saved: SavedState | None = None) -> None:
         """Start the simulated node from the cluster state `saved`, or else from its nodes.conf, or else as a new node.
 
-        An fsync that was blocking the previous process no longer counts.
+        The new process starts at once, even if the previous one was waiting for an fsync.
         """
         self._busy_until_ms = 0
         super().start(saved)
@@ -128,16 +140,18 @@ class SimulatedHost(ServingNode):
             super().step(event)
 
     def _defer_if_disk_busy(self, action: Callable[[], None]) -> bool:
-        """If the process is blocked on fsyncing nodes.conf, schedule `action` for afterwards and return True.
+        """If the simulated node is blocked on an fsync of nodes.conf, schedule `action` for afterwards and return True.
 
-        The action is dropped if the process restarts in between.
+        Otherwise return False without running `action`. A scheduled action is dropped if the node restarts first.
         """
         wait_ms, incarnation = self._busy_until_ms - self.world.now_ms, self.incarnation
         if wait_ms <= 0 or not self.running:
             return False
 
         def run_deferred() -> None:
-            """Run the `action` that waited for the disk, unless the process has restarted in the meantime."""
+            """Run the `action` that was postponed during a simulated fsync, unless the node has
+            restarted in the meantime.
+            """
             if self.incarnation == incarnation:
                 action()
 
@@ -193,12 +207,17 @@ class SimulatedHost(ServingNode):
         return self._defer_if_disk_busy(lambda: self.retry_writes([value])) or super().handle_client_write(value)
 
     def on_write_logged(self, slot: int, value: int) -> None:
-        """Send the newly logged write to all connected replicas."""
+        """Replicate a simulated client write that this node has just executed to all its connected replicas.
+
+        `slot` and `value`, which identify the write, are unused: each replica is sent all the writes that it lacks.
+        """
         for link in self._get_live_links():
             link.send()
 
     def reply_to_client(self, value: int, confirmed: bool) -> None:
-        """Tell the simulated clients how the write `value` ended: OK if `confirmed`, else a closed connection."""
+        """Answer the simulated client write identified by `value`: OK if `confirmed`, otherwise by
+        closing the connection.
+        """
         self.world.on_write_reply(self, value, confirmed)
 
     def wait_for_replicas(self, replicas: int, done: Callable[[], None]) -> None:
@@ -206,12 +225,17 @@ class SimulatedHost(ServingNode):
         incarnation, until, confirmed = self.incarnation, len(self.writes), set[str]()
 
         def make_ack_handler(name: str) -> Callable[[int], None]:
-            """Return the callback that counts an ACK from the replica called `name` towards this WAIT."""
+            """Return a callback that counts an acknowledgement from the replica called `name` towards the simulated WAIT.
+
+            The callback takes the replica's acknowledged offset.
+            """
 
             def on_ack(offset: int) -> None:
-                """Count this replica once if its acknowledged `offset` covers the writes; call `done` when enough have.
+                """Count a replica towards the simulated WAIT if its acknowledged `offset` includes all writes before
+                the WAIT.
 
-                Ignored if the primary has stopped or restarted since the WAIT began.
+                Each replica counts once, and the WAIT's `done` callback is called when enough have. Does nothing if the
+                primary has stopped or restarted since the WAIT began.
                 """
                 if self.running and self.incarnation == incarnation and offset >= until and name not in confirmed:
                     confirmed.add(name)
@@ -224,7 +248,10 @@ class SimulatedHost(ServingNode):
             link.request_ack(make_ack_handler(link.replica.name))
 
     def receive(self, action: Callable[[], None]) -> None:
-        """Run `action`, received over a replication link, as soon as the process is neither paused nor blocked."""
+        """Deliver a simulated replication message to this host by calling `action`, which applies the message.
+
+        If the node is paused or blocked on an fsync, the call is postponed until the node runs again.
+        """
         if self._defer_if_disk_busy(lambda: self.receive(action)):
             return
         if self.paused_events is not None:
@@ -233,7 +260,7 @@ class SimulatedHost(ServingNode):
             action()
 
     def replicate(self) -> bool:
-        """Connect to the primary if necessary, and return whether the replication link is up.
+        """Connect this simulated replica to its primary if necessary, and return whether the replication link is up.
 
         A new link starts with a copy of all the primary's data.
         """
@@ -257,7 +284,10 @@ class SimulatedHost(ServingNode):
         return self.followers
 
     def _request_replica_acks(self) -> None:
-        """Send REPLCONF GETACK over every replication link, and pass each ACK to the state machine."""
+        """Ask every connected replica for its offset (REPLCONF GETACK), so that this primary can confirm its writes.
+
+        Each acknowledgement is passed to the cluster state machine when it arrives.
+        """
         incarnation = self.incarnation
         self.cluster.stream_end = len(self.writes)
         self.cluster.on_getack_sent()
@@ -266,8 +296,10 @@ class SimulatedHost(ServingNode):
             """Return the callback that reports the offset acknowledged by `replica` to this primary's state machine."""
 
             def on_ack(offset: int) -> None:
-                """Report the replica's acknowledged `offset` to the state machine, unless this primary stopped or
-                restarted.
+                """Report a replica's acknowledged `offset` to the primary's cluster state machine, which confirms
+                writes with it.
+
+                Does nothing if the primary has stopped or restarted since it requested the acknowledgement.
                 """
                 if self.running and self.incarnation == incarnation:
                     self.cluster.stream_end = len(self.writes)

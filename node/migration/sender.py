@@ -37,10 +37,10 @@ class ExportSender:
         unsent: Callable[[], int],
         close: Callable[[], None],
     ) -> None:
-        """Create the sender of the export `job`. No keys are sent until `start_snapshot`.
+        """Create the sender that streams the keys and writes of the slot migration `job` to the target node.
 
-        `write` sends bytes on the connection to the target, `unsent` returns how many are still buffered, and `close`
-        closes it.
+        No keys are sent until `start_snapshot`. The callbacks operate on the connection to the target: `write` sends
+        bytes, `unsent` returns how many bytes are still buffered, and `close` closes the connection.
         """
         self._node = node
         self._migrations = migrations
@@ -56,12 +56,15 @@ class ExportSender:
 
     @property
     def unsent_bytes(self) -> int:
-        """The number of bytes buffered here or in the connection."""
+        """The number of bytes waiting to be sent to the migration's target, in this sender or in its connection."""
         return 0 if self._closed else self._unsent() + sum(map(len, self._output))
 
     @property
     def refusal_hint(self) -> str:
-        """A hint to append to a connection error: the target may lack the module for a value sent. "" if none was sent."""
+        """A sentence to append to a connection error, saying that the target may lack a Redis module.
+
+        It is "" unless a value of a module type, such as JSON, has been sent to the target.
+        """
         key = None if self._snapshot is None else self._snapshot.module_key
         if key is None:
             return ""
@@ -74,9 +77,10 @@ class ExportSender:
         self.flush()
 
     def forward_write(self, slot: int, args: Args) -> None:
-        """Queue the write command `args` for the target, if `slot` is being exported and the snapshot has reached it.
+        """Queue the write command `args` for the migration's target, if the snapshot has already reached `slot`.
 
-        Otherwise the snapshot will include its effect anyway, or the slot is not part of this migration.
+        Does nothing if `slot` is not being migrated, or if the snapshot has yet to copy the slot and so will include
+        the write's result.
         """
         snapshot = self._snapshot
         if snapshot is None or not snapshot.must_forward_writes(slot):
@@ -93,7 +97,10 @@ class ExportSender:
             self._node.io.call_later(0, self.flush)
 
     def flush(self) -> None:
-        """Write the buffered output. Fail the job if the connection exceeds the replica output buffer limit."""
+        """Send the buffered commands to the migration's target.
+
+        Fails the migration if the unsent bytes then exceed the hard `client-output-buffer-limit` for replicas.
+        """
         self._flush_scheduled = False
         if not self._output or self._closed:
             return
@@ -117,9 +124,10 @@ class ExportSender:
         node.io.call_later(0, self._send_slice)
 
     def _send_slice(self) -> None:
-        """Send the next keys of the snapshot (about a millisecond's work), and schedule the next call.
+        """Send the target the next keys of the migrating slots (about a millisecond's work), and schedule the next call.
 
-        Waits instead while too much output is unsent. After the last key, the job gets a `SnapshotSent` event.
+        If the connection is congested, only the next call is scheduled. After the last key, the migration job gets a
+        `SnapshotSent` event.
         """
         snapshot = self._snapshot
         if snapshot is None or self._closed:
@@ -143,7 +151,10 @@ class ExportSender:
             self._node.io.call_later(0, self._send_slice)
 
     def _set_paused_slot(self, slot: int) -> None:
-        """Pause writes to `slot` (-1 for none), and resume writes to the slot that was paused before."""
+        """Make `slot` the one slot whose client writes are paused while a large value in it is sent; -1 means none.
+
+        Writes to the previously paused slot resume.
+        """
         if slot == self._paused_slot:
             return
         previous, self._paused_slot = self._paused_slot, slot
@@ -155,9 +166,10 @@ class ExportSender:
     # Handover ---------------------------------------------------------------------------------------------------------
 
     def wait_for_drain(self) -> None:
-        """Send the job a `BacklogDrained` event once the target has nearly caught up. Polls without blocking.
+        """Notify the migration job (`BacklogDrained`) once little output remains to be sent to the target.
 
-        That is when the unsent output is within `slot-migration-max-failover-repl-bytes`, or at once if that is -1.
+        Polls on a timer, without blocking, until the unsent bytes are within `slot-migration-max-failover-repl-bytes`.
+        If that setting is -1, the job is notified at once.
         """
         if self._closed:
             return

@@ -29,7 +29,10 @@ class SetslotBatch:
         self._size_at_last_check = 0
 
     def defer_reply(self) -> Deferred:
-        """Add an applied SETSLOT command to the batch, and return its reply, which is resolved once nodes.conf is saved."""
+        """Return the pending reply for a SETSLOT that was just applied, and schedule a save of nodes.conf.
+
+        The reply is resolved after that save, which all SETSLOT commands in the batch share.
+        """
         reply = Deferred()
         if not self._pending_replies:
             self._node.io.call_soon(self._commit_if_idle)

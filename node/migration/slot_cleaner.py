@@ -60,7 +60,10 @@ class SlotCleaner:
             self._delete_slice()
 
     def finish_slots(self, slots: Iterable[int]) -> None:
-        """Delete at once all remaining keys in those of `slots` whose incremental deletion is in progress."""
+        """Finish the background deletion of `slots` now, by deleting all their remaining keys.
+
+        Slots whose keys were not already being deleted are left alone.
+        """
         for slot in slots:
             if slot in self._slots:
                 self._delete_keys(slot, 1 << 62)
@@ -69,7 +72,7 @@ class SlotCleaner:
     def _delete_slice(self) -> None:
         """Delete up to `_KEYS_PER_SLICE` keys from the slots being emptied, and schedule another call if any remain.
 
-        On a replica, give up instead: its primary deletes the keys.
+        If this node has become a replica, abandon the deletion instead, because its primary will delete the keys.
         """
         self._slice_scheduled = False
         if self._node.slow_path_flags & _REPLICA:
@@ -111,7 +114,7 @@ class SlotCleaner:
         return len(keys) + 4
 
     def _run_due_callbacks(self) -> None:
-        """Call the `on_done` callbacks whose slots are all empty."""
+        """Call and forget each `on_done` callback given to `clean_slots` whose slots have now all been emptied."""
         for entry in list(self._callbacks):
             if not any(slot in self._slots for slot in entry[0]):
                 self._callbacks.remove(entry)

@@ -39,10 +39,11 @@ class SlotSnapshot:
     def __init__(
         self, database: Database, slots: Sequence[int], options: SaveOptions, free: Callable[[list[Any]], None]
     ) -> None:
-        """Start a snapshot of `slots`, and register it with `database` to be notified before keys change.
+        """Start an incremental snapshot that encodes the keys of `slots` as commands, for a slot migration.
 
-        `options` control how values are serialized for RESTORE. At the end, `free` is called with the snapshot's
-        leftover state, to release it incrementally.
+        The snapshot registers with `database` to be notified before keys change. `options` control how values are
+        serialized for RESTORE. At the end, `free` is called with the snapshot's leftover bookkeeping, to release it
+        incrementally.
         """
         self.finished = False
         self.paused_slot = -1
@@ -61,16 +62,20 @@ class SlotSnapshot:
         database.walkers.append(self)
 
     def must_forward_writes(self, slot: int) -> bool:
-        """Return whether writes to `slot` must be sent on to the migration's target.
+        """Return whether writes to `slot` must be forwarded to the migration's target.
 
-        They must if the snapshot includes the slot and has already reached it, since it will not see their result.
+        That is the case once the snapshot has started or finished copying `slot`, because the copy may miss later
+        writes.
         """
         return bool(self._included_slots[slot]) and (self.finished or slot <= self._cursor.slot)
 
     # Keyspace callbacks -----------------------------------------------------------------------------------------------
 
     def before_change(self, database: Database, slot: int, key: bytes) -> None:
-        """Append `key` to the output before it is modified, if the snapshot is in its `slot` and has not encoded it yet."""
+        """Add the current value of `key` to the snapshot's output, because the key is about to be modified.
+
+        Applies only if the snapshot is currently copying `slot` and has not encoded the key yet.
+        """
         cursor = self._cursor
         if self.finished or not self._included_slots[slot]:
             return
@@ -80,9 +85,10 @@ class SlotSnapshot:
             self._encode_key(slot, key)
 
     def send_keys_early(self, slot: int, keys: Iterable[bytes]) -> None:
-        """Append to the output now those of `keys` that the snapshot has not encoded yet, if it is currently in `slot`.
+        """Add `keys` to the snapshot's output now, ahead of their turn, if `slot` is currently being copied.
 
-        Call this before forwarding a command that may read them, so that the target has them first.
+        Keys that are already encoded are skipped. Call this before forwarding a command that may read `keys`, so that
+        the migration's target has them first.
         """
         if slot == self._cursor.slot and not self.finished:
             for key in keys:
@@ -134,7 +140,10 @@ class SlotSnapshot:
         self.paused_slot = cursor.slot if self._chunks is not None or self._large_keys else -1
 
     def _start_large_value(self, key: bytes) -> None:
-        """Make the large value at `key` the one that `step` encodes chunk by chunk, unless it was already encoded."""
+        """Begin encoding the large value at `key`; later calls of `step` output it chunk by chunk.
+
+        Does nothing if the snapshot has already encoded the key.
+        """
         cursor = self._cursor
         if key not in cursor.batch:
             return
@@ -145,9 +154,10 @@ class SlotSnapshot:
         self._chunks = encode_as_commands(key, value, cursor.expires.get(key), self._options)
 
     def _write_chunk(self, chunks: Iterator[bytes]) -> int:
-        """Append the next command from `chunks`, the encoding of a large value, to the output.
+        """Append the next command from `chunks`, the commands that recreate a large value, to the snapshot's output.
 
-        Return the work done, in units of one small string. If there is none left, the value is marked as finished.
+        If `chunks` is exhausted, mark the value as finished instead. Returns the work done, where encoding one small
+        string counts as 1.
         """
         chunk = next(chunks, None)
         if chunk is None:
