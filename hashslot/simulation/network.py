@@ -161,9 +161,10 @@ class SimNetwork:
         return min_ms + random_below(self.random, max_ms + 1 - min_ms)
 
     def draw_retransmit_delay_ms(self, timeout_ms: int) -> int:
-        """Return a random extra delay from TCP retransmissions, or 0 unless `tcp` is set.
+        """Return a random extra delay for a message that TCP has to retransmit, drawn from the simulated loss rate.
 
-        The retransmission timeout starts at `timeout_ms` and doubles with each loss.
+        The retransmission timeout starts at `timeout_ms` and doubles with each loss. Returns 0 if the network does not
+        simulate TCP (`self.tcp`).
         """
         if not self.faults.loss:
             return 0
@@ -180,11 +181,10 @@ class SimNetwork:
         *,
         may_repeat: bool = False,
     ) -> None:
-        """Send a message from the `source` end of `connection`, subject to faults.
+        """Send a message from the `source` end of `connection`, subject to the simulated delays, losses and partitions.
 
-        `deliver` is called with the receiving end.
-
-        With `tcp`, the message can be duplicated only if `may_repeat` is true.
+        When the message arrives, `deliver` is called with the receiving end. If the network simulates TCP (`self.tcp`),
+        lost messages are retransmitted, and a message can arrive twice only if `may_repeat` is true.
         """
         if self.faultless:
             target = connection.other_end(source)
@@ -238,7 +238,11 @@ class SimNetwork:
             self._deliver_due(source, target)
 
     def _deliver_due(self, source: ConnectionEnd, target: ConnectionEnd) -> None:
-        """Deliver the due messages in flight to `target`, in order. Retry later while a partition blocks them."""
+        """Deliver, in order, the messages from `source` to `target` whose simulated arrival time has come.
+
+        Runs again later if more are in flight or a partition blocks them. If `target` is closed, they are dropped, and
+        a running host answers with a connection reset.
+        """
         arriving, now_ms = target.in_flight, self.clock.now_ms
         assert arriving is not None
         while arriving:

@@ -169,15 +169,18 @@ class SimNode:
             self.step(event)
 
     def _make_tick_callback(self, incarnation: int) -> Callable[[], None]:
-        """Return a self-rescheduling callback that sends the node's state machine a `Tick` every 100 simulated ms.
+        """Return a callback that sends the node's state machine a `Tick` every 100 simulated ms, once it is first called.
 
-        It stops when the process is killed or its start count is no longer `incarnation`.
+        `incarnation` counts how often the node has been started. The ticks end when the node is killed or started
+        again.
         """
 
         def tick() -> None:
-            """Replicate and send the state machine a `Tick` (unless paused), then schedule the next tick.
+            """Run one 100 ms tick of the simulated node: copy its primary's new writes, and send its state machine a
+            `Tick`.
 
-            Does nothing once the process has stopped or restarted.
+            Then schedules itself again. A paused node skips the work. The ticks end once the node has stopped or
+            restarted.
             """
             if self.running and self.incarnation == incarnation:
                 if self.paused_events is None:
@@ -220,10 +223,11 @@ class SimNode:
                 )
 
     def _make_getack_callback(self, replica: SimNode, replica_incarnation: int, incarnation: int) -> Callable[[], None]:
-        """Return the callback for a REPLCONF GETACK's arrival at `replica`, which catches up and sends its ACK.
+        """Return a callback that simulates this primary's REPLCONF GETACK arriving at `replica`.
 
-        `incarnation` and `replica_incarnation` are the start counts of the two processes. The exchange is dropped if
-        either has restarted since, or is paused or unreachable.
+        The callback makes the replica catch up and send back an ACK with its offset. `incarnation` and
+        `replica_incarnation` count how often the primary and the replica had been started when the GETACK was sent. No
+        ACK arrives if either node has restarted since, or is paused or unreachable.
         """
         can_connect = self.world.network.can_connect
 
@@ -243,9 +247,10 @@ class SimNode:
                 self.apply_effects(effects)
 
         def on_arrival() -> None:
-            """Handle a GETACK on the replica: catch up with the primary, and schedule the ACK's arrival there.
+            """Simulate a REPLCONF GETACK arriving at the replica, which copies its primary's new writes and sends an ACK.
 
-            Nothing is sent if the replica has stopped, restarted or paused, or its replication link is down.
+            The ACK reaches the primary after a network delay. Nothing is sent if the replica has stopped, restarted or
+            paused, or its replication link is down.
             """
             if (
                 replica.running
@@ -258,9 +263,10 @@ class SimNode:
         return on_arrival
 
     def replicate(self) -> bool:
-        """Copy new writes from the primary, or advance a full sync if the histories differ.
+        """Make this simulated replica copy its primary's new writes, and return whether the replication link is up.
 
-        Return whether the link is up.
+        If the replica has writes that the primary lacks, a full sync replaces its data instead. That takes
+        `full_sync_ms`, and calls return False until it is complete.
         """
         if self.cluster.loading:
             return False
@@ -288,7 +294,10 @@ class SimNode:
         return True
 
     def _report_replication_state(self) -> None:
-        """Replicate, then report the loading state, offset and link status to the state machine. Runs at each tick."""
+        """Report this node's loading state, replication offset and replication link status to its state machine.
+
+        A replica first copies its primary's new writes. Runs at each tick.
+        """
         self.cluster.loading = self.now_ms < self.loaded_ms
         self.cluster.gossip.wall_ahead_ms = self.wall_offset_ms - self.clock_offset_ms
         if self.behaves_like_redis:
@@ -308,8 +317,9 @@ class SimNode:
         incarnation = self.incarnation
 
         def report_paused() -> None:
-            """Tell the state machine that writes are paused, and at which offset, unless the process
-            stopped or restarted.
+            """Report to the state machine that client writes are paused for a manual failover, with the final offset.
+
+            Does nothing if the simulated node has stopped or restarted since the pause began.
             """
             if self.incarnation == incarnation and self.running:
                 self.apply_effects(self.cluster.on_writes_paused(len(self.writes), self.now_ms))
@@ -332,9 +342,10 @@ class SimNode:
         self.apply_effects(self.cluster.step(event, self.now_ms), event)
 
     def apply_effects(self, effects: Sequence[events.Effect], cause: events.Event | None = None) -> None:
-        """Apply the state machine's `effects` in order.
+        """Carry out the state machine's `effects` (send, connect, save and so on) in the simulation, in order.
 
-        `cause` is the event that produced them, or None for an admin command.
+        `cause` is the event that produced them, or None for an admin command. It is only passed on to the world's
+        `watch` hook.
         """
         if self.world.watch is not None:
             self.world.watch(self, cause, effects)
@@ -344,7 +355,10 @@ class SimNode:
             self.world.after_step(self)
 
     def on_disconnected(self, end: ConnectionEnd) -> None:
-        """Notify the state machine that the connection at `end` has closed, unless the link is already gone."""
+        """Tell this node's state machine that the other side has closed the bus connection whose local end is `end`.
+
+        Does nothing if this node has already closed that connection itself.
+        """
         entry = self.ends.get(end.link)
         if entry is not None and entry[1] is end:
             del self.ends[end.link]

@@ -67,7 +67,10 @@ class PlacementScheme(ABC):
         self.nodes.append(node)
 
     def remove(self, node: str) -> None:
-        """Remove `node`. The last node takes over its index, which matters for schemes that number their nodes."""
+        """Remove the node named `node`, so that later calls of `place` assign no keys to it.
+
+        The last node in the list takes over its index, which matters for schemes that number their nodes.
+        """
         index = self.nodes.index(node)
         last = self.nodes.pop()
         if last != node:
@@ -104,7 +107,7 @@ class HashSlotScheme(PlacementScheme):
         return slots
 
     def _apply_moves(self, planned: Sequence[moves.Move]) -> None:
-        """Assign the slots of each planned move to the move's target."""
+        """Update the table of slot owners: give the slots of each move in `planned` to that move's target node."""
         for move in planned:
             for slot in move.slots:
                 self._owner[slot] = move.target

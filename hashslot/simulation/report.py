@@ -90,7 +90,11 @@ class Report:
     # Text ---------------------------------------------------------------------------------------------------------
 
     def table(self) -> tuple[list[str], list[list[str]]]:
-        """Return the column headings and rows of the results table. Cells show the median, and the range if seeds differ."""
+        """Return the column headings and the rows of the results table, with one row per combination of parameter values.
+
+        A cell shows a metric's median over the seeds, and its range if it varies. A single run gets one (metric, value)
+        row per metric instead.
+        """
         names = self.figures
         if len(self.runs) == 1:
             return ["metric", "value"], [[format_label(name), format_value(self.runs[0].figures[name])] for name in names]
@@ -187,7 +191,10 @@ class Report:
         return [*numbers, *self.swept, ""][0]
 
     def _draw_timeline(self) -> str:
-        """Return the SVG timeline of a single run, with up to eight faults and elections marked."""
+        """Return an SVG chart of each host's state over time, for a report that has a single run.
+
+        Up to eight faults and elections are marked on it.
+        """
         recorded = self.runs[0].timeline
         assert recorded is not None
         marks: dict[str, int] = {}
@@ -209,5 +216,7 @@ class Report:
 
 
 def _format_legend_value(name: str, value: Any) -> str:
-    """Format a parameter for a chart legend: a string by itself, a number with the parameter's name."""
+    """Return the chart legend text for the parameter `name` at `value`: "nodes 6" for a number, only
+    `value` for a string.
+    """
     return value if isinstance(value, str) else f"{format_name(name)} {format_value(value)}"

@@ -75,9 +75,10 @@ class Scenario:
     """Whether all runs must be done in the calling process."""
 
     def __reduce__(self) -> tuple[type[Scenario], tuple[Any, ...]]:
-        """Pickle the scenario's description without a user's functions, which the loading process could not import.
+        """Return the data that `pickle` stores for this scenario, leaving out functions that a user has written.
 
-        An unpickled report therefore has all its results, but can be run again only if its scenario is built in.
+        The process that unpickles it could not import them. An unpickled report therefore has all its results, but can
+        be run again only if its scenario is built in.
         """
         function = self.function if self.source in READY else _raise_not_pickled
         defaults = {
@@ -88,7 +89,7 @@ class Scenario:
 
     @property
     def has_cluster(self) -> bool:
-        """Whether the scenario's function takes a simulated cluster."""
+        """Whether the scenario's function has a `cluster` parameter, so that each run needs a `SimulatedCluster`."""
         return "cluster" in inspect.signature(self.function).parameters
 
     def resolve_parameters(self, given: Mapping[str, Any]) -> dict[str, list[Any]]:
@@ -108,7 +109,11 @@ class Scenario:
         return resolved
 
     def run_once(self, parameters: dict[str, Any], seed: int, *, record_timeline: bool = False) -> ScenarioRun:
-        """Run the scenario once with one value for each parameter, and return the result."""
+        """Run the scenario once with `parameters` (one value each) and the random `seed`, and return the run's metrics.
+
+        With `record_timeline`, the returned `ScenarioRun` also holds the simulated cluster's events and host states
+        over time.
+        """
         accepted = inspect.signature(self.function).parameters
         arguments = {name: value for name, value in parameters.items() if name in accepted}
         parameters = {name: _name_if_callable(value) for name, value in parameters.items()}
@@ -169,10 +174,11 @@ def load_scenario(source: str | Path | Callable[..., Any]) -> Scenario:
 
 
 def scenario_from_function(function: Callable[..., Any], module: Any = None, source: str = "") -> Scenario:
-    """Return a `Scenario` that runs `function`, with the function's parameters and defaults as its own.
+    """Return a `Scenario` that runs `function`. The function's parameters become the scenario's, with their defaults.
 
-    If `module` is given, it supplies the title (its docstring), the chart's axes (`CHART`) and whether to run without
-    worker processes (`HERE`). `source` is the name or path from which workers can load the scenario.
+    If `module` is given, its docstring supplies the title, its `CHART` variable the chart's axes, and its `HERE`
+    variable whether to run without worker processes. `source` is the name or path from which worker processes can load
+    the scenario.
     """
     docstring = inspect.getdoc(module if module is not None else function) or function.__name__.replace("_", " ")
     parameters = inspect.signature(function).parameters
@@ -285,7 +291,9 @@ def _parse_fault(table: Any, number: int) -> tuple[int, Callable[[SimulatedClust
         raise ScenarioError(f'Fault {number}: {actions[0]} = {who!r} is not a host name. Use "p1" or "p1, r1".')
 
     def begin(cluster: SimulatedCluster) -> None:
-        """Inject this fault by calling the method of `cluster` that it names, such as `kill`, with its options.
+        """Inject the fault of one `[[faults]]` table into `cluster`, such as killing or partitioning the hosts it names.
+
+        Calls the matching method of `cluster`, such as `kill`, with the table's options.
 
         Raises: ScenarioError if that method does not accept the options.
         """

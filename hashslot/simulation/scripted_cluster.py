@@ -72,7 +72,7 @@ class ScriptedCluster:
         self._ping_order: deque[NodeId] = deque()
 
     def reset(self) -> None:
-        """Reset the message and byte counters."""
+        """Reset the counts of bus messages and bytes sent to zero, to begin a new measurement."""
         self.messages = self.size = 0
 
     def run(self, duration_ms: int) -> None:
@@ -100,9 +100,10 @@ class ScriptedCluster:
                     self._on_ping_sent(effect.link)
 
     def _on_ping_sent(self, link: int) -> None:
-        """Make a stub peer answer the PING that the fully simulated node has sent on `link`.
+        """Make a stub peer send a PONG for the PING that the one fully simulated node has sent on `link`.
 
-        Also makes the next stub peer in turn send that node a PING, so that it receives as many as it sends.
+        Also makes one stub peer send the simulated node a PING, so that the node receives as many PINGs as it sends.
+        The peers take turns at this.
         """
         member = self.cluster.member_of_link(link)
         if member is None or member.id in self.silent:
@@ -121,9 +122,10 @@ class ScriptedCluster:
             )
 
     def _build_gossip_section(self) -> tuple[GossipEntry, ...]:
-        """Return the gossip entries, about a few random members, for a stub peer's PING or PONG.
+        """Return gossip entries about a few random members, to put in a PING or PONG that a stub peer sends.
 
-        Their last-PONG times are about as old as those that the fully simulated node knows itself.
+        Each entry's last-PONG time is borrowed from the member table of the one fully simulated node, so that its age
+        is realistic.
         """
         everyone = self.cluster.gossip.members.all_members
         entries = []

@@ -41,9 +41,9 @@ class ServingNode(SimNode, ABC):
 
     @abstractmethod
     def on_write_logged(self, slot: int, value: int) -> None:
-        """React to the write `value` in `slot` having been executed but not yet answered, such as by replicating it.
+        """Subclass hook, called after the simulated client write `value` to `slot` has run and before it is answered.
 
-        Subclasses implement this hook.
+        A subclass may replicate the write here, for example.
         """
 
     @abstractmethod
@@ -68,7 +68,11 @@ class ServingNode(SimNode, ABC):
         return self._guard
 
     def refresh_guard(self) -> None:
-        """Make the `LeaseGuard` reread the state machine's lease: now if clients are waiting, else on its next use."""
+        """Update the `LeaseGuard`, which holds back client writes, with the state machine's current lease.
+
+        If clients are waiting, this happens at once and may release them. Otherwise it is put off until the guard is
+        next used.
+        """
         self._is_guard_stale = True
         if self._guard.has_waiters:
             self._is_guard_stale = False
@@ -79,9 +83,10 @@ class ServingNode(SimNode, ABC):
         incarnation = self.incarnation
 
         def check() -> None:
-            """Make the state machine recheck its lease for the `LeaseGuard`, then refresh the guard.
+            """Make the state machine recheck whether this primary may still serve, and update the `LeaseGuard` with the
+            result.
 
-            Does nothing if the process has stopped, restarted or paused.
+            The guard calls this when a client has to wait. Does nothing if the node has stopped, restarted or paused.
             """
             if self.running and self.incarnation == incarnation and self.paused_events is None:
                 self.check_lease()
@@ -90,7 +95,12 @@ class ServingNode(SimNode, ABC):
                     self._guard.refresh()
 
         def recheck() -> None:
-            """Fire the `LeaseGuard`'s timer, which rechecks waiting clients, unless the process has stopped or restarted."""
+            """Make the `LeaseGuard` check whether the clients that wait for the lease or write confirmation can be
+            released.
+
+            This is the guard's timer callback. Does nothing if the simulated node has stopped or restarted since the
+            guard was created.
+            """
             if self.running and self.incarnation == incarnation:
                 self._guard._recheck()
 
@@ -115,9 +125,11 @@ class ServingNode(SimNode, ABC):
     # Clients ------------------------------------------------------------------------------------------------------
 
     def handle_client_write(self, value: int) -> bool:
-        """Execute, queue or refuse the client write `value`. Return False if it is refused.
+        """Handle a simulated client write, identified by the integer `value`. Return False if this node refuses it.
 
-        A write that is not refused may be acknowledged later, or never.
+        The write is refused if the node is down or does not accept writes to its slot. It waits if the process is
+        paused or the lease is in doubt, and otherwise runs now. True does not mean acknowledged: the reply may come
+        later, or never.
         """
         if not self.running:
             return False
@@ -140,10 +152,10 @@ class ServingNode(SimNode, ABC):
         return True
 
     def _send_or_hold_reply(self, value: int) -> None:
-        """Acknowledge the executed client write `value`, or withhold the reply while it lacks write confirmation.
+        """Acknowledge the executed client write `value`, or withhold the reply while the write lacks write confirmation.
 
-        If the `LeaseGuard` refuses it, the connection is closed instead. This mirrors what a real connection does at
-        the end of an event-loop iteration.
+        If the `LeaseGuard` decides that the write must not be acknowledged, the client's connection is closed instead.
+        This mirrors what a real connection does at the end of an event-loop iteration.
         """
         now_ns, incarnation = self.now_ms * 1_000_000, self.incarnation
         if now_ns >= self.guard.report_writes_at_ns:

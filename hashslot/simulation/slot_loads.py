@@ -98,7 +98,10 @@ def fetch_slot_loads(entry: str) -> SlotLoads:
 
 
 def _collect_slot_loads(cluster: RemoteCluster) -> SlotLoads:
-    """Query every primary of `cluster` with CLUSTER SLOT-STATS, or count keys if a server lacks that command."""
+    """Return the slots that each primary of `cluster` owns, and the load metrics of each slot from CLUSTER SLOT-STATS.
+
+    If a server lacks that command, the only metric is the number of keys in each slot.
+    """
     names = {primary.id: NodeId(str(primary.host)) for primary in cluster.observed.primaries}
     loads = SlotLoads({names[node]: list(owned) for node, owned in cluster.observed.slots.items()})
     answers = cluster.execute_on_each(list(names), [("CLUSTER", "SLOT-STATS", "SLOTSRANGE", 0, SLOT_COUNT - 1)])

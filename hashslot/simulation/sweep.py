@@ -108,7 +108,9 @@ class SweepWorker:
         self._process = subprocess.Popen(command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
 
     def run_once(self, source: str, parameters: dict[str, Any], seed: int) -> ScenarioRun:
-        """Execute one run of the scenario `source` in the worker and return its result.
+        """Have the worker process run a scenario once with `parameters` and `seed`, and return the result.
+
+        `source` is the scenario's built-in name or file path.
 
         Raises: ScenarioError if the scenario fails or the worker dies.
         """

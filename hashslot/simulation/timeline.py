@@ -57,7 +57,7 @@ class TimelineRecorder:
         cluster.after_step = self.record_state
 
     def finish(self) -> Timeline:
-        """Set the timeline's length to the current time and return the timeline."""
+        """Return the recorded timeline, after marking the current simulated time as its end."""
         self.timeline.length_ms = self._cluster.time_ms
         return self.timeline
 
@@ -72,7 +72,10 @@ class TimelineRecorder:
             lane.append((self._cluster.time_ms, state))
 
     def _record_log_lines(self, node: SimNode, cause: events.Event | None, effects: Sequence[events.Effect]) -> None:
-        """Add the notice and warning log lines among a step's `effects` as events."""
+        """Add the notice and warning messages that `node` has just logged to the timeline.
+
+        They are the `Log` items in `effects`, the output of one state machine step. `cause` is unused.
+        """
         for effect in effects:
             if isinstance(effect, events.Log) and effect.level in _RECORDED_LEVELS:
                 self.record_event(node.name, self._replace_node_ids(effect.text))

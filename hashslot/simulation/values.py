@@ -134,7 +134,7 @@ def format_label(name: str) -> str:
 
 
 def format_heading(name: str) -> str:
-    """Return the table heading for a parameter or metric, which may be shorter than its axis label."""
+    """Return the table heading for the parameter or metric `name`: its short form if it has one, else its axis label."""
     return _COLUMN_HEADINGS.get(name) or format_label(name)
 
 

@@ -71,7 +71,7 @@ class World:
     # Hosts --------------------------------------------------------------------------------------------------------
 
     def add_node(self, **settings: object) -> SimNode:
-        """Add a host with the given overrides of the cluster settings, without starting it."""
+        """Add a simulated host to the world and return it, not yet started. `settings` override its `MachineSettings`."""
         index = len(self.nodes)
         defaults = MachineSettings(port=PORT, bus_port=BUS_PORT, node_timeout_ms=self.timeout_ms)
         node_settings = replace(defaults, **{**self.settings, **settings})
@@ -80,7 +80,10 @@ class World:
         return node
 
     def new_host(self, name: str, ip: str, settings: MachineSettings) -> SimNode:
-        """Create a host object. Subclasses override this to use their own host class."""
+        """Return a new `SimNode` called `name` at `ip`, for `add_node`.
+
+        Subclasses override this to use their own host class.
+        """
         return SimNode(self, name, ip, settings)
 
     def start_new_nodes(self, count: int) -> list[SimNode]:
@@ -163,17 +166,19 @@ class World:
         return host
 
     def connect(self, source: SimNode, effect: events.Connect) -> None:
-        """Start the connection attempt that `effect` requests for `source`.
+        """Start a simulated bus connection attempt from the node `source` to the address in `effect`.
 
-        The attempt is refused if the target's process is down, and times out if the host is unknown or partitioned
-        away.
+        `source` later receives `LinkOpened` or `LinkClosed`. The attempt is refused if the target's process is down,
+        and times out if the target host is unknown or partitioned away.
         """
         incarnation = source.incarnation
 
         def on_arrival() -> None:
-            """Finish the simulated connection attempt once it has crossed the network: connect, refuse, or time out later.
+            """Decide the outcome of a simulated bus connection attempt, once its network delay has passed.
 
-            Does nothing if the source has stopped, restarted or dropped the link meanwhile.
+            The attempt succeeds if the target is running, is refused if the target's process is down, and times out
+            later if the target is unreachable. Does nothing if the connecting node has stopped, restarted or abandoned
+            the attempt meanwhile.
             """
             target = self.find_host(effect.ip) if effect.bus_port == BUS_PORT else None
             if not source.running or source.incarnation != incarnation or effect.link not in source.cluster.gossip.links:
@@ -186,7 +191,10 @@ class World:
                 self._establish_connection(source, effect.link, target)
 
         def refuse() -> None:
-            """Tell the connecting node that its attempt has failed (`LinkClosed`), unless it has restarted meanwhile."""
+            """Tell the connecting node, with a `LinkClosed` event, that its bus connection attempt has failed.
+
+            Does nothing if the node has restarted since it began the attempt.
+            """
             if source.incarnation == incarnation:
                 source.step(events.LinkClosed(effect.link))
 
@@ -220,7 +228,10 @@ class World:
         incarnation = other_host.incarnation
 
         def notify_peer() -> None:
-            """Deliver `LinkClosed` to the host at the other end, unless it has restarted or already dropped the link."""
+            """Tell the host at the other end of a closed bus connection about the close, with a `LinkClosed` event.
+
+            Does nothing if that host has restarted meanwhile, or has already closed its own end.
+            """
             if other_host.incarnation == incarnation and other_host.ends.pop(other.link, None) is not None:
                 other_host.step(events.LinkClosed(other.link))
 

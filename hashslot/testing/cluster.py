@@ -174,9 +174,11 @@ class Cluster(ClusterEndpoint, ManagedServers):
         self._execute(nodes, ["REHEARSE", "CUT", "CLIENTS", *ids], ["REHEARSE", "FAILED", *ids])
 
     def _mark_failed(self, nodes: list[NodeHandle], failover: bool) -> None:
-        """Make the reachable nodes mark all others as failed without waiting for the node timeout.
+        """Make the reachable nodes mark every killed, paused or partitioned node as failed, without the node timeout's
+        delay.
 
-        If `failover` is true, also promote a replica for each primary in `nodes`.
+        `nodes` are the ones that have just become unreachable. If `failover` is true, a replica is promoted for each
+        primary among them.
         """
         reachable = self._reachable_nodes
         if reachable:
@@ -187,8 +189,9 @@ class Cluster(ClusterEndpoint, ManagedServers):
                 self._promote_replicas(nodes)
 
     def _promote_replicas(self, nodes: Iterable[NodeHandle]) -> None:
-        """Promote a replica, where one is reachable, for each unreachable primary in `nodes`. Wait until the cluster
-        serves.
+        """Promote a replica in place of each primary in `nodes`, then wait until the cluster serves again.
+
+        `nodes` are killed, paused or partitioned. A primary that has no reachable replica is skipped.
         """
         if not self._reachable_nodes:
             return

@@ -39,14 +39,19 @@ class LauncherProcess:
         return self._request(self._plan)
 
     def send_command(self, do: str, node: int = 0) -> list[dict[str, Any]]:
-        """Run the control command `do` (such as "kill") on the node with index `node`, and return the updated node list.
+        """Have the launcher subprocess apply `do` (such as "kill" or "start") to the node with index `node`.
+
+        Returns the ID, host, port and PID of every node afterwards.
 
         Raises: NotStarted if the launcher reports an error or exits.
         """
         return self._request({"do": do, "node": node})
 
     def _request(self, request: dict[str, Any]) -> list[dict[str, Any]]:
-        """Send one JSON request to the launcher and return the node list from its reply."""
+        """Send `request` to the launcher subprocess as JSON, and return each node's ID, host, port and PID from its reply.
+
+        Raises: NotStarted if the launcher reports an error or exits.
+        """
         requests, replies = _require_pipe(self._process.stdin), _require_pipe(self._process.stdout)
         try:
             requests.write(json.dumps(request).encode() + b"\n")

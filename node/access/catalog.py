@@ -60,7 +60,10 @@ class CommandCatalog:
         return by_category
 
     def intern_commands(self, commands: frozenset[Command]) -> frozenset[Command]:
-        """Return an existing set equal to `commands` if there is one, so that similar users share memory."""
+        """Return a cached set equal to `commands`, or else cache and return `commands` itself.
+
+        ACL users with the same allowed commands thus share one set in memory.
+        """
         set_hash = hash(commands)
         existing = self._interned_sets.get(set_hash)
         if existing == commands:

@@ -43,9 +43,10 @@ def load_users(path: str, catalog: CommandCatalog, *, all_channels: bool) -> dic
 def _parse_user_line(
     tokens: list[bytes], location: str, users: dict[str, User], catalog: CommandCatalog, *, all_channels: bool
 ) -> list[str]:
-    """Add the user defined by one line of the ACL file to `users`, and return the line's error messages.
+    """Parse one line of the ACL file, split into `tokens`, and add the user that it defines to `users`.
 
-    `location` is "path:line", for use in those messages.
+    Returns the line's error messages, each of which names `location` ("path:line"); the list is empty if the line is
+    valid. `all_channels` says whether the user starts with access to all pub/sub channels.
     """
     if tokens[0] != b"user" or len(tokens) < 2:
         return [f"{location} should start with user keyword followed by the username. "]

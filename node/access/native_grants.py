@@ -30,11 +30,11 @@ class GrantSpec(NamedTuple):
 
 
 def build_grant_spec(selector: Selector, commands: Iterable[Command]) -> GrantSpec | None:
-    """Return the commands and key patterns of the ACL `selector` that the native engine can check without Python.
+    """Return the part of the ACL `selector` that the native engine can check without Python, as a `GrantSpec`.
 
-    That is the allowed commands with simple key positions, and the patterns that are a literal key or a prefix. Returns
-    None if the selector restricts databases. `commands` is the set of all commands; it is used if the selector allows
-    every command.
+    It lists the allowed commands whose keys are at fixed positions, and the key patterns that are a literal key or a
+    prefix. `commands` must be all of the server's commands, for a selector that allows every command. Returns None if
+    the selector restricts databases.
     """
     if selector.databases is not None:
         return None
@@ -56,9 +56,10 @@ def _split_trailing_star(pattern: bytes) -> tuple[bytes, bool]:
 
 
 def _get_required_access(command: Command) -> int | None:
-    """Return the READ and WRITE bits that `command` needs on all its keys, or `NO_KEYS` if it has none.
+    """Return the ACL key permissions (READ and WRITE bits) that a user needs for the keys of `command`.
 
-    Returns None if the keys are not a simple range that starts at the first argument.
+    Returns `NO_KEYS` if the command takes no keys, and None if its keys are not a simple range that starts at the first
+    argument, so that the native engine cannot check them.
     """
     if not command.key_index or command.name == "spublish":
         return NO_KEYS

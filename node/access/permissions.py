@@ -66,7 +66,11 @@ class SelectorPermissions:
             self._keys = [(access, compile_glob(pattern)) for pattern, access in selector.keys.items()]
 
     def find_denial(self, command: Command, args: Args, scope: DatabaseScope) -> Denial | None:
-        """Return why this selector denies the request, or None if it allows it."""
+        """Check the request `args` against this ACL selector. Return None if it is allowed, and otherwise a `Denial`.
+
+        The `Denial` says which database, command, key or channel is forbidden. `scope` holds the client's selected
+        database.
+        """
         databases = self._selector.databases
         if databases is not None:
             for number, index in _find_accessed_databases(command, args, scope):
@@ -86,9 +90,10 @@ class SelectorPermissions:
         return None
 
     def _is_exempt(self, command: Command, args: Args) -> bool:
-        """Return whether a command outside the allowed set may still run.
+        """Return whether the request `args` may run although this ACL selector does not allow its `command`.
 
-        It may if it needs no authentication, or if its first argument is allowed by a rule such as `+select|0`.
+        True if the command needs no authentication (such as AUTH), or if a rule such as `+select|0` allows its first
+        argument.
         """
         first_args = self._selector.allowed_first_args.get(command, ())
         return bool(command.flags & Flag.NO_AUTH) or (len(args) > 1 and args[1].lower() in first_args)
@@ -104,7 +109,10 @@ class SelectorPermissions:
         return keys is None or bool(keys.get(b"*", 0) & READ)
 
     def allows_channel(self, channel: bytes, *, is_pattern: bool = False) -> bool:
-        """Return whether the selector allows `channel`. A PSUBSCRIBE pattern must equal an allowed pattern exactly."""
+        """Return whether this ACL selector allows the pub/sub `channel`.
+
+        With `is_pattern`, `channel` is a PSUBSCRIBE pattern and must equal one of the allowed patterns exactly.
+        """
         return allows_channel(self._channels, channel, is_pattern=is_pattern)
 
 
@@ -121,7 +129,11 @@ def allows_channel(patterns: dict[bytes, None] | None, channel: bytes, *, is_pat
 def find_denial(
     selectors: Sequence[SelectorPermissions], command: Command, args: Args, scope: DatabaseScope
 ) -> Denial | None:
-    """Return why a request is denied, or None if at least one of the selectors allows the whole request."""
+    """Check the request `args` against a user's ACL `selectors`. Return None if one of them allows the whole request.
+
+    Otherwise returns a `Denial` that says which database, command, key or channel is forbidden. `scope` holds the
+    client's selected database.
+    """
     worst = Denial(DenialReason.DATABASE)
     for selector in selectors:
         selector_denial = selector.find_denial(command, args, scope)
@@ -142,9 +154,10 @@ def parse_access_flags(flags: str) -> int:
 
 
 def _find_accessed_databases(command: Command, args: Args, scope: DatabaseScope) -> list[tuple[int, int]]:
-    """Return the databases that a request accesses, as (database number, position of the argument that names it).
+    """Return the databases that the request `args` accesses, as (database number, index in `args`) pairs.
 
-    The position is 0 for a database that the request accesses implicitly.
+    The index is that of the argument that names the database, as in SELECT or MOVE. It is 0 if no argument does, as for
+    the client's selected database, which `scope` holds.
     """
     if command.name in _SHARD_CHANNEL_COMMANDS:
         return []

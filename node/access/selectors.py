@@ -160,7 +160,10 @@ class Selector:
     # Commands -----------------------------------------------------------------------------------------------------
 
     def _apply_command_rule(self, name: bytes, allow: bool, catalog: CommandCatalog) -> None:
-        """Allow or forbid the command, subcommand or `@category` called `name`."""
+        """Apply the ACL rule `+name` (if `allow`) or `-name`, where `name` is a command, a subcommand or an `@category`.
+
+        Raises: AclRuleError if `name` is unknown or malformed.
+        """
         lowered = name.lower()
         if name[:1] == b"@":
             if (members := catalog.categories.get(lowered[1:])) is None:
@@ -192,7 +195,7 @@ class Selector:
             raise AclRuleError(UNKNOWN)
 
     def _set_allowed(self, commands: Sequence[Command], allow: bool, catalog: CommandCatalog) -> None:
-        """Allow or forbid `commands`, including all their subcommands."""
+        """Add `commands` and their subcommands to this ACL selector's allowed set if `allow`, and otherwise remove them."""
         for command in commands:
             self.allowed_first_args.pop(command, None)
         if self.commands is None and allow:

@@ -114,7 +114,10 @@ class User:
             self.selectors[0].apply(rule, catalog)
 
     def _reset(self, all_channels: bool) -> None:
-        """Return the user to the state of a newly created one (the `reset` rule)."""
+        """Apply the ACL rule `reset`: disable the user, and remove all its passwords, selectors, commands and keys.
+
+        The user may then use all pub/sub channels if `all_channels`, and otherwise none.
+        """
         fresh = User(self.name, all_channels=all_channels)
         for attribute in self.__slots__:
             setattr(self, attribute, getattr(fresh, attribute))

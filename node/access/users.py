@@ -40,7 +40,7 @@ def create_default_user(catalog: CommandCatalog, password: str = "") -> User:
 
 
 def parse_user_directive(name: str, rules: Sequence[str], config: Config, catalog: CommandCatalog) -> User:
-    """Build a user from a `user` directive of the configuration.
+    """Return the ACL user that the configuration line `user <name> <rules>` defines.
 
     Raises: AclRuleError if the name or a rule is invalid.
     """
@@ -54,7 +54,10 @@ def parse_user_directive(name: str, rules: Sequence[str], config: Config, catalo
 
 
 def validate_user_directive(commands: CommandTable, config: Config, name: str, rules: Sequence[str]) -> str | None:
-    """Return why the node cannot start with this `user` directive, or None if it is valid."""
+    """Check the configuration line `user <name> <rules>`. Return an error message, or None if the line is valid.
+
+    Any such line is an error if `config` also names an `aclfile`.
+    """
     if config.aclfile:
         return f"Users are defined both here and in an aclfile ({config.aclfile}): use only one of the two"
     try:
@@ -204,13 +207,16 @@ class Users:
     # Clients ------------------------------------------------------------------------------------------------------
 
     def assign_default_user(self, client: Client) -> None:
-        """Give a new or RESET client the default user. It counts as authenticated if that user needs no password."""
+        """Switch `client`, which has just connected or sent RESET, to the `default` user.
+
+        The client counts as authenticated if that user is enabled and needs no password.
+        """
         user = self.by_name[DEFAULT_USER]
         client.user, client.authenticated = DEFAULT_USER, user.is_open
         self._refresh_client_flags(client)
 
     def _refresh_client_flags(self, client: Client) -> None:
-        """Update `client` after its user or login changed: whether its requests need AUTH or ACL checks.
+        """Recompute whether the requests of `client` need AUTH or ACL checks, after its login or its user has changed.
 
         Also sets `client.grant`, the part of the user's permissions that the native engine checks by itself.
         """
@@ -230,9 +236,10 @@ class Users:
         self._create_grant = create_grant
 
     def _get_native_grant(self, user: User) -> object:
-        """Return the cached object that lists which commands and keys the native engine may serve for `user` by itself.
+        """Return the native engine's copy of the simple ACL permissions of `user`: allowed commands and key prefixes.
 
-        Returns None if the native engine is not in use or the user's root selector restricts databases.
+        With it, the engine checks the user's requests without calling Python. It is cached per user. Returns None if
+        the native engine is not in use or the user's root selector restricts databases.
         """
         if self._create_grant is None:
             return None
@@ -264,7 +271,7 @@ class Users:
         return True
 
     def log_certificate_failure(self, client: Client, name: str) -> None:
-        """Record in ACL LOG that the certificate name `name` matches no enabled user."""
+        """Record a failed login in ACL LOG: the TLS certificate of `client` names the unknown or disabled user `name`."""
         self._log_denial(client, DenialReason.TLS_CERT, [], b"", name)
 
     def _set_client_user(self, client: Client, user: User) -> None:
@@ -288,15 +295,19 @@ class Users:
         )
 
     def _get_database_scope(self, client: Client) -> DatabaseScope:
-        """Return the database that the client's next request runs in, taking a SELECT queued in MULTI into account."""
+        """Return the number of the database that the client's next request runs in, and the node's database count.
+
+        A SELECT that is queued in MULTI is taken into account.
+        """
         transaction = client.transaction
         selected = None if transaction is None else transaction.selected
         return DatabaseScope(client.database.index if selected is None else selected, len(self._node.databases))
 
     def check_permissions(self, client: Client, command: Command, args: Args) -> None:
-        """Check a request against the client's ACL, and remember a SELECT inside MULTI for later checks.
+        """Raise CommandError (NOPERM) if the ACL user of `client` may not run the request `args`, and add that to ACL LOG.
 
-        Raises: CommandError (NOPERM) if the request is denied. The denial is logged.
+        If the request is an allowed SELECT inside MULTI, the requests queued after it are checked against the database
+        that it selects.
         """
         if request_denial := self.find_denial(client, command, args):
             raise CommandError("NOPERM " + self.record_denial(client, command, args, request_denial))
@@ -328,9 +339,10 @@ class Users:
         return error
 
     def record_denial(self, client: Client, command: Command, args: Args, denial: Denial, context: str = "") -> str:
-        """Record `denial`, a failed ACL check, in ACL LOG and the statistics; return the error message without NOPERM.
+        """Record in ACL LOG and the statistics that the request `args` of `client` failed an ACL check with `denial`.
 
-        `context` overrides the ACL LOG context, which is otherwise "toplevel" or "multi".
+        Returns the error message for the client, without its NOPERM prefix. `context` overrides the log entry's context
+        field, which is otherwise "toplevel" or "multi".
         """
         names_argument = denial.arg_index and denial.reason is not DenialReason.COMMAND
         self._log_denial(
@@ -346,7 +358,11 @@ class Users:
     def _log_denial(
         self, client: Client, reason: DenialReason, args: Args, object_name: bytes, user: str, context: str = ""
     ) -> None:
-        """Count a denial or authentication failure, and add it to ACL LOG."""
+        """Add an ACL LOG entry for a denied request or failed login of `client` as `user`, and count it in the statistics.
+
+        `args` is the request, and `object_name` the command, key, channel or database that was denied. `context`
+        overrides the entry's context field, which is otherwise "toplevel" or "multi".
+        """
         node = self._node
         client.last_request = args[:2]
         reason_name = reason.name.lower().replace("_", "-")
@@ -364,10 +380,10 @@ class Users:
 
 
 def format_denial(denial: Denial, user: str, command: Command, args: Args | None = None) -> str:
-    """Return the error text, without NOPERM, for `denial`, the failed ACL check of `user` running `command`.
+    """Return the error message, without its NOPERM prefix, that explains why `user` may not run `command`.
 
-    The key, channel or database is named only if `args` is given, as for ACL DRYRUN. A denied client does not see the
-    name.
+    `denial` is the result of the ACL check. The message names the forbidden key, channel or database only if the
+    request `args` is given, as for ACL DRYRUN; a denied client is not told the name.
     """
     if denial.reason is DenialReason.COMMAND:
         return f"User {user} has no permissions to run the '{command.name}' command"

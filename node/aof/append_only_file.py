@@ -79,10 +79,10 @@ class AppendOnlyFile:
     # Recording the replication stream (`StreamRecorder`) --------------------------------------------------------------
 
     def record(self, data: bytes) -> None:
-        """Append `data`, the newest commands of the replication stream, to the AOF, if it is recording.
+        """Append `data`, the newest commands of the replication stream, to the AOF. Does nothing while appending is off.
 
-        An `#AT` (replication position) or `#TS` (timestamp) comment line goes first when one is needed. If too much is
-        queued for a failing disk, recording stops until a rewrite succeeds.
+        An `#AT` (replication position) or `#TS` (timestamp) comment line goes first when one is needed. If over 64 MB
+        are queued for a failing disk, they are dropped, and appending stays off until a rewrite starts a new AOF.
         """
         if not self._is_recording:
             return
@@ -107,8 +107,9 @@ class AppendOnlyFile:
         return self.writer.is_holding_replies()
 
     def on_data_discarded(self) -> None:
-        """Stop appending because the dataset is being dropped for a full sync. The files stay until
-        `on_full_sync_loaded`.
+        """Stop appending to the AOF and abort any rewrite, because a full sync is about to replace this replica's dataset.
+
+        The old files stay on disk until the rewrite that `on_full_sync_loaded` starts has replaced them.
         """
         if self.is_enabled:
             self._abort_rewrite()
@@ -132,7 +133,10 @@ class AppendOnlyFile:
         return not self.writer.error and self.writer.queued > _QUEUED_MAX
 
     def _position_annotation(self, offset: int) -> bytes:
-        """Return the AOF comment line `#AT:<replication id>:<offset>:<shard>`, where a restart resumes replication."""
+        """Return the AOF comment line `#AT:<replication id>:<offset>:<shard>` for the replication offset `offset`.
+
+        A restarted node reads these lines to find where to resume replication.
+        """
         cluster = self._node.cluster
         return ReplicationPosition(
             self._node.replication.id, offset, cluster.shard_name if cluster is not None else ""
@@ -198,7 +202,10 @@ class AppendOnlyFile:
         self.writer.flush()
 
     def _on_appendonly_changed(self, enable: bool) -> str | None:
-        """Apply CONFIG SET appendonly. Return the reason if the change is refused, otherwise None."""
+        """Switch the AOF on (which starts a rewrite) or off, for CONFIG SET appendonly.
+
+        Returns None, or an error message if the change is refused because the dataset is still loading.
+        """
         if self._node.slow_path_flags & SlowPathFlags.LOADING:
             return "the dataset is still being loaded"
         if enable and not self.is_enabled:
@@ -281,7 +288,7 @@ class AppendOnlyFile:
         return "Background append only file rewriting started"
 
     def _start_rewrite(self) -> None:
-        """Start a background rewrite."""
+        """Start a background AOF rewrite, which replaces the AOF's files with a snapshot of the data, and return at once."""
         self.rewrite_scheduled = False
         self.rewrites += 1
         self._last_attempt_ms = self._node.now_ms
@@ -300,7 +307,10 @@ class AppendOnlyFile:
         self.current_rewrite.start()
 
     def _switch_increment(self, increment: IncrementFile, offset: int) -> None:
-        """Append writes from replication offset `offset` on to `increment`, the rewrite's new incremental AOF file."""
+        """Direct all further appends to `increment`, the new incremental AOF file that the running rewrite has created.
+
+        `offset` is the replication offset at which that file begins.
+        """
         assert self.current_rewrite is not None
         if self.current_rewrite.from_scratch:
             self.writer.start_without_base(increment, offset)
@@ -349,13 +359,16 @@ class AppendOnlyFile:
         return self._measured_size + self.writer.written - self._written_at_measurement
 
     def reset_stats(self) -> None:
-        """Reset the counters for CONFIG RESETSTAT."""
+        """Zero the counts of AOF rewrites, consecutive rewrite failures and delayed fsyncs (CONFIG RESETSTAT)."""
         self.rewrites = self.consecutive_failures = self.writer.delayed_fsyncs = 0
 
     # Periodic work ----------------------------------------------------------------------------------------------------
 
     def tick(self, now_ms: int, monotonic_ms: int) -> None:
-        """Run the writer's periodic work and start a rewrite if one is due. Called ten times a second."""
+        """Do the AOF's periodic work: fsync, retry a failed write, and start an automatic rewrite, each when it is due.
+
+        Called ten times a second.
+        """
         if not self.is_enabled:
             if self.writer.gates_replies and self.writer.error:
                 self._abandon_writer()  # The final write or fsync failed, and with the AOF disabled it is not retried.

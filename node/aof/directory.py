@@ -98,7 +98,8 @@ class AofDirectory:
     def ensure_manifest_read(self) -> None:
         """Read the AOF manifest from disk unless that has been done, ignoring errors.
 
-        A rewrite needs it in order not to overwrite the files of an existing AOF before the new one is complete.
+        A rewrite must know which files an existing AOF has, so that it does not overwrite them before the new AOF is
+        complete.
         """
         if not self._manifest_was_read:
             try:
@@ -107,9 +108,10 @@ class AofDirectory:
                 self._skip_orphaned_files()
 
     def _skip_orphaned_files(self) -> None:
-        """Advance the sequence number past AOF files that no manifest lists, so that none of them is overwritten.
+        """Make new AOF files use higher sequence numbers than any file in the directory, so that none is overwritten.
 
-        Without a manifest it is unknown which files hold the data, so all are kept.
+        Called when the manifest is missing or unreadable. It is then unknown which files hold the data, so all are
+        kept.
         """
         pattern = re.compile(re.escape(self._base_name) + r"\.(\d+)\.(base|incr)\.(rdb|aof)")
         names = os.listdir(self.path) if self.path.is_dir() else ()
@@ -165,7 +167,7 @@ class AofDirectory:
         return ManifestEntry(f"{self._base_name}.{self._last_sequence}.incr.aof", self._last_sequence, INCREMENT)
 
     def create_increment(self, entry: ManifestEntry) -> IncrementFile:
-        """Durably create the empty incremental file for `entry`, and open it."""
+        """Create the empty incremental AOF file that `entry` names, fsync the directory, and return the open file."""
         self.ensure_exists()
         path = self.file_path(entry)
         path.unlink(missing_ok=True)  # May be left over from a process that exited before using it.
@@ -200,9 +202,10 @@ class AofDirectory:
         return increment
 
     def remove_history(self, manifest: Manifest) -> None:
-        """Delete the obsolete AOF files that `manifest` lists as history, then rewrite the manifest without them.
+        """Delete the obsolete AOF files that `manifest` lists as history, then rewrite the manifest file without them.
 
-        `manifest` must already be on disk, and is not rewritten if a newer one has replaced it. I/O errors are ignored.
+        The caller must already have written `manifest` to disk. If a newer manifest has been written since, the
+        manifest file is left alone. I/O errors are ignored.
         """
         for entry in manifest.history:
             with suppress(OSError):

@@ -71,9 +71,10 @@ def has_only_zeros_left(file: BinaryIO) -> bool:
 
 
 def has_later_requests(file: BinaryIO, is_command: Callable[[bytes], object]) -> bool:
-    """Return whether a complete, known command follows the incomplete request at the file's current position.
+    """Return whether a complete command follows the incomplete one at the current position of the AOF `file`.
 
-    If so, the request is corrupt, and the file was not merely truncated.
+    If so, the file is corrupt in the middle, not merely truncated. Only known commands count: `is_command(name)`
+    returns None for an unknown name.
     """
     data = file.read(_SCAN_BYTES)
     index = data.find(b"\r\n*", 1)

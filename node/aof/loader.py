@@ -166,7 +166,10 @@ class AofLoader:
     # Time slices ------------------------------------------------------------------------------------------------------
 
     def _load_slice(self) -> None:
-        """Load for a few milliseconds, then schedule the next slice or finish."""
+        """Load the AOF for a few milliseconds, then schedule another call on the event loop if more remains.
+
+        At the end of the AOF, or on an error, the result is reported to the `on_done` callback.
+        """
         started_ns = time.perf_counter_ns()
         try:
             while time.perf_counter_ns() - started_ns < TIME_SLICE_NS:
@@ -180,7 +183,11 @@ class AofLoader:
         self._node.io.call_later(0, self._load_slice)
 
     def _load_next(self) -> bool:
-        """Load one RDB chunk, apply some requests, or read more input. Return False when all files are loaded."""
+        """Do one small step of loading the AOF, and return whether there is more to load.
+
+        A step loads a chunk of RDB data, executes some buffered commands, reads more of the file, or closes a finished
+        file.
+        """
         if self._file is None:
             self._open_next_file()
         if self._rdb is not None:
@@ -201,7 +208,7 @@ class AofLoader:
         return bool(self._paths)
 
     def _open_next_file(self) -> None:
-        """Open the next file, and set up an RDB reader if it starts with RDB data."""
+        """Open the next AOF file to load. If it starts with RDB data, as a base file may, also create a reader for that."""
         self._file = self._paths[0].open("rb")
         self._parser = StreamParser()
         self._file_offset = self._valid_offset = 0
@@ -225,7 +232,10 @@ class AofLoader:
         return chunk
 
     def _load_rdb_chunk(self, reader: RdbReader) -> None:
-        """Load the next chunk of RDB data. Expired keys are kept, because a later command may remove their expiry time."""
+        """Read the next chunk of the AOF's RDB-format base, parse it with `reader`, and store its keys in the databases.
+
+        Expired keys are kept, because a later command may remove their expiry time.
+        """
         chunk = self._read_chunk(CHUNK_BYTES)
         databases = self._node.databases
         for record in reader.feed(chunk):
@@ -285,9 +295,10 @@ class AofLoader:
         return True
 
     def _count_applied_bytes(self, size: int) -> None:
-        """Advance the file offset and the replication byte count by `size` bytes of commands that have been executed.
+        """Record that `size` more bytes of AOF commands have been executed, advancing the file and replication offsets.
 
-        Outside a transaction, also advance the offset at which an incomplete file would be truncated.
+        Unless a MULTI is open, this also becomes the point at which the file is truncated if the rest of it is
+        incomplete.
         """
         self._file_offset += size
         self._bytes_since_position += size
@@ -295,7 +306,9 @@ class AofLoader:
             self._valid_offset = self._file_offset
 
     def _execute(self, client: Client, args: list[bytes]) -> None:
-        """Execute one request of the AOF. Command errors are counted, and only the first is logged.
+        """Execute the command `args`, read from the AOF, as `client`. A command that fails does not stop the loading.
+
+        Failures are counted, and only the first is logged.
 
         Raises: CorruptAofError for an unknown command or a failed SELECT.
         """
@@ -317,7 +330,10 @@ class AofLoader:
     # End of a file ----------------------------------------------------------------------------------------------------
 
     def _finish_file(self) -> None:
-        """Close the current file, truncating an incomplete tail. After the last file, restore the replication state."""
+        """Close the AOF file that has just been loaded, first truncating it if it ends in an incomplete command.
+
+        After the last file, also sets the node's replication ID and offset to those at the end of the AOF.
+        """
         assert self._file is not None and self._client is not None
         path = self._paths[0]
         size = os.fstat(self._file.fileno()).st_size
@@ -372,7 +388,9 @@ class AofLoader:
         )
 
     def _complete_load(self) -> None:
-        """Update the node's state after the last file has been loaded, and report success."""
+        """Finish a successful AOF load: log it, zero the count of unsaved changes, leave the loading state and call
+        `on_done`.
+        """
         node = self._node
         node.update_next_field_expiry()
         node.dirty = 0

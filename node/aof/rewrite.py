@@ -34,7 +34,10 @@ _SLICES_PER_WRITE = 32
 
 
 def create_base_snapshot(node: Node) -> IncrementalSnapshot:
-    """Start a snapshot for an AOF base, in an RDB version that Redis 7.0 reads unless hash fields have expiry times."""
+    """Return a new incremental snapshot of the data of `node`, which produces the RDB contents of an AOF base file.
+
+    It uses an RDB version that Redis 7.0 can read, unless hash fields have expiry times.
+    """
     aux = build_aux_fields(node.replication.server_version, node.now_ms // 1000, node.memory.used, True)
     return create_file_snapshot(node, aux, RDB_VERSION_OLDEST_WRITTEN)
 
@@ -58,9 +61,10 @@ class AofRewrite:
     ) -> None:
         """Set up one rewrite of the AOF of `node` in `directory`; `start` runs it.
 
-        With `needs_increment`, later writes go to a new incremental file, which is passed to `on_increment_ready` with
-        the replication offset. `from_scratch` means that no valid AOF exists for that file to extend. `on_done` is
-        called once, with the error message or "".
+        With `needs_increment`, the rewrite first creates an incremental file for the writes that arrive meanwhile, and
+        calls `on_increment_ready(file, replication_offset)`. `from_scratch` means that there is no valid AOF yet, so
+        the manifest lists that file only once the new base file is complete. `on_done` is called once, with the error
+        message or "".
         """
         self.from_scratch = from_scratch
         self.succeeded = False
@@ -97,7 +101,10 @@ class AofRewrite:
         """Run `work` in a thread, storing any OSError in `_error`, then call `then` on the event loop."""
 
         def attempt() -> None:
-            """Run `work`, and record an OSError as the rewrite's error."""
+            """Call `work`, a blocking disk operation of the AOF rewrite.
+
+            An OSError is stored as the rewrite's error, not raised.
+            """
             try:
                 work()
             except OSError as error:
@@ -116,7 +123,11 @@ class AofRewrite:
             self._manifest = self._manifest.with_increment(entry)
 
     def _start_snapshot(self) -> None:
-        """Switch appending to the new incremental file, open the base file and start the snapshot."""
+        """Begin writing the dataset to a new AOF base file, and direct new writes to the rewrite's incremental file, if
+        any.
+
+        Ends the rewrite instead if it has been aborted or has already failed.
+        """
         if self._aborted or self._error:
             self._directory.unused.update(self._increments)
             if self._increment is not None:
@@ -142,9 +153,9 @@ class AofRewrite:
         self._snapshot_slice()
 
     def _snapshot_slice(self) -> None:
-        """Encode the next batch of keys for the new AOF base file, and schedule the next step.
+        """Encode the next batch of keys for the new AOF base file, and schedule the following batch on the event loop.
 
-        After 32 batches, or the last one, a thread writes them to the file.
+        After every 32 batches, and after the last one, a thread first writes the buffered batches to the file.
         """
         if self._aborted:
             return
@@ -174,7 +185,10 @@ class AofRewrite:
             self._commit_base()
 
     def _on_slices_written(self) -> None:
-        """Resume the snapshot after a thread has written its data, or end the rewrite if done, failed or aborted."""
+        """Continue the AOF rewrite with the next keys, now that a thread has written the previous ones to the base file.
+
+        Ends the rewrite instead if all keys are written, or if it has failed or was aborted.
+        """
         assert self._snapshot is not None
         if self._snapshot.finished or self._error or self._aborted:
             self._finish()
@@ -204,10 +218,10 @@ class AofRewrite:
         self._on_done(self._error)
 
     def _clean_up(self) -> None:
-        """Close the snapshot and, if the rewrite failed or was aborted, discard the partly written base file.
+        """Close the rewrite's snapshot and, if the rewrite failed or was aborted, discard the partly written base file.
 
-        That file, and a new incremental file that the AOF does not depend on, are added to `directory.unused`, so that
-        the next successful rewrite deletes them.
+        The discarded file is added to `directory.unused`, the files that the next successful rewrite deletes. So is the
+        rewrite's new incremental file, unless the existing AOF is already using it.
         """
         if self._snapshot is not None:
             self._snapshot.close()
@@ -221,7 +235,9 @@ class AofRewrite:
 
 
 def write_base_blocking(node: Node, directory: AofDirectory) -> None:
-    """Write a new base and make it the AOF's only data file, blocking until done.
+    """Write the dataset of `node` to a new AOF base file in `directory`, and list only that file as data in the manifest.
+
+    Blocks until done.
 
     Raises: OSError if the disk fails.
     """

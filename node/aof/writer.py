@@ -79,7 +79,7 @@ class IncrementFile:
             os.close(self._fd)
 
     def on_job_done(self) -> None:
-        """Note that a thread has finished with the file, and complete a deferred `close`."""
+        """Record that a background write or fsync on this file has ended. Close the file if `close` was waiting for that."""
         self.active_jobs -= 1
         if self._closing and not self.active_jobs:
             os.close(self._fd)
@@ -171,10 +171,10 @@ class AofWriter:
     # Holding replies --------------------------------------------------------------------------------------------------
 
     def _safe_point(self) -> tuple[int, int]:
-        """Return how far writes may be acknowledged to clients, as (count of appended bytes, replication offset).
+        """Return the point in the AOF up to which writes are durable enough to be acknowledged to clients.
 
-        Data must be fsynced with `appendfsync always` or while an fsync is overdue; otherwise it only has to be
-        written.
+        The point is given both as a count of appended bytes and as a replication offset. With `appendfsync always`, or
+        while an fsync is overdue, data must be fsynced; otherwise it only has to be written to the file.
         """
         if self._base_is_missing:
             return self._safe_before_reset
@@ -186,7 +186,9 @@ class AofWriter:
 
     @property
     def safe_position(self) -> int:
-        """How many of the bytes ever appended may be acknowledged: those fsynced or written, as `appendfsync` requires."""
+        """The number of appended bytes that are written or fsynced, as `appendfsync` requires, so that
+        replies may be sent.
+        """
         return self._safe_point()[0]
 
     def is_holding_replies(self) -> bool:
@@ -197,10 +199,10 @@ class AofWriter:
         return self.gates_replies and self.safe_position < self.appended
 
     def must_hold_client(self, client: Client) -> bool:
-        """Return whether the replies of `client` must wait for the AOF while `is_holding_replies` is true.
+        """Return whether `client` is among the clients whose replies wait while AOF data is not yet written or fsynced.
 
-        Normally all clients wait, so that none sees data that could be lost. A disk error may last long, and new writes
-        are refused meanwhile, so then only clients whose own last write has not reached the AOF wait.
+        Normally all clients wait, so that none sees data that could be lost. After a disk error, which may last long
+        and makes the node refuse new writes, only clients whose own last write has not reached the AOF wait.
         """
         return not self.error or client.write_offset > self._safe_point()[1]
 
@@ -233,15 +235,18 @@ class AofWriter:
         self._sync_is_late = False
 
     def switch_file(self, file: IncrementFile | None) -> None:
-        """Send later appends to `file` (None: nowhere). The switch happens once the current file is fully fsynced."""
+        """Write data appended from now on to `file`, after the current file has been fully written, fsynced and closed.
+
+        With None, the current file is finished in the same way, and nothing more is written.
+        """
         self._queue.append((file, self._appended_offset))
         self.flush()
 
     def start_without_base(self, file: IncrementFile, offset: int) -> None:
-        """Drop the old files and queued data, and append to `file` while a rewrite is still writing the AOF's base file.
+        """Close the old files, drop queued data, and start appending to `file`, which belongs to an AOF being rebuilt.
 
-        `offset` is the replication offset at which `file` starts. No new write may be acknowledged until
-        `on_base_written`.
+        `offset` is the replication offset at which `file` starts. A rewrite is still writing that AOF's base file, so
+        no new write may be acknowledged until `on_base_written` is called.
         """
         safe_point = self._safe_point()
         self._close_files()
@@ -262,9 +267,9 @@ class AofWriter:
         self._base_is_missing = True
 
     def discard_and_require_base(self) -> None:
-        """Close the files and drop the queued data, which has grown too large.
+        """Close the AOF files, drop the queued data, and set `needs_new_base` so that an AOF rewrite is started.
 
-        Set `needs_new_base` to request an AOF rewrite.
+        Used when too much data is queued for a failing disk.
         """
         self.discard()
         self.needs_new_base = True
@@ -313,7 +318,7 @@ class AofWriter:
             self.start_sync()
 
     def _dequeue_data(self) -> bytes:
-        """Remove and return all queued data up to the next file switch."""
+        """Remove and return the queued data that belongs in the current AOF file. Data for a later file stays queued."""
         parts: list[bytes] = []
         while self._queue and isinstance(data := self._queue[0], bytes):
             parts.append(data)
@@ -323,16 +328,21 @@ class AofWriter:
         return parts[0] if len(parts) == 1 else b"".join(parts)
 
     def _start_job(self, data: bytes | None, on_done: Callable[[_DiskJob], None]) -> _DiskJob:
-        """Start a thread job that writes `data` to the current file, or fsyncs it if `data` is None. Return the job.
+        """Start writing `data` to the current AOF file in a thread, or fsyncing the file if `data` is None. Return the job.
 
-        `on_done` is called with the job when it ends, unless the job has been marked as `handled` by then.
+        When the job ends, `on_done(job)` is called on the event loop, unless its result was already processed or
+        discarded (`job.handled`).
         """
         assert self._file is not None
         job = _DiskJob(self._file, data)
         job.file.active_jobs += 1
 
         def on_thread_done() -> None:
-            """Release the finished job's file, and pass the job to `on_done` unless it is already marked as `handled`."""
+            """Finish a background AOF write or fsync on the event loop: allow its file to be closed, and call
+            `on_done(job)`.
+
+            `on_done` is skipped if the job's result was already processed or discarded (`job.handled`).
+            """
             job.file.on_job_done()
             if not job.handled:
                 on_done(job)
@@ -349,7 +359,11 @@ class AofWriter:
         self.release_waiters()
 
     def _record_write(self, data: bytes, written: int, error: OSError | None) -> None:
-        """Account for a write of `data` that stored `written` bytes. After an error, queue the rest again."""
+        """Record the result of writing `data` to the AOF: `written` bytes reached the file, and `error` is None on success.
+
+        On an error, the unwritten rest is queued again and the node refuses write commands. A success clears an earlier
+        error.
+        """
         self.written += written
         if error is not None:
             self._queue.appendleft(data[written:])
@@ -374,7 +388,12 @@ class AofWriter:
             self._sync_job = self._start_job(None, self._on_sync_done)
 
     def _on_sync_done(self, job: _DiskJob) -> None:
-        """Handle the result of an fsync: advance the synced position, switch files if due, and release held replies."""
+        """Handle the end of the background fsync `job`: mark its data as durable, and release the replies that waited
+        for it.
+
+        Also completes a pending `switch_file`. If the fsync failed, the node refuses write commands until the AOF is
+        rewritten.
+        """
         job.handled = True
         self._sync_job = None
         if self.policy == "always":
@@ -397,7 +416,10 @@ class AofWriter:
         self.release_waiters()
 
     def tick(self, now_ms: int) -> None:
-        """Start a due fsync, detect a slow one, and retry a failed write. Called ten times a second."""
+        """Start the once-a-second fsync if it is due, and retry a failed AOF write. Called ten times a second.
+
+        If an `everysec` fsync has been running for over 800 ms, client replies are held until it completes.
+        """
         if (
             self.error
             and not self.needs_new_base
@@ -455,9 +477,9 @@ class AofWriter:
     # Errors -------------------------------------------------------------------------------------------------------
 
     def _record_error(self, error: OSError, action: str) -> None:
-        """Store and log a disk `error`, so that the node refuses write commands.
+        """Put the AOF in the error state because of the disk `error`, so that the node refuses write commands, and log it.
 
-        `action` is "written" or "synced", for the log.
+        `action` is "written" or "synced", and completes the log message "The append-only file cannot be ...".
         """
         if not self.error:
             log.critical(
@@ -474,7 +496,7 @@ class AofWriter:
             self.flush()
 
     def _clear_error(self) -> None:
-        """Leave the error state, so that writes are accepted again."""
+        """Clear the AOF's disk error, so that the node accepts write commands again."""
         if self.error:
             log.warning("The append-only file can be written again; accepting writes.")
         self.error = ""

@@ -144,8 +144,9 @@ class BlockedClients:
         return client in self._by_client
 
     def _finish_without_retry(self, waiter: BlockedRequest, reply: Reply) -> None:
-        """Answer a blocked request with `reply` instead of running it again, and count one call in the
-        command statistics.
+        """Unblock the client of the blocked request `waiter` with `reply`, such as a timeout reply or an error.
+
+        The command is not run again, but counts as one call in the command statistics.
         """
         if isinstance(reply, CommandError):
             waiter.command.failed += 1
@@ -179,7 +180,10 @@ class BlockedClients:
             self._node.observers.remove(self)
 
     def tick(self, now_ms: int) -> None:
-        """Retry the blocked requests whose keys have changed or whose retry time has come, and time out the expired ones."""
+        """Retry the blocked requests whose keys have changed or whose retry time has come, and time out overdue ones.
+
+        A request is overdue if its timeout ends at or before `now_ms`.
+        """
         self.serve_ready_keys()
         for waiter in list(self._by_client.values()):
             if waiter.deadline_ms is not None and waiter.deadline_ms <= now_ms:
@@ -203,9 +207,9 @@ class BlockedClients:
                 self._redirect_if_moved(waiter)
 
     def on_slots_changed(self) -> None:
-        """Redirect blocked clients (MOVED or ASK) whose slot has a new owner or is migrating away.
+        """Send MOVED or ASK to the blocked clients whose keys' slot has a new owner or is migrating away, unblocking them.
 
-        Clients blocked on an importing slot were admitted with ASKING and keep waiting.
+        Clients that are blocked on a slot that this node is importing got in with ASKING, and keep waiting.
         """
         cluster = self._node.cluster
         for waiter in list(self._by_client.values()):
@@ -213,9 +217,9 @@ class BlockedClients:
                 self._redirect_if_moved(waiter, ("MOVED", "ASK"))
 
     def _redirect_if_moved(self, waiter: BlockedRequest, codes: Container[str] | None = None) -> None:
-        """Route a blocked request again, and answer it with the routing error if there is one.
+        """Unblock the request `waiter` with an error, such as MOVED or CLUSTERDOWN, if this node no longer serves its keys.
 
-        If `codes` is given, errors with other codes are ignored.
+        If `codes` is given, only errors with one of those codes unblock it.
         """
         try:
             self._node.executor.bind_context(waiter.client, waiter.command, waiter.args, waiter.client.slow_path_flags)
@@ -226,7 +230,7 @@ class BlockedClients:
     # KeyspaceObserver -------------------------------------------------------------------------------------------------
 
     def on_key_changed(self, database: Database, event: str, key: bytes) -> None:
-        """Mark `key` as ready if clients are blocked on it. They are retried after the current command."""
+        """If clients are blocked on the changed `key`, queue their requests to be retried after the current command."""
         changed = (database.index, key)
         if changed in self.observed_keys:
             self.ready_keys.append(changed)
@@ -236,8 +240,8 @@ class BlockedClients:
     def on_database_replaced(self, database: Database, by: Database | None) -> None:
         """Schedule a retry for clients blocked on keys of `database`, which is being flushed or swapped with `by`.
 
-        `by` is None for a flush. Only keys that exist in one of the two count: the new contents may hold awaited data,
-        and the old contents may hold a stream that a consumer depends on.
+        `by` is None for a flush. A client is retried only if its key exists in `database` or in `by`: the new contents
+        may hold the data that it waits for, and the old contents may hold the stream that it reads.
         """
         databases = [database] if by is None else [database, by]
         changed = [
@@ -270,7 +274,10 @@ class BlockedClients:
         return matches and database.expires.get(key, now_ms + 1) > now_ms
 
     def retry_all(self) -> None:
-        """Retry every blocked request as if its keys had changed. Call this when a migration stops holding up writes."""
+        """Run the requests of all blocked clients again, as if their keys had changed.
+
+        Call this when a slot or key migration that had paused writes lets them run again.
+        """
         self.ready_keys.extend(self.observed_keys)
         self.serve_ready_keys()
 

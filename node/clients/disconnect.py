@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
 
 def disconnect_client(node: Node, client: Client) -> None:
-    """Close the client's connection. The client whose request is running is closed after its reply is sent."""
+    """Close the connection of `client`: at once, or after its reply if its own request is the one now running."""
     if client is node.context.client:
         client.closing = True
     else:

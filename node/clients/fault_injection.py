@@ -94,7 +94,9 @@ class FaultInjector:
         self._node.set_slow_path_flag(SlowPathFlags.FAULT_INJECTION, bool(self._faults or self._delayed))
 
     def inject_fault(self, client: Client, command: Command, args: Args) -> None:
-        """Apply the next fault queued for one of the request's keys, if any. Return normally if the request should run.
+        """Apply the next test fault queued for one of the keys in the request `args`: an error, a delay or a disconnect.
+
+        Returns normally if the request should run now, which is always so if no fault is queued for its keys.
 
         Raises: CommandError for an injected error, or Postponed for an injected delay.
         """
@@ -112,7 +114,7 @@ class FaultInjector:
             self._apply_fault(self._consume_fault(faulty_key), client, args)
 
     def _consume_fault(self, key: bytes) -> InjectedFault:
-        """Return the next fault for `key`, and count one use of it."""
+        """Return the first fault queued for `key`, and remove it from the queue once it has affected its last request."""
         faults = self._faults[key]
         first = faults[0]
         first.remaining -= 1
@@ -124,7 +126,10 @@ class FaultInjector:
         return first
 
     def _apply_fault(self, fault: InjectedFault, client: Client, args: Args) -> None:
-        """Close the connection, raise the error or postpone the request, as `fault` specifies."""
+        """Inject `fault` into the request `args` of `client`: close the connection, fail the request or delay it.
+
+        Raises: CommandError for an error, or Postponed for a delay, after which the request runs.
+        """
         if fault.closes:
             client.close()
         if fault.error:
@@ -147,9 +152,9 @@ class FaultInjector:
     # Simulated partitions ---------------------------------------------------------------------------------------------
 
     def set_partition(self, members: frozenset[NodeId], admitted: Client | None) -> None:
-        """Simulate a partition between this node and `members`.
+        """Simulate a network partition between this node and the nodes in `members`. An empty set ends the partition.
 
-        If `admitted` is given, it is the only client that is served; None serves all clients.
+        If `admitted` is given, the commands of all other clients are paused; with None, all clients are served.
         """
         self.unreachable = members
         self._node.pause_all_except(admitted)

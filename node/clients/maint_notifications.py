@@ -100,7 +100,7 @@ class MaintenanceNotifier:
             self._node.io.call_soon(lambda: self._send([client], in_progress))
 
     def disable(self, client: Client) -> None:
-        """Disable notifications for `client`. Also called when it disconnects."""
+        """Stop sending maintenance notifications to `client`, which has turned them off or has disconnected."""
         self.clients.pop(client, None)
 
     def poll(self) -> None:
@@ -151,13 +151,16 @@ class MaintenanceNotifier:
 
     @property
     def _shard_list(self) -> bytes:
-        """The `shards` field of standalone notifications: a JSON list that holds the replication ID. Clients only log it."""
+        """The value for the `shards` field of a maintenance push message outside cluster mode, such as FAILING_OVER.
+
+        It is a JSON list that holds the replication ID. Clients only log it.
+        """
         return b'["%b"]' % self._node.replication.id.encode()
 
     # Sending ----------------------------------------------------------------------------------------------------------
 
     def _broadcast(self, message: list[Reply]) -> None:
-        """Send `message` to all subscribed clients."""
+        """Push `message` to every client that has enabled CLIENT MAINT_NOTIFICATIONS."""
         self._send(self.clients, message)
 
     def _send(self, clients: Iterable[Client], message: list[Reply]) -> None:
@@ -173,7 +176,10 @@ class MaintenanceNotifier:
         )
 
     def _send_moving(self, host: str, port: int) -> None:
-        """Send MOVING to all subscribed clients, with the new primary's address unless a client asked for none."""
+        """Push MOVING to the subscribed clients, telling them to reconnect to the new primary at `host`:`port`.
+
+        Clients whose MOVING-ENDPOINT-TYPE is `none` get the message without the address.
+        """
         address = f"{host}:{port}".encode()
         with_address = [client for client, kind in self.clients.items() if kind != NO_ADDRESS]
         self._send(with_address, [b"MOVING", _MOVING_TTL_S, address])
@@ -200,9 +206,10 @@ class MaintenanceNotifier:
             self._send([client for _, client in group], [b"SMIGRATED", moves])
 
     def _get_address_view(self, client: Client) -> tuple[ClientProfile, str]:
-        """Return the `ClientProfile` of `client` and the local IP it connected to, for formatting node addresses.
+        """Return what decides how node addresses are shown to `client`: its `ClientProfile` and the IP it connected to.
 
-        That IP stands in for a node whose address is unknown.
+        The profile says whether it gets IPs or hostnames, and TLS or plain ports. The IP is shown for a node whose
+        address is unknown.
         """
         return get_viewer(self._node, client), client.local_address.rpartition(":")[0]
 
@@ -219,7 +226,10 @@ def _format_slot_ranges(slots: int) -> bytes:
 
 
 def _format_node_address(cluster: ClusterMachine, node: NodeId, viewer: ClientProfile, own_ip: str) -> bytes:
-    """Return a node's `host:port` as CLUSTER SLOTS would report it to the same client."""
+    """Return the `host:port` of `node` as CLUSTER SLOTS would report it to a client with the profile `viewer`.
+
+    `own_ip`, the IP that the client connected to, is used as the host if the node's is unknown.
+    """
     view = cluster.node_view(cluster.members[node])
     port = client_port(ClusterView((), tls_cluster=cluster.settings.tls_cluster), view, viewer)
     return b"%b:%d" % (client_endpoint(view, viewer) or own_ip.encode(), port)

@@ -51,11 +51,11 @@ class SlotMoveTracker:
     def poll(
         self, owners: Mapping[NodeId, int], leaving: int, concerned: Collection[NodeId], now_ms: int
     ) -> list[SlotNotification]:
-        """Return the "slots migrating" and "slots migrated" notifications that are now due to clients.
+        """Detect slots that have changed owner, and return the SMIGRATING and SMIGRATED notifications that are now due.
 
-        `owners` maps each node to its slot bitmap, and is compared with that of the previous call. `leaving` is the
-        bitmap of slots about to leave this node. Only slots lost by the nodes in `concerned` are reported: those are
-        the nodes where this node's clients may still look for them.
+        `owners` maps each node to its slot bitmap, and is compared with the previous call's. `leaving` is the bitmap of
+        slots about to leave this node. A move is reported only if its source is in `concerned`, the nodes at which this
+        node's clients may still look for the slots.
         """
         if owners != self._owners:
             for source in concerned:
@@ -81,9 +81,10 @@ class SlotMoveTracker:
         return notifications
 
     def _pop_settled_moves(self, now_ms: int) -> tuple[tuple[NodeId, NodeId, int], ...]:
-        """Remove the unreported slot moves older than `SETTLE_MS`, and return them as (source, target, slot bitmap).
+        """Remove and return the unreported slot moves that are at least `SETTLE_MS` old, as (source, target, slot bitmap).
 
-        Moves between the same two nodes are merged. Slots that the target no longer owns are left out.
+        The delay lets the other nodes learn of a move before clients do. Moves between the same two nodes are merged.
+        Slots that the target no longer owns are left out.
         """
         merged: dict[tuple[NodeId, NodeId], int] = {}
         while self._pending_moves and self._pending_moves[0][0] <= now_ms - SETTLE_MS:

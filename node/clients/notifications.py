@@ -64,7 +64,10 @@ class KeyspaceNotifier:
         self._configure(node.config.notify_keyspace_events)
 
     def _configure(self, value: str) -> None:
-        """Apply a `notify-keyspace-events` value, and observe the node's key changes only if it enables some event."""
+        """Enable the keyspace notifications that `value`, a `notify-keyspace-events` string such as "KEA", selects.
+
+        If it selects none, the notifier stops observing key changes altogether.
+        """
         node = self._node
         self._publishes_keyspace, self._publishes_keyevent = "K" in value, "E" in value
         self._field_forms = _FIELD_FORMS & set(value)
@@ -84,8 +87,9 @@ class KeyspaceNotifier:
 
     @property
     def observed_keys(self) -> dict[tuple[int, bytes], None] | None:
-        """The keys whose changes this notifier must see: None (all) if there are pub/sub subscribers, otherwise an
-        empty dict.
+        """Which keys' changes the node must report to this notifier: None means all keys, and an empty dict means none.
+
+        It is all keys while any client is subscribed to a channel or pattern.
         """
         return None if self._node.pubsub.channels or self._node.pubsub.patterns else {}
 
@@ -101,9 +105,10 @@ class KeyspaceNotifier:
             pubsub.publish(b"__keyevent@%d__:%b" % (database.index, name), key)
 
     def notify_store(self, database: Database, key: bytes, value: Value, replaces: bool) -> None:
-        """Publish the keyspace event "new" or "overwritten" for a `value` that is about to be stored at `key`.
+        """Publish the keyspace event "new" if `key` does not exist yet, or else "overwritten" if `replaces` is true.
 
-        `replaces` is False if the value is only a modified form of the old one, which does not count as overwriting.
+        Call this just before storing `value` at `key`. `replaces` is False if `value` is only a modified form of the
+        old value.
         """
         before = database.slots[database.get_slot(key)].get(key)
         if before is None:
@@ -118,7 +123,11 @@ class KeyspaceNotifier:
             self.on_key_changed(database, "type_changed", key)
 
     def notify_fields_changed(self, database: Database, event: str, key: bytes, fields: Sequence[bytes]) -> None:
-        """Publish which hash `fields` of `key` were affected by `event`, on each enabled kind of `__subkey*` channel."""
+        """Publish the field-level keyspace notifications that `event` has changed `fields` of the hash at `key`.
+
+        They go to the channels that `notify-keyspace-events` enables, such as `__subkeyspace@0__:<key>` and
+        `__subkeyevent@0__:<event>`.
+        """
         pubsub = self._node.pubsub
         if not (pubsub.channels or pubsub.patterns):
             return

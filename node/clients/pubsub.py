@@ -49,7 +49,10 @@ class PubSub:
     # Subscriptions ----------------------------------------------------------------------------------------------------
 
     def subscribe(self, client: Client, kind: SubscriptionKind, names: Iterable[bytes]) -> MultiReply:
-        """Subscribe `client` to the channels or patterns in `names`. Return one confirmation message per name."""
+        """Subscribe `client` to `names`, which are channels, patterns or shard channels according to `kind`.
+
+        Returns one confirmation message per name.
+        """
         if client.subscriptions is None:
             client.subscriptions = Subscriptions()
         subscriptions = client.subscriptions
@@ -138,7 +141,12 @@ class PubSub:
     # Messages -----------------------------------------------------------------------------------------------------
 
     def publish(self, channel: bytes, message: bytes, sharded: bool = False) -> int:
-        """Deliver `message` to this node's subscribers of `channel`. Return the number of deliveries."""
+        """Deliver `message` to this node's subscribers of `channel` and of matching patterns.
+
+        Return the number of deliveries.
+
+        With `sharded` (SPUBLISH), it goes only to the SSUBSCRIBE subscribers of `channel`.
+        """
         if sharded:
             subscribers = self.shard_channels.get(channel)
             push = Push([b"smessage", channel, message])
@@ -177,10 +185,10 @@ class PubSub:
 
     @contextmanager
     def buffer_own_messages(self, client: Client) -> Iterator[list[EncodedReply]]:
-        """Collect the messages for `client` in the yielded list while its own request runs.
+        """Within the `with` block, collect push messages for `client` in the yielded list instead of sending them.
 
-        They must be sent after that request's reply, and therefore after the replies to earlier requests. In nested
-        blocks for the same client, the outermost one collects.
+        Use it while the client's own request runs, and send the list after that request's reply, so that the messages
+        cannot overtake any reply. In nested blocks for the same client, the outermost one collects.
         """
         if self.buffering_client is client:
             yield []

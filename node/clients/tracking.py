@@ -69,7 +69,10 @@ class ClientTracking:
     # Client requests --------------------------------------------------------------------------------------------------
 
     def enable(self, client: Client, options: TrackingOptions) -> None:
-        """Enable tracking for `client` (CLIENT TRACKING ON). New prefixes are added to those that it gave before."""
+        """Enable client-side caching for `client` with `options` (CLIENT TRACKING ON).
+
+        If the client is already tracking in BCAST mode, the prefixes in `options` are added to its earlier ones.
+        """
         previous = client.tracking
         if options.prefixes is not None:
             self.prefixes.add(client.id, options.prefixes)
@@ -124,9 +127,10 @@ class ClientTracking:
         self._enforce_key_limit(self._node.config.tracking_table_max_keys)
 
     def end_request(self, client: Client, command: Command | None) -> None:
-        """Finish a request: send the invalidations that the client caused itself, and reset CLIENT CACHING.
+        """Send `client` the invalidations that were deferred while its request, `command`, was running.
 
-        CLIENT CACHING applies only to the next request or transaction.
+        Also clears its CLIENT CACHING choice, which lasts for one request or transaction, unless `command` is a CLIENT
+        subcommand or MULTI is open.
         """
         self._flush_own_invalidations(client)
         queueing = client.slow_path_flags & SlowPathFlags.QUEUEING
@@ -140,7 +144,7 @@ class ClientTracking:
             self._send_invalidation(client, keys)
 
     def _enforce_key_limit(self, keys_max: int) -> None:
-        """Invalidate the oldest tracked keys until at most `keys_max` remain. 0 means no limit."""
+        """Invalidate the oldest tracked keys in clients' caches until at most `keys_max` are tracked. 0 means no limit."""
         readers = self.keys.readers
         while keys_max and len(readers) > keys_max:
             self._invalidate_key(next(iter(readers)))
@@ -152,7 +156,7 @@ class ClientTracking:
             self.native.clear_tracked_keys()
 
     def _sync_native_prefixes(self) -> None:
-        """Pass the current BCAST prefixes to the native engine."""
+        """Give the native engine the current CLIENT TRACKING BCAST prefixes, so that it reports changes to matching keys."""
         if self.native is not None:
             self.native.set_tracked_prefixes(list(self.prefixes.listeners))
 
@@ -161,12 +165,16 @@ class ClientTracking:
     def on_key_changed(self, database: Database, event: str, key: bytes) -> None:
         """Send invalidation messages for the changed `key` to the clients that cache it.
 
-        For NOLOOP, the change is attributed to the running client, unless the key expired or was evicted.
+        The client whose request made the change gets none if it uses NOLOOP, unless `event` is an expiry or an
+        eviction.
         """
         self._handle_change(key, None if event in _SERVER_EVENTS else self._node.pubsub.buffering_client)
 
     def on_native_changes(self, keys: Iterable[bytes]) -> None:
-        """Invalidate `keys`, which the native engine changed on behalf of clients without tracking."""
+        """Send invalidation messages to the clients that cache any of `keys`, which the native engine has modified.
+
+        NOLOOP does not apply, because the engine makes such changes only for clients without tracking.
+        """
         for key in keys:
             self._handle_change(key, None)
 
@@ -197,14 +205,17 @@ class ClientTracking:
                 self._invalidate_key(key)
 
     def invalidate_migrated_keys(self, keys: Iterable[bytes]) -> None:
-        """Invalidate `keys`, which have been migrated to another node."""
+        """Send invalidation messages to the clients that cache any of `keys`, which have been migrated to another node."""
         if self.clients:
             self.on_native_changes(keys)
 
     # Sending invalidations --------------------------------------------------------------------------------------------
 
     def _invalidate_key(self, key: bytes, writer: Client | None = None) -> None:
-        """Stop tracking `key` and notify its readers, except `writer` if it uses NOLOOP."""
+        """Send an invalidation for `key` to the clients that have read it, and remove it from the tracking table.
+
+        `writer`, the client that changed the key, is skipped if it uses NOLOOP.
+        """
         if self.native is not None:
             self.native.adjust_tracked_count(key, -1)
         for client_id in self.keys.pop_readers(key, self._node.databases[0].get_slot(key)):
@@ -215,7 +226,10 @@ class ClientTracking:
                 self._send_or_defer(client, [key])
 
     def flush_broadcasts(self) -> None:
-        """Send the changed keys queued for BCAST clients. The native engine calls this before it sends replies."""
+        """Send each CLIENT TRACKING BCAST client the queued invalidations for keys that match its prefixes.
+
+        The native engine calls this before it sends replies.
+        """
         for listeners, changed in self.prefixes.pop_pending():
             all_keys = list(changed)
             for client_id in listeners:
@@ -226,7 +240,10 @@ class ClientTracking:
                     self._send_or_defer(client, keys)
 
     def _send_or_defer(self, client: Client, keys: list[bytes] | None) -> None:
-        """Send an invalidation for `keys` (None for all keys), or defer it if the client's own request is running."""
+        """Send `client` an invalidation for `keys` (None for all keys).
+
+        If the client's own request is running, the invalidation is deferred until that request ends.
+        """
         if client is self._node.pubsub.buffering_client:
             self._own_invalidations.append(keys)
         else:

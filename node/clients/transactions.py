@@ -83,9 +83,9 @@ class TransactionManager:
         return database.expires.get(key, self._node.now_ms + 1) <= self._node.now_ms
 
     def touch_migrated_keys(self, keys: Iterable[bytes]) -> None:
-        """Fail the transactions that watch `keys` in database 0.
+        """Make EXEC fail for the clients that WATCH any of `keys`, which have been migrated out of database 0.
 
-        The keys have left this node, so changes to them would go unnoticed.
+        This node would not notice changes to the keys on their new node.
         """
         if self.observed_keys:
             for key in keys:
@@ -96,7 +96,7 @@ class TransactionManager:
     # KeyspaceObserver -------------------------------------------------------------------------------------------------
 
     def on_key_changed(self, database: Database, event: str, key: bytes) -> None:
-        """Fail the transactions that watch `key`.
+        """Make the next EXEC fail for the clients that WATCH `key`, which has just changed.
 
         Deleting a key that had already expired at WATCH does not count as a change.
         """

@@ -208,5 +208,8 @@ def parse_scan_count(text: bytes) -> int:
 
 
 def parse_scan_pattern(text: bytes) -> Matcher | None:
-    """Compile the pattern of a scan command's MATCH option. Return None for `*`, which also matches the empty string."""
+    """Compile the glob `text` of a scan command's MATCH option into a function that tests a name.
+
+    Returns None for `*`, meaning that nothing is filtered out, not even an empty name.
+    """
     return None if text == b"*" else compile_glob(text)

@@ -21,10 +21,10 @@ def scenario(
     wait: int = (0, 1),  # type: ignore[assignment]
     writes: int = 200,
 ) -> None:
-    """Inject `fault` on the primary p1 while clients write, then heal the cluster, to measure lost writes.
+    """Simulate `fault` (such as "kill" or "pause") on the primary p1 while clients write, then heal the cluster.
 
-    The cluster is created from the other two parameters: clients send `writes` writes per second to each shard, and
-    WAIT for `wait` replicas.
+    `cluster` counts the acknowledged writes that were lost. The runner has already used `writes` and `wait` to create
+    it: its clients send `writes` writes per second to each shard, and WAIT for `wait` replicas.
     """
     timeout_ms = cluster.timeout_ms
     cluster.run(1000 + random_below(cluster.random, timeout_ms))

@@ -52,5 +52,7 @@ def _create_scheme(scheme: Any, names: list[str]) -> PlacementScheme:
 
 
 def _percent_moved(before: list[str], after: list[str]) -> float:
-    """Return the percentage of keys whose node differs between two placements."""
+    """Return the percentage of keys that changed nodes. `before` and `after` list the node of each key,
+    in the same order.
+    """
     return round(100 * sum(old != new for old, new in zip(before, after, strict=True)) / len(before), 2)

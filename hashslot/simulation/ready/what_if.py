@@ -76,7 +76,10 @@ def scenario(of: str = "127.0.0.1:7000", by: str = "", plan: str = PLANS, save: 
 
 
 def _format_commands(plan: str, planned: Sequence[Move], entry: str) -> list[str]:
-    """Return the `hashslot cluster` commands that carry out the `planned` moves of `plan` on the cluster at `entry`."""
+    """Return the `hashslot cluster` command lines that would carry out `plan`, such as "rebalance" or "new node".
+
+    `planned` holds the plan's slot moves, and `entry` is the address of a node of the cluster.
+    """
     added = [f"hashslot cluster add-node NEW {entry}"] if plan.startswith("new") else []
     if not plan.endswith("even load"):
         return [*added, f"hashslot cluster rebalance {entry} --use-empty-primaries"] if planned else []

@@ -245,8 +245,8 @@ def arcount(ctx: Context, args: Args) -> Reply:
 def arinfo(ctx: Context, args: Args) -> Reply:
     """Handle ARINFO: reply with a map of an array's statistics, such as its count and length, with Redis's field names.
 
-    Redis stores each slice (4096 indexes) in a dense or a sparse form. Every slice here is a hash table, so all are
-    reported as sparse.
+    FULL adds statistics on dense and sparse slices, the blocks of 4096 indexes that Redis stores in one of those two
+    forms. Every slice here is a hash table, so all are reported as sparse.
     """
     if len(args) > 2 and (len(args) > 3 or args[2].upper() != b"FULL"):
         raise CommandError(SYNTAX)
@@ -284,9 +284,9 @@ def arinfo(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N values.",
 )
 def arinsert(ctx: Context, args: Args) -> Reply:
-    """Handle ARINSERT: write values from the array's next insert index on, and reply with the last index written.
+    """Handle ARINSERT: write values at consecutive indexes of an array, and reply with the last index written.
 
-    Creates the array if needed, and advances the insert index past the new values.
+    Writing starts at the array's insert cursor, which then advances past the new values. Creates the array if needed.
     """
     array = ctx.write_as(args[1], Array)
     if array is None:

@@ -107,19 +107,22 @@ def _fold_case(text: bytes, ignore_case: bool) -> bytes:
 
 
 def _make_exact_predicate(pattern: bytes, ignore_case: bool) -> Predicate:
-    """Return a predicate that tests whether a value equals `pattern`."""
+    """Return an ARGREP predicate that tests whether a value equals `pattern`. `ignore_case` makes it case-insensitive."""
     wanted = _fold_case(pattern, ignore_case)
     return lambda text: _fold_case(text, ignore_case) == wanted
 
 
 def _make_substring_predicate(pattern: bytes, ignore_case: bool) -> Predicate:
-    """Return a predicate that tests whether a value contains `pattern`."""
+    """Return an ARGREP predicate that tests whether a value contains `pattern`. `ignore_case` makes it case-insensitive."""
     wanted = _fold_case(pattern, ignore_case)
     return lambda text: wanted in _fold_case(text, ignore_case)
 
 
 def _make_glob_predicate(pattern: bytes, ignore_case: bool) -> Predicate:
-    """Return a predicate that tests whether a value matches the glob `pattern`."""
+    """Return an ARGREP predicate that tests whether a value matches the glob `pattern`.
+
+    `ignore_case` makes it case-insensitive.
+    """
     matcher = compile_glob(_fold_case(pattern, ignore_case))
     return lambda text: matcher(_fold_case(text, ignore_case))
 
@@ -304,7 +307,10 @@ def _make_min_max_operation(choose: Callable[..., LongDouble]) -> Callable[[Iter
     """Return the function that computes AROP MIN or MAX over array values. `choose` is the built-in `min` or `max`."""
 
     def aggregate(texts: Iterator[bytes]) -> Reply:
-        """Return the formatted minimum or maximum of the values that are numbers, or None if there are none."""
+        """Return the minimum or maximum of the numbers among the array values `texts`, as text (AROP MIN or MAX).
+
+        The enclosing function's `choose` is `min` or `max`. Returns None if no value is a number.
+        """
         numbers = [number for text in texts if (number := parse_float(text)) is not None]
         return _format_17g(choose(numbers, key=to_sort_key)) if numbers else None
 
@@ -315,8 +321,9 @@ def _make_bitwise_operation(combine: Callable[[int, int], int]) -> Callable[[Ite
     """Return the function that computes AROP AND, OR or XOR, by reducing array values with the operator `combine`."""
 
     def aggregate(texts: Iterator[bytes]) -> Reply:
-        """Reduce the numbers among `texts`, truncated to integers, with the bitwise operator. Return None if there are
-        none.
+        """Return the bitwise AND, OR or XOR of the numbers among the array values `texts`, each truncated to an integer.
+
+        The enclosing function's `combine` is the operator. Returns None if no value is a number.
         """
         numbers = [number for text in texts if (number := _parse_truncated_int(text)) is not None]
         return reduce(combine, numbers) if numbers else None

@@ -46,7 +46,10 @@ class _FieldType(Struct, frozen=True):
         return number - (1 << self.bits) if self.signed and number > self.max_value else number
 
     def read(self, text: bytes | bytearray, offset: int) -> int:
-        """Return the field at bit `offset` of `text`. Bits past the end of `text` read as zero."""
+        """Return the integer of this width and signedness that is stored at bit `offset` of `text` (BITFIELD GET).
+
+        Bits past the end of `text` read as zero.
+        """
         first, end = offset >> 3, (offset + self.bits + 7) >> 3
         number = int.from_bytes(text[first:end].ljust(end - first, b"\0"), "big")
         return self.wrap(number >> (-(offset + self.bits) & 7))
@@ -142,7 +145,10 @@ def _compute_new_value(operation: _FieldOperation, before: int) -> int | None:
 
 
 def _apply_write(buffer: bytearray, operation: _FieldOperation) -> tuple[Reply, bool]:
-    """Apply one SET or INCRBY to `buffer`. Return its reply and whether the field changed."""
+    """Apply one BITFIELD SET or INCRBY to `buffer`, and return (reply, whether the field changed).
+
+    The reply is the old value for SET, the new value for INCRBY, or None if the result overflows in FAIL mode.
+    """
     before = operation.type.read(buffer, operation.offset)
     after = _compute_new_value(operation, before)
     if after is None:
