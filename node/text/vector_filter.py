@@ -25,8 +25,9 @@ class FilterError(ValueError):
     """The filter expression is invalid. `near` is the text from the error onwards, or the whole expression."""
 
     def __init__(self, near: str) -> None:
-        """Create the error for an invalid VSIM FILTER expression. `near` is the text from the error
-        onwards, or all of it.
+        """Create the error for an invalid VSIM FILTER expression.
+
+        `near` is the part of the expression to quote: from the error onwards, or the whole expression.
         """
         super().__init__(near)
         self.near = near
@@ -166,11 +167,11 @@ class _FilterParser:
         return FilterError(self._text[self._position :] or self._text)
 
     def _parse_operand(self, after_term: bool) -> Term | None:
-        """Consume a literal or a `.name` selector, and return a function that computes its value from an element's
-        attributes.
+        """Parse one operand, a literal or an `.attribute`, and return a function that gives its value for an element.
 
-        Return None, consuming nothing, if an operator comes next. A minus sign starts a number only if it does not
-        follow an operand (`after_term`).
+        That function takes the element's JSON attributes. Return None, consuming nothing, if no operand comes next.
+        `after_term` says that an operand came just before, so that a `-` is a subtraction and not the start of a
+        number.
         """
         text, pos = self._text, self._position
         first = text[pos]
@@ -233,7 +234,10 @@ class _FilterParser:
         return values
 
     def _parse_operator(self) -> str:
-        """Parse the longest operator at the current position, or `null`, and return its name."""
+        """Consume the next operator and return its text, preferring the longest (`<=` over `<`). `null` is accepted too.
+
+        Raises: FilterError if something else comes next.
+        """
         match = _OPERATOR.match(self._text, self._position)
         if match is None:
             raise self._make_error()
@@ -248,7 +252,11 @@ class _FilterParser:
         return name
 
     def _push_operator(self, name: str) -> None:
-        """Push the operator `name`, after applying the stacked ones that bind at least as tightly. `)` closes a group."""
+        """Add the operator `name` to the stack of operators that are waiting for their operands (shunting-yard algorithm).
+
+        Before a binary operator is added, the waiting ones that bind at least as tightly are applied. `)` is not added:
+        it applies all operators back to the matching `(`.
+        """
         operators = self._operators
         if name == ")":
             while operators and operators[-1] != "(":
@@ -311,7 +319,10 @@ def compile_filter(text: str) -> Callable[[bytes], bool]:
     term = _FilterParser(text).parse()
 
     def matches(data: bytes) -> bool:
-        """Return whether the JSON attributes in `data` satisfy the filter."""
+        """Return whether `data`, an element's JSON attributes, satisfies the compiled VSIM FILTER expression.
+
+        Return False if `data` is empty, or lacks an attribute that the expression uses.
+        """
         if not data:
             return False
         try:

@@ -85,9 +85,7 @@ class Array:
         del self._slice_numbers[bisect_left(self._slice_numbers, slice_number)]
 
     def _update_length(self, index: int) -> None:
-        """Recompute `length` (the highest used index plus one) after the value at `index` was removed, if that was the
-        highest.
-        """
+        """Lower the array's `length` (highest used index plus one) if `index`, just emptied, was the highest."""
         if index + 1 < self.length:
             return
         if not self._slice_numbers:
@@ -146,9 +144,10 @@ class Array:
     # The cursor ---------------------------------------------------------------------------------------------------
 
     def insert(self, values: Sequence[bytes]) -> int | None:
-        """Write `values` at consecutive indexes from the array's insert position (`cursor`), and advance it (ARINSERT).
+        """Write `values` at consecutive indexes from the array's insert position, and advance that position.
 
-        Return the last index written, or None, without writing anything, if it would exceed `INDEX_MAX`.
+        This is ARINSERT. Return the last index written. If that index would exceed `INDEX_MAX`, write nothing and
+        return None.
         """
         last = self.cursor + len(values) - 1
         if last > INDEX_MAX:
@@ -159,10 +158,10 @@ class Array:
         return last
 
     def insert_in_ring(self, size: int, values: Sequence[bytes]) -> int:
-        """Write `values` from the insert position on, using the first `size` indexes as a ring buffer (ARRING).
+        """Write `values` to the array as to a ring buffer of `size` indexes, and return the last index written (ARRING).
 
-        Return the last index written. If the ring had a different size before, the most recent values that fit are
-        first moved to the start, in order.
+        Writing continues where the previous insertion ended, and wraps around to index 0. If the ring had a different
+        size before, the most recent values that fit are first moved to the start, in order.
         """
         length = self.length
         if length and (size < length or (size > length and 0 < self.cursor < length)):
@@ -175,10 +174,9 @@ class Array:
         return index
 
     def _unroll_ring(self, limit: int) -> None:
-        """Rebuild the array from only its most recently inserted values, oldest at index 0, before a ring buffer is
-        resized.
+        """Keep only the `limit` most recently inserted values, and move them to the start of the array, oldest first.
 
-        It keeps at most `limit` values, going backwards from the insert position and stopping at an empty index.
+        This prepares a ring buffer (ARRING) for a new size. Fewer values are kept if an empty index comes between them.
         """
         recent: list[bytes] = []
         index = (self.cursor or self.length) - 1
@@ -193,9 +191,10 @@ class Array:
         self.insert(recent[::-1])
 
     def get_latest(self, count: int) -> list[bytes | None]:
-        """Return the values at up to `count` indexes before the insert position (`cursor`), most recently inserted first.
+        """Return up to `count` of the most recently inserted values, newest first.
 
-        After index 0 it continues from the end of the array. An empty index gives None.
+        They are read backwards from the array's insert position, wrapping from index 0 to the end of the array. An
+        empty index gives None.
         """
         index = (self.cursor or self.length) - 1
         entries: list[bytes | None] = []
@@ -211,9 +210,10 @@ class Array:
         return [len(self._slices[slice_number]) for slice_number in self._slice_numbers]
 
     def get_directory_size(self) -> tuple[int, int]:
-        """Return (capacity, number of blocks) of the directory in which Redis would index this array's storage, for ARINFO.
+        """Return the (capacity, block count) that ARINFO reports for the array's directory.
 
-        The number of blocks is 0 if Redis would use a flat, single-level directory.
+        The directory is Redis's table of pointers to slices (groups of 4096 indexes). The block count is 0 if Redis
+        would use a flat, single-level table.
         """
         if not self._is_wide:
             return 1 << self._slice_numbers[-1].bit_length(), 0

@@ -87,11 +87,11 @@ class BloomLayer:
 
     @property
     def bits_per_item(self) -> float:
-        """The number of bits per item of capacity that the error rate requires."""
+        """The number of bits that the filter needs for each item, in order to achieve its false-positive rate."""
         return -(math.log(self.error_rate) / _LN2_SQUARED)
 
     def _iter_bit_positions(self, start: int, step: int) -> Iterator[int]:
-        """Yield the bit positions of the item whose two hashes are `start` and `step` (double hashing)."""
+        """Yield the indexes of the filter bits that stand for one item, derived from its two hashes `start` and `step`."""
         size = self.size
         for round_number in range(self.hashes):
             yield start % size
@@ -107,14 +107,14 @@ class BloomLayer:
         return all(bits[position >> 3] >> (position & 7) & 1 for position in self._iter_bit_positions(start, step))
 
     def add(self, start: int, step: int) -> None:
-        """Set the bits of a new item whose two hashes are `start` and `step`, and count it."""
+        """Add the new item whose two hashes are `start` and `step`: set its bits and increment the filter's item count."""
         bits = self.bits
         for position in self._iter_bit_positions(start, step):
             bits[position >> 3] |= 1 << (position & 7)
         self.count += 1
 
     def is_plausible(self) -> bool:
-        """Return whether the capacity, error rate and count, read from untrusted input, are in range."""
+        """Return whether this sub-filter's capacity, error rate and item count are in range, to validate a loaded dump."""
         return 0 < self.capacity <= VALUE_BYTES_MAX * 8 and 0 < self.error_rate < 1 and self.count <= self.capacity
 
     def copy(self) -> BloomLayer:
@@ -207,7 +207,7 @@ class Bloom:
 
     @property
     def bit_array_bytes(self) -> int:
-        """The total size of the layers' bit arrays, in bytes."""
+        """The total size of the bit arrays of all sub-filters, in bytes."""
         return sum([len(layer.bits) for layer in self.layers])
 
     @property
@@ -257,7 +257,10 @@ class Bloom:
 
     @classmethod
     def from_parameters(cls, options: int, expansion: int, layers: list[BloomLayer]) -> Bloom:
-        """Build a filter from loaded sub-filters (`layers`) and a RedisBloom dump's `options` flags and growth factor.
+        """Build a Bloom filter from the parts of a RedisBloom dump.
+
+        `options` is the dump's bit mask of flags such as NONSCALING, `expansion` the growth factor, and `layers` the
+        sub-filters.
 
         Raises: BadDump if the fields are invalid, FilterTooLarge if the layers exceed the size limit.
         """
@@ -326,7 +329,8 @@ class Bloom:
     def dump_chunk(self, cursor: int) -> tuple[int, bytes]:
         """Return (next cursor, chunk of the filter's bits) for BF.SCANDUMP, or (0, b"") if no bits remain.
 
-        `cursor` is the byte offset at which the chunk starts, plus 1.
+        `cursor` is 1 for the first chunk of bits, and after that the cursor from the previous call (a byte offset plus
+        1).
         """
         offset = cursor - 1
         start = 0
@@ -338,10 +342,9 @@ class Bloom:
         return 0, b""
 
     def load_chunk(self, cursor: int, data: bytes) -> None:
-        """Copy `data`, a chunk from BF.SCANDUMP, into the filter's bits at the position that its `cursor` gives
-        (BF.LOADCHUNK).
+        """Restore one chunk of the filter's bits (BF.LOADCHUNK). `cursor` and `data` are a pair that BF.SCANDUMP returned.
 
-        Raises: BadDump if it does not fit inside one sub-filter.
+        Raises: BadDump if the chunk does not fit inside one sub-filter.
         """
         offset = cursor - 1 - len(data)
         for layer in self.layers:

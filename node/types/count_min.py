@@ -37,7 +37,8 @@ class CountMinOverflow(Exception):
 def compute_dimensions(error: float, probability: float) -> tuple[int, int]:
     """Return the (width, depth) that a count-min sketch needs for the given accuracy (CMS.INITBYPROB).
 
-    An estimate is then too high by more than `error` times the total count with at most the given `probability`.
+    `error` is the tolerated overestimate, as a fraction of the total count. `probability` is the tolerated chance that
+    an estimate is worse than that.
     """
     return math.ceil(2 / error), math.ceil(math.log10(probability) / math.log10(0.5))
 
@@ -65,7 +66,7 @@ class CountMin:
         """The counters, row by row."""
 
     def _find_cells(self, item: bytes) -> list[int]:
-        """Return the index in `cells` of the item's counter in each row."""
+        """Return the indexes, in the sketch's flat counter array, of the counters that `item` hashes to (one per row)."""
         width = self.width
         if not self.legacy:
             return [row * width + murmur32(item, row) % width for row in range(self.depth)]

@@ -77,7 +77,11 @@ class Cuckoo:
         """The buckets of each layer, concatenated. A zero byte is an empty entry."""
 
     def _find_buckets(self, layer: bytearray, item: bytes) -> tuple[int, int, int]:
-        """Return the fingerprint of `item` and the offsets of its two buckets in `layer`."""
+        """Return (fingerprint, first offset, second offset) for `item`.
+
+        The fingerprint is the one-byte hash that is stored for the item. The offsets locate the two buckets of the
+        sub-filter `layer` that may hold it.
+        """
         if self.legacy:
             first, second = compute_legacy_hashes(item)
         else:
@@ -137,9 +141,9 @@ class Cuckoo:
         return True
 
     def _insert_if_free(self, layer: bytearray, item: bytes) -> bool:
-        """Store the fingerprint of `item` in a free entry of one of its buckets in `layer`.
+        """Add `item` to the sub-filter `layer` if one of the item's two buckets has a free entry.
 
-        Return False if both are full.
+        Return whether it was added.
         """
         fingerprint, first_bucket, second_bucket = self._find_buckets(layer, item)
         for start in (first_bucket, second_bucket):
@@ -150,9 +154,10 @@ class Cuckoo:
         return False
 
     def _insert_by_relocation(self, item: bytes) -> bool:
-        """Insert `item` in the newest sub-filter by moving other fingerprints to their alternate buckets, and return True.
+        """Insert `item` in the newest sub-filter, making space by moving stored items to their alternate buckets.
 
-        If `max_iterations` moves free no entry, undo them and return False.
+        Return True on success. If there is still no space after `max_iterations` moves, undo the moves and return
+        False.
         """
         layer, size = self.layers[-1], self.bucket_size
         mask = len(layer) // size - 1
@@ -279,7 +284,8 @@ class Cuckoo:
     def dump_chunk(self, cursor: int) -> tuple[int, bytes]:
         """Return (next cursor, chunk of the filter's buckets) for CF.SCANDUMP, or (0, b"") if no buckets remain.
 
-        `cursor` is the byte offset at which the chunk starts, plus 1.
+        `cursor` is 1 for the first chunk of buckets, and after that the cursor from the previous call (a byte offset
+        plus 1).
         """
         offset = cursor - 1
         for layer in self.layers:
@@ -290,9 +296,11 @@ class Cuckoo:
         return 0, b""
 
     def load_chunk(self, cursor: int, data: bytes) -> None:
-        """Copy `data`, a chunk from CF.SCANDUMP, into the buckets at the position that its `cursor` gives (CF.LOADCHUNK).
+        """Restore one chunk of the filter's buckets (CF.LOADCHUNK).
 
-        Raises: BadDump if it does not fit inside one sub-filter.
+        `cursor` and `data` are a pair that CF.SCANDUMP returned.
+
+        Raises: BadDump if the chunk does not fit inside one sub-filter.
         """
         offset = cursor - 1 - len(data)
         for layer in self.layers:

@@ -21,7 +21,7 @@ _table_class: Callable[[AnyFieldTable], AnyFieldTable] = dict
 
 
 def set_table_class(table_class: Callable[[AnyFieldTable], AnyFieldTable]) -> None:
-    """Use `table_class` for all large hashes and sets created afterwards."""
+    """Make `table_class`, instead of dict, the mapping type that stores large hashes and sets created from now on."""
     global _table_class
     _table_class = table_class
 

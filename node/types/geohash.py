@@ -81,7 +81,10 @@ def _deinterleave(bits: int) -> tuple[int, int]:
 
 
 def _find_cell(longitude: float, latitude: float, step: int, latitude_max: float = LATITUDE_MAX) -> Cell:
-    """Return the cell that contains a position in the grid of 2^step columns and rows."""
+    """Return the geohash grid cell that contains the position (`longitude`, `latitude`).
+
+    The grid has 2^`step` columns and rows, and spans the latitudes from -`latitude_max` to `latitude_max`.
+    """
     cells = 1 << step
     column = int((longitude + LONGITUDE_MAX) / (2 * LONGITUDE_MAX) * cells)
     row = int((latitude + latitude_max) / (2 * latitude_max) * cells)
@@ -127,9 +130,9 @@ def decode(score: float) -> GeoPoint:
 
 
 def format_geohash(score: float) -> bytes:
-    """Return the standard 11-character geohash for GEOHASH, which spans latitudes -90..90.
+    """Convert a member's sorted set `score` to the standard 11-character geohash string that GEOHASH returns.
 
-    The last character is always 0.
+    Unlike the score, the string is based on latitudes from -90 to 90. Its last character is always 0.
     """
     point = decode(score)
     bits = _find_cell(point.longitude, point.latitude, STEP_MAX, 90.0).bits
@@ -265,7 +268,10 @@ Shape = Circle | Box | Polygon
 
 
 def _compute_bounding_box(shape: Shape) -> _Area:
-    """Return a rectangle in degrees that contains `shape`. Its width is computed at the edge farther from the equator."""
+    """Return the west, east, south and north edges, in degrees, of a rectangle that contains the search area `shape`.
+
+    A width in metres is converted to degrees at the edge farther from the equator, where it spans the most degrees.
+    """
     if isinstance(shape, Polygon):
         return shape.area
     longitude, latitude = shape.center

@@ -87,9 +87,7 @@ class FieldExpiries:
                 yield expiry_ms, fields[pos : pos + count]
 
     def pop_expired(self, now_ms: int, count: int) -> list[bytes]:
-        """Remove the expiry times of up to `count` fields that are due at `now_ms`, and return those fields, earliest
-        first.
-        """
+        """Return up to `count` fields that have expired by `now_ms`, earliest first, and stop tracking them."""
         expired: list[bytes] = []
         while len(expired) < count and (next_ms := self.find_next_expiry_ms()) is not None and next_ms <= now_ms:
             field = heappop(self._queue)[1]
@@ -241,11 +239,10 @@ class Hash(RandomSampling):
         return True
 
     def _put_packed(self, store: bytes, field: bytes, value: bytes, limits: HashLimits) -> bool:
-        """Set `field` to `value` in a small hash whose contents are the single bytes object `store`.
+        """Set `field` to `value` in a small hash that is packed into bytes, and return whether the field is new.
 
-        Return True if it is new.
-
-        The hash switches to a hash table if it grows too large.
+        `store` is the hash's current packed contents. The hash switches to a hash table if it outgrows `limits` or the
+        packed form.
         """
         needle = b"\xc1%b\xc0" % (field if field.isascii() else _escape(field))
         escaped = value if value.isascii() else _escape(value)
@@ -378,7 +375,7 @@ class Hash(RandomSampling):
 
 
 def _escape(value: bytes) -> bytes:
-    """Return `value` with the bytes that delimit fields and values in a small hash's compact form replaced by escapes."""
+    """Escape the delimiter bytes in `value`, so that it can be stored in the one bytes object that holds a small hash."""
     for plain, escape in _ESCAPED:
         value = value.replace(plain, escape)
     return value

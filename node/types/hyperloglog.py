@@ -50,8 +50,9 @@ class CorruptedError(Exception):
 
 
 def hash_element(element: bytes) -> tuple[int, int]:
-    """Hash `element` and return (HyperLogLog register index, value): adding it raises that register to
-    at least the value.
+    """Return the index of the HyperLogLog register that `element` hashes to, and the value that it contributes.
+
+    Adding the element raises that register to at least this value.
     """
     hashed = murmur64(element, _SEED)
     pattern = hashed >> _INDEX_BITS | 1 << _HASH_BITS
@@ -136,8 +137,9 @@ def to_dense(buffer: bytearray) -> None:
 
 
 def set_dense(buffer: bytearray, values: bytes) -> None:
-    """Replace the registers with `values` (one byte each) in the dense encoding, leaving the cached
-    cardinality unchanged.
+    """Overwrite the HyperLogLog `buffer` with a dense one whose registers are `values` (one byte per register).
+
+    The cached cardinality in the header is left unchanged.
     """
     buffer[HEADER_SIZE:] = a2b_base64(values[::-1].translate(_TO_LETTERS))[::-1]
     buffer[_ENCODING] = _DENSE
@@ -147,7 +149,9 @@ def set_dense(buffer: bytearray, values: bytes) -> None:
 
 
 def add(buffer: bytearray, element: bytes, sparse_max: int) -> bool:
-    """Add `element` in place and return whether a register changed. `sparse_max` is the `hll-sparse-max-bytes` setting.
+    """Add `element` to the HyperLogLog `buffer` in place, and return whether a register changed.
+
+    A sparse buffer becomes dense if it would exceed `sparse_max` bytes (`hll-sparse-max-bytes`).
 
     Raises: CorruptedError if invalid opcodes are encountered.
     """
@@ -158,7 +162,9 @@ def add(buffer: bytearray, element: bytes, sparse_max: int) -> bool:
 
 
 def add_all(buffer: bytearray, elements: list[bytes], sparse_max: int) -> int:
-    """Add `elements` in place and return how many of them changed a register. The native engine has a C version.
+    """Add `elements` to the HyperLogLog `buffer` in place, and return how many of them changed a register.
+
+    A sparse buffer becomes dense if it would exceed `sparse_max` bytes. The native engine has a C version.
 
     Raises: CorruptedError if invalid opcodes are encountered.
     """
@@ -276,17 +282,21 @@ class SparseWriter:
         return growth <= 0 or len(self._buffer) + growth <= self._sparse_max
 
     def _promote_to_dense(self, index: int, value: int) -> bool:
-        """Convert the buffer to the dense encoding, then raise register `index` to `value`. Return whether it changed."""
+        """Convert the HyperLogLog to the dense encoding, then raise register `index` to at least `value`.
+
+        Return whether the register changed.
+        """
         to_dense(self._buffer)
         return _raise_dense_register(self._buffer, index, value)
 
     def _find_opcode(self, index: int) -> tuple[int, tuple[int, int], int, int, int, int]:
-        """Find the opcode that covers register `index`.
+        """Find the opcode (an encoded run of equal registers) that holds register `index` of the sparse HyperLogLog.
 
-        Returns: the offset of the previous opcode; the offset and first register of the one before that; and the
-            covering opcode's offset, first register, first byte and run length.
+        Returns: (previous, earlier, offset, first register, first byte, run length). The last four describe the opcode
+            found. `previous` is the byte offset of the opcode before it, and `earlier` is the (offset, first register)
+            of the opcode two before it.
 
-        Raises: CorruptedError if no opcode covers it.
+        Raises: CorruptedError if no opcode covers the register.
         """
         buffer = self._buffer
         end = len(buffer)
@@ -311,7 +321,10 @@ class SparseWriter:
         raise CorruptedError
 
     def _merge_runs(self, pos: int) -> None:
-        """Merge adjacent runs of the same value among the five opcodes that start at offset `pos`."""
+        """Shorten the sparse HyperLogLog by joining adjacent runs of registers that have the same nonzero value.
+
+        As in Redis, only five opcodes (encoded runs) are examined, starting at the byte offset `pos`.
+        """
         buffer = self._buffer
         end = len(buffer)
         steps = 5
@@ -355,7 +368,10 @@ def count_registers(values: bytes) -> int:
 
 
 def _estimate(histogram: list[int]) -> int:
-    """Return Ertl's cardinality estimate, where `histogram[v]` is the number of registers with the value v."""
+    """Return the estimated cardinality of a HyperLogLog in which `histogram[v]` registers have the value v.
+
+    This is Otmar Ertl's estimator, which Redis also uses.
+    """
     size = float(REGISTERS)
     total = size * _tau((size - histogram[_HASH_BITS + 1]) / size)
     for value in range(_HASH_BITS, 0, -1):
@@ -366,7 +382,7 @@ def _estimate(histogram: list[int]) -> int:
 
 
 def _sigma(fraction: float) -> float:
-    """Compute Ertl's sigma function: the correction for the `fraction` of registers that are zero."""
+    """Return the term that corrects a HyperLogLog estimate for the `fraction` of registers that are zero (Ertl's sigma)."""
     if fraction == 1.0:
         return math.inf
     weight, total = 1.0, fraction
@@ -380,7 +396,10 @@ def _sigma(fraction: float) -> float:
 
 
 def _tau(fraction: float) -> float:
-    """Compute Ertl's tau function: the correction for saturated registers, given the `fraction` that is not saturated."""
+    """Return the term that corrects a HyperLogLog estimate for registers at their maximum value (Ertl's tau).
+
+    `fraction` is the share of registers that are below the maximum.
+    """
     if fraction in (0.0, 1.0):
         return 0.0
     weight, total = 1.0, 1 - fraction

@@ -113,7 +113,11 @@ def serialize_pretty(value: Any, indent: bytes, newline: bytes, space: bytes) ->
 
 
 def _serialize_indented(value: Any, line_start: bytes, indent: bytes, space: bytes) -> bytes:
-    """Serialize `value` recursively for `serialize_pretty`. `line_start` is the newline and indentation of its level."""
+    """Return `value` as pretty-printed JSON, for one nesting level of `serialize_pretty`.
+
+    `line_start` is the newline and indentation of that level. `indent` is added for each deeper level, and `space`
+    follows each colon.
+    """
     kind = type(value)
     if kind not in _CONTAINERS or not value:
         return serialize(value)
@@ -175,7 +179,10 @@ def count_values_up_to(value: Any, limit: int) -> int:
 
 
 def serialize_chunks(value: Any) -> Iterator[bytes]:
-    """Yield the output of `serialize` in chunks that are each quick to produce. `value` must not change meanwhile."""
+    """Yield `value` as compact JSON in small chunks, so that the caller can do other work between them.
+
+    `value` must not change until the last chunk has been yielded.
+    """
     if count_values_up_to(value, _CHUNK_VALUES) <= _CHUNK_VALUES:
         yield serialize(value)
         return
@@ -193,10 +200,10 @@ def serialize_chunks(value: Any) -> Iterator[bytes]:
 
 
 def _group_children(value: Any) -> Iterator[tuple[Any, list[tuple[Any, Any]]]]:
-    """Split the children of the JSON array or object `value`, in order, into batches that are each quick to serialize.
+    """Split the children of the JSON array or object `value`, in order, into batches of a few hundred values.
 
-    Yields: (batch, large). `batch` is a list or dict of consecutive small children. `large` is empty, or holds the
-        (key, child) that follows them and is too large for a batch.
+    Yields: (batch, large). `batch` is a list or dict of consecutive small children. `large` is [(key, child)] if the
+        next child is too large for a batch, otherwise [].
     """
     is_object = type(value) is dict
     batch: Any = {} if is_object else []

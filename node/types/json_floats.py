@@ -32,7 +32,9 @@ TYPES: dict[bytes, tuple[FloatEncoder, int]] = {
 
 
 def narrow_floats(value: Any, name: bytes) -> Any:
-    """Return `value` with every array that holds only numbers rounded to the float type called `name`.
+    """Return the JSON `value` with the numbers of every all-number array rounded to a float type (JSON.SET FPHA).
+
+    `name` is the type: b"BF16", b"FP16", b"FP32" or b"FP64".
 
     Raises: OverflowError if a number is out of range for that type.
     """
@@ -47,7 +49,11 @@ def narrow_floats(value: Any, name: bytes) -> Any:
 
 
 def _find_shortest_equivalent(number: float, encode: FloatEncoder, digits_max: int) -> float:
-    """Return the float with the fewest decimal digits that `encode` maps to the same bytes as `number`."""
+    """Round `number` to the fewest decimal digits that still give the same value in a narrower float type.
+
+    `encode` converts a number to that type's bytes. `digits_max` is the number of digits that is always enough for the
+    type.
+    """
     encoded = encode(number)
     if digits_max == 17:
         return number

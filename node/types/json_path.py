@@ -57,7 +57,11 @@ class JsonMatch:
     __slots__ = ("key", "parent", "value")
 
     def __init__(self, value: Any, key: str | int, parent: JsonMatch | None) -> None:
-        """Record that a JSONPath found `value` under the name or index `key` in the match `parent` (None for the root)."""
+        """Record a `value` that a JSONPath found, and where it is in the document.
+
+        `parent` is the match for the object or array that contains the value (None for the root), and `key` is the
+        value's name or index there.
+        """
         self.value = value
         self.key = key
         self.parent = parent
@@ -146,7 +150,10 @@ class CompiledPath(Struct, frozen=True):
 
     @staticmethod
     def _follow_keys(root: Any, keys: tuple[str | int, ...]) -> list[JsonMatch]:
-        """Follow a fixed sequence of names and indexes from `root`, and return a list of at most one match (fast path)."""
+        """Look up `root[keys[0]][keys[1]]...` and return its match as a one-item list, or [] if there is no such value.
+
+        This is the fast path for a JSONPath that consists only of member names and array indexes.
+        """
         match = JsonMatch(root, "", None)
         for key in keys:
             value = match.value
@@ -167,7 +174,7 @@ class CompiledPath(Struct, frozen=True):
         return [match.value for match in self.find_matches(root)]
 
     def without_last_step(self) -> CompiledPath:
-        """Return the path to the parent of what this path selects."""
+        """Return this JSONPath without its last segment, such as `$.a` for `$.a.b`."""
         return CompiledPath(self.steps[:-1], None if self.fixed_keys is None else self.fixed_keys[:-1])
 
 
@@ -208,7 +215,7 @@ def parse_path_argument(argument: bytes) -> JsonPath:
 
 
 def _normalize_path(argument: bytes) -> JsonPath:
-    """Decode `argument` to a `JsonPath`, rewriting a legacy path so that it starts with `$`.
+    """Convert a command's path `argument` to a `JsonPath`, rewriting RedisJSON's legacy syntax (`.a` or `a`) as `$.a`.
 
     Raises: PathError if it is not valid UTF-8.
     """
@@ -227,7 +234,7 @@ _normalize_path_cached = lru_cache(maxsize=256)(_normalize_path)
 
 
 def compile_path(text: str) -> CompiledPath:
-    """Compile a path that starts with `$`.
+    """Parse the JSONPath `text`, which starts with `$`, into a `CompiledPath` that can be evaluated on documents.
 
     Raises: PathError, with the position of the error, if the syntax is invalid.
     """
@@ -270,7 +277,7 @@ def make_keys_step(keys: tuple[str | int, ...]) -> Step:
 
 
 def _clamp_index(number: int, count: int) -> int:
-    """Convert the possibly negative index `number` to one between 0 and the array length `count`, inclusive."""
+    """Return the array index `number` clamped to 0..`count`, the array's length. A negative index counts from the end."""
     return min(number, count) if number >= 0 else max(0, count + number)
 
 
@@ -293,7 +300,7 @@ def make_slice_step(start: int | None, stop: int | None, stride: int) -> Step:
 
 
 def _iter_children(match: JsonMatch) -> Iterator[JsonMatch]:
-    """Yield a match for each member or element of the matched value."""
+    """Yield a `JsonMatch` for each member or element of the object or array that `match` holds. A scalar yields nothing."""
     value = match.value
     if type(value) is dict:
         for name, child in value.items():
@@ -333,13 +340,16 @@ def select_descendants(matches: list[JsonMatch], evaluation: PathEvaluation) -> 
 
 
 def make_filter_step(test: Predicate) -> Step:
-    """Return a function that evaluates the JSONPath filter `[?(...)]` on a list of matches.
+    """Return a function that evaluates the JSONPath filter `[?(...)]`, whose condition is `test`, on a list of matches.
 
-    It selects the children of arrays and objects that pass `test`. A scalar match is tested itself.
+    From an array or object, it selects the children that pass `test`. A scalar is selected if it passes `test` itself.
     """
 
     def step(matches: list[JsonMatch], evaluation: PathEvaluation) -> list[JsonMatch]:
-        """Return the children of `matches` that pass `test`, and the scalar matches that pass it."""
+        """Apply a JSONPath filter `[?(...)]`: return those children of `matches` that satisfy the filter's condition.
+
+        A match that is a scalar is returned if it satisfies the condition itself.
+        """
         results = []
         for match in matches:
             if type(match.value) in _CONTAINERS:
@@ -384,22 +394,25 @@ def make_exists_test(term: Term) -> Predicate:
 
 
 def make_and_test(tests: list[Predicate]) -> Predicate:
-    """Return the test for `&&`, which passes if all `tests` pass."""
+    """Return the predicate for `&&` in a JSONPath filter: it is true if all the predicates in `tests` are true."""
     return tests[0] if len(tests) == 1 else lambda value, evaluation: all(test(value, evaluation) for test in tests)
 
 
 def make_or_test(tests: list[Predicate]) -> Predicate:
-    """Return the test for `||`, which passes if any of `tests` passes."""
+    """Return the predicate for `||` in a JSONPath filter: it is true if any predicate in `tests` is true."""
     return tests[0] if len(tests) == 1 else lambda value, evaluation: any(test(value, evaluation) for test in tests)
 
 
 def make_not_test(test: Predicate) -> Predicate:
-    """Return the test for `!`, which passes if `test` fails."""
+    """Return the predicate for `!` in a JSONPath filter: it is true if the predicate `test` is false."""
     return lambda value, evaluation: not test(value, evaluation)
 
 
 def _compare(left: Any, right: Any) -> int | None:
-    """Compare two numbers, strings, booleans or nulls, and return -1, 0 or 1. Return None for any other pair."""
+    """Return -1, 0 or 1 if `left` is less than, equal to or greater than `right`, or None if they are not comparable.
+
+    They are comparable if both are numbers, both strings, both booleans or both null.
+    """
     left_type, right_type = type(left), type(right)
     if left_type is not right_type and not (left_type in (int, float) and right_type in (int, float)):
         return None

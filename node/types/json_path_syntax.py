@@ -89,7 +89,10 @@ class JsonPathParser:
         return match.group()
 
     def _adjust_nesting(self, delta: int) -> None:
-        """Add `delta` to the nesting depth, and raise PathError if it exceeds the limit."""
+        """Record that the parser enters (`delta` 1) or leaves (-1) a nested filter, expression or literal.
+
+        Raises: PathError if the nesting is more than 64 levels deep.
+        """
         self._nesting += delta
         if self._nesting > _NESTING_MAX:
             self._fail("less nesting")
@@ -97,9 +100,10 @@ class JsonPathParser:
     # Steps ------------------------------------------------------------------------------------------------------------
 
     def _parse_steps(self) -> tuple[tuple[Step, ...], tuple[str | int, ...] | None]:
-        """Parse consecutive path segments such as `.a[0]`, and return (a function that evaluates each one, their keys).
+        """Parse a sequence of JSONPath segments such as `.a[0]`, and return (steps, keys).
 
-        The keys are the name or index of each segment, or None unless every segment is a single name or index.
+        `steps` are the functions that evaluate the segments, in order. `keys` lists their names and indexes, such as
+        ("a", 0), or is None if any segment is more than a single name or index.
         """
         steps: list[Step] = []
         fixed: list[str | int] | None = []
@@ -122,8 +126,9 @@ class JsonPathParser:
                 fixed += keys
 
     def _parse_name_step(self) -> tuple[Step, tuple[str | int, ...] | None]:
-        """Parse the member name or `*` after a dot. Return (function that evaluates it, tuple of the
-        name or None for `*`).
+        """Parse the member name or `*` that follows a dot in a JSONPath, and return (step, keys).
+
+        `step` is the function that selects that member, or all children for `*`. `keys` is `(name,)`, or None for `*`.
         """
         if self._accept("*"):
             return json_path.select_children, None
@@ -131,9 +136,10 @@ class JsonPathParser:
         return json_path.make_keys_step(keys), keys
 
     def _parse_bracket_step(self) -> tuple[Step, tuple[str | int, ...] | None]:
-        """Parse a `[...]` path segment after its opening bracket, and return (function that evaluates it, keys).
+        """Parse a `[...]` JSONPath segment whose opening bracket has been consumed, and return (step, keys).
 
-        The keys are the names and indexes that it lists, or None for a wildcard, a slice or a filter.
+        `step` is the function that evaluates the segment. `keys` holds the names and indexes between the brackets, or
+        is None for a wildcard, a slice or a filter.
         """
         keys: tuple[str | int, ...] | None = None
         step: Step
@@ -183,21 +189,21 @@ class JsonPathParser:
     # Filters ----------------------------------------------------------------------------------------------------------
 
     def _parse_filter(self) -> Predicate:
-        """Parse a filter expression: one or more conjunctions joined by `||`."""
+        """Parse a JSONPath filter condition such as `@.a > 1 || @.b`, and return it as a predicate function."""
         tests = [self._parse_conjunction()]
         while self._accept("||"):
             tests.append(self._parse_conjunction())
         return json_path.make_or_test(tests)
 
     def _parse_conjunction(self) -> Predicate:
-        """Parse one or more unary expressions joined by `&&`."""
+        """Parse one or more filter conditions joined by `&&`, and return a function that tests whether a value meets all."""
         tests = [self._parse_unary()]
         while self._accept("&&"):
             tests.append(self._parse_unary())
         return json_path.make_and_test(tests)
 
     def _parse_unary(self) -> Predicate:
-        """Parse a negation, a parenthesized filter or a comparison."""
+        """Parse one filter condition (`!...`, `(...)` or a comparison), and return it as a predicate function."""
         self._adjust_nesting(1)
         if self._accept("!"):
             test = json_path.make_not_test(self._parse_unary())
@@ -220,7 +226,7 @@ class JsonPathParser:
         return json_path.make_comparison_test(term, match.group(), self._parse_term())
 
     def _parse_term(self) -> Term:
-        """Parse a filter operand: a path that starts with `@` or `$`, or a literal."""
+        """Parse a filter operand (a literal, `@...` or `$...`), and return a function that evaluates it."""
         if self._accept("@"):
             return json_path.make_relative_term(self._parse_steps()[0])
         if self._accept("$"):
@@ -228,7 +234,7 @@ class JsonPathParser:
         return json_path.make_literal_term(self._parse_literal())
 
     def _parse_literal(self) -> Any:
-        """Parse a JSON literal, whose strings may use single or double quotes."""
+        """Parse a JSON literal in a filter and return its Python value. Its strings may use single or double quotes."""
         start = self._peek()
         if start in _STRINGS:
             return self._parse_string()
@@ -242,7 +248,7 @@ class JsonPathParser:
         return float(text) if set(text) & set(".eE") or len(text) > 19 else int(text)
 
     def _parse_array(self) -> list[Any]:
-        """Parse an array literal."""
+        """Parse an array literal in a JSONPath filter, such as `[1, "a"]`, and return it as a list."""
         self._expect("[")
         self._adjust_nesting(1)
         elements: list[Any] = []
@@ -255,7 +261,7 @@ class JsonPathParser:
         return elements
 
     def _parse_object(self) -> dict[str, Any]:
-        """Parse an object literal."""
+        """Parse an object literal in a JSONPath filter, such as `{"a": 1}`, and return it as a dict."""
         self._expect("{")
         self._adjust_nesting(1)
         members: dict[str, Any] = {}
@@ -272,6 +278,9 @@ class JsonPathParser:
         return members
 
     def _parse_string(self) -> str:
-        """Parse a quoted string. A backslash escapes a quote or a backslash, and is literal before anything else."""
+        """Parse a quoted string and return its contents, without the quotes.
+
+        A backslash escapes a quote or a backslash, and is literal before anything else.
+        """
         quoted = self._read_token(_STRINGS[self._peek()], "the end of a string")
         return _ESCAPED.sub(r"\1", quoted[1:-1])

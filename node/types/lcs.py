@@ -21,7 +21,7 @@ class LcsMatch(NamedTuple):
 
     @property
     def length(self) -> int:
-        """The number of bytes in this run of bytes that both strings have in common."""
+        """The length in bytes of this match, a substring that both strings have in common."""
         return self.first_end - self.first_start + 1
 
 
@@ -36,7 +36,10 @@ def compute_length(first: bytes, second: bytes) -> int:
 
 
 def find_subsequence(first: bytes, second: bytes) -> tuple[bytes, list[LcsMatch]]:
-    """Return the same longest common subsequence that Redis chooses, and its matching runs from last to first."""
+    """Return the longest common subsequence of `first` and `second`, and the substrings that it consists of (LCS).
+
+    Each substring is given by its positions in both strings, last substring first. Ties are broken as in Redis.
+    """
     rows = list(_iter_rows(first, second))
     width = len(second) // 8 + 1
     subsequence = bytearray()
@@ -73,9 +76,9 @@ def find_subsequence(first: bytes, second: bytes) -> tuple[bytes, list[LcsMatch]
 
 
 def _iter_rows(first: bytes, second: bytes) -> Iterator[int]:
-    """Yield each row of the longest-common-subsequence table as a bit mask, one row per byte of `first`.
+    """Yield the rows of the dynamic-programming table for the longest common subsequence, one per byte of `first`.
 
-    Bit j is 0 if the subsequence length increases at byte j of `second`.
+    A row is a bit mask, in which bit j is 0 if the subsequence length increases at byte j of `second`.
     """
     backwards = second[::-1]
     mask = (1 << len(second)) - 1

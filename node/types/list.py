@@ -93,7 +93,7 @@ class List:
         return iter(self.elements()) if self.packed is not None else chain.from_iterable(self.blocks)
 
     def get_version_token(self) -> bytes:
-        """Return an object whose identity stays the same until the elements change, for validating cached replies."""
+        """Return a token that stays the same object (`is`) until the list changes, to detect stale cached replies."""
         if self.packed is not None:
             return self.packed
         if self._version_token is None:
@@ -166,9 +166,9 @@ class List:
             self.blocks = _NO_BLOCKS
 
     def try_convert_to_listpack(self, limits: ListLimits) -> None:
-        """Switch a quicklist to the listpack encoding if it has one node left, at most half of `list-max-listpack-size`.
+        """Convert a quicklist back to the listpack encoding if it has shrunk enough. Call this after removing elements.
 
-        Call this after removing elements.
+        It must be down to one node that is at most half as large as `list-max-listpack-size` allows.
         """
         if self.fill is None or len(self.blocks) != 1:
             return
@@ -196,7 +196,10 @@ class List:
     # Operations at the ends -------------------------------------------------------------------------------------------
 
     def push(self, values: list[bytes], head: bool, limits: ListLimits) -> None:
-        """Add `values` one by one at the head if `head` is true, otherwise at the tail. Takes O(1) each."""
+        """Add `values` one by one at the head if `head` is true (LPUSH), otherwise at the tail (RPUSH). Takes O(1) each.
+
+        A listpack becomes a quicklist if it would exceed `limits`.
+        """
         if self.fill is None or self.loaded:
             self.prepare_to_add(values, limits)
             if self.fill is None:
@@ -223,7 +226,8 @@ class List:
     def _add_end_block(self, head: bool) -> ListBlock:
         """Add an empty block (quicklist node) at the head if `head` is true, otherwise at the tail, and return it.
 
-        To save memory, the block that is now third from that end is packed into one bytes object.
+        To save memory, the third block from that end, which pushes and pops no longer reach, is packed into one bytes
+        object.
         """
         block = ListBlock(size=LISTPACK_OVERHEAD, backwards=head)
         blocks = self.blocks
@@ -233,10 +237,10 @@ class List:
         return block
 
     def _unseal_block(self, block_index: int) -> list[bytes]:
-        """Unpack the block (quicklist node) at `block_index`, and return its elements as a list to modify in place.
+        """Return the elements of the block (quicklist node) at `block_index` as a Python list to modify in place.
 
-        To save memory, only one block away from the list's ends stays unpacked, so the previous such block is packed
-        again.
+        Blocks in the middle of the list are normally packed into bytes to save memory. Unpacking one of them packs the
+        previously unpacked one again.
         """
         block = self.blocks[block_index]
         previous = self._open_inner_block
@@ -247,7 +251,7 @@ class List:
         return block.unseal()
 
     def _push_to_listpack(self, values: list[bytes], head: bool) -> None:
-        """Add `values` one by one at the head or the tail of a list in the listpack encoding."""
+        """Add `values` one by one to a listpack-encoded list: at the head if `head` is true, otherwise at the tail."""
         packed = self.packed
         self.count += len(values)
         self.size += compute_entry_size(values[0]) if len(values) == 1 else sum(map(compute_entry_size, values))
@@ -308,8 +312,9 @@ class List:
         return value
 
     def pop_many(self, count: int, head: bool, limits: ListLimits) -> list[bytes]:
-        """Remove up to `count` elements from the head or the tail, and return them in the order in which
-        they were popped.
+        """Remove up to `count` elements, from the head if `head` is true and otherwise from the tail.
+
+        Return them in the order in which they were popped.
         """
         if self.loaded:
             self.normalize_encoding(limits)
@@ -376,7 +381,7 @@ class List:
         return block_index, index - ends[block_index - 1]
 
     def get_element(self, index: int) -> bytes:
-        """Return the element at `index` (0 to count - 1)."""
+        """Return the element at `index`, which must be from 0 to the list's length minus 1."""
         if self.packed is not None:
             return self.range(index, index)[0]
         block_index, offset = self._locate(index)
@@ -384,7 +389,10 @@ class List:
         return block.get_slice(offset, offset + 1)[0]
 
     def range(self, start: int, stop: int) -> list[bytes]:
-        """Return the elements from index `start` to `stop` inclusive (both 0 to count - 1), or [] if `stop` < `start`."""
+        """Return the elements from index `start` to `stop` inclusive, or [] if `stop` < `start`.
+
+        Otherwise, both indexes must be non-negative and within the list.
+        """
         if stop < start:
             return []
         packed = self.packed
@@ -446,9 +454,10 @@ class List:
         return False
 
     def _insert_at(self, block_index: int, offset: int, value: bytes, after: bool) -> None:
-        """Insert `value` before or `after` the element at `offset` in a block, splitting the block if it is full.
+        """Insert `value` next to element `offset` of the block (quicklist node) at `block_index`.
 
-        This follows Redis's `_quicklistInsert`.
+        It goes after that element if `after` is true, otherwise before it. If the block is full, a neighbour or a new
+        block takes the value, or the block is split, as in Redis's `_quicklistInsert`.
         """
         blocks = self.blocks
         block = blocks[block_index]
@@ -477,9 +486,10 @@ class List:
             self._merge_around(block_index if after else block_index + 1)
 
     def _merge_around(self, center: int) -> None:
-        """Merge the blocks (quicklist nodes) up to two positions from index `center`, wherever two neighbours fit in one.
+        """Merge neighbouring blocks (quicklist nodes) that are small enough to fit in one, after a block was split.
 
-        The order is that of Redis's `_quicklistMergeNodes`.
+        Only the block at index `center` and the two on each side are considered, in the order of Redis's
+        `_quicklistMergeNodes`.
         """
         if center >= 2 and self._merge(center - 2):
             center -= 1

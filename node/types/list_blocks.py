@@ -108,8 +108,8 @@ class ListBlock:
     def __init__(self, elements: Iterable[bytes] = (), size: int = 0, *, backwards: bool = False) -> None:
         """Create a block (quicklist node) that holds a copy of `elements`.
 
-        `size` is their size as a listpack, in bytes; it is computed if 0. `backwards` means that they are given and
-        stored in reverse order, which makes pushing at the head cheap.
+        `size` is the size of the elements as a listpack, in bytes, or 0 to have it computed. `backwards` means that the
+        elements are given and stored in reverse order, which makes pushing at the head cheap.
         """
         self.items: list[bytes] | None = list(elements)
         self.backwards = backwards
@@ -133,9 +133,10 @@ class ListBlock:
         return items[::-1] if self.backwards else items
 
     def unseal(self) -> list[bytes]:
-        """Unpack the block if `seal` has packed it, and return its own list of elements, head first, to modify in place.
+        """Return the block's elements, head first, as a Python list that the caller may modify in place.
 
-        The caller must keep `size`, the block's listpack size in bytes, up to date.
+        If the elements were packed into bytes (see `seal`), they are unpacked first. The caller must keep `size`, the
+        block's listpack size in bytes, up to date.
         """
         items = self.items
         if items is None:
@@ -226,9 +227,9 @@ def remove_matches(block: list[bytes], value: bytes, count: int, from_tail: bool
 
 
 def find_matches(blocks: Sequence[ListBlock], count: int, value: bytes, backwards: bool, max_compared: int) -> Iterator[int]:
-    """Yield the list indexes at which `value` occurs in `blocks`, which hold `count` elements in total.
+    """Yield the indexes at which `value` occurs in the list that consists of `blocks` and has `count` elements (LPOS).
 
-    Only the first `max_compared` elements are searched, or the last ones if `backwards`.
+    The search starts at the head, or at the tail if `backwards` is true, and stops after `max_compared` elements.
     """
     if backwards:
         base = count

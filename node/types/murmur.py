@@ -52,7 +52,7 @@ _implementations: list[HashFunction] = [_murmur64, _murmur32]
 
 
 def set_implementations(murmur64: HashFunction, murmur32: HashFunction) -> None:
-    """Replace the pure Python hash functions with faster equivalents."""
+    """Make this module's MurmurHash functions use the given `murmur64` and `murmur32` instead of the pure Python code."""
     _implementations[:] = murmur64, murmur32
 
 
@@ -67,10 +67,10 @@ def murmur32(text: bytes, seed: int) -> int:
 
 
 def compute_legacy_hashes(item: bytes) -> tuple[int, int]:
-    """Return the two 64-bit BLAKE2b hashes of `item` that filters and sketches from early hashslot versions use.
+    """Return two independent 64-bit BLAKE2b hashes of `item`, of which the second is odd.
 
-    They are independent, and the second is odd. Such `legacy` values predate the switch to RedisBloom's hash functions,
-    and their stored bits depend on this one.
+    Filters and sketches saved by early hashslot versions (marked `legacy`) were built with these hashes instead of
+    RedisBloom's, so they must keep using them.
     """
     first, second = _PAIR.unpack(blake2b(item, digest_size=16).digest())
     return first, second | 1

@@ -67,7 +67,7 @@ def pack_set(value: Set, limits: SetLimits) -> bytes | None:
 def unpack_set(data: bytes) -> Set:
     """Rebuild a `Set` from `data`, the compact bytes in which the native engine stores a small set (see `pack_set`).
 
-    A listpack starts with a zero byte, and an intset with its array typecode.
+    The first byte of `data` is zero for a listpack, and the `array` typecode for an intset.
     """
     return Set(array(chr(data[0]), data[1:]) if data[0] else data)
 
@@ -161,8 +161,8 @@ def unpack_stream(data: bytes) -> Stream:
 def register() -> None:
     """Connect the Python value types to the native engine.
 
-    The engine gets the functions that convert small collections to and from bytes. The types switch to its C versions
-    of hash tables, MurmurHash and vector search.
+    The engine gets the functions that convert small collections to and from bytes. The value types start using the
+    engine's C versions of hash tables, MurmurHash and vector search.
     """
     field_tables.set_table_class(core.FieldTable)
     murmur.set_implementations(core.murmur64, core.murmur32)

@@ -31,8 +31,9 @@ class _SamplingIndex:
         self.removed: set[bytes] = set()
 
     def add(self, name: bytes) -> None:
-        """Make the key `name` available for sampling: append it to the list, or clear its mark if it is
-        marked as removed.
+        """Add the key `name` to those that can be picked at random.
+
+        A removed key stays in the index's list and is only marked, so adding it again just clears the mark.
         """
         if name in self.removed:
             self.removed.discard(name)
@@ -40,9 +41,10 @@ class _SamplingIndex:
             self.names.append(name)
 
     def sample(self, random: RandomSource) -> bytes:
-        """Return a uniformly random key.
+        """Return a uniformly random key, leaving it in the index.
 
-        At most half of the list is marked as removed, so this takes two tries on average.
+        Keys that are marked as removed are skipped. They are at most half of the list, so this takes at most two tries
+        on average.
         """
         names, removed = self.names, self.removed
         while True:
@@ -74,13 +76,14 @@ class RandomSampling:
     __slots__ = ("_sampling_index",)
 
     def __init__(self) -> None:
-        """Start without a sampling index: the list of keys for O(1) random picks is built only when it is first needed."""
+        """Initialize the mixin that picks a collection's random members. Its list of candidates is built on first use."""
         self._sampling_index: _SamplingIndex | None = None
 
     @property
     def has_sampling_index(self) -> bool:
-        """Whether a list of the keys for O(1) random picks exists, which `on_added` and `on_removed`
-        must keep up to date.
+        """Whether the list of the collection's keys for O(1) random picks has been built.
+
+        If so, the collection must call `on_added` and `on_removed` when its keys change.
         """
         return self._sampling_index is not None
 
@@ -90,9 +93,10 @@ class RandomSampling:
             self._sampling_index.add(name)
 
     def on_removed(self, name: bytes) -> None:
-        """Mark the key `name` as removed in the list that random keys are picked from, if that list has been built.
+        """Exclude `name`, a key that was removed from the collection, from future random picks.
 
-        The list is discarded once more than half of it is marked.
+        The key is only marked in the list of candidates, if there is one. That list is discarded once more than half of
+        it is marked.
         """
         index = self._sampling_index
         if index is not None:

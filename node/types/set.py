@@ -171,8 +171,9 @@ class Set(RandomSampling):
             self.store = to_table(self.store)
 
     def prepare_to_add(self, count: int, limits: SetLimits) -> None:
-        """Convert to a hashtable at once if a request is about to add `count` members and the compact encoding cannot
-        hold that many.
+        """Convert the set to a hashtable if `count` members are more than an intset or listpack may hold under `limits`.
+
+        Call this before adding `count` members.
         """
         if self.loaded:
             self.normalize_encoding(limits)
@@ -257,7 +258,10 @@ class Set(RandomSampling):
         return True
 
     def _add_to_listpack(self, member: bytes) -> None:
-        """Append the new `member` to a listpack, switching to a dict if it contains a zero byte."""
+        """Add `member`, which must be new, to a set in the listpack encoding.
+
+        If the member contains a zero byte, the set's storage changes from zero-delimited bytes to a dict.
+        """
         store = self.store
         if isinstance(store, bytes):
             if b"\0" not in member:
@@ -268,9 +272,9 @@ class Set(RandomSampling):
         store[member] = None
 
     def _add_to_intset(self, member: bytes, limits: SetLimits) -> bool:
-        """Add `member` to an intset, converting the encoding if it is not an integer or does not fit.
+        """Add `member` to a set in the intset encoding, and return whether the member was new.
 
-        Return whether it was new.
+        The set becomes a listpack or a hashtable if the member is not an integer, or if the set outgrows `limits`.
         """
         number = parse_int(member)
         store = self.store
@@ -374,7 +378,10 @@ class Set(RandomSampling):
         return member
 
     def pop_random_many(self, count: int, random: RandomSource, limits: SetLimits) -> list[bytes]:
-        """Remove and return `count` random members, which must be fewer than all. Takes O(count), or O(N) if few remain."""
+        """Remove and return `count` random members (SPOP). `count` must be less than the size of the set.
+
+        Takes O(count), or O(N) if few members remain.
+        """
         if self.loaded:
             self.normalize_encoding(limits)
         store = self.store
@@ -392,9 +399,10 @@ class Set(RandomSampling):
         return removed
 
     def _remove_members(self, removed: list[bytes], remaining: set[bytes] | None) -> None:
-        """Rebuild the set without the members in `removed`, preserving the order of the others.
+        """Remove the members in `removed` by rebuilding the set, preserving the order of the others.
 
-        `remaining`, if given, holds the other members and is used instead because it is smaller.
+        `remaining` is None, or the members to keep. Passing it speeds up the membership tests when most members are
+        removed.
         """
         store = self.store
         removed_set = set(removed)

@@ -35,9 +35,9 @@ class SortedIndex:
     __slots__ = ("_last_members", "_last_scores", "_members", "_scores", "_tree", "size")
 
     def __init__(self, scores: dict[bytes, float]) -> None:
-        """Index the members of `scores`.
+        """Build the index that orders a sorted set for rank and range lookups, from the member-to-score mapping `scores`.
 
-        Takes O(n) if they are in ascending or descending (RDB) order, otherwise O(n log n).
+        Takes O(n) if the members are in ascending or descending (RDB) order, otherwise O(n log n).
         """
         members, sorted_scores = _sort_members(scores)
         starts = range(0, len(members), BLOCK_SIZE) or (0,)
@@ -148,10 +148,10 @@ class SortedIndex:
         return removed
 
     def _rebalance_block(self, block_index: int) -> None:
-        """Repair the block at `block_index` after members were removed from it.
+        """Tidy up the block (a run of consecutive members) at `block_index` after members were removed from it.
 
-        Its cached last member and score are updated. It is merged with a neighbour if it has become small, and dropped
-        if it is empty.
+        The block is dropped if it is empty, or merged with a neighbour if it has become small. Its last member and
+        score, which are cached for binary search, are updated.
         """
         scores = self._scores[block_index]
         if scores:
@@ -170,7 +170,7 @@ class SortedIndex:
             self._last_scores, self._last_members = array("d"), []
 
     def _split(self, block_index: int) -> None:
-        """Split the block at `block_index` into two halves."""
+        """Split the block (a run of consecutive members) at `block_index` into two blocks of half the size."""
         scores, members = self._scores[block_index], self._members[block_index]
         half = len(scores) // 2
         self._scores.insert(block_index + 1, scores[half:])
@@ -181,8 +181,9 @@ class SortedIndex:
         self._tree = None
 
     def _join(self, block_index: int) -> None:
-        """Join the block at `block_index` with the previous one (the first with the second), and split the result if it
-        is too large.
+        """Merge the block (a run of consecutive members) at `block_index` into the previous block.
+
+        Block 0 is merged with block 1 instead. The merged block is split in two if it is too large.
         """
         block_index = block_index or 1
         scores, members = self._scores[block_index - 1], self._members[block_index - 1]
@@ -216,10 +217,10 @@ class SortedIndex:
         return self._count_below(bisect, self._last_members, self._members, member)
 
     def _count_below(self, bisect: Bisect, lasts: Any, blocks: list[Any], bound: Any) -> int:
-        """Return the number of entries in the sorted `blocks` that come before `bound`.
+        """Return how many values in `blocks`, the index's sorted chunks of scores or of members, come before `bound`.
 
-        `bisect_left` as `bisect` excludes entries equal to `bound`, and `bisect_right` includes them. `lasts` holds
-        each block's last entry.
+        Pass `bisect_left` as `bisect` to exclude values equal to `bound`, or `bisect_right` to include them. `lasts`
+        holds the last value of each block.
         """
         block_index = bisect(lasts, bound)
         if block_index == len(lasts):
@@ -281,9 +282,10 @@ class SortedIndex:
         return sampled
 
     def _find_block_among_ties(self, block_index: int, score: float, member: bytes) -> int:
-        """Return the index of the block where `member` belongs, breaking a tie in `score` by comparing members bytewise.
+        """Return the index of the block in which (`score`, `member`) belongs, when that score may span several blocks.
 
-        `block_index` is the first of the one or more consecutive blocks whose last score equals `score`.
+        `block_index` is the first block whose last score equals `score`. Members with equal scores are ordered
+        bytewise.
         """
         last_scores = self._last_scores
         end = bisect_right(last_scores, score, block_index)
@@ -310,7 +312,10 @@ class SortedIndex:
     # The Fenwick tree of block sizes ----------------------------------------------------------------------------------
 
     def _ensure_tree(self) -> array[int]:
-        """Return the Fenwick tree over the block sizes, building it level by level if there is none."""
+        """Return the Fenwick tree (prefix sums) of the block sizes, which converts between ranks and blocks.
+
+        The tree is built first if it does not exist.
+        """
         if self._tree is None:
             sums = list(map(len, self._scores))
             width = 2
@@ -321,7 +326,10 @@ class SortedIndex:
         return self._tree
 
     def _update_tree(self, block_index: int, change: int) -> None:
-        """Add `change` to the size of the block at `block_index` in the Fenwick tree."""
+        """Record in the Fenwick tree (prefix sums of the block sizes) that block `block_index` grew by `change` members.
+
+        `change` is negative if the block shrank.
+        """
         tree = self._tree
         assert tree is not None
         size = len(tree)
@@ -379,7 +387,10 @@ class SortedIndexBuilder:
         self._index: SortedIndex | None = None
 
     def add_new_members(self, scores: dict[bytes, float]) -> None:
-        """Index the members that were added to `scores` since the last call."""
+        """Add to the index the members that have been inserted in the dict `scores` since the previous call.
+
+        `scores` maps all members that were loaded so far to their scores.
+        """
         count = len(scores) - self.member_count
         if not count:
             return
@@ -396,10 +407,11 @@ class SortedIndexBuilder:
                 self._index.add(score, member)
 
     def _can_prepend(self, members: list[bytes], block_scores: array[float], scores: dict[bytes, float]) -> bool:
-        """Return whether a batch of `members` is in ascending order and sorts before all batches collected so far.
+        """Return whether a new batch of `members` is in ascending order and sorts before all batches collected so far.
 
-        `block_scores` are the batch's scores, and `scores` maps every member to its score. Members with equal scores
-        are sorted in place.
+        If so, the batch can become the index's first block without further sorting. `block_scores` are the batch's
+        scores, and `scores` maps every member to its score. As a side effect, members with equal scores are sorted in
+        place.
         """
         if not all(map(le, block_scores, islice(block_scores, 1, None))):
             return False
@@ -435,9 +447,10 @@ def _sort_members(scores: dict[bytes, float]) -> tuple[list[bytes], array[float]
 
 
 def _sort_ties(members: list[bytes], scores: array[float], score_of: Callable[[bytes], float]) -> None:
-    """Sort each run of `members` with equal `scores` bytewise, in place.
+    """Sort the `members` that have equal scores bytewise, in place. The list is already sorted by score.
 
-    This is faster than sorting by both keys at once.
+    `scores` is the parallel array of their scores, and is rewritten to match using `score_of(member)`. This is faster
+    than sorting by both keys at once.
     """
     equal = list(compress(count(1), map(eq, scores, islice(scores, 1, None))))
     index = 0

@@ -161,9 +161,9 @@ class Stream:
         del self._nodes[node_index]
 
     def _get_first_ids(self, begin: int, end: int) -> list[int | None]:
-        """Return the first entry ID of each listpack node at the indexes `begin` up to but not including `end`.
+        """Return the first entry ID of each of the stream's nodes (listpacks) whose index is in `range(begin, end)`.
 
-        An index at which there is no node gives None.
+        The result has None for an index at which there is no node.
         """
         nodes = self._nodes
         return [
@@ -171,7 +171,7 @@ class Stream:
         ]
 
     def count_radix_nodes(self) -> int:
-        """Return the number of nodes in Redis's radix tree for this stream (XINFO STREAM).
+        """Return how many nodes Redis's radix tree would have for this stream (`radix-tree-nodes` in XINFO STREAM).
 
         Takes O(1) after the first call.
         """
@@ -182,7 +182,10 @@ class Stream:
     # Adding -------------------------------------------------------------------------------------------------------
 
     def next_id(self, now_ms: int) -> tuple[int, bytes]:
-        """Return the ID that `XADD *` generates at `now_ms`, as an integer and as text. `last_id` must be below `ID_MAX`."""
+        """Return the ID that `XADD *` generates at `now_ms`, both as an integer and as text.
+
+        The stream's last ID must be below the highest possible ID.
+        """
         ms, first, text = self._id_cache
         entry_id = self.last_id + 1
         if ms != now_ms:
@@ -198,9 +201,10 @@ class Stream:
         return entry_id, text + _SEQUENCES[sequence] if sequence < _SEQUENCES_MAX else format_id(entry_id)
 
     def append(self, entry_id: int, fields: list[bytes], values: list[bytes], size: int, limits: StreamLimits) -> None:
-        """Append an entry whose `entry_id` is greater than `last_id`, starting a new node if the last one is full.
+        """Append an entry with these `fields` and `values` (XADD). `entry_id` must be greater than the stream's last ID.
 
-        `size` is the total length of `fields` and `values`, which must not exceed `NODE_BYTES_MAX`.
+        `size` is the total length in bytes of the fields and values, and must not exceed `NODE_BYTES_MAX`. A new
+        listpack node is started if the last one has reached `limits`.
         """
         nodes = self._nodes
         if nodes:
@@ -312,10 +316,10 @@ class Stream:
         return self._finish_trim(nodes, removed)
 
     def find_trimmable_ids(self, max_length: int | None, min_id: int, limit: int, keep: Callable[[int], bool]) -> list[int]:
-        """Return the IDs that trimming would remove, skipping entries for which `keep` is true. Nothing is removed.
+        """Return the IDs of the entries that XTRIM would remove, without removing them.
 
-        Trims to `max_length` entries, or to `min_id` if `max_length` is None. `limit` caps the number of IDs; 0 means
-        no cap.
+        The trim is by MAXLEN `max_length`, or by MINID `min_id` if `max_length` is None. An entry is spared if
+        `keep(its ID)` is true. `limit` caps the number of IDs; 0 means no cap.
         """
         ids: list[int] = []
         for node in self._iter_nodes():
@@ -333,7 +337,10 @@ class Stream:
         return ids
 
     def is_referenced(self, entry_id: int) -> bool:
-        """Return whether any consumer group has not yet read the entry or has it pending. Takes O(number of groups)."""
+        """Return whether any consumer group still needs the entry `entry_id`: has not read it, or has not acknowledged it.
+
+        Takes O(number of groups).
+        """
         return any(entry_id > group.last_id or entry_id in group.pending.entries for group in self.groups.values())
 
     def _iter_nodes(self) -> Iterator[StreamNode]:
@@ -343,7 +350,7 @@ class Stream:
 
     @staticmethod
     def _delete_first_entries(node: StreamNode, count: int) -> int:
-        """Mark the first `count` live entries of `node` as deleted, and return `count`."""
+        """Mark the `count` oldest entries of `node` that are not deleted yet as deleted, and return `count`."""
         for _ in range(count):
             node.mark_deleted(node.start)
         return count
@@ -430,9 +437,10 @@ class Stream:
         return rendered
 
     def _track_cached_node(self, node: StreamNode) -> None:
-        """Record that `node` is about to cache the encoded replies of its entries.
+        """Register `node` as one that caches its entries' encoded replies.
 
-        Only two nodes per stream may have such a cache, so the oldest one is cleared if necessary.
+        Only two nodes per stream may have such a cache, so registering a third clears the cache of the one registered
+        first.
         """
         self._cached_nodes.append(node)
         if len(self._cached_nodes) > _CACHED_NODES_MAX:
@@ -444,7 +452,7 @@ class Stream:
         return rendered[0] if rendered else None
 
     def list_ids(self, low: int, high: int, count: int) -> list[int]:
-        """Return the IDs of the live entries from `low` to `high` inclusive, at most `count` (0 for all)."""
+        """Return up to `count` (0 for all) entry IDs from `low` to `high` inclusive, skipping deleted entries."""
         ids: list[int] = []
         for node, start, stop in self.iter_spans(low, high):
             for index in range(start, stop):
@@ -455,7 +463,7 @@ class Stream:
         return ids
 
     def entries(self) -> Iterator[tuple[int, list[bytes]]]:
-        """Yield each live entry as its ID and a list that alternates fields and values."""
+        """Yield each entry that is not deleted, oldest first, as (ID, [field, value, field, value, ...])."""
         for node in self.nodes():
             yield from node.entries(0, len(node))
 
@@ -470,8 +478,10 @@ class Stream:
         return bool(self.length and deleted and start <= deleted)
 
     def estimate_entries_read(self, entry_id: int) -> int:
-        """Return how many entries were ever added up to and including `entry_id`, or `UNKNOWN` if that cannot be
-        determined.
+        """Return the `entries-read` counter of a consumer group that has read up to and including `entry_id`.
+
+        That is the number of entries ever added up to that ID, or `UNKNOWN` if the stream's counters do not determine
+        it.
         """
         if not self.entries_added:
             return 0
@@ -487,7 +497,10 @@ class Stream:
         return UNKNOWN
 
     def advance_group(self, group: ConsumerGroup, entry_id: int) -> None:
-        """Update the `last_id` and `entries_read` of `group` after the new entry `entry_id` was delivered to it."""
+        """Record that the entry `entry_id` was delivered to `group` for the first time.
+
+        It becomes the group's last delivered ID, and the group's `entries_read` counter is updated.
+        """
         if group.entries_read != UNKNOWN and group.last_id >= self.first_id and not self.has_tombstones_from(group.last_id):
             group.entries_read += 1
         elif self.entries_added:

@@ -187,9 +187,10 @@ class ConsumerGroup:
         return clone
 
     def nack(self, entry_id: int, count: int) -> Delivery:
-        """Release a pending entry from its consumer (XNACK), so that it has no owner and is the first to be claimed.
+        """Release the pending entry `entry_id` from its consumer (XNACK), and return the entry's updated `Delivery` record.
 
-        Its delivery count is set to `count`. Return its updated `Delivery` record.
+        The entry stays pending without an owner, and is claimed before entries that have one. Its delivery count is set
+        to `count`.
         """
         self._nack_count += 1
         return self.assign(entry_id, self.nack_consumer, _NACKED_BASE_MS + self._nack_count, count)
@@ -223,11 +224,12 @@ class ConsumerGroup:
         return delivery
 
     def pop_longest_idle(self, latest_ms: int, count: int, exists: Callable[[int], bool]) -> list[int]:
-        """Return up to `count` (0 for all) pending IDs that were delivered at or before `latest_ms`, longest idle first.
+        """Return the IDs of up to `count` (0 for all) pending entries delivered at or before `latest_ms`, longest idle
+        first.
 
-        IDs for which `exists` is false have left the stream and are skipped. The returned entries stay pending, but are
-        taken off the heap that orders entries by idle time, so the caller must `assign` each again. Takes O(log N) each
-        once the heap is built.
+        An entry is skipped if `exists(its ID)` is false, meaning that it has left the stream. The returned entries stay
+        pending, but are popped off the group's heap of idle times, so the caller must `assign` each to a consumer
+        again. Takes O(log N) each once the heap is built.
         """
         ids: list[int] = []
         while (
@@ -242,7 +244,10 @@ class ConsumerGroup:
         return ids
 
     def peek_longest_idle(self, exists: Callable[[int], bool]) -> tuple[int, int] | None:
-        """Return the delivery time and ID of the longest-idle pending entry for which `exists` is true, or None."""
+        """Return (delivery time, ID) of the pending entry that has been idle the longest, or None if there is none.
+
+        An entry is skipped if `exists(its ID)` is false, meaning that it has left the stream.
+        """
         heap = self._idle_heap
         if heap is None or len(heap) > 2 * len(self.pending) + _CHUNK:
             heap = self._idle_heap = [(pending.time_ms, entry_id) for entry_id, pending in self.pending.entries.items()]

@@ -23,9 +23,9 @@ def format_id(entry_id: int) -> bytes:
 
 
 def _parse_unsigned(text: bytes) -> int | None:
-    """Parse an unsigned 64-bit number like Redis's `string2ull`, or return None.
+    """Parse `text` as an unsigned 64-bit integer, or return None if it is invalid (Redis's `string2ull`).
 
-    It accepts whatever C's `strtoull` consumes entirely, except a negative number in canonical form.
+    Like C's `strtoull`, it tolerates forms such as "+5" and "007". A plain negative number such as "-5" is invalid.
     """
     if text.isdigit() and len(text) < 20:
         return int(text)
@@ -42,7 +42,10 @@ def _parse_unsigned(text: bytes) -> int | None:
 
 
 def parse_id(text: bytes, missing_sequence: int = 0) -> int | None:
-    """Parse a stream ID, using `missing_sequence` if `text` has no sequence number. Return None if it is invalid."""
+    """Parse a stream ID such as b"1526919030474-55" to one 128-bit integer, or return None if it is invalid.
+
+    An ID without a sequence number gets `missing_sequence`.
+    """
     if len(text) > _TEXT_MAX:
         return None
     first, dash, second = text.partition(b"\0")[0].partition(b"-")

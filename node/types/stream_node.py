@@ -103,10 +103,11 @@ class StreamNode:
     __slots__ = ("_entry_head_limit", "body", "count", "deleted", "fields", "first", "head", "offsets", "rendered", "start")
 
     def __init__(self, first: int, fields: list[bytes], head: bytes = b"") -> None:
-        """Create an empty listpack node for stream entries, whose IDs are stored relative to the ID `first`.
+        """Create an empty stream node: one listpack of consecutive entries, whose IDs are stored relative to the ID
+        `first`.
 
-        `fields` are the field names that its entries can share (Redis's master entry). `head` is their listpack
-        encoding, which is computed if empty.
+        `fields` are field names that the node stores once for all entries that have them (Redis's master entry). `head`
+        is the listpack encoding of `fields`, or b"" to have it computed.
         """
         self.first = first
         self._entry_head_limit = min(len(_ENTRY_HEADS), SEQUENCE_MASK + 1 - (first & SEQUENCE_MASK))
@@ -163,7 +164,9 @@ class StreamNode:
     # Writing ------------------------------------------------------------------------------------------------------
 
     def append(self, entry_id: int, fields: list[bytes], values: list[bytes]) -> None:
-        """Append an entry to the node."""
+        """Encode a stream entry with the ID `entry_id` and these `fields` and `values`, and append it to the node's
+        listpack.
+        """
         body = self.body
         self.offsets.append(len(body))
         self.count += 1
@@ -211,9 +214,9 @@ class StreamNode:
             self._skip_deleted()
 
     def _skip_deleted(self) -> None:
-        """Advance `start`, the index of the node's first live entry, past entries that are marked as deleted.
+        """Move the node's `start` index forward to the first entry that is not marked as deleted.
 
-        Each is passed only once, so trimming one entry at a time is amortized O(1).
+        Each deleted entry is passed only once, so trimming one entry at a time is amortized O(1).
         """
         start = self.start
         while start < len(self.offsets) and self.is_deleted(start):
@@ -233,14 +236,18 @@ class StreamNode:
         return self._resolve_id(ms, sequence)
 
     def _resolve_id(self, ms: int, sequence: int) -> int:
-        """Return an entry's full ID from `ms` and `sequence`, its stored differences from the node's first ID."""
+        """Return an entry's full ID, given how much its `ms` and `sequence` parts differ from those of
+        the node's first ID.
+        """
         first = self.first
         ms = (first >> MS_SHIFT) + ms & SEQUENCE_MASK
         return ms << MS_SHIFT | (first & SEQUENCE_MASK) + sequence & SEQUENCE_MASK
 
     def find_first_at_or_after(self, entry_id: int) -> int:
-        """Return the index of the first entry, live or deleted, whose ID is at least `entry_id`, or the
-        number of entries.
+        """Return the index in this node of the first entry whose ID is at least `entry_id`, or `len(self)` if there is
+        none.
+
+        Entries that are marked as deleted count too.
         """
         low, high = 0, len(self.offsets)
         while low < high:
@@ -252,7 +259,10 @@ class StreamNode:
         return low
 
     def entries(self, start: int, stop: int) -> list[tuple[int, list[bytes]]]:
-        """Return the live entries from index `start` up to `stop`, each as its ID and its alternating fields and values."""
+        """Return the entries from index `start` up to but not including `stop`, each as (ID, [field, value, ...]).
+
+        Deleted entries are skipped.
+        """
         if start >= stop:
             return []
         base = self.offsets[start]
@@ -311,7 +321,9 @@ class StreamNode:
         )
 
     def _count_elements(self, offset: int) -> int:
-        """Return the number of listpack elements of the entry at `offset` in `body`."""
+        """Return how many listpack elements encode the stream entry that starts at byte `offset` of the
+        node's entry data.
+        """
         if self.body[offset] & SAME_FIELDS:
             return len(self.fields) + 4
         pos = read_int(self.body, read_int(self.body, offset + 2)[1])[1]
@@ -319,7 +331,7 @@ class StreamNode:
 
     @classmethod
     def from_listpack(cls, first: int, data: bytes) -> StreamNode:
-        """Build a node from the listpack `data` and its master ID `first`.
+        """Build a stream node from `data`, a listpack in Redis's format whose entry IDs are relative to the ID `first`.
 
         Raises: RdbError if the listpack is truncated, or its counters or IDs are invalid.
         """
@@ -346,9 +358,11 @@ class StreamNode:
         return node
 
     def _index_entries(self, count: int, deleted: int) -> None:
-        """Validate the entries in `body` and record their offsets. `count` and `deleted` are the counters from the header.
+        """Validate the encoded entries of a node that is being loaded, and record the byte offset at which each starts.
 
-        Raises: RdbError if the entries are malformed, out of order or do not match the counters.
+        `count` and `deleted` are the numbers of live and of deleted entries that the listpack's header claims.
+
+        Raises: RdbError if the entries are malformed, out of order or do not match those numbers.
         """
         data = bytes(self.body)
         last = len(data)
@@ -385,8 +399,9 @@ class StreamNode:
 
 
 def _read_int_checked(data: bytes, pos: int, last: int) -> tuple[int, int]:
-    """Decode the listpack integer at `pos` like `read_int`, but raise RdbError if `pos` is not before the end offset
-    `last`.
+    """Decode the listpack integer at offset `pos` of `data`, and return it and the offset of the next element.
+
+    Raises: RdbError if the element is a string, or if `pos` has reached `last`, the offset at which the elements end.
     """
     if pos >= last:
         raise RdbError("stream: entry is truncated")

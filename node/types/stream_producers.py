@@ -68,9 +68,9 @@ class Producers:
         return is_default and not (self.added or self.duplicates or self.by_name)
 
     def configure(self, duration_s: int, messages_max: int) -> bool:
-        """Set how long, and how many per producer, messages are remembered for detecting XADD retries.
+        """Set the limits for detecting XADD retries: remember up to `messages_max` messages per producer, for `duration_s`.
 
-        If either value changes, forget all messages and return True. Otherwise return False.
+        If either limit changes, forget all messages and return True. Otherwise return False.
         """
         if (duration_s, messages_max) == (self.duration_s, self.messages_max):
             return False
@@ -118,11 +118,18 @@ class Producers:
         return clone
 
     def _is_expired(self, entry_id: int, now_ms: int) -> bool:
-        """Return whether the timestamp in `entry_id` is at least `duration_s` old, so that its message can be forgotten."""
+        """Return whether the entry `entry_id` is too old at `now_ms` for a retry of its XADD to be detected.
+
+        It is too old once the timestamp in its ID is at least the configured `duration_s` in the past.
+        """
         return (entry_id >> MS_SHIFT) + self.duration_s * 1000 <= now_ms
 
     def _expire_producers(self, now_ms: int) -> None:
-        """Drop producers whose messages have all expired, least recently active first, until one still has a message."""
+        """Forget the producers (senders of idempotent XADDs) whose remembered messages have all expired by `now_ms`.
+
+        The scan starts with the least recently active producer, and stops at the first one that has an unexpired
+        message.
+        """
         by_name = self.by_name
         while by_name:
             messages = by_name[next(iter(by_name))]
@@ -132,6 +139,9 @@ class Producers:
             by_name.popitem(last=False)
 
     def _expire_messages(self, messages: OrderedDict[bytes, int], now_ms: int) -> None:
-        """Drop the expired records from the front of one producer's `messages`."""
+        """Remove the records that have expired by `now_ms` from `messages`, one producer's recent idempotent XADDs.
+
+        `messages` maps idempotency IDs to stream entry IDs, oldest first.
+        """
         while messages and self._is_expired(messages[next(iter(messages))], now_ms):
             messages.popitem(last=False)

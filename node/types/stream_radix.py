@@ -18,14 +18,12 @@ Branch = tuple[int, int]
 
 
 def _count_common_bytes(first: int | None, second: int | None) -> int:
-    """Return the length in bytes of the common prefix of two keys, or -1 if either is None."""
+    """Return how many leading bytes the 128-bit stream IDs `first` and `second` share, or -1 if either is None."""
     return -1 if first is None or second is None else (_BITS - (first ^ second).bit_length()) // 8
 
 
 def _make_branch(key: int, depth: int) -> Branch:
-    """Return the radix tree position after the first `depth` bytes of the 128-bit `key`, as (depth,
-    prefix as an integer).
-    """
+    """Return (`depth`, the first `depth` bytes of the 128-bit `key` as an integer), which names a radix tree position."""
     return depth, key >> _BITS - 8 * depth
 
 
@@ -50,17 +48,19 @@ class RadixNodeCounter:
         return self._count or 1
 
     def replace_keys(self, before: Sequence[int | None], after: Sequence[int | None]) -> None:
-        """Update the radix tree's node count after the run of adjacent keys `before` was replaced by `after`.
+        """Update the radix tree's node count for a change in its keys (stream IDs).
 
-        The first and last items of both are unchanged neighbours that only give context. None stands for a missing key.
+        `before` and `after` list the affected stretch of sorted keys as it was and as it is now. Both start and end
+        with an unchanged neighbour, which is not counted. None stands for a missing key.
         """
         self._count_keys(before, -1)
         self._count_keys(after, 1)
 
     def _count_keys(self, keys: Sequence[int | None], sign: int) -> None:
-        """Add to the count (`sign` 1) or subtract from it (`sign` -1) the radix tree nodes that the adjacent `keys` need.
+        """Add (`sign` 1) or subtract (`sign` -1) the radix tree nodes for the consecutive `keys` in the running node count.
 
-        The first and last of `keys` are not counted: they are neighbours that determine the shared prefixes.
+        The first and last of `keys` are not counted: they are neighbours that determine the shared prefixes. None
+        stands for a missing key.
         """
         for index in range(1, len(keys) - 1):
             key = keys[index]
@@ -72,11 +72,10 @@ class RadixNodeCounter:
                 self._count_branch(_make_branch(key, common_with_next), sign)
 
     def _count_branch(self, branch: Branch, sign: int) -> None:
-        """Update the radix tree's node count for one more (`sign` 1) or one fewer (-1) pair of keys that diverge at
-        `branch`.
+        """Update the radix tree's node count when a pair of adjacent keys is added (`sign` 1) or removed (`sign` -1).
 
-        `branch` is a (depth, key prefix) position. The count changes only with the first pair to diverge there, or the
-        last to go.
+        `branch` is the (length, value) of the prefix that the two keys share. The tree forks there as long as any pair
+        has that prefix, so only adding the first pair or removing the last changes the count.
         """
         pairs = self._branches.get(branch, 0)
         self._branches[branch] = pairs + sign

@@ -57,7 +57,10 @@ class StringSnapshot:
         return self._copy_chunk(offset) if saved is None else saved
 
     def save_range(self, start: int, end: int) -> None:
-        """Copy the unread chunks that overlap bytes `start` up to `end`, which are about to be overwritten."""
+        """Preserve the string's bytes from `start` up to `end` for this snapshot, because they are about to be overwritten.
+
+        Each 64 KiB chunk in that range is copied, unless it has already been read or copied.
+        """
         for offset in range(max(start // CHUNK_BYTES * CHUNK_BYTES, self._position), min(end, self._size), CHUNK_BYTES):
             if offset not in self._saved_chunks:
                 self._saved_chunks[offset] = self._copy_chunk(offset)
@@ -69,9 +72,9 @@ class StringSnapshot:
 
 
 def before_overwrite(text: bytearray, start: int, end: int) -> None:
-    """Have each copy-on-write snapshot of `text` copy the bytes from `start` up to `end`, unless it has already read them.
+    """Preserve bytes `start` up to `end` of `text` for its copy-on-write snapshots. Call this before overwriting them.
 
-    Call this before overwriting those bytes, so that the snapshots keep the old contents.
+    Each snapshot copies the part of that range that it has not read yet.
     """
     for reference in _snapshots.get(id(text), ()) if _snapshots else ():
         snapshot = reference()

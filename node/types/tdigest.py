@@ -73,7 +73,7 @@ class DigestView:
         return _interpolate(value, means[first - 1], means[first], start, end)
 
     def value_at_rank(self, rank: float) -> float:
-        """Estimate the observation that has `rank` others below it. The digest must not be empty."""
+        """Estimate the value that has `rank` observations below it. The digest must not be empty."""
         means, weights, centres, total = self.means, self.weights, self.centres, self.total
         if rank < 1:
             return self.low
@@ -125,9 +125,9 @@ def _lerp(start: float, end: float, fraction: float) -> float:
 
 
 def merge_centroids(means: list[float], weights: list[int], compression: int) -> tuple[array[float], array[int]]:
-    """Merge adjacent centroids, given in ascending order, as far as `compression` allows.
+    """Compress a t-digest by merging adjacent centroids, and return the new (means, weights).
 
-    Return the new means and weights.
+    `means`, in ascending order, and `weights` describe the centroids. A higher `compression` keeps more of them.
     """
     total = sum(weights)
     scale = compression / (2 * math.pi)
@@ -244,7 +244,10 @@ class TDigest:
         self.low, self.high = low, high
 
     def _merge_centroids(self) -> tuple[array[float], array[int]]:
-        """Return the means and weights after merging the buffered observations, without modifying the digest."""
+        """Return the (means, weights) of the centroids that the digest would have with its buffered observations merged in.
+
+        The digest itself is not modified.
+        """
         pairs = self.centroids()
         return merge_centroids([pair[0] for pair in pairs], [pair[1] for pair in pairs], self.compression)
 
@@ -255,7 +258,10 @@ class TDigest:
         self.compressions = min(self.compressions + 1, WEIGHT_MAX)
 
     def view(self) -> DigestView | None:
-        """Return a cached view for querying the current distribution, or None if there are no observations."""
+        """Return a `DigestView` that answers rank and quantile queries on this digest, or None if it has no observations.
+
+        The view is cached until the digest changes.
+        """
         if self._view is None and (self.means or self.unmerged):
             self._view = DigestView(*self._merge_centroids(), self.low, self.high)
         return self._view

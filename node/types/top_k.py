@@ -49,7 +49,8 @@ class TopK:
         """Create an empty sketch that tracks the `k` most frequent items with `depth` rows of `width` counters
         (TOPK.RESERVE).
 
-        A colliding item decrements a counter with the probability `decay` ** count.
+        When an item hashes to another item's counter, it decrements that counter with the probability `decay` **
+        (counter value).
 
         Raises: TopKTooLarge if `k` or `width * depth` exceeds its limit.
         """
@@ -69,7 +70,7 @@ class TopK:
         self.legacy = False
 
     def set_top(self, top: dict[bytes, int]) -> None:
-        """Replace the top items and their counts with `top`."""
+        """Replace the sketch's most frequent items with `top`, a mapping from item to count, as when loading a dump."""
         self.top = top
         self.heap = [(count, item) for item, count in top.items()]
         heapify(self.heap)
@@ -85,8 +86,9 @@ class TopK:
 
     @staticmethod
     def compute_fingerprint(item: bytes) -> int:
-        """Return the 32-bit hash that identifies `item` in a bucket, as in RedisBloom. Sketches marked `legacy` use
-        another.
+        """Return the 32-bit hash of `item` that a counter stores to identify the item that it counts, as in RedisBloom.
+
+        Sketches saved by early hashslot versions (`legacy`) use a different hash.
         """
         return murmur32(item, _FINGERPRINT_SEED)
 
@@ -119,11 +121,13 @@ class TopK:
         return self._update_top(item, highest) if highest else None
 
     def _decay_bucket(self, bucket: int, count: int) -> int:
-        """Apply `count` collisions to a `bucket` that another item holds, each of which may decrement the bucket's count.
+        """Let `count` occurrences of a new item wear down the counter at index `bucket`, which belongs to another item.
 
-        The number of collisions until the next decrement is drawn at once from the geometric distribution.
+        Each occurrence decrements the counter with the probability `decay` ** (counter value). For speed, the number of
+        occurrences until the next decrement is drawn at once from the geometric distribution.
 
-        Returns: the colliding item's count if it takes over the bucket, otherwise 0.
+        Returns: 0 if the old item keeps the counter. If it is worn down to zero, the count with which the new item
+            takes over.
         """
         current = self.counts[bucket]
         while current:
@@ -141,10 +145,10 @@ class TopK:
         return 0
 
     def _update_top(self, item: bytes, count: int) -> bytes | None:
-        """Record `count` for `item` in the top k, if the item is there already, a place is free, or it reaches the
-        lowest count.
+        """Enter `item` with its estimated `count` in the list of the k most frequent items, or raise its count there.
 
-        Return the item that it displaced, or None.
+        If the list is full, a new item displaces the least frequent one, unless `count` is lower than that one's.
+        Return the displaced item, or None.
         """
         top, heap = self.top, self.heap
         if item in top:

@@ -70,7 +70,10 @@ def read_int8_range(vector: bytes, dimensions: int) -> float:
 
 
 def compute_distances(quantization: int, dimensions: int, query: bytes, others: list[bytes]) -> list[float]:
-    """Return the cosine distance from the stored vector `query` to each of `others`."""
+    """Return the cosine distance from the vector `query` to each vector in `others`.
+
+    All of them have `dimensions` components, and are encoded as `quantization` says (`FLOATS`, `BYTES` or `BITS`).
+    """
     if quantization == BITS:
         bits = int.from_bytes(query, "little")
         return [round_to_float32((bits ^ int.from_bytes(other, "little")).bit_count() * 2 / dimensions) for other in others]
@@ -89,7 +92,10 @@ def compute_distances(quantization: int, dimensions: int, query: bytes, others: 
 
 
 def quantize_vector(quantization: int, raw: bytes, size: int) -> tuple[bytes, float]:
-    """Normalize and quantize the 32-bit floats in `raw`. Return the stored vector of `size` bytes and the original norm."""
+    """Normalize the vector of 32-bit floats in `raw` and encode it. Return (encoded vector, norm before normalizing).
+
+    `quantization` selects the encoding (`FLOATS`, `BYTES` or `BITS`), and `size` is the encoded length in bytes.
+    """
     numbers = decode_floats(raw)
     total = round_to_float32(sum(map(mul, numbers, numbers)))
     norm = round_to_float32(math.sqrt(total)) if total > 0 else 1.0
@@ -106,7 +112,7 @@ def quantize_vector(quantization: int, raw: bytes, size: int) -> tuple[bytes, fl
 
 
 def project_vector(matrix: bytes, raw: bytes) -> bytes:
-    """Multiply the row-major `matrix` by the vector `raw`. All are 32-bit floats."""
+    """Return the product of the row-major `matrix` and the vector `raw`. All three are packed arrays of 32-bit floats."""
     numbers, rows = decode_floats(raw), decode_floats(matrix)
     columns = len(numbers)
     return array(
@@ -168,24 +174,27 @@ class HnswGraph:
     # Searching ----------------------------------------------------------------------------------------------------
 
     def search_exact(self, vector: bytes, count: int, level: int = 0) -> list[Neighbour]:
-        """Return the `count` nearest vectors in layer `level`, nearest first, by comparing `vector` with all of them."""
+        """Return (distance, ID) for the `count` vectors in layer `level` that are nearest to `vector`, nearest first.
+
+        This is a brute-force search, which compares `vector` with every stored vector.
+        """
         candidates = zip(self.distances(vector, self._vectors), self._vectors, strict=True)
         return nsmallest(
             count, (candidate for candidate in candidates if len(self._links[candidate[1]]) > level) if level else candidates
         )
 
     def search(self, vector: bytes, effort: int, accepts: IdFilter | None = None, tries: int = 0) -> list[Neighbour]:
-        """Return up to `effort` approximate nearest neighbours of `vector`, nearest first, by following links.
+        """Return up to `effort` approximate nearest neighbours of `vector` as (distance, ID), nearest first.
 
-        If `accepts` is given, only IDs that pass it are returned, and the search stops after visiting about `tries`
-        vectors.
+        They are found by following the graph's links. If `accepts` is given, only IDs that pass it are returned, and
+        the search stops after visiting about `tries` vectors.
         """
         return self._search_layer(vector, self._descend(vector, 0), 0, effort, accepts, tries)
 
     def _descend(self, vector: bytes, level: int) -> list[Neighbour]:
-        """Search greedily for `vector` from the top layer down to the one above `level`, to find where to start in `level`.
+        """Return the starting point for a search for `vector` in layer `level`, as a list of one (distance, ID) pair.
 
-        Return the nearest vector found, as a list of one (distance, ID) pair.
+        It is the nearest stored vector that a greedy search through the higher layers finds, from the top layer down.
         """
         nearest = [(self.distances(vector, [self.entry])[0], self.entry)]
         for upper_level in range(len(self._links[self.entry]) - 1, level, -1):
@@ -236,13 +245,19 @@ class HnswGraph:
     # Writing ----------------------------------------------------------------------------------------------------------
 
     def add_unlinked(self, vector_id: int, vector: bytes, layers: int) -> None:
-        """Add a vector to the lowest `layers` layers without linking it. When loading a dump, `set_links` follows."""
+        """Store `vector` under `vector_id` in the graph's lowest `layers` layers, without any links to neighbours.
+
+        The caller must link it afterwards, for example with `set_links` when loading a dump.
+        """
         self._vectors[vector_id], self._links[vector_id] = vector, [[] for _ in range(layers)]
         if not self.entry or layers > len(self._links[self.entry]):
             self.entry = vector_id
 
     def set_links(self, vector_id: int, links: list[list[int]]) -> None:
-        """Set the vector's links in each layer. The caller must set the reverse links too."""
+        """Set the neighbours of the vector `vector_id`: `links` holds a list of neighbour IDs for each layer, lowest first.
+
+        The caller must set the reverse links too.
+        """
         self._links[vector_id] = links
 
     def has_symmetric_links(self) -> bool:
@@ -280,8 +295,9 @@ class HnswGraph:
         return self._max_links if level else 2 * self._max_links
 
     def _link_new_vector(self, vector_id: int, level: int, candidates: list[Neighbour]) -> None:
-        """Link a new vector to some of the `candidates` in layer `level`, preferring ones that lie in
-        different directions.
+        """Link the new vector `vector_id` to neighbours in layer `level`, chosen from the (distance, ID) `candidates`.
+
+        Near candidates that lie in different directions from the new vector are preferred (the HNSW heuristic).
         """
         chosen: list[int] = []
         others: list[Neighbour] = []
@@ -301,9 +317,12 @@ class HnswGraph:
             self._add_link(vector_id, candidates[0][1], level)
 
     def _try_link(self, vector_id: int, other: int, distance: float, level: int) -> bool:
-        """Link two vectors that are `distance` apart, if `other` has spare capacity or can drop a longer link.
+        """Try to link the vectors `vector_id` and `other`, which are `distance` apart, in layer `level`.
 
-        Returns: whether they were linked.
+        Return whether it did.
+
+        If `other` already has its maximum number of links, the new link replaces its longest one. That is refused if
+        the new link is not shorter, or if the dropped neighbour would be left with too few links.
         """
         links = self._links[other][level]
         if len(links) >= self._get_link_capacity(level):
@@ -334,9 +353,10 @@ class HnswGraph:
             self.entry = self._choose_entry_point(removed_links)
 
     def _choose_entry_point(self, removed_links: list[list[int]]) -> int:
-        """Return the ID of a top-layer vector to replace the removed entry point, or 0 if the graph is empty.
+        """Return the ID of a top-layer vector at which searches can start, after the previous entry point was removed.
 
-        A former neighbour of the entry point (in `removed_links`, by layer) is preferred.
+        `removed_links` lists the removed vector's neighbours by layer, and one of those is preferred. Return 0 if the
+        graph is empty.
         """
         layers = max(map(len, self._links.values()), default=0)
         if not layers:
@@ -349,8 +369,11 @@ class HnswGraph:
         )
 
     def _replace_lost_link(self, vector_id: int, level: int, candidates: Collection[int]) -> None:
-        """Link a vector that lost a neighbour to the nearest of `candidates`, which lost the same one, if both have
-        capacity.
+        """Give the vector `vector_id` a new neighbour in layer `level`, to replace a neighbour that was removed from
+        the graph.
+
+        It is linked to the nearest of `candidates` (the removed vector's other neighbours) that can take another link.
+        Does nothing if there is none, or if `vector_id` has its maximum number of links.
         """
         links, capacity = self._links[vector_id][level], self._get_link_capacity(level)
         if len(links) >= capacity:

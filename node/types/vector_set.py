@@ -39,7 +39,10 @@ _set_ids = itertools.count()
 
 
 def _compute_layer_count(name: bytes) -> int:
-    """Return the number of HNSW layers for the element `name`. It is pseudo-random, but the same on every node."""
+    """Return how many layers of the HNSW graph the element `name` is placed in.
+
+    The number is derived from a hash of the name, so that it is pseudo-random but the same on every server.
+    """
     mixed = crc32(name) * 0x9E3779B1 & 0xFFFFFFFF
     return (32 - mixed.bit_length()) // 2 + 1
 
@@ -55,15 +58,18 @@ _implementations: tuple[type[HnswGraph], Quantizer, Projector] = (
 
 
 def set_implementations(graph: type[HnswGraph], quantize: Quantizer, project: Projector) -> None:
-    """Replace the pure Python graph, quantization and projection code with faster equivalents."""
+    """Make vector sets use the given `graph` class and `quantize` and `project` functions instead of the
+    pure Python ones.
+    """
     global _implementations
     _implementations = graph, quantize, project
 
 
 def build_projection_matrix(rows: int, columns: int) -> bytes:
-    """Return the matrix that reduces vectors from `columns` dimensions to `rows`.
+    """Return the matrix that VADD REDUCE uses to project vectors from `columns` dimensions to `rows`, as 32-bit floats.
 
-    It consists of the first Walsh functions, so it is the same on every node.
+    It is row-major, and consists of the first Walsh functions instead of random numbers, so it is the same on every
+    server.
     """
     scale = 1 / math.sqrt(columns)
     signs = (-1 if (row & column).bit_count() & 1 else 1 for row in range(rows) for column in range(columns))
@@ -148,13 +154,18 @@ class VectorSet:
         return clone
 
     def unshare(self) -> None:
-        """Switch to copies of the graph and the element tables, so that a snapshot or another set can keep the originals."""
+        """Replace this set's graph and element tables with copies, so that later changes do not affect the originals.
+
+        The originals may be shared with a snapshot or with another set.
+        """
         self.graph, self.by_id, self.by_name = self.graph.copy(), self.by_id.copy(), self.by_name.copy()
 
     # Vectors ------------------------------------------------------------------------------------------------------
 
     def quantize(self, raw: bytes) -> tuple[bytes, float]:
-        """Convert the 32-bit floats in `raw` to this set's stored form. Return that and the vector's norm."""
+        """Normalize the vector of 32-bit floats in `raw` and quantize it for this set. Return (stored bytes, original
+        norm).
+        """
         return _implementations[1](self.quantization, raw, compute_vector_size(self.quantization, self.dimensions))
 
     def project(self, raw: bytes) -> bytes:
@@ -179,7 +190,7 @@ class VectorSet:
     # Searching ----------------------------------------------------------------------------------------------------
 
     def _is_small(self) -> bool:
-        """Return whether the elements take at most about 1 MiB, so that comparing with all of them beats a graph search."""
+        """Return whether the set is small enough (about 1 MiB) that a brute-force search is faster than a graph search."""
         return (
             len(self.by_id) * (compute_vector_size(self.quantization, self.dimensions) + _ELEMENT_OVERHEAD)
             <= _EXACT_SEARCH_BYTES

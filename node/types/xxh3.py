@@ -93,7 +93,10 @@ def _hash_up_to_16(text: bytes, size: int) -> int:
 
 
 def _mix_16_bytes(text: bytes, offset: int, secret_offset: int) -> int:
-    """Mix 16 bytes of `text` at `offset` with 16 bytes of the secret at `secret_offset` into 64 bits."""
+    """Return XXH3's 64-bit mix of the 16 bytes of `text` at `offset` and the 16 secret bytes at `secret_offset`.
+
+    The secret is XXH3's fixed table of pseudo-random bytes.
+    """
     return _multiply_fold(
         _read_u64(text, offset) ^ _read_u64(_SECRET, secret_offset),
         _read_u64(text, offset + 8) ^ _read_u64(_SECRET, secret_offset + 8),
@@ -121,7 +124,10 @@ def _hash_129_to_240(text: bytes, size: int) -> int:
 
 
 def _accumulate(lanes: list[int], words: tuple[int, ...], keys: tuple[int, ...]) -> None:
-    """Add one 64-byte stripe, given as eight `words`, to the eight accumulators in `lanes`, using the secret `keys`."""
+    """Mix 64 bytes of input into XXH3's eight accumulators (`lanes`), in place.
+
+    `words` is the input and `keys` the corresponding part of XXH3's constant secret, each as eight 64-bit integers.
+    """
     for index in range(8):
         word = words[index]
         keyed = word ^ keys[index]
@@ -130,7 +136,7 @@ def _accumulate(lanes: list[int], words: tuple[int, ...], keys: tuple[int, ...])
 
 
 def _accumulate_stripes(text: bytes, size: int) -> list[int]:
-    """Return the eight accumulators after processing all of `text`, whose length `size` is more than 240 bytes."""
+    """Run XXH3's main loop over `text`, whose length `size` is above 240 bytes, and return its eight 64-bit accumulators."""
     lanes = [_PRIME32_3, _PRIME64_1, _PRIME64_2, _PRIME64_3, _PRIME64_4, _PRIME32_2, _PRIME64_5, _PRIME32_1]
     stripes = (size - 1) // _STRIPE
     for number, words in enumerate(iter_unpack("<8Q", memoryview(text)[: stripes * _STRIPE])):
@@ -145,7 +151,10 @@ def _accumulate_stripes(text: bytes, size: int) -> list[int]:
 
 
 def _merge_accumulators(lanes: list[int], secret_offset: int, total: int) -> int:
-    """Combine the eight accumulators in `lanes` and the initial value `total` into a 64-bit hash."""
+    """Combine XXH3's eight accumulators (`lanes`) and the initial value `total` into a 64-bit hash, and return it.
+
+    `secret_offset` selects the 64 bytes of XXH3's constant secret that are mixed in.
+    """
     for index in range(0, 8, 2):
         left, right = _read_u64(_SECRET, secret_offset + 8 * index), _read_u64(_SECRET, secret_offset + 8 + 8 * index)
         total += _multiply_fold(lanes[index] ^ left, lanes[index + 1] ^ right)

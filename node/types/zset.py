@@ -147,8 +147,9 @@ class ZSet:
         self._store_as_dict(scores)
 
     def _store_as_dict(self, scores: dict[bytes, float]) -> None:
-        """Use the dict `scores` itself as the contents. Above 1024 members, also build the index for rank and range
-        lookups.
+        """Make the member-to-score dict `scores` the sorted set's storage, without copying it.
+
+        Above 1024 members, also build the index for rank and range lookups.
         """
         self._packed, self._scores = None, scores
         if len(scores) > INDEXED_ABOVE and self._index is None:
@@ -169,9 +170,9 @@ class ZSet:
 
     @property
     def packed(self) -> bytes | None:
-        """A small set's scores and members as one bytes object, or None if they are in a dict.
+        """The one bytes object that stores a small sorted set's scores and members, or None if the set is stored as a dict.
 
-        Every change replaces this object.
+        Every change to the set replaces this object.
         """
         return self._packed
 
@@ -198,9 +199,9 @@ class ZSet:
 
     @property
     def is_compact(self) -> bool:
-        """Whether the set is saved in RDB files as a listpack rather than a skiplist.
+        """Whether the sorted set is saved in RDB files as a listpack rather than a skiplist.
 
-        This also works before `normalize_encoding`.
+        This is also valid for a set that was just loaded, whose encoding `normalize_encoding` has not chosen yet.
         """
         return not self.skiplist if self.skiplist is not None else self._packed is not None
 
@@ -244,16 +245,18 @@ class ZSet:
         self._packed, self._count = packed, count
 
     def _repack(self, members: list[bytes], scores: array[float]) -> None:
-        """Store the sorted `members` and their `scores` as this small set's single bytes object, after a removal.
+        """Pack the `members` and `scores` that remain after a removal into the one bytes object that stores this small set.
 
-        Size and zero bytes are not checked, so they must come from the set's previous packed contents.
+        They must be in rank order, and come from the set's previous packed contents, because size and zero bytes are
+        not checked.
         """
         self.set_packed(scores.tobytes() + b"\0".join((b"", *members, b"")), len(members))
 
     def _put_packed(self, packed: bytes, member: bytes, old_score: float | None, score: float) -> None:
-        """Add `member` with `score`, or move it to that score, in a small set whose contents are the bytes object `packed`.
+        """Add `member` with `score`, or change its score, in a small sorted set that is packed into one bytes object.
 
-        `old_score` is its current score, or None if it is new.
+        `packed` is the set's current bytes object. `old_score` is the member's current score, or None if the member is
+        new.
         """
         count = self._count
         size = count * _SCORE_BYTES
@@ -471,10 +474,10 @@ class ZSet:
         return start, max(start, stop)
 
     def find_ranks_by_lex(self, bounds: LexRange) -> tuple[int, int]:
-        """Return the half-open range of ranks whose members are within the lexical `bounds`.
+        """Return the ranks (start, exclusive stop) of the members within the lexicographical `bounds` (ZRANGEBYLEX).
 
-        The result is unspecified if the scores differ. For a listpack it still matches Redis, which scans from the
-        first member that satisfies the lower bound to the first that exceeds the upper bound.
+        The result is unspecified if the members have different scores. For a listpack it matches Redis even then: the
+        range runs from the first member that satisfies the lower bound to the first that exceeds the upper bound.
         """
         if bounds.is_empty:
             return 0, 0
@@ -536,7 +539,10 @@ def fits_listpack(scores: dict[bytes, float], limits: ZSetLimits) -> bool:
 
 
 def _scan_lex_range(members: list[bytes], bounds: LexRange) -> tuple[int, int]:
-    """Return the half-open range of `members` within `bounds`, found by a linear scan like Redis's `zzlFirstInLexRange`."""
+    """Return the indexes (start, exclusive stop) of the `members` that are within the lexicographical `bounds`.
+
+    They are found by a linear scan, like Redis's `zzlFirstInLexRange`.
+    """
     if not members or not bounds.is_above_min(members[-1]) or not bounds.is_below_max(members[0]):
         return 0, 0
     start = next((index for index, member in enumerate(members) if bounds.is_above_min(member)), len(members))
