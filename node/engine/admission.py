@@ -53,10 +53,10 @@ def check_client(node: Node, client: Client, command: Command, args: Args, flags
 
 
 def find_rejection(node: Node, client: Client, command: Command, flags: int, slow_path_flags: int) -> str:
-    """Return the error for a request that the node's or the client's state forbids (OOM, LOADING, READONLY ...), or "".
+    """Return the error text (OOM, LOADING, READONLY ...) if the node's or client's state forbids `command`, else "".
 
-    `flags` are the command's flags; for EXEC, those of the queued commands. `slow_path_flags` combines the client's and
-    the node's. May evict keys to free memory.
+    `flags` are the command's flags; for EXEC, those of the queued commands. `slow_path_flags` holds the special states
+    of the client and the node, such as subscribed or loading. May evict keys to free memory.
     """
     writes = bool(flags & Flag.WRITE)
     primary = node.replication.replica_side if slow_path_flags & _REDIRECTED else None

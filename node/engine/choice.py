@@ -21,7 +21,8 @@ NOT_BUILT = "not_built.txt"
 def find_fallback_reason(environ: Mapping[str, str], directory: Path = _NATIVE_DIRECTORY, module: str = _MODULE) -> str:
     """Try to import the native engine. Return why the Python engine must be used instead, or "" on success.
 
-    `environ` may hold HASHSLOT_NATIVE. `directory` and `module` locate the native extension.
+    HASHSLOT_NATIVE=0 in `environ` selects the Python engine without trying. `directory` and `module` locate the native
+    extension.
 
     Raises: ImportError if HASHSLOT_NATIVE=1 and the native engine is unavailable.
     """

@@ -97,10 +97,10 @@ class Transaction:
 
     @property
     def flags(self) -> int:
-        """The command flags to check before EXEC, combined from those of the queued commands.
+        """The command flags that decide whether EXEC may run, combined from those of the queued commands.
 
-        EXEC counts as a write if any queued command does. It may run on a stale or loading node only if all of them
-        may.
+        EXEC counts as a write if any queued command does. EXEC may run on a stale or loading node only if every queued
+        command may.
         """
         some, every = 0, _NEEDS_NO_DATA
         for command, _ in self.queued or ():
@@ -127,7 +127,10 @@ class Subscriptions:
         self.names: dict[SubscriptionKind, dict[bytes, None]] = {kind: {} for kind in SubscriptionKind}
 
     def count(self, kind: SubscriptionKind) -> int:
-        """Return the subscription count used in replies. Channels and patterns count together, shard channels separately."""
+        """Return the client's number of subscriptions, as reported by a subscribe or unsubscribe reply of this `kind`.
+
+        Channels and patterns count together, and shard channels count separately.
+        """
         names = self.names
         if kind is SubscriptionKind.SHARD:
             return len(names[SubscriptionKind.SHARD])
@@ -323,14 +326,15 @@ class Client:
     def encode_deferred(self, value: resp.Reply) -> bytes:
         """Encode the late reply of a command that had to wait, such as BLPOP or WAIT, in the client's RESP version.
 
-        Under CLIENT REPLY OFF, only the pub/sub messages in it are kept.
+        Under CLIENT REPLY OFF, the reply is dropped, and only pub/sub messages that accompany it are encoded.
         """
         return self.encode(resp.keep_only_messages(value) if self.slow_path_flags & SlowPathFlags.REPLY_OFF else value)
 
     def _encode_skipped(self, value: resp.Reply) -> bytes:
-        """Encode a reply under CLIENT REPLY SKIP, which keeps only its pub/sub messages.
+        """Drop the reply `value` for CLIENT REPLY SKIP, and return only the encoded pub/sub messages that accompany it.
 
-        This replaces `encode` while replies are skipped, so that the normal case pays nothing for the feature.
+        Once no more replies are to be skipped, encodes `value` normally. This replaces `encode` during the skip, so
+        that the normal case pays nothing for the feature.
         """
         if not self.reply_skip:
             return self.encode(value)  # A caller that runs a pipeline may still hold this encoder.
@@ -341,13 +345,19 @@ class Client:
         return resp.encode3(messages) if self.resp == 3 else resp.encode2(messages)
 
     def mark_as_primary(self) -> None:
-        """Treat this client as our primary, or another trusted source whose commands bypass authentication and ACLs."""
+        """Mark this client as a trusted source of writes, whose commands bypass authentication and ACLs.
+
+        Used for this node's primary, the AOF loader and the source of a slot migration.
+        """
         self.is_primary = self.authenticated = True
         self.set_slow_path_flag(SlowPathFlags.UNAUTHENTICATED | SlowPathFlags.RESTRICTED, False)
         self.set_slow_path_flag(SlowPathFlags.FROM_PRIMARY, True)
 
     def set_slow_path_flag(self, flag: SlowPathFlags, enabled: bool) -> None:
-        """Set or clear (by `enabled`) one of this client's reasons to run requests with the full admission checks."""
+        """Set `flag` on this client if `enabled` is true, and otherwise clear it.
+
+        A flag marks a special state, such as MULTI, in which the client's requests need the full admission checks.
+        """
         self.slow_path_flags = self.slow_path_flags | int(flag) if enabled else self.slow_path_flags & ~int(flag)
 
     def push(self, message: resp.Push) -> None:

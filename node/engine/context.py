@@ -38,10 +38,16 @@ class KeyspaceObserver(Protocol):
     """
 
     def on_key_changed(self, database: Database, event: str, key: bytes) -> None:
-        """Handle a change to `key`. `event` is the name of its keyspace notification."""
+        """Receive notice that `key` has changed, for example to fail a WATCH or to wake a blocked client.
+
+        `event` is the name of the keyspace notification, such as "set" or "del".
+        """
 
     def on_database_replaced(self, database: Database, by: Database | None) -> None:
-        """React before all keys of `database` are removed (`by` is None) or replaced with those of the database `by`."""
+        """Receive notice that all keys of `database` are about to change, for example to fail the WATCHes on them.
+
+        The keys will be removed if `by` is None, and otherwise replaced with those of the database `by`.
+        """
 
 
 class Context:
@@ -126,7 +132,10 @@ class Context:
         return value
 
     def peek(self, key: bytes) -> Value | None:
-        """Return the value at `key`, or None, without counting a hit or miss. For writes that must see the current value."""
+        """Return the value at `key`, or None if it is missing or expired, without counting a keyspace hit or miss.
+
+        For write commands that check the current value, such as SETNX.
+        """
         value = self.keys.get(key)
         if value is not None and key in self.expires and self._expire_if_needed(key):
             return None
@@ -176,11 +185,11 @@ class Context:
         return self.expires.get(key)
 
     def _expire_if_needed(self, key: bytes, *, writes: bool = False) -> bool:
-        """Return whether `key`, which must have an expiry time, has expired. Delete it if this node may expire keys.
+        """Return whether the current client must treat `key` as expired. If so, delete it if this node may expire keys.
 
-        On a replica, expiry is up to the primary: the key is hidden from readers but stays until the primary sends DEL,
-        and the primary's commands see it as if it had not expired. `import-mode` works the same way, except that a
-        write (`writes`) by another client deletes the expired key first.
+        `key` must have an expiry time. On a replica, an expired key is hidden from readers but stays until the primary
+        sends DEL, and the primary's commands see it as not expired. `import-mode` treats the import source like a
+        primary, except that a write (`writes`) by another client deletes the expired key first.
         """
         if self.expires[key] > self.now_ms:
             return False
@@ -203,7 +212,7 @@ class Context:
     def set(self, key: bytes, value: Value) -> None:
         """Store `value` at `key` and remove any expiry time.
 
-        As in Redis, an already expired key is first reported as expired.
+        As in Redis, an old value that has already expired is first deleted with an "expired" notification.
         """
         if self.database.walkers:
             self._notify_snapshots(key)
@@ -215,9 +224,10 @@ class Context:
         self.keys[key] = value
 
     def put(self, key: bytes, value: Value, *, replaces: bool = False) -> None:
-        """Store `value` at `key`, keeping the expiry time.
+        """Store `value` at `key`, keeping the key's expiry time.
 
-        Pass `replaces` if the value is new and not a modified form of the old one; it triggers the "overwritten" event.
+        Set `replaces` if `value` is not just a modified form of the old value. That publishes the "overwritten"
+        keyspace notification.
         """
         if self.database.walkers:
             self._notify_snapshots(key)
@@ -270,8 +280,11 @@ class Context:
     def block(self, args: Args, keys: Sequence[bytes], kind: type | None, timeout_ms: int, at_timeout: Reply) -> Reply:
         """Block the client until one of `keys` changes and holds a value of type `kind` (None for any change).
 
-        The handler must return this method's result. `args` is the request to retry. After `timeout_ms` (0 waits
-        forever) the reply is `at_timeout`. See `node/clients/blocking.py`.
+        The request `args` is then retried. After `timeout_ms` (0 waits forever) the reply is `at_timeout`. See
+        `node/clients/blocking.py`.
+
+        The handler must return this method's result: a deferred reply, `STILL_BLOCKED` during a retry, or `at_timeout`
+        where blocking is not allowed, as in MULTI.
         """
         if self.is_retry:
             return STILL_BLOCKED
@@ -295,8 +308,8 @@ class Context:
     def notify_overwritten(self, key: bytes, before: Value | None, value: Value) -> None:
         """Publish the "overwritten" keyspace notification for `key`, unless its previous value `before` is None.
 
-        "type_changed" follows if the new `value` has another type. For commands that publish these after their own
-        event.
+        "type_changed" follows if the new `value` has another type. For commands that must publish these two after the
+        command's own notification, not when the value is stored.
         """
         if self.notifies_stores and before is not None:
             self.node.notifications.notify_overwrite(self.database, key, before, value)
@@ -324,5 +337,5 @@ class Context:
         self.effects = None
 
     def propagate_nothing(self) -> None:
-        """Keep this request from being sent to replicas and the AOF as it is. Later `propagate` calls still take effect."""
+        """Send nothing to replicas and the AOF for this request, except commands passed to `propagate` after this call."""
         self.effects = []

@@ -52,7 +52,7 @@ class DictKeyspace:
         return sum(map(getsizeof, self.by_slot)) + getsizeof(self.expiry_times)
 
     def store(self, key: bytes, slot: int, value: Any, deadline_ms: int | None) -> None:
-        """Store a key with its value and expiry time (None for no expiry)."""
+        """Store `value` at `key` in `slot`, with `deadline_ms` as its expiry time in Unix ms (None for no expiry)."""
         self.by_slot[slot][key] = value
         if deadline_ms is None:
             self.expiry_times.pop(key, None)
@@ -60,15 +60,15 @@ class DictKeyspace:
             self.expiry_times[key] = deadline_ms
 
     def keys(self, hidden: Collection[int] = ()) -> Iterator[bytes]:
-        """Iterate over all keys except those in `hidden` slots. The keyspace must not change during iteration."""
+        """Iterate over all keys, skipping the slots listed in `hidden`. The keyspace must not change meanwhile."""
         for slot, keys in enumerate(self.by_slot):
             if slot not in hidden:
                 yield from keys
 
     def get_key_at(self, index: int, hidden: Collection[int] = ()) -> bytes:
-        """Return the key at position `index`, counting from 0 across all slots that are not `hidden`.
+        """Return the key at position `index`, counting from 0 through all slots except those listed in `hidden`.
 
-        Takes O(number of slots), even with a large slot, whose key list is cached.
+        Used to pick a random key. Takes O(number of slots), even with a large slot, whose key list is cached.
         """
         for slot, keys in enumerate(self.by_slot):
             if slot in hidden:
@@ -96,9 +96,10 @@ class DictKeyspace:
     def scan(
         self, cursor: int, count: int, only_slot: int | None = None, hidden: Collection[int] = ()
     ) -> tuple[int, list[bytes]]:
-        """Return the next cursor (0 at the end) and about `count` keys from `cursor` on.
+        """Return one page for SCAN: the next cursor (0 at the end) and about `count` keys from `cursor` on.
 
-        `scan.py` describes the guarantees.
+        `only_slot` restricts the scan to one slot, and the slots listed in `hidden` are skipped. A key that exists
+        throughout the scan is returned at least once (see `scan.py`).
 
         A cursor is `position * 16384 + slot`. Slots are visited in ascending order, and positions within a slot in
         descending order; position 0 starts a slot.
@@ -122,9 +123,10 @@ class DictKeyspace:
         return 0, found
 
     def find_expired(self, now_ms: int, visits_max: int) -> list[bytes]:
-        """Visit the next `visits_max` keys that have an expiry time, and return those that have expired.
+        """Check up to `visits_max` keys that have an expiry time, and return those that have expired by `now_ms`.
 
-        Each call continues where the previous one stopped. The keys are listed once per round.
+        Each call continues where the previous one stopped. After the last key, the next call lists the keys again and
+        starts over.
         """
         if not self._unvisited_volatile_keys:
             self._unvisited_volatile_keys = list(self.expiry_times)

@@ -171,7 +171,7 @@ class Executor:
         return None
 
     def _encode_error(self, client: Client, error: CommandError) -> bytes:
-        """Count `error` and return it encoded, or b"" under CLIENT REPLY OFF."""
+        """Add `error` to the error statistics, and return it as a RESP error reply, or b"" under CLIENT REPLY OFF."""
         self._node.stats.record_error(error.code)
         return b"" if client.slow_path_flags & _REPLY_OFF else client.encode(error)
 
@@ -265,9 +265,10 @@ class Executor:
     def execute_transaction(self, client: Client, queued: Sequence[tuple[Command, Args]]) -> list[Reply]:
         """Run the requests queued by MULTI (EXEC), and return the reply or error of each.
 
-        `_admit` has already checked them as a whole; only ACL permissions are checked again for each request.
+        The transaction has already passed the admission checks as a whole; only ACL permissions are checked again for
+        each request.
 
-        Raises: CommandError if their slot is no longer served here, or their keys are in different slots.
+        Raises: CommandError if this node no longer serves the keys' slot, or the keys are in different slots.
         """
         node = self._node
         slow_path_flags = client.slow_path_flags | node.slow_path_flags
@@ -330,7 +331,10 @@ class Executor:
         return now_ns
 
     def record_call(self, client: Client, command: Command, args: Args, ns: int, calls: int = 1) -> None:
-        """Record that `calls` calls of `command` took `ns` in total: command statistics, latency histogram and slow log."""
+        """Add `calls` calls of `command`, which took `ns` in total, to the command statistics and latency histogram.
+
+        If `ns` reaches the slow log's threshold, also logs the request `args` of `client`.
+        """
         if client.spent_ns:
             ns, client.spent_ns = ns + client.spent_ns, 0
         command.calls += calls
@@ -386,9 +390,9 @@ class Executor:
             context.is_retry = False
 
     def _route_transaction(self, client: Client, queued: Sequence[tuple[Command, Args]], slow_path_flags: int) -> None:
-        """Route all keys of a transaction together, like the keys of one command.
+        """Check that all keys of the `queued` MULTI commands are in one slot, and that this node may serve that slot.
 
-        Raises: CommandError if they are in different slots, or this node cannot serve their slot.
+        Raises: CommandError (CROSSSLOT, MOVED, ASK, TRYAGAIN or CLUSTERDOWN) otherwise.
         """
         keyed = [(command, args, command.get_keys(args)) for command, args in queued if command.key_index]
         keys = [key for _, _, command_keys in keyed for key in command_keys]
@@ -403,11 +407,19 @@ class Executor:
             self._node.check_redirect(client, writing, keys, slot, asking=bool(slow_path_flags & _ASKING))
 
     def _should_suppress_reply(self, client: Client, command: Command) -> bool:
-        """Return whether to send no reply: to the primary (except for REPLCONF GETACK), or under CLIENT REPLY OFF."""
+        """Return whether `client` must get no reply to `command`.
+
+        That holds under CLIENT REPLY OFF, and if the client is this node's primary, which gets replies only to REPLCONF
+        (GETACK).
+        """
         return command.name != "replconf" if client.is_primary else bool(client.slow_path_flags & _REPLY_OFF)
 
     def finish_write(self, args: Args) -> None:
-        """Count and propagate the changes of the request `args`, then serve the clients that it has unblocked."""
+        """Finish the write request `args`: add its changes to the node's count, and send them to replicas and the AOF.
+
+        Then serves the blocked clients whose keys have become ready, except inside a transaction or the retry of a
+        blocked request.
+        """
         context = self._context
         node = self._node
         effects, context.effects = context.effects, None
@@ -434,10 +446,10 @@ class Executor:
                     node.propagate(context.database, effect)
 
     def record_failure(self, command: Command) -> None:
-        """Count a call of `command` that raised an error.
+        """Count a failed call of `command` in its statistics, after its handler has raised an error.
 
-        If it had already changed data, propagate the commands that it passed to `ctx.propagate`, so that replicas do
-        not diverge.
+        If the handler had already changed data, the commands that it passed to `ctx.propagate` are still sent, so that
+        replicas do not diverge.
         """
         command.failed += 1
         context = self._context
@@ -482,9 +494,10 @@ class Executor:
             self._node.key_access.record_access(client, command, args)
 
     def _admit_exec(self, client: Client, command: Command, args: Args, slow_path_flags: int) -> int:
-        """Check EXEC against the combined flags of its queued commands, and return those flags.
+        """Check that EXEC may run now, judging by the combined flags of its queued commands, and return those flags.
 
-        The node's state may have changed since the commands were queued.
+        The check is repeated because the node's state (out of memory, replica and so on) may have changed since the
+        commands were queued.
 
         Raises: CommandError (EXECABORT or a routing error), after discarding the transaction.
         """
@@ -503,7 +516,11 @@ class Executor:
         return flags
 
     def _check_admission(self, client: Client, command: Command, args: Args, flags: int, slow_path_flags: int) -> None:
-        """Raise CommandError if the client may not make this request, or the node cannot serve it in its current state."""
+        """Raise CommandError if the client may not make this request, or the node's current state forbids it.
+
+        Examples are NOAUTH, NOPERM, OOM and LOADING. `flags` are the command's flags; for EXEC, those of the queued
+        commands. `slow_path_flags` holds the special states of the client and the node.
+        """
         check_client(self._node, client, command, args, flags, slow_path_flags)
         if client.is_primary:
             return
@@ -543,11 +560,10 @@ class Executor:
             raise CommandError(UNBOUND.text)
 
     def _route(self, client: Client, command: Command, args: Args, slot: int, slow_path_flags: int) -> None:
-        """Check whether a request may run here although this node does not simply own `slot`, as during a migration.
+        """Raise CommandError (MOVED, ASK, TRYAGAIN or CLUSTERDOWN) unless this node may run the request on `slot`.
 
-        Return normally if it may.
-
-        Raises: CommandError (MOVED, ASK, TRYAGAIN or CLUSTERDOWN) otherwise.
+        Called for slots that need a routing decision, such as another node's slot or one that is being migrated.
+        Requests from this node's primary always pass.
         """
         if client.is_primary:
             return
@@ -560,8 +576,9 @@ class Executor:
 
 
 def _suppress_reply(reply: Reply) -> Reply:
-    """Return only the pub/sub messages in `reply`, for CLIENT REPLY OFF or for our primary, which get no replies.
+    """Drop `reply`, and return only the pub/sub messages that accompany it.
 
-    A `Deferred` is returned unchanged, so that later requests still wait for it.
+    For clients that get no replies: this node's primary, and those under CLIENT REPLY OFF. A `Deferred` is returned
+    unchanged, so that later requests still wait for it.
     """
     return reply if reply.__class__ is Deferred else keep_only_messages(reply)

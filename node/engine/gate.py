@@ -100,8 +100,8 @@ class ReplyGate:
     ) -> Deferred:
         """Return a `Deferred` that resolves to `reply()` once `replicas` replicas have acknowledged `offset`.
 
-        With `on_disk`, the replicas must have fsynced it. With `fsynced`, this node must have fsynced it too. At
-        `deadline_ms` the reply is sent regardless.
+        With `on_disk`, the replicas must have fsynced up to `offset`. With `fsynced`, this node's own AOF must be
+        fsynced that far. At the monotonic time `deadline_ms`, the reply is sent regardless.
         """
         waiter = _OffsetWaiter(Deferred(blocks_client=True), offset, replicas, fsynced, on_disk, deadline_ms, reply)
         if self._is_satisfied(waiter):
@@ -132,13 +132,16 @@ class ReplyGate:
         self._resolve_satisfied()
 
     def time_out(self, deferred: Deferred) -> bool:
-        """Resolve `deferred` as if its deadline had passed (CLIENT UNBLOCK). Return False if it is not waiting here."""
+        """End the WAIT or WAITAOF that `deferred` belongs to as if it had timed out, for CLIENT UNBLOCK.
+
+        Return False if `deferred` belongs to no pending WAIT or WAITAOF.
+        """
         matches = [waiter for waiter in self._waiting if waiter.deferred is deferred]
         self._resolve(matches)
         return bool(matches)
 
     def cancel(self, deferred: Deferred) -> None:
-        """Drop the wait for `deferred` without resolving it, because its client has disconnected."""
+        """Forget the pending WAIT or WAITAOF of `deferred` without replying, because its client has disconnected."""
         self._waiting = [waiter for waiter in self._waiting if waiter.deferred is not deferred]
 
     def tick(self, now_ms: int) -> None:
@@ -147,7 +150,10 @@ class ReplyGate:
         self._resolve(late)
 
     def _is_satisfied(self, waiter: _OffsetWaiter) -> bool:
-        """Return whether the waiter's offset has been reached by enough replicas and, if required, by the local disk."""
+        """Return whether the WAIT or WAITAOF `waiter` can be answered: enough replicas have reached its offset.
+
+        If it asks for a local fsync, this node's AOF must have reached the offset too.
+        """
         on_disk = not waiter.fsynced or self.fsynced_offset >= waiter.offset
         return on_disk and self.count_replicas_at(waiter.offset, on_disk=waiter.on_disk) >= waiter.replicas
 
@@ -264,9 +270,10 @@ class LeaseGuard:
         return bool(self._waiting_for_lease or self._waiting_for_confirmation)
 
     def refresh(self) -> None:
-        """Copy the ends of the lease and of the wait for write confirmation from the cluster state machine.
+        """Update the times until which this node may run requests and reply to writes, from the cluster state machine.
 
-        Then resume the held connections that may continue. Call this after every step of the state machine.
+        Then resume the waiting client connections that may now continue. Call this after every step of the state
+        machine.
         """
         self.lease_end_ns = self._to_clock_ns(self._cluster.serves_until_ms)
         self.reply_until_ns = min(self.lease_end_ns, self._to_clock_ns(self._cluster.reply_deadline_ms))
@@ -281,9 +288,9 @@ class LeaseGuard:
             self._release(held, self._is_serving_primary())
 
     def set_stream_sent(self, *, sent: bool) -> None:
-        """Record whether the replicas' sockets have sent the whole replication stream.
+        """Hold back replies to writes while part of the replication stream is unsent (`sent` is False), or release them.
 
-        While they have not, replies to writes wait, because unsent data is lost if the process is killed. The wait is
+        Replies wait because data that has not left the replicas' sockets is lost if the process is killed. The wait is
         bounded, so that a stalled replica cannot stop its primary.
         """
         if sent and self._unsent_since_ns:
@@ -317,10 +324,10 @@ class LeaseGuard:
         return GuardVerdict.WAIT
 
     def _decide_unconfirmed_write(self, connection: HeldConnection) -> GuardVerdict:
-        """Return the verdict for write replies whose confirmation is overdue while the lease is still valid.
+        """Decide whether `connection` may send replies to writes whose confirmation is overdue, under a valid lease.
 
-        If a fresh check lifts the hold, return PROCEED, or DROP if this node is no longer a serving primary. Otherwise
-        add `connection` to the waiters and return WAIT.
+        If a fresh check of the cluster state shows that replies need not wait, return PROCEED, or DROP if this node is
+        no longer a primary of a working cluster. Otherwise register `connection` to be resumed later, and return WAIT.
         """
         if not self._waiting_for_confirmation:
             self._check_lease()
@@ -331,18 +338,25 @@ class LeaseGuard:
         return GuardVerdict.WAIT
 
     def remove_waiter(self, connection: HeldConnection) -> None:
-        """Stop holding `connection` for lease renewal or write confirmation, without notifying it."""
+        """Remove `connection` from those waiting for lease renewal or write confirmation, without resuming it."""
         self._waiting_for_lease.pop(connection, None)
         self._waiting_for_confirmation.pop(connection, None)
 
     def _schedule_recheck(self) -> None:
-        """Schedule another lease check in `RECHECK_INTERVAL_S` for the held connections, unless one is pending."""
+        """Schedule a lease check in `RECHECK_INTERVAL_S`, unless one is already scheduled.
+
+        The check resumes client connections that wait for lease renewal or write confirmation, if they may continue.
+        """
         if not self._recheck_scheduled:
             self._recheck_scheduled = True
             self._call_later(RECHECK_INTERVAL_S, self._recheck)
 
     def _recheck(self) -> None:
-        """Make the state machine check its lease again, and repeat for as long as connections are waiting."""
+        """Have the cluster state machine re-evaluate the lease, which resumes the connections that may continue.
+
+        Runs on a timer, and schedules itself again while any client connection waits for lease renewal or write
+        confirmation.
+        """
         self._recheck_scheduled = False
         if self._waiting_for_lease or self._waiting_for_confirmation:
             self._check_lease()
@@ -358,13 +372,16 @@ class LeaseGuard:
         return self._cluster.ok and self._cluster.myself.is_primary
 
     def _has_kept_slots(self) -> bool:
-        """Return whether this node is a primary, the cluster is ok, and no slot was lost during the wait for the lease."""
+        """Return whether this node still owns every slot that it had when clients began to wait for lease renewal.
+
+        It must also still be a primary, with the cluster state ok.
+        """
         return self._is_serving_primary() and not self._slots_at_wait_start & ~self._get_own_slots()
 
     def _release(self, connections: dict[HeldConnection, None], kept: bool) -> None:
-        """Stop holding `connections`, and resume each through `on_released`.
+        """Resume `connections`, which were waiting for lease renewal or write confirmation, through `on_released`.
 
-        `kept` says whether this node still serves its slots; if not, their withheld replies must be dropped.
+        `kept` says whether this node still serves its slots; if not, the connections must drop their withheld replies.
         """
         for connection in connections:
             self.remove_waiter(connection)

@@ -67,13 +67,17 @@ class Node(Protocol):
         """Whether another server decides when keys expire: this node's primary, or the source in `import-mode`."""
 
     def set_slow_path_flag(self, flag: SlowPathFlags, enabled: bool) -> None:
-        """Set or clear (by `enabled`) a node-wide `flag` that sends every client's requests through the slow path."""
+        """Set the node-wide `flag` if `enabled` is true, and otherwise clear it.
+
+        A flag marks a special state, such as loading or paused, in which every client's requests need the full
+        admission checks.
+        """
 
     def can_expire_keys(self) -> bool:
         """Return whether this node may delete expired keys now.
 
-        It may not as a replica or in `import-mode`, or while it is paused, loading, running a long script or handing
-        over slots.
+        It may not as a replica or in `import-mode`, during a client pause, while loading data or running a long script,
+        or while a migration is handing over slots.
         """
 
     def feed_monitors(self, client: Client, args: Args, *, from_script: bool = False) -> None:
@@ -92,9 +96,9 @@ class Node(Protocol):
         """Send the write command `args`, made in `database`, to the replicas, the AOF and any migration of its slot."""
 
     def check_redirect(self, client: Client, command: Command, keys: Sequence[bytes], slot: int, *, asking: bool) -> None:
-        """Return normally if a request for `keys` in `slot` may run on this node. `asking` says that ASKING applies to it.
+        """Raise CommandError (MOVED, ASK, TRYAGAIN or CLUSTERDOWN) unless this node may serve `keys` in `slot`.
 
-        Raises: CommandError (MOVED, ASK, TRYAGAIN or CLUSTERDOWN) otherwise.
+        `asking` is true if the client sent ASKING first, or the command implies it.
         """
 
     # Services of the higher layers. The engine uses only a few members of each.
@@ -104,7 +108,7 @@ class Node(Protocol):
 
     @property
     def aof(self) -> AofHooks:
-        """The append-only file, whose write error the engine sends to clients while it cannot be written."""
+        """The node's append-only file. The engine reads its write error, to reject writes while the file is unwritable."""
 
     @property
     def blocking(self) -> BlockingHooks:
@@ -272,9 +276,10 @@ class TrackingHooks(Protocol):
         """
 
     def end_request(self, client: Client, command: Command | None) -> None:
-        """After a request, send `client` the invalidations that its own writes caused, and reset CLIENT CACHING.
+        """Send a tracking `client` the invalidations that its own request has just caused, and end CLIENT CACHING.
 
-        `command` is None if the request named no known command.
+        CLIENT CACHING yes or no applies to only one request or transaction. `command` is the request's command, or None
+        if it was unknown.
         """
 
 
@@ -330,7 +335,7 @@ class FaultInjectionHooks(Protocol):
     """Faults that a test has injected for certain requests. Implemented in `node/clients/fault_injection.py`."""
 
     def inject_fault(self, client: Client, command: Command, args: Args) -> None:
-        """Apply the next fault that a test has queued for one of the request's keys. Return normally if it should run.
+        """Fail or delay the request if a test has queued such a fault for one of its keys. Otherwise do nothing.
 
         Raises: CommandError for an injected error, or Postponed for an injected delay.
         """
@@ -352,9 +357,9 @@ class CommandLogHooks(Protocol):
         """Add those of `requests` that reach the size threshold to COMMANDLOG's log of large requests."""
 
     def record_large_replies(self, client: Client, requests: Sequence[Args], replies: Sequence[bytes]) -> None:
-        """Add the requests whose encoded `replies` reach the size threshold to COMMANDLOG's log of large replies.
+        """Add each request whose encoded reply reaches the size threshold to COMMANDLOG's log of large replies.
 
-        The two sequences are matched up from their ends.
+        If there are fewer `replies` than `requests`, they answer the final requests.
         """
 
 
@@ -378,7 +383,7 @@ class MemoryHooks(Protocol):
         """Remove all keys of `database`. They are freed incrementally, but count as freed immediately."""
 
     def evict_if_needed(self) -> bool:
-        """Evict keys if memory use exceeds `maxmemory`. Return False if it does and nothing can be evicted."""
+        """Evict keys if memory use exceeds `maxmemory`. Return False if it is over the limit and no key can be evicted."""
 
 
 class KeyAccessHooks(Protocol):
@@ -388,11 +393,14 @@ class KeyAccessHooks(Protocol):
     def rdb_access_encoder(self) -> Callable[[int, Any, bytes], bytes] | None:
         """The function that encodes a key's LRU or LFU data for an RDB file, or None under other eviction policies.
 
-        It takes the database number, the keyspace and the key.
+        The function takes the database number, that database's key store and the key, and returns the RDB bytes.
         """
 
     def store_loaded_key(self, database: Database, record: Any) -> None:
-        """Store `record`, a key from an RDB file, in `database`, with its LRU or LFU data if that is being recorded."""
+        """Store `record`, a key read from an RDB file, in `database`.
+
+        The key's idle time or LFU counter is restored too, if the node is tracking key accesses.
+        """
 
     def record_access(self, client: Client, command: Command, args: Args) -> None:
         """Update the last-use time and LFU counter of the keys of a request that is about to run."""
@@ -409,14 +417,20 @@ class RequestMeter(Protocol):
     """Receives the cost of every request that has keys; see `node/engine/metering.py`."""
 
     def record_request(self, command: Command, args: Args, slot: int, ns: int, bytes_out: int) -> None:
-        """Record one request on `slot` that took `ns` nanoseconds and got a reply of `bytes_out` bytes."""
+        """Add one finished request on `slot` to the meter's statistics (CLUSTER SLOT-STATS or HOTKEYS).
+
+        The request took `ns` nanoseconds and got a reply of `bytes_out` bytes.
+        """
 
 
 class NodeIO(Protocol):
     """The services that a node needs from the process around it: network, timers, clocks and threads."""
 
     def apply_effects(self, effects: Sequence[Any]) -> None:
-        """Apply the effects returned by the cluster state machine (`cluster/events.py`), in order."""
+        """Carry out, in order, the actions that the cluster state machine asked for, such as send, connect or save.
+
+        `cluster/events.py` defines the `effects`.
+        """
 
     def connect_to_primary(self, host: str, port: int) -> None:
         """Start replicating from the server at this address: connect, sync and follow its stream."""

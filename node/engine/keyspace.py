@@ -45,12 +45,16 @@ class Walker(Protocol):
         """
 
     def before_flush(self, database: Database) -> None:
-        """Preserve all keys that the snapshot has not reached yet. Called before the database is flushed."""
+        """Prepare the incremental snapshot for a flush of `database`, which is about to happen.
+
+        An RDB snapshot keeps the old keys and goes on writing them. A slot migration's snapshot stops.
+        """
 
     def before_swap(self, one: Database, other: Database) -> None:
-        """Keep the incremental snapshot consistent when SWAPDB is about to exchange the contents of `one` and `other`.
+        """Prepare the incremental snapshot for an exchange of the contents of `one` and `other`, as by SWAPDB.
 
-        Called once, if the snapshot covers either of them.
+        An RDB snapshot follows the keys to the other database, and a slot migration's snapshot stops. Called once, if
+        the snapshot covers either database.
         """
 
 
@@ -99,9 +103,9 @@ class Database:
         """Hashes that came due while their slot was hidden. Nothing expires in hidden slots."""
 
     def _reset_keyspace(self, before: Keyspace | None) -> None:
-        """Replace `data`, `slots` and `expires` with those of a new, empty key store.
+        """Give this database a new, empty key store, by replacing `data`, `slots` and `expires`.
 
-        The native engine copies the LRU and LFU clock settings from the store `before`, if given.
+        The native engine copies the LRU and LFU clock settings from the old store `before`, if given.
         """
         self.data = Keyspace(SLOT_COUNT if self.clustered else 1, self._limits, before)
         self.slots: Sequence[Keys] = self.data.by_slot
@@ -115,7 +119,10 @@ class Database:
         return len(self.data) - sum([len(self.slots[slot]) for slot in self.hidden])
 
     def get_visible_keys(self, slot: int) -> Keys:
-        """Return the key-to-value mapping of `slot`, or an empty one while a migration hides its keys from clients."""
+        """Return the key-to-value mapping of `slot` as clients may see it.
+
+        It is empty if a slot migration is still importing the slot, or has already exported it.
+        """
         return {} if slot in self.hidden else self.slots[slot]
 
     def get_slot(self, key: bytes) -> int:
@@ -127,7 +134,10 @@ class Database:
         return self.slots[self.get_slot(key)]
 
     def keys(self) -> Iterator[bytes]:
-        """Iterate over all keys, except those that a slot migration hides. The database must not change meanwhile."""
+        """Iterate over all keys, except those in slots that a migration is still importing or has already exported.
+
+        The database must not change meanwhile.
+        """
         return self.data.keys(self.hidden)
 
     def store(self, key: bytes, value: Value, expire_at_ms: int | None) -> None:
@@ -137,9 +147,9 @@ class Database:
             self.schedule_field_expiry(key, value)
 
     def unhide_slots(self, slots: Iterable[int]) -> None:
-        """Make the keys of `slots`, which a slot migration had hidden, visible to clients.
+        """Make the keys of `slots` visible to clients, after a slot migration had hidden them during their transfer.
 
-        Hash fields that came due in hidden slots are scheduled for expiry again.
+        Hash fields whose expiry time passed while their slot was hidden are scheduled for expiry again.
         """
         self.hidden.difference_update(slots)
         due, self._due_hidden_hashes = self._due_hidden_hashes, []
@@ -170,9 +180,9 @@ class Database:
         return self._field_expiry_heap[0][0] if self._field_expiry_heap else None
 
     def pop_due_hash(self, now_ms: int) -> tuple[bytes, Hash] | None:
-        """Return the next (key, hash) that has a field due to expire by `now_ms`, or None if there is none.
+        """Return the next (key, hash) that is scheduled for a check of its expired fields by `now_ms`, or None.
 
-        A hash is returned only once, until `schedule_field_expiry` is called for it again.
+        The hash is taken off the schedule until `schedule_field_expiry` is called for it again.
         """
         queue = self._field_expiry_heap
         while queue and queue[0][0] <= now_ms:
@@ -216,9 +226,10 @@ class Database:
         return self.data.get_key_at(random.randrange(total), self.hidden)
 
     def scan(self, cursor: int, count: int, only_slot: int | None = None) -> tuple[int, list[bytes]]:
-        """Return the next cursor (0 at the end) and about `count` keys from `cursor` on.
+        """Return one page for SCAN: the next cursor (0 at the end) and about `count` keys from `cursor` on.
 
-        A key that exists from the first call to the last is returned at least once.
+        `only_slot` restricts the scan to one slot. A key that exists from the first call to the last is returned at
+        least once.
         """
         return self.data.scan(cursor, count, only_slot, self.hidden)
 

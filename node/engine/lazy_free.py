@@ -79,7 +79,10 @@ class LazyFreeQueue:
 
 
 def _pop_elements(value: dict[Any, Any] | list[Any] | deque[Any], pending: list[Any], budget: int) -> int:
-    """Remove up to `budget` elements from a container, move nested containers to `pending`, and return the count."""
+    """Free up to `budget` elements (at least one) of the container `value`, and return how many were removed.
+
+    Removed elements that may hold other objects are appended to `pending`, to be freed later.
+    """
     count = min(len(value), max(budget, 1))
     if isinstance(value, list):
         taken = value[-count:]

@@ -66,9 +66,10 @@ class RequestMetering:
             meter.record_request(command, args, slot, command.nsec - began_ns, sent)
 
     def record_transaction(self, count: int, replicated_bytes: int) -> None:
-        """Add the overhead of a finished EXEC of `count` requests to its slot's traffic.
+        """Add the network overhead of a finished transaction of `count` requests to its slot's CLUSTER SLOT-STATS.
 
-        The overhead is MULTI, EXEC, the QUEUED replies, and `replicated_bytes` for each replica.
+        The overhead is MULTI, EXEC and the QUEUED replies, plus, for each replica, the `replicated_bytes` that the
+        transaction added to the replication stream.
         """
         received, answered = _TRANSACTION_OVERHEAD_BYTES
         sent = answered + count * _QUEUED_BYTES + len(b"*%d\r\n" % count)

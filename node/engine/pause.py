@@ -32,13 +32,13 @@ class PauseState(Struct):
 
     @property
     def pauses_replication(self) -> bool:
-        """Whether a replica must stop applying its primary's stream. CLIENT PAUSE in either mode stops all writes."""
+        """Whether a replica must stop applying its primary's stream: true during CLIENT PAUSE, both WRITE and ALL."""
         return self.until_ms > 0
 
     def drop_expired(self, now_ms: int, monotonic_ms: int) -> bool:
         """End CLIENT PAUSE and a manual failover's write pause if their time is up. Return whether either ended.
 
-        The first is timed by the Unix time `now_ms`, the second by `monotonic_ms`.
+        CLIENT PAUSE is timed by the Unix time `now_ms`, and the failover's pause by `monotonic_ms`.
         """
         ended = False
         if self.until_ms and now_ms >= self.until_ms:

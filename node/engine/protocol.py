@@ -70,10 +70,10 @@ _LENGTHS = [b"$%d" % length for length in range(_SHORT)]
 
 
 def _parse_short_request(data: bytes) -> Args | None:
-    """Return the arguments if `data` is exactly one short request, otherwise None.
+    """Return the request's arguments if `data` is exactly one RESP array of bulk strings, otherwise None.
 
-    For clients that do not pipeline, splitting at CRLF is faster than hiredis. The split is correct if every second
-    part gives the length of the part after it.
+    `data` must be at most 256 bytes long. For clients that do not pipeline, splitting at CRLF is faster than hiredis.
+    The result is also None if an argument contains CRLF, because the parts then do not match their length headers.
     """
     parts = data.split(b"\r\n")
     last = parts.pop()
@@ -84,10 +84,10 @@ def _parse_short_request(data: bytes) -> Args | None:
 
 
 def _parse_with_hiredis(data: bytes) -> list[Args] | None:
-    """Parse `data` with hiredis and return its requests, or None if any of it is incomplete or malformed.
+    """Parse `data` with hiredis and return its requests, or None if any part is incomplete or not a plain request.
 
-    There is one known leniency. As in Redis, any two bytes may follow a value in place of CRLF; after such a value, a
-    simple string ("+x") can be taken for an argument. So can an empty simple string after a value that ends with "$1".
+    Known leniency: as in Redis, any two bytes may follow a value in place of CRLF. After such a value, a simple string
+    ("+x") can be mistaken for an argument. So can an empty simple string after a value that ends with "$1".
     """
     global _feed, _gets
     if (
@@ -154,7 +154,11 @@ class RequestParser:
         return 0 if self._scanner is None else self._scanner.pending_bytes
 
     def feed(self, data: bytes) -> list[Args]:
-        """Parse `data` and return all non-empty requests that it completes. Sets `error` if invalid input follows them."""
+        """Parse `data`, the next bytes from the client, and return the requests that are now complete.
+
+        Empty requests are skipped, and a partial request is buffered. On invalid input, returns the requests before it
+        and sets `error`.
+        """
         if self._scanner is not None or self.limited or data[0] != _STAR:
             return self._feed_scanner(data)
         if len(data) <= _SHORT and (request := _parse_short_request(data)) is not None:
@@ -163,10 +167,10 @@ class RequestParser:
         return self._parse_partial_chunk(data) if requests is None else requests
 
     def _parse_partial_chunk(self, data: bytes) -> list[Args]:
-        """Return the complete requests in a chunk that hiredis rejected, and buffer any partial request at its end.
+        """Return the complete requests in `data`, which hiredis could not parse whole, and buffer any partial request.
 
-        Usually the chunk just ends inside a request. That request starts at the last "*" after a CRLF, provided that
-        everything before it parses. Otherwise the slower `_RequestScanner` parses the whole chunk.
+        Usually `data` just ends inside a request. That request starts at the last "*" after a CRLF, provided that
+        everything before it parses. Otherwise the slower `_RequestScanner` parses all of `data`.
         """
         start = data.rfind(b"\r\n*") + 2
         requests = _parse_with_hiredis(data[:start]) if start > 1 else None
@@ -175,10 +179,10 @@ class RequestParser:
         return requests + self._scan_all(_RequestScanner(data[start:]))
 
     def _feed_scanner(self, data: bytes) -> list[Args]:
-        """Parse `data` with the pure-Python `_RequestScanner`, continuing any partial request. Return the complete
-        requests.
+        """Parse `data` with the pure-Python `_RequestScanner`, and return the complete requests.
 
-        Once a partial request is complete, the rest of `data` goes back to `feed`, which is faster.
+        `data` continues any buffered partial request. Once that request is complete, the rest of `data` goes back to
+        `feed`, which is faster.
         """
         self.has_more = False
         if self.error is not None:
@@ -261,7 +265,10 @@ class _RequestScanner:
 
     @property
     def pending_bytes(self) -> int:
-        """The size of the unparsed input plus the arguments of a partial request. It is 0 only between requests."""
+        """The approximate bytes buffered: unparsed input plus the arguments read so far of a partial request.
+
+        It is 0 only between requests.
+        """
         return len(self._buffer) - self._position + self._args_bytes + self._missing_args
 
     def feed(self, data: bytes) -> None:
@@ -278,7 +285,8 @@ class _RequestScanner:
     def read_request(self, limited: bool, bulk_max: int) -> Args | None:
         """Return the next request, [] for an empty request, or None if more input is needed.
 
-        `limited` applies the size limits for unauthenticated clients.
+        `bulk_max` is the size limit of one argument, in bytes. `limited` applies the stricter limits for
+        unauthenticated clients.
 
         Raises: ProtocolError, with Redis's text, if the input is invalid.
         """
@@ -314,7 +322,11 @@ class _RequestScanner:
         return line
 
     def _read_argument_count(self, limited: bool) -> int | None:
-        """Read and validate a `*N` header. Return N, or None if more input is needed."""
+        """Consume a request's `*N` header and return N, the number of arguments, or None if more input is needed.
+
+        Raises: ProtocolError if N is invalid or too large. `limited` applies the lower limit for unauthenticated
+            clients.
+        """
         line = self._read_line("too big mbulk count string")
         if line is None:
             return None
@@ -326,7 +338,11 @@ class _RequestScanner:
         return count
 
     def _read_argument(self, limited: bool, bulk_max: int) -> bool:
-        """Read one bulk string into the current request. Return False if more input is needed."""
+        """Append the next bulk string to the request being parsed and return True, or return False if it is incomplete.
+
+        Raises: ProtocolError if it is malformed, longer than `bulk_max`, or too long for an unauthenticated client
+            (`limited`).
+        """
         if self._bulk_length < 0:
             if self._position >= len(self._buffer):
                 return False

@@ -53,9 +53,9 @@ def count_present_keys(node: Node, slot: int, keys: Sequence[bytes]) -> KeyPrese
 
 
 def check_routing(node: Node, client: Client, command: Command, keys: Sequence[bytes], slot: int, *, asking: bool) -> None:
-    """Return normally if this node may serve a request for `keys` in `slot`.
+    """Raise CommandError (MOVED, ASK, TRYAGAIN or CLUSTERDOWN) unless this node may serve `keys` in `slot`.
 
-    Raises: CommandError (MOVED, ASK, TRYAGAIN or CLUSTERDOWN) otherwise.
+    `asking` is true if the client sent ASKING first, or the command implies it.
     """
     assert node.cluster is not None
     redirect = route(

@@ -116,7 +116,10 @@ class KeySpec(Struct, frozen=True):
         return next((index + 1 for index in positions if args[index].upper() == keyword), None)
 
     def _find_counted_positions(self, args: Args, begin: int) -> list[int]:
-        """Return the key positions for a spec with a `numkeys` argument; empty if that number is invalid or too large."""
+        """Return the indexes of the keys in `args`, for a command that gives their number in a `numkeys` argument.
+
+        `begin` is the index at which this key spec starts. The list is empty if `numkeys` is invalid or too large.
+        """
         assert self.count_at is not None
         count_index = begin + self.count_at
         if count_index >= len(args) or not args[count_index].isdigit():
@@ -185,7 +188,7 @@ class Command:
     """The latency histogram, created on the first call."""
 
     def __post_init__(self) -> None:
-        """Precompute the allowed argument counts from `arity`, and the keys' index or slice from the key specs."""
+        """Precompute what the executor needs for each request: the allowed argument counts, and where the keys are."""
         self.is_constant_time = bool(self.flags & Flag.FAST) or self.name == "set"
         self.min_args = abs(self.arity)
         self.max_args = self.arity if self.arity > 0 else 1 << 62
@@ -208,7 +211,7 @@ class Command:
         return self.name.replace("|", " ").upper()
 
     def get_or_create_histogram(self) -> LatencyHistogram:
-        """Return the latency histogram, creating it if necessary."""
+        """Return this command's latency histogram, creating it on first use."""
         if self.histogram is None:
             self.histogram = LatencyHistogram()
         return self.histogram
@@ -287,10 +290,12 @@ class CommandGroup:
         find_keys: KeyFinder | None = None,
         of: str = "",
     ) -> Callable[[Handler], Handler]:
-        """Return a decorator that registers a handler as a command.
+        """Return a decorator that registers a handler as a command of this group.
 
-        For a subcommand, `of` names the container: of="CLIENT" with the syntax "CLIENT KILL ...". `acl` lists the
-        categories beyond those implied by `flags`; None uses the group's defaults.
+        The command's name is taken from `syntax`, and most other arguments are what COMMAND INFO and COMMAND DOCS
+        report. For a subcommand, `of` names the container: of="CLIENT" with the syntax "CLIENT KILL ...". `acl` lists
+        the categories beyond those implied by `flags`; None uses the group's defaults. `find_keys` locates keys that
+        the specs in `keys` cannot describe.
         """
         tokens = syntax.split()
         name = f"{tokens[0]}|{tokens[1]}".lower() if of else tokens[0].lower()
@@ -298,7 +303,11 @@ class CommandGroup:
         has_movable_keys = find_keys is not None or any(item.count_at is not None for item in keys)
 
         def declare(handler: Handler) -> Handler:
-            """Register `handler` as the command or subcommand that the enclosing call describes, and return it unchanged."""
+            """Register `handler` in the group, with the syntax, arity and flags given to `command`, and return it
+            unchanged.
+
+            A subcommand is added to its container command, such as CLIENT.
+            """
             declared = Command(
                 name=name,
                 handler=handler,
@@ -407,9 +416,11 @@ class CommandTable:
         return self.by_name is not self.declared
 
     def restore_original_name(self, args: Args) -> Args:
-        """Return `args` with a name given by `rename-command` replaced by the original name, which replicas know.
+        """Return the request `args` with the command's original name, if the client used one from `rename-command`.
 
-        Raises: CommandError if the name is unknown to clients, including one that was renamed away.
+        Replicas know only the original name.
+
+        Raises: CommandError if clients cannot use the name in `args`: it is unknown, or was renamed away.
         """
         name = args[0].lower()
         if name not in self.by_name:

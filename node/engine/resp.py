@@ -164,7 +164,7 @@ class HumanDouble:
     __slots__ = ("text",)
 
     def __init__(self, value: float | LongDouble) -> None:
-        """Create a reply that writes the float `value` with all its digits, as for coordinates."""
+        """Create a reply that writes `value` with up to 17 decimal places and no exponent, as GEOPOS does."""
         self.text = format_long_double(value) if isinstance(value, LongDouble) else format_double_human(value)
 
 
@@ -227,9 +227,9 @@ _JOIN_THRESHOLD: Final = 8
 
 
 def _join_if_all_bulks(values: Collection[Any]) -> bytes | None:
-    """Encode `values` as consecutive bulk strings with a CRLF before each, or return None.
+    """Encode `values` as consecutive RESP bulk strings, with a CRLF before each and none after the last.
 
-    None means that this shortcut does not apply: a value is not `bytes`, or is 1024 bytes or longer.
+    Return None if a value is not `bytes`, or is 1024 bytes or longer; the caller must then encode them one by one.
     """
     return _join_bulks(values) if set(map(type, values)) == {bytes} else None
 
@@ -292,7 +292,7 @@ class _IntegerCache(dict[int, bytes]):
     """
 
     def __missing__(self, value: int) -> bytes:
-        """Encode an integer that is not precomputed as a RESP integer, without caching it."""
+        """Return `value` as a RESP integer. Called for numbers that are not in this table, and does not add them."""
         return b":%d\r\n" % value
 
 
@@ -300,7 +300,7 @@ class _SimpleStringCache(dict[str, bytes]):
     """Encoded simple strings: common ones are precomputed, others are encoded on demand."""
 
     def __missing__(self, value: str) -> bytes:
-        """Encode a string that is not precomputed as a RESP simple string, without caching it."""
+        """Return `value` as a RESP simple string. Called for strings that are not in this table, and does not add them."""
         return b"+%b\r\n" % value.encode("utf-8", "surrogateescape")
 
 
@@ -311,7 +311,10 @@ _encode_simple_string: Final = _SimpleStringCache(
 
 
 def keep_only_messages(value: Reply) -> Reply:
-    """Return only the pub/sub messages in a reply, which are sent even under CLIENT REPLY OFF."""
+    """Strip the command's own reply from `value`, and return only the pub/sub messages that accompany it.
+
+    Those are sent even under CLIENT REPLY OFF. A plain reply gives `NO_REPLY`.
+    """
     if type(value) is not MultiReply:
         return NO_REPLY
     return MultiReply([item for item in value if type(item) in (Push, EncodedReply)])
@@ -387,7 +390,8 @@ def _join_scored_members(
 ) -> bytes | None:
     """Encode the alternating members and scores in `value` as RESP array elements, with a CRLF before each.
 
-    `headers[n]` is the RESP prefix for a member of length n. Return None if a member is 1024 bytes or longer.
+    `headers[n]` is the RESP prefix for a member of length n, and `encode_score` encodes one score. Return None if a
+    member is 1024 bytes or longer.
     """
     members = value[::2]
     parts = [b""] * (3 * len(members))
@@ -430,9 +434,9 @@ def encode3(value: Reply) -> bytes:
 
 
 def _encode_template_array(value: TemplateArray, encode: Encoder) -> bytes:
-    """Encode `value` as a RESP array with one element per row.
+    """Encode `value`, an array whose elements differ only in their integers, as a RESP array.
 
-    The template element is encoded once with `encode`, and each row's integers are substituted into it.
+    `value.template` is encoded once with `encode`, and the integers of each of `value.rows` are substituted into it.
     """
     row = encode(value.template).replace(b"%", b"%%").replace(ANY_INTEGER, b":%d\r\n")
     return b"*%d\r\n%b" % (len(value.rows), b"".join([row % integers for integers in value.rows]))

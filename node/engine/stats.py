@@ -83,13 +83,19 @@ class Stats:
     event_loop_ns_rate: RateSampler = field(default_factory=RateSampler)
 
     def record_error(self, code: str) -> None:
-        """Count an error reply. At most 128 distinct codes are tracked, because scripts can invent codes."""
+        """Count an error reply for INFO, in total and under its `code`, such as "WRONGTYPE".
+
+        At most 128 distinct codes are tracked, because scripts can invent codes.
+        """
         self.total_error_replies += 1
         if code in self.errors or len(self.errors) < 128:
             self.errors[code] = self.errors.get(code, 0) + 1
 
     def undo_error(self, code: str) -> None:
-        """Subtract one error reply with `code` from the error counters, because it is about to be counted again."""
+        """Subtract one error reply with `code` from INFO's error counters.
+
+        Used when a script returns the error of a `redis.pcall`, which would otherwise be counted twice.
+        """
         self.total_error_replies -= 1
         if (count := self.errors.pop(code, 0)) > 1:
             self.errors[code] = count - 1

@@ -50,7 +50,10 @@ def get_client_memory_limit(node: Node) -> int:
 
 
 def evict_clients(node: Node) -> None:
-    """Close the largest clients until the total client memory is below the limit."""
+    """Close the clients that use the most memory until the total of all clients is below `maxmemory-clients`.
+
+    Replicas, the primary and clients with CLIENT NO-EVICT are never closed.
+    """
     limit = get_client_memory_limit(node)
     if not limit:
         return

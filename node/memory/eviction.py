@@ -62,9 +62,9 @@ class EvictionSampler:
         self._policy = 0
 
     def choose_victim(self, database: Database, policy: EvictionPolicy) -> tuple[int, bytes] | None:
-        """Return (score, key) for the best key to evict from `database`, or None if no key is evictable.
+        """Sample `database` and return (score, key) for the best key to evict under `policy`, or None if there is none.
 
-        Higher scores go first.
+        The score lets the caller compare databases: the key with the higher score should be evicted first.
         """
         samples = self._node.config.maxmemory_samples
         if NATIVE:
@@ -110,7 +110,11 @@ class EvictionSampler:
         return sample
 
     def _is_evictable(self, database: Database, key: bytes, policy: EvictionPolicy) -> bool:
-        """Return whether `key` exists, is not hidden by a migration, and has an expiry time if `policy` is volatile."""
+        """Return whether `policy` allows `key` to be evicted.
+
+        The key must exist, and its slot must not be one that a migration is still importing or has already exported.
+        Under a volatile policy, the key must also have an expiry time.
+        """
         slot = database.get_slot(key)
         return key in database.get_visible_keys(slot) and (not policy.volatile_only or key in database.expires)
 

@@ -60,9 +60,9 @@ class _DictAccessStore:
         return self._by_database.get(number, {}).get(key)
 
     def put(self, database: Database, key: bytes, last_ms: int, frequency: int) -> None:
-        """Record the last use and frequency of `key`, which need not exist yet.
+        """Record `last_ms` (Unix time) as the last use of `key`, and `frequency` as its LFU counter.
 
-        Occasionally prunes records of deleted keys.
+        The key need not exist yet. Occasionally prunes the records of deleted keys.
         """
         records = self._by_database.setdefault(database.index, {})
         if len(records) > _PRUNE_THRESHOLD and len(records) > 2 * len(database):
@@ -71,7 +71,7 @@ class _DictAccessStore:
         records[key] = (last_ms, frequency)
 
     def swap(self, one: Database, other: Database) -> None:
-        """Exchange the records of two databases (SWAPDB)."""
+        """Exchange the last-use times and LFU counters recorded for the keys of two databases (SWAPDB)."""
         records, first, second = self._by_database, one.index, other.index
         records[first], records[second] = records.get(second, {}), records.get(first, {})
 
@@ -102,7 +102,10 @@ class _NativeAccessStore:
         return (now - ago) * unit_ms, clock & 255 if self._is_lfu else _INITIAL_FREQUENCY
 
     def put(self, database: Database, key: bytes, last_ms: int, frequency: int) -> None:
-        """Record the last use and frequency of `key`, which need not exist yet."""
+        """Record `last_ms` (Unix time) as the last use of `key`, and `frequency` as its LFU counter.
+
+        The key need not exist yet.
+        """
         get_native_keyspace(database).set_access_clock(key, self._encode_clock(last_ms, frequency))
         self.tick([database])
 
@@ -156,7 +159,7 @@ class KeyAccessTracker:
         return self._node.config.maxmemory_policy.endswith("lfu")
 
     def start_recording(self) -> None:
-        """Start recording when and how often each key is used (for LRU and LFU), unless that is already on."""
+        """Start recording when and how often each key is used, for LRU and LFU. Does nothing if already recording."""
         if not self.started_ms:
             self.started_ms = self._node.now_ms
             self._node.set_slow_path_flag(SlowPathFlags.RECORDING_ACCESS, True)
@@ -183,7 +186,10 @@ class KeyAccessTracker:
         self._store.put(database, key, self._node.now_ms, _INITIAL_FREQUENCY)
 
     def on_database_replaced(self, database: Database, by: Database | None) -> None:
-        """Pass the current LRU and LFU clock to the native engine again when a database is flushed or replaced."""
+        """Give the native engine the current time and LFU settings again, when a database is flushed or replaced.
+
+        The engine needs them to record when and how often keys are used. Both arguments are ignored.
+        """
         self.tick()
 
     def tick(self) -> None:
@@ -203,7 +209,10 @@ class KeyAccessTracker:
         return self._compute_idle_ms(self._store.get(database.index, database.data, key))
 
     def _compute_idle_ms(self, record: tuple[int, int] | None) -> int:
-        """Return the time since the last use in `record`, or since recording started if there is no record."""
+        """Return the ms since a key was last used, given its `record` of (last use in Unix ms, LFU counter).
+
+        If `record` is None, return the ms since this tracker began to record key accesses.
+        """
         last_ms, _ = record or (self.started_ms, 0)
         return max(0, self._node.now_ms - last_ms)
 
@@ -212,7 +221,11 @@ class KeyAccessTracker:
         return self._compute_decayed_frequency(self._store.get(database.index, database.data, key))
 
     def _compute_decayed_frequency(self, record: tuple[int, int] | None) -> int:
-        """Return the LFU counter in `record` (the initial value if None), reduced according to `lfu-decay-time`."""
+        """Return a key's LFU counter, reduced by 1 for every `lfu-decay-time` minutes since the key was last used.
+
+        `record` is (last use in Unix ms, LFU counter). None stands for the initial counter, last used when recording
+        started.
+        """
         node = self._node
         last_ms, frequency = record or (self.started_ms, _INITIAL_FREQUENCY)
         decay_minutes = node.config.lfu_decay_time
@@ -231,7 +244,10 @@ class KeyAccessTracker:
         return self._encode_rdb_access if self._node.config.maxmemory_policy.endswith(("lru", "lfu")) else None
 
     def _encode_rdb_access(self, number: int, data: Any, key: bytes) -> bytes:
-        """Return the RDB opcode with the frequency (under LFU) or idle time of `key` in database `number`."""
+        """Return the RDB bytes that record the LFU counter (under an LFU policy) or else the idle time of `key`.
+
+        `number` is the key's database number, and `data` is that database's key store.
+        """
         record = self._store.get(number, data, key)
         if self.is_lfu:
             return encode_eviction_info(None, self._compute_decayed_frequency(record))
@@ -247,7 +263,11 @@ class KeyAccessTracker:
             self._store.put(database, record.key, now_ms - record.idle_s * 1000, _INITIAL_FREQUENCY)
 
     def restore_access(self, database: Database, key: bytes, idle_ms: int | None, frequency: int | None) -> None:
-        """Apply the IDLETIME or FREQ option of RESTORE, whichever the eviction policy uses."""
+        """Set the idle time or the LFU counter of `key`, for RESTORE's IDLETIME and FREQ options.
+
+        `frequency` applies under an LFU policy, and `idle_ms` under any other. None means that the option was not
+        given.
+        """
         self.start_recording()
         if self.is_lfu and frequency is not None:
             self._store.put(database, key, self._node.now_ms, frequency)
@@ -260,7 +280,10 @@ class KeyAccessTracker:
             self._store.swap(one, other)
 
     def _increment_frequency(self, frequency: int) -> int:
-        """Return the LFU counter after one access. It grows with a probability that falls as it rises (`lfu-log-factor`)."""
+        """Return the LFU counter `frequency` after one more access: either unchanged or increased by 1, at random.
+
+        The higher the counter and `lfu-log-factor` are, the less likely the increase.
+        """
         if frequency >= _FREQUENCY_MAX:
             return frequency
         base = max(0, frequency - _INITIAL_FREQUENCY)

@@ -58,8 +58,9 @@ class NativeEviction(Protocol):
     def evict(self, database: Database, ns: int, all: bool) -> bool:
         """Make the native engine evict keys from `database` for at most `ns` nanoseconds.
 
-        With `all`, evict down to the memory limit; otherwise only down to the level that the previous call reached.
-        Return False if the engine cannot continue until the caller has evicted a key in Python.
+        With `all`, evict down to the memory limit; otherwise only down to the memory use that the previous call
+        reached. Return False if the engine cannot continue until the caller has evicted a key in Python, and otherwise
+        True.
         """
 
 
@@ -124,7 +125,11 @@ class MemoryLimiter:
         return self._peak
 
     def measure(self) -> None:
-        """Read the resident set size, and update the used and peak memory and the bytes that `maxmemory` ignores."""
+        """Read the process's resident set size, and update the estimates of used and peak memory.
+
+        Also recounts the bytes that are exempt from `maxmemory`: the AOF buffer, and replica output beyond the backlog
+        size.
+        """
         if NATIVE:
             reset_external_usage()
         held = heap_usage()[1] if NATIVE else 0
@@ -149,7 +154,10 @@ class MemoryLimiter:
             self._node.stats.lazyfreed_objects += count
 
     def free_pending(self, queue: LazyFreeQueue, budget: int) -> None:
-        """Free about `budget` elements of the deleted values in `queue`, and lower the count of bytes yet to be freed."""
+        """Free about `budget` elements of the deleted values in `queue`.
+
+        Those values were already subtracted from `used`, so the accounting is adjusted to avoid subtracting them twice.
+        """
         before = heap_usage()[0] if NATIVE else 0
         queue.free(budget)
         if self._pending_free_bytes:
@@ -185,7 +193,10 @@ class MemoryLimiter:
             self._clear_out_of_memory()
 
     def _defragment(self) -> None:
-        """Run one native defragmentation step and schedule the next if needed, to return memory to the OS."""
+        """Compact a small part of the native engine's heap, so that memory can be returned to the OS.
+
+        Runs again a millisecond later if more work remains. Does nothing with the Python engine.
+        """
         self._is_defragmenting = NATIVE and defrag_step(_DEFRAG_STEP_WORDS)
         if self._is_defragmenting:
             self._node.io.call_later(1, self._defragment)
@@ -212,9 +223,10 @@ class MemoryLimiter:
             self.on_limit_exceeded()
 
     def on_limit_exceeded(self) -> None:
-        """React to memory use above `maxmemory`: let the native engine evict keys if it can.
+        """Handle memory use above `maxmemory`: evict keys now if the native engine can do so.
 
-        Otherwise set the OUT_OF_MEMORY flag, which makes each request evict keys first, or fail with OOM.
+        Otherwise set the node's OUT_OF_MEMORY flag. Each request then evicts keys first, and a command that needs
+        memory fails with OOM if none can be evicted.
         """
         natively = self.native is not None and self._sole_database is not None and not self.is_full
         if self.limit != NO_LIMIT and not (natively and self.evict_if_needed()):
@@ -226,7 +238,10 @@ class MemoryLimiter:
         return 0 if limit == NO_LIMIT else self.used - self.uncounted_bytes - limit
 
     def _sync_native_limit(self) -> None:
-        """Give the native engine the eviction settings, and the part of `maxmemory` that Python's memory leaves over."""
+        """Pass the eviction settings and a memory limit to the native engine, if it is in use.
+
+        That limit is `maxmemory` minus the memory that the Python side of the process uses.
+        """
         if self.native is None:
             return
         node, limit = self._node, self.limit
@@ -247,7 +262,8 @@ class MemoryLimiter:
     def _on_setting_changed(self, _: object) -> None:
         """Pass the eviction settings to the native engine after CONFIG SET has changed one of them.
 
-        The next eviction then goes all the way down to `maxmemory`.
+        Also makes the next eviction aim for `maxmemory` itself, rather than the level at which the previous one
+        stopped.
         """
         self._tolerated_excess = 0
         self._sync_native_limit()
@@ -268,11 +284,11 @@ class MemoryLimiter:
     # Eviction ---------------------------------------------------------------------------------------------------------
 
     def evict_if_needed(self) -> bool:
-        """Evict keys if memory use exceeds `maxmemory`. Return False if it does and nothing can be evicted.
+        """Evict keys if memory use exceeds `maxmemory`. Return False if it is over the limit and no key can be evicted.
 
-        Called before a request runs, and limited in time by `maxmemory-eviction-tenacity`. Eviction stops at the limit,
-        or at the excess left by the previous call, so that only the first of many requests in one iteration pays for
-        it. After False, only commands that use no more memory may run.
+        After False, only commands that need no more memory may run. Called before a request runs, and limited in time
+        by `maxmemory-eviction-tenacity`. If the previous call ran out of time, this one evicts only down to the level
+        that it reached, so that only the first of many requests in an event-loop iteration pays.
         """
         node = self._node
         began_ns = node.io.ticks_ns()
@@ -281,9 +297,9 @@ class MemoryLimiter:
         return succeeded
 
     def _evict(self, ns_max: int, allowed_excess: int) -> bool:
-        """Evict keys for at most `ns_max`, until at most `allowed_excess` bytes are over the limit.
+        """Evict keys until memory use is at most `allowed_excess` bytes above `maxmemory`, or `ns_max` ns have passed.
 
-        Any remaining excess is evicted in the background. Returns False if there is nothing left to evict.
+        Any remaining excess is evicted in the background. Return False if more must be freed but no key can be evicted.
         """
         node, count = self._node, 0
         if self._compute_excess() <= 0 or not self._can_evict():
@@ -327,7 +343,7 @@ class MemoryLimiter:
         )
 
     def _evict_one(self, policy: EvictionPolicy) -> bool:
-        """Evict the best candidate across all databases. Return False if there is none."""
+        """Evict the one key that `policy` ranks first among all databases. Return False if no key can be evicted."""
         best: tuple[int, bytes, Database] | None = None
         databases = self._node.databases
         self._first_database = (self._first_database + 1) % len(databases)
@@ -362,7 +378,10 @@ class MemoryLimiter:
         context.client = client
 
     def _schedule_eviction(self) -> None:
-        """Schedule background eviction to continue after pending clients have been served."""
+        """Schedule a round of background key eviction, to run after waiting clients have been served.
+
+        Does nothing if one is already scheduled, or under `noeviction`.
+        """
         if not self._eviction_scheduled and self._policy.native_code:
             self._eviction_scheduled = True
             self._node.io.call_later(0, self._continue_eviction)
@@ -376,7 +395,10 @@ class MemoryLimiter:
     # Time spent over the limit ----------------------------------------------------------------------------------------
 
     def _clear_out_of_memory(self) -> None:
-        """Clear the OUT_OF_MEMORY state, and stop the timer for time spent over the limit."""
+        """Mark the node as no longer out of memory, so that requests stop evicting keys or failing with OOM.
+
+        Also stops counting the time spent above `maxmemory`, which INFO reports.
+        """
         self.is_full, self._tolerated_excess = False, 0
         if self._node.slow_path_flags & SlowPathFlags.OUT_OF_MEMORY:
             self._node.set_slow_path_flag(SlowPathFlags.OUT_OF_MEMORY, False)

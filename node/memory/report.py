@@ -53,7 +53,7 @@ class MemoryReport(Struct, frozen=True):
 
     @property
     def dataset_percent(self) -> float:
-        """The dataset's share of the memory allocated since startup."""
+        """The bytes used by keys and values, as a percentage of the memory allocated since startup."""
         return min(100.0, 100 * self.dataset / max(1, self.used - self.startup))
 
     @property
@@ -63,7 +63,7 @@ class MemoryReport(Struct, frozen=True):
 
 
 def build_memory_report(node: Node) -> MemoryReport:
-    """Measure the node's memory now, and return the breakdown."""
+    """Measure the node's memory now, and return its totals and their breakdown (clients, backlog, scripts ...)."""
     memory, clients = node.memory, list(node.clients.values())
     memory.measure()
     live, held = heap_usage() if NATIVE else (0, 0)

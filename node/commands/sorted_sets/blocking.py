@@ -22,7 +22,10 @@ _TIMEOUT_HISTORY = (("6.0.0", "`timeout` can be fractional."),)
 
 
 def _pop_or_block(ctx: Context, args: Args, highest: bool) -> Reply:
-    """Run BZPOPMIN, or BZPOPMAX if `highest` is set: pop from the first non-empty key, or block until there is one."""
+    """Run BZPOPMIN, or BZPOPMAX if `highest` is set: pop one member from the first non-empty sorted set.
+
+    Replies with [key, member, score]. Blocks while all the sets are empty, and replies nil on a timeout.
+    """
     wait_ms = parse_timeout_ms(args[-1], ctx.now_ms)
     keys = args[1:-1]
     for key in keys:

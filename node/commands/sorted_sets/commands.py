@@ -129,7 +129,7 @@ class _ZaddOptions:
 def zadd(ctx: Context, args: Args) -> Reply:
     """Run ZADD: add members or update their scores, and reply with the number added.
 
-    One member without options takes a fast path; everything else goes to `_execute_zadd`.
+    With CH, updated members count too. With INCR, the reply is the new score.
     """
     if len(args) != 4:
         return _execute_zadd(ctx, args, increment=False)
@@ -166,6 +166,7 @@ _ZADD_OPTIONS = frozenset((b"NX", b"XX", b"GT", b"LT", b"CH", b"INCR"))
     complexity="O(log(N)) in a sorted set of N members.",
 )
 def zincrby(ctx: Context, args: Args) -> Reply:
+    """Run ZINCRBY: add to a member's score (0 if the member is missing), and reply with the new score."""
     _, key, text, member = args
     if not text.isdigit() or len(text) >= _FAST_SCORE_DIGITS_MAX:
         return _execute_zadd(ctx, args, increment=True)
@@ -180,7 +181,11 @@ def zincrby(ctx: Context, args: Args) -> Reply:
 
 
 def _execute_zadd(ctx: Context, args: Args, increment: bool) -> Reply:
-    """Run the general case of ZADD, or of ZINCRBY if `increment` is set."""
+    """Run ZADD with any options, or ZINCRBY if `increment` is set: add members or update their scores.
+
+    Replies with the number of members added (with CH, added or updated). For an increment, replies with the new score,
+    or nil if an option forbids the change.
+    """
     options = _ZaddOptions(increment)
     first = options.parse(args)
     pair_count, rest = divmod(len(args) - first, 2)
@@ -254,6 +259,7 @@ def zrem(ctx: Context, args: Args) -> Reply:
     complexity="O(log(N)*M) to pop M of N members.",
 )
 def zpopmin(ctx: Context, args: Args) -> Reply:
+    """Run ZPOPMIN: remove the lowest-scoring members (one by default), and reply with them and their scores."""
     return _execute_pop(ctx, args, highest=False)
 
 
@@ -267,11 +273,12 @@ def zpopmin(ctx: Context, args: Args) -> Reply:
     complexity="O(log(N)*M) to pop M of N members.",
 )
 def zpopmax(ctx: Context, args: Args) -> Reply:
+    """Run ZPOPMAX: remove the highest-scoring members (one by default), and reply with them and their scores."""
     return _execute_pop(ctx, args, highest=True)
 
 
 def _execute_pop(ctx: Context, args: Args, highest: bool) -> Reply:
-    """Run ZPOPMIN, or ZPOPMAX if `highest` is set."""
+    """Run ZPOPMIN, or ZPOPMAX if `highest` is set, and reply with the removed members and their scores."""
     if len(args) > 3:
         raise CommandError(SYNTAX)
     count = parse_non_negative_integer(args[2]) if len(args) == 3 else 1
@@ -361,6 +368,7 @@ def zmscore(ctx: Context, args: Args) -> Reply:
     history=(("7.2.0", "Accepts `WITHSCORE`."),),
 )
 def zrank(ctx: Context, args: Args) -> Reply:
+    """Run ZRANK: reply with a member's zero-based rank from the lowest score, or nil if it is missing."""
     return _execute_rank(ctx, args, "zrank", from_end=False)
 
 
@@ -375,11 +383,15 @@ def zrank(ctx: Context, args: Args) -> Reply:
     history=(("7.2.0", "Accepts `WITHSCORE`."),),
 )
 def zrevrank(ctx: Context, args: Args) -> Reply:
+    """Run ZREVRANK: reply with a member's zero-based rank from the highest score, or nil if it is missing."""
     return _execute_rank(ctx, args, "zrevrank", from_end=True)
 
 
 def _execute_rank(ctx: Context, args: Args, name: str, from_end: bool) -> Reply:
-    """Run ZRANK, or ZREVRANK if `from_end` is set. `name` is the command's name for the arity error."""
+    """Run ZRANK, or ZREVRANK if `from_end` is set: reply with the member's rank, or nil if it is missing.
+
+    WITHSCORE adds the member's score. `name` is the command's name for the arity error.
+    """
     if len(args) > 4:
         raise arity_error(name)
     with_score = len(args) == 4
@@ -408,7 +420,10 @@ def _execute_rank(ctx: Context, args: Args, name: str, from_end: bool) -> Reply:
     complexity="O(N) for N returned members.",
 )
 def zrandmember(ctx: Context, args: Args) -> Reply:
-    """Reply with random members: distinct ones for a positive count, possibly repeated ones for a negative count."""
+    """Run ZRANDMEMBER: reply with one random member of a sorted set, or with a list if a count is given.
+
+    A positive count gives distinct members, and a negative count allows repeats. WITHSCORES adds their scores.
+    """
     random = ctx.node.random
     if len(args) == 2:
         zset = ctx.read_as(args[1], ZSet)

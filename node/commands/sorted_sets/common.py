@@ -177,9 +177,10 @@ def parse_zmpop_arguments(args: Args, index: int) -> tuple[list[bytes], bool, in
 
 
 def pop_members(ctx: Context, key: bytes, zset: ZSet, highest: bool, count: int) -> list[tuple[bytes, float]]:
-    """Pop up to `count` members with the lowest or `highest` scores, and return (member, score) pairs in pop order.
+    """Remove up to `count` members from `zset`, the sorted set at `key`, and return (member, score) pairs.
 
-    Sends the keyspace notification, and deletes the key if the sorted set becomes empty.
+    Pops the lowest scores first, or the highest if `highest` is set. Sends the keyspace notification, and deletes the
+    key if the sorted set becomes empty.
     """
     size = len(zset)
     count = min(count, size)
@@ -193,7 +194,10 @@ def pop_members(ctx: Context, key: bytes, zset: ZSet, highest: bool, count: int)
 
 
 def pop_for_zmpop(ctx: Context, key: bytes, zset: ZSet, highest: bool, count: int) -> list[object]:
-    """Pop up to `count` members and return the ZMPOP reply, [key, pairs]. Propagated as ZPOPMIN or ZPOPMAX."""
+    """Pop up to `count` members from `zset`, and return the ZMPOP reply: [`key`, member-score pairs].
+
+    Pops the lowest scores first, or the highest if `highest` is set. Propagated as ZPOPMIN or ZPOPMAX.
+    """
     popped = pop_members(ctx, key, zset, highest, count)
     ctx.propagate(b"ZPOPMAX" if highest else b"ZPOPMIN", key, b"%d" % len(popped))
     return [key, [list(pair) for pair in popped]]

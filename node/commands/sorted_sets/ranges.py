@@ -49,10 +49,10 @@ _DEFAULT_OPTIONS = _RangeOptions(b"RANK", False, False, 0, -1)
 
 
 def _parse_range_options(args: Args, index: int, by: bytes | None, reverse: bool | None, stores: bool) -> _RangeOptions:
-    """Parse the options of a ZRANGE-like command (BYSCORE, BYLEX, REV, LIMIT, WITHSCORES) from `args[index]` on.
+    """Parse and return the options of a ZRANGE-like command (BYSCORE, BYLEX, REV, LIMIT, WITHSCORES).
 
-    `by` (RANK, SCORE or LEX) and `reverse` are what the command's name implies, or None to let the options decide.
-    `stores` is true for ZRANGESTORE, which always needs the scores and rejects WITHSCORES.
+    They start at `args[index]`. `by` (RANK, SCORE or LEX) and `reverse` are what the command's name implies, or None to
+    let the options decide. `stores` is true for ZRANGESTORE, which always needs the scores and rejects WITHSCORES.
 
     Raises: CommandError if an option is invalid.
     """
@@ -87,9 +87,11 @@ def _parse_range_options(args: Args, index: int, by: bytes | None, reverse: bool
 def _resolve_range(
     ctx: Context, key: bytes, low: bytes, high: bytes, options: _RangeOptions
 ) -> tuple[ZSet | None, int, int]:
-    """Return the sorted set at `key` (None if missing) and the half-open rank range that the bounds and `options` select.
+    """Find the members that a ZRANGE-like request selects, and return (sorted set at `key`, start, stop).
 
-    `low` and `high` are the bounds in request order: a reversed score or lexicographic range gives its high end first.
+    The members are those with ranks in [start, stop). A missing key gives (None, 0, 0). `low` and `high` are the
+    unparsed bounds in request order: a reversed score or lexicographic range gives its high end first. `options`
+    supplies the kind of range, REV and LIMIT.
 
     Raises: CommandError if a bound is invalid or, checked second, the key holds another type.
     """
@@ -122,7 +124,10 @@ def _resolve_range(
 
 
 def _read_range(zset: ZSet, start: int, stop: int, options: _RangeOptions) -> tuple[list[bytes], list[float]]:
-    """Return the members with ranks in [`start`, `stop`) in the requested order, and their scores if requested."""
+    """Return (members, scores) for the ranks [`start`, `stop`) of `zset`, reversed if `options` has REV.
+
+    The list of scores is empty unless `options` asks for scores.
+    """
     members, scores = zset.slice(start, stop) if options.with_scores else (zset.members(start, stop), [])
     if options.reverse:
         members.reverse()
@@ -138,7 +143,11 @@ def _indexes_to_ranks(first: int, last: int, size: int) -> tuple[int, int]:
 
 
 def _apply_limit(start: int, stop: int, reverse: bool, offset: int, limit: int) -> tuple[int, int]:
-    """Apply `LIMIT offset limit` to the half-open rank range `start`, `stop`. A negative offset selects nothing."""
+    """Return the part of the rank range [`start`, `stop`) that `LIMIT offset limit` selects, as (start, stop).
+
+    With `reverse`, `offset` counts from the high end. A negative `offset` selects nothing, and a negative `limit` means
+    no limit.
+    """
     if offset < 0 or offset >= stop - start:
         return 0, 0
     if reverse:
@@ -182,6 +191,7 @@ def _execute_range(ctx: Context, args: Args, by: bytes | None, reverse: bool | N
     history=(("6.2.0", "Accepts `REV`, `BYSCORE`, `BYLEX` and `LIMIT`."),),
 )
 def zrange(ctx: Context, args: Args) -> Reply:
+    """Run ZRANGE: reply with the members in a range of ranks, scores (BYSCORE) or names (BYLEX)."""
     return _execute_range(ctx, args, None, None)
 
 
@@ -197,6 +207,7 @@ def zrange(ctx: Context, args: Args) -> Reply:
     replaced_by="`ZRANGE` with the `REV` argument",
 )
 def zrevrange(ctx: Context, args: Args) -> Reply:
+    """Run ZREVRANGE, the deprecated form of ZRANGE REV: reply with a range of ranks, highest score first."""
     return _execute_range(ctx, args, b"RANK", True)
 
 
@@ -213,6 +224,7 @@ def zrevrange(ctx: Context, args: Args) -> Reply:
     replaced_by="`ZRANGE` with the `BYSCORE` argument",
 )
 def zrangebyscore(ctx: Context, args: Args) -> Reply:
+    """Run ZRANGEBYSCORE, the deprecated form of ZRANGE BYSCORE: reply with the members in a score range."""
     return _execute_range(ctx, args, b"SCORE", False)
 
 
@@ -229,6 +241,7 @@ def zrangebyscore(ctx: Context, args: Args) -> Reply:
     replaced_by="`ZRANGE` with the `REV` and `BYSCORE` arguments",
 )
 def zrevrangebyscore(ctx: Context, args: Args) -> Reply:
+    """Run ZREVRANGEBYSCORE (deprecated): reply with the members in a score range, highest score first."""
     return _execute_range(ctx, args, b"SCORE", True)
 
 
@@ -244,6 +257,7 @@ def zrevrangebyscore(ctx: Context, args: Args) -> Reply:
     replaced_by="`ZRANGE` with the `BYLEX` argument",
 )
 def zrangebylex(ctx: Context, args: Args) -> Reply:
+    """Run ZRANGEBYLEX, the deprecated form of ZRANGE BYLEX: reply with the members in a lexicographic range."""
     return _execute_range(ctx, args, b"LEX", False)
 
 
@@ -259,6 +273,7 @@ def zrangebylex(ctx: Context, args: Args) -> Reply:
     replaced_by="`ZRANGE` with the `REV` and `BYLEX` arguments",
 )
 def zrevrangebylex(ctx: Context, args: Args) -> Reply:
+    """Run ZREVRANGEBYLEX (deprecated): reply with the members in a lexicographic range, in descending order."""
     return _execute_range(ctx, args, b"LEX", True)
 
 
@@ -292,6 +307,7 @@ def zrangestore(ctx: Context, args: Args) -> Reply:
     complexity=_COUNT_COMPLEXITY,
 )
 def zcount(ctx: Context, args: Args) -> Reply:
+    """Run ZCOUNT: reply with the number of members in a score range."""
     score_range = parse_score_range(args[2], args[3])
     zset = ctx.read_as(args[1], ZSet)
     if zset is None:
@@ -310,6 +326,7 @@ def zcount(ctx: Context, args: Args) -> Reply:
     complexity=_COUNT_COMPLEXITY,
 )
 def zlexcount(ctx: Context, args: Args) -> Reply:
+    """Run ZLEXCOUNT: reply with the number of members in a lexicographic range."""
     lex_range = parse_lex_range(args[2], args[3])
     zset = ctx.read_as(args[1], ZSet)
     if zset is None:
@@ -322,7 +339,10 @@ def zlexcount(ctx: Context, args: Args) -> Reply:
 
 
 def _remove_rank_range(ctx: Context, key: bytes, zset: ZSet, ranks: tuple[int, int], event: str) -> int:
-    """Remove the members in the half-open range `ranks`, send the notification `event`, and return their number."""
+    """Remove the members of `zset` with ranks in the half-open range `ranks`, and return how many there were.
+
+    If any were removed, sends the keyspace notification `event` for `key`, and deletes the key if `zset` is now empty.
+    """
     removed = len(zset.remove_ranks(*ranks))
     if removed:
         ctx.modified(event, key)
@@ -341,6 +361,7 @@ def _remove_rank_range(ctx: Context, key: bytes, zset: ZSet, ranks: tuple[int, i
     complexity=_REMOVE_COMPLEXITY,
 )
 def zremrangebyrank(ctx: Context, args: Args) -> Reply:
+    """Run ZREMRANGEBYRANK: remove the members between two inclusive ranks, and reply with their number."""
     first, last = parse_integer(args[2]), parse_integer(args[3])
     zset = lookup_for_write(ctx, args[1])
     if zset is None:
@@ -358,6 +379,7 @@ def zremrangebyrank(ctx: Context, args: Args) -> Reply:
     complexity=_REMOVE_COMPLEXITY,
 )
 def zremrangebyscore(ctx: Context, args: Args) -> Reply:
+    """Run ZREMRANGEBYSCORE: remove the members in a score range, and reply with their number."""
     score_range = parse_score_range(args[2], args[3])
     zset = lookup_for_write(ctx, args[1])
     if zset is None:
@@ -375,6 +397,7 @@ def zremrangebyscore(ctx: Context, args: Args) -> Reply:
     complexity=_REMOVE_COMPLEXITY,
 )
 def zremrangebylex(ctx: Context, args: Args) -> Reply:
+    """Run ZREMRANGEBYLEX: remove the members in a lexicographic range, and reply with their number."""
     lex_range = parse_lex_range(args[2], args[3])
     zset = lookup_for_write(ctx, args[1])
     if zset is None:

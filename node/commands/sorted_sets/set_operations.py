@@ -233,6 +233,7 @@ def zunion(ctx: Context, args: Args) -> Reply:
     history=(("8.8.0", "Accepts `COUNT`."),),
 )
 def zunionstore(ctx: Context, args: Args) -> Reply:
+    """Run ZUNIONSTORE: store the union of the input sets in the destination key, and reply with its size."""
     return store_result(ctx, args[1], "zunionstore", _compute_union(_parse_operation(ctx, args, 2, _COMBINE_STORE_OPTIONS)))
 
 
@@ -266,6 +267,7 @@ def zinter(ctx: Context, args: Args) -> Reply:
     history=(("8.8.0", "Accepts `COUNT`."),),
 )
 def zinterstore(ctx: Context, args: Args) -> Reply:
+    """Run ZINTERSTORE: store the intersection of the input sets in the destination key, and reply with its size."""
     return store_result(
         ctx, args[1], "zinterstore", _compute_intersection(_parse_operation(ctx, args, 2, _COMBINE_STORE_OPTIONS))
     )

@@ -80,7 +80,10 @@ class _ClaimOptions(Struct):
 
 
 def _parse_claim_options(ctx: Context, args: Args, index: int) -> _ClaimOptions:
-    """Parse the options of XCLAIM from `args[index]` on. A delivery time that is negative or in the future means now."""
+    """Parse and return the options of XCLAIM (IDLE, TIME, FORCE and so on) from `args[index]` on.
+
+    A delivery time that is negative or in the future means now.
+    """
     options = _ClaimOptions()
     last = len(args) - 1
     while index <= last:
@@ -109,9 +112,9 @@ def _parse_claim_options(ctx: Context, args: Args, index: int) -> _ClaimOptions:
 
 
 def _is_propagated_nack(ctx: Context, args: Args, options: _ClaimOptions) -> bool:
-    """Return whether this XCLAIM comes from our primary with an empty consumer name and TIME 0.
+    """Return whether this XCLAIM is a replicated XNACK, which releases a pending entry from its consumer.
 
-    That is the form in which an XNACK is replicated (see `propagate_delivery`).
+    Such an XCLAIM comes from this node's primary, with an empty consumer name and TIME 0 (see `propagate_delivery`).
     """
     return not args[3] and options.time_ms == 0 and ctx.client.is_primary
 
@@ -177,9 +180,10 @@ def xclaim(ctx: Context, args: Args) -> Reply:
 def _try_claim(
     ctx: Context, consumer_group: ConsumerGroup, consumer: Consumer, entry_id: int, idle_ms: int, options: _ClaimOptions
 ) -> bool:
-    """Assign a pending entry to `consumer` if it has been idle for at least `idle_ms`. Return whether it was claimed.
+    """Assign the pending entry `entry_id` to `consumer` if it has been idle for at least `idle_ms`.
 
-    With FORCE, an entry that is not pending is claimed too.
+    Return whether it was claimed. The XCLAIM `options` decide its new delivery time and delivery count. With FORCE, an
+    entry that is not pending is claimed too.
     """
     delivery = consumer_group.pending.get(entry_id)
     count = 1
@@ -230,10 +234,10 @@ def _parse_autoclaim_options(args: Args) -> tuple[int, bool]:
     history=(("7.0.0", "The reply ends with the IDs of deleted entries that were dropped from the pending entries list."),),
 )
 def xautoclaim(ctx: Context, args: Args) -> Reply:
-    """Scan the pending entries from `start`, and claim up to COUNT idle ones. Examines at most 10 times COUNT entries.
+    """Run XAUTOCLAIM: scan a group's pending entries from a start ID, and give the consumer up to COUNT idle ones.
 
-    Replies with the next cursor, the claimed entries, and the IDs of pending entries that had been deleted from the
-    stream.
+    Examines at most 10 times COUNT entries. Replies with the next cursor, the claimed entries, and the IDs of pending
+    entries that had been deleted from the stream.
     """
     idle_ms = max(0, _parse_int_argument(args[4], "min-idle-time", "XAUTOCLAIM"))
     start = parse_range_start(args[5])

@@ -88,10 +88,11 @@ class _AddTrimOptions(Struct):
         return stream.trim_before(self.threshold, whole_nodes, limit)
 
     def _trim_with_references(self, stream: Stream, limit: int) -> int:
-        """Trim a stream that has consumer groups, removing at most `limit` entries (0: no limit). Return their number.
+        """Trim `stream` by MAXLEN or MINID with the ACKED or DELREF option, and return the number of entries removed.
 
-        With ACKED, entries that a group has not read or acknowledged are kept. With DELREF, the trimmed entries are
-        also removed from every pending entries list. The affected IDs are saved for `propagate`.
+        Removes at most `limit` entries (0: no limit). With ACKED, entries that a consumer group has not read or
+        acknowledged are kept. With DELREF, the trimmed entries are also removed from every pending entries list. The
+        affected IDs are saved for `propagate`.
         """
         acked = self.policy == b"ACKED"
         by_length = self.strategy == b"MAXLEN"
@@ -106,7 +107,10 @@ class _AddTrimOptions(Struct):
         return stream.trim_to_length(stream.length - len(trimmed_ids), False, 0)
 
     def rewrite_as_exact_trim(self, args: Args, stream: Stream) -> Args:
-        """Return `args` with an approximate trim (`~`) replaced by the exact one, so that replicas trim identically."""
+        """Return the XADD or XTRIM request `args` with an approximate trim (`~`) rewritten as an exact one (`=`).
+
+        The new threshold comes from `stream`, which has just been trimmed, so that replicas trim identically.
+        """
         if not self.approximate:
             return args
         index = self.threshold_index
@@ -120,8 +124,9 @@ class _AddTrimOptions(Struct):
         return b"%d" % stream.length if self.strategy == b"MAXLEN" else format_id(stream.first_stored_id())
 
     def propagate(self, ctx: Context, args: Args, stream: Stream, entry: Args) -> None:
-        """Propagate an XADD or XTRIM using only commands and options that older replicas support.
+        """Send the XADD or XTRIM request `args`, which has just run on `stream`, to the replicas and the AOF.
 
+        The request is rewritten to use an exact trim, and only commands and options that older replicas support.
         `entry` holds the ID, fields and values for XADD, and is empty for XTRIM.
         """
         if not self.policy and not self.producer:
@@ -208,10 +213,10 @@ def _parse_producer_option(options: _AddTrimOptions, args: Args, index: int, opt
 
 @lru_cache(maxsize=256)
 def _parse_capped_options(strategy: bytes, sign: bytes, threshold: bytes) -> _AddTrimOptions | None:
-    """Return the XADD options for three arguments such as `MAXLEN ~ 1000`, or None if they have another form.
+    """Parse the three arguments of an XADD trim clause, such as `MAXLEN ~ 1000`, into an options object.
 
-    This is a fast path for adding to a capped stream with the ID `*`. The result is cached and shared, so callers must
-    not modify it.
+    Return None unless they are MAXLEN or MINID, `~` or `=`, and a valid threshold. This is a fast path for adding to a
+    capped stream with the ID `*`. The result is cached and shared, so callers must not modify it.
     """
     strategy = strategy.upper()
     parsed_threshold = (
@@ -339,7 +344,9 @@ def _find_duplicate_id(ctx: Context, stream: Stream, options: _AddTrimOptions) -
 
 
 def _resolve_explicit_id(stream: Stream, options: _AddTrimOptions | None) -> int:
-    """Return the ID for an entry added with an explicit ID, filling in the sequence number of `<ms>-*`.
+    """Return the new entry's ID for an XADD whose ID argument, parsed into `options`, is not `*`.
+
+    For `<ms>-*`, the next free sequence number is filled in.
 
     Raises: CommandError if the ID is not greater than the stream's last ID, or the stream has run out of IDs.
     """
@@ -444,7 +451,10 @@ def xlen(ctx: Context, args: Args) -> Reply:
 
 
 def _execute_range(ctx: Context, args: Args, start: bytes, end: bytes, reverse: bool) -> Reply:
-    """Run XRANGE, or XREVRANGE if `reverse` is set. `start` and `end` are the unparsed lower and upper bounds."""
+    """Run XRANGE, or XREVRANGE if `reverse` is set: reply with the stream's entries in an ID range, up to COUNT.
+
+    `start` and `end` are the unparsed lower and upper bounds.
+    """
     low, high = parse_range_start(start), parse_range_end(end)
     count: int | None = None
     options = OptionReader(args, 4)
@@ -471,6 +481,7 @@ def _execute_range(ctx: Context, args: Args, start: bytes, end: bytes, reverse: 
     history=(("6.2.0", "The bounds of the range can be exclusive."),),
 )
 def xrange(ctx: Context, args: Args) -> Reply:
+    """Run XRANGE: reply with the stream's entries between two IDs, oldest first."""
     return _execute_range(ctx, args, args[2], args[3], False)
 
 
@@ -485,4 +496,5 @@ def xrange(ctx: Context, args: Args) -> Reply:
     history=(("6.2.0", "The bounds of the range can be exclusive."),),
 )
 def xrevrange(ctx: Context, args: Args) -> Reply:
+    """Run XREVRANGE: reply with the stream's entries between two IDs, newest first."""
     return _execute_range(ctx, args, args[3], args[2], True)

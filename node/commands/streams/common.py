@@ -21,7 +21,7 @@ INVALID_ID = "ERR Invalid stream ID specified as stream command argument"
 
 
 def parse_stream_id(text: bytes) -> int:
-    """Parse an entry ID. The sequence number defaults to 0.
+    """Parse an entry ID, `<ms>-<sequence>` or `<ms>` (sequence 0), into the integer `ms << 64 | sequence`.
 
     Raises: CommandError if the ID is invalid, or is "-" or "+".
     """
@@ -79,7 +79,10 @@ def encode_entry(entry_id: int, items: list[bytes]) -> bytes:
 
 
 def encode_range(stream: Stream, low: int, high: int, count: int = 0, reverse: bool = False) -> EncodedArray:
-    """Encode the entries with IDs from `low` to `high` as a RESP array: at most `count` of them, unless it is 0."""
+    """Encode the entries of `stream` with IDs from `low` to `high`, inclusive, as a RESP array.
+
+    It holds at most `count` entries (0: all), oldest first, or newest first if `reverse` is set.
+    """
     return join_encoded_array(stream.render_range(low, high, count, encode_entry, reverse))
 
 
@@ -98,7 +101,10 @@ def no_group_error(key: bytes, name: bytes, suffix: str = "") -> CommandError:
 
 
 def get_or_create_consumer(ctx: Context, key: bytes, group: ConsumerGroup, name: bytes) -> tuple[Consumer, bool]:
-    """Return the consumer `name`, creating it if needed, and whether it is new. Sets its seen time to now."""
+    """Return (consumer, whether it is new) for the consumer `name` of `group`, creating it if needed.
+
+    Sets the consumer's `seen-time` to now. Creating one sends a keyspace notification for the stream's `key`.
+    """
     consumer = group.consumers.get(name)
     is_new = consumer is None
     if consumer is None:
@@ -120,10 +126,11 @@ def release_from_all_groups(stream: Stream, entry_ids: list[int]) -> dict[bytes,
 
 
 def propagate_delivery(ctx: Context, key_and_group: Args, group: ConsumerGroup, id_text: bytes, delivery: Delivery) -> None:
-    """Propagate the current state of a pending entry as an XCLAIM.
+    """Send replicas and the AOF an XCLAIM that reproduces `delivery`, the state of one pending entry.
 
-    An entry released by XNACK is sent as claimed at time 0 by a consumer with an empty name. Servers without XNACK
-    treat that as an ordinary claim; ours recognize it in `claims._is_propagated_nack`.
+    `key_and_group` holds the stream's key and the group's name, and `id_text` is the entry's formatted ID. An entry
+    released by XNACK is sent as claimed at time 0 by a consumer with an empty name. Servers without XNACK treat that as
+    an ordinary claim; ours recognize it in `claims._is_propagated_nack`.
     """
     ctx.propagate(
         *(b"XCLAIM", *key_and_group, delivery.consumer.name, b"0", id_text, b"TIME", b"%d" % delivery.reported_ms),
@@ -132,7 +139,10 @@ def propagate_delivery(ctx: Context, key_and_group: Args, group: ConsumerGroup, 
 
 
 def propagate_group_position(ctx: Context, key_and_group: Args, group: ConsumerGroup) -> None:
-    """Propagate the group's last delivered ID and read counter as XGROUP SETID."""
+    """Propagate the last delivered ID and the `entries-read` counter of `group` as XGROUP SETID.
+
+    `key_and_group` holds the stream's key and the group's name.
+    """
     position = b"%d" % group.entries_read
     ctx.propagate(b"XGROUP", b"SETID", *key_and_group, format_id(group.last_id), b"ENTRIESREAD", position)
 

@@ -41,6 +41,7 @@ _NOT_FOUND, _DELETED, _STILL_REFERENCED = -1, 1, 2
     complexity="O(1) per entry, however long the stream is.",
 )
 def xdel(ctx: Context, args: Args) -> Reply:
+    """Run XDEL: delete stream entries by ID, and reply with the number deleted."""
     stream = ctx.write_as(args[1], Stream)
     if stream is None:
         return 0

@@ -220,6 +220,7 @@ add_help(group, "XGROUP", since="5.0.0")
     complexity="O(1) per entry.",
 )
 def xack(ctx: Context, args: Args) -> Reply:
+    """Run XACK: remove IDs from a group's pending entries list, and reply with how many were pending."""
     stream_and_group = lookup_group(ctx, args[1], args[2])
     if stream_and_group is None:
         return 0
@@ -244,7 +245,7 @@ def xack(ctx: Context, args: Args) -> Reply:
     history=(("6.2.0", "Accepts `IDLE` and exclusive bounds."),),
 )
 def xpending(ctx: Context, args: Args) -> Reply:
-    """Reply with a summary of the group's pending entries or, if a range is given, with one row for each.
+    """Run XPENDING: reply with a summary of a group's pending entries or, given a range, with one row per entry.
 
     A row holds the ID, the consumer, the idle time (-1 for an entry released by XNACK) and the delivery count.
     """

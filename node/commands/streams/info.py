@@ -124,7 +124,11 @@ def _get_entries_read(consumer_group: ConsumerGroup) -> int | None:
     of="XINFO",
 )
 def xinfo_stream(ctx: Context, args: Args) -> Reply:
-    """Reply with an overview of the stream. FULL lists entries and pending entries too, up to COUNT each (0: all)."""
+    """Run XINFO STREAM: reply with a map of the stream's length, IDs, group count, and first and last entry.
+
+    FULL instead lists the entries, and the groups with their consumers and pending entries. COUNT limits each list of
+    entries (0: all).
+    """
     stream = _require_stream(ctx, args[2])
     if len(args) == 3:
         return {
@@ -218,7 +222,10 @@ def _describe_consumer_in_full(consumer: Consumer, count: int) -> dict[bytes, An
 
 
 def _describe_pending_entries(pending: PendingEntries, count: int, with_consumer: bool) -> list[Reply]:
-    """Return up to `count` (0: all) pending entries as rows of ID, optional consumer, delivery time and delivery count."""
+    """Return up to `count` (0: all) of the `pending` entries as rows for XINFO STREAM FULL.
+
+    A row holds the ID, the consumer's name if `with_consumer` is set, the delivery time and the delivery count.
+    """
     rows: list[Reply] = []
     for entry_id in islice(pending.iter_ids_from(0), count or None):
         delivery = pending.entries[entry_id]

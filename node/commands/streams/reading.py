@@ -95,7 +95,7 @@ def _parse_min_idle_ms(text: bytes) -> int:
 
 
 def _parse_request(ctx: Context, args: Args, is_group_read: bool) -> StreamReadRequest:
-    """Parse an XREAD request, or an XREADGROUP request if `is_group_read` is set."""
+    """Parse XREAD, or XREADGROUP if `is_group_read` is set, into its options, keys and the ID to read after in each."""
     request = StreamReadRequest(args)
     first = _parse_options(ctx, request, args, is_group_read)
     if not first:
@@ -110,7 +110,10 @@ def _parse_request(ctx: Context, args: Args, is_group_read: bool) -> StreamReadR
 
 
 def _parse_options(ctx: Context, request: StreamReadRequest, args: Args, is_group_read: bool) -> int:
-    """Parse the options before the keys into `request`. Return the index of the first key, or 0 if STREAMS is missing."""
+    """Parse the options of XREAD, or of XREADGROUP if `is_group_read` is set, into `request`.
+
+    Return the index in `args` of the first key, or 0 if STREAMS is missing.
+    """
     options = OptionReader(args, 1)
     for option in options:
         remaining = options.count_remaining()
@@ -143,9 +146,9 @@ def _parse_options(ctx: Context, request: StreamReadRequest, args: Args, is_grou
 
 
 def _lookup_stream(ctx: Context, key: bytes, is_group_read: bool) -> Stream | None:
-    """Return the stream at `key`, or None if the key does not exist.
+    """Return the stream at `key` for XREAD or (`is_group_read`) XREADGROUP, or None if the key does not exist.
 
-    Raises: CommandError if the key holds another type, except when a blocked XREAD is retried.
+    Raises: CommandError if the key holds another type. The retry of a blocked XREAD gets None instead.
     """
     value = ctx.read(key)
     if value is None or type(value) is Stream:
@@ -156,9 +159,10 @@ def _lookup_stream(ctx: Context, key: bytes, is_group_read: bool) -> Stream | No
 
 
 def _resolve_start_id(ctx: Context, request: StreamReadRequest, key: bytes, index: int) -> int:
-    """Return the ID after which to read `key`, resolving "$", "+" or ">" in `request.args[index]`.
+    """Return the ID after which XREAD or XREADGROUP reads the stream at `key`, given in `request.args[index]`.
 
-    Replaces "$" in `request.args` with the actual ID, so that a retry after blocking sees new entries.
+    "$" gives the stream's last ID, "+" the ID just before its last entry, and ">" the marker `UNDELIVERED_ID`. Replaces
+    "$" in `request.args` with the actual ID, so that a retry after blocking sees new entries.
 
     Raises: CommandError if the ID is invalid for this command or the consumer group does not exist.
     """
@@ -212,9 +216,10 @@ def read_streams(ctx: Context, request: StreamReadRequest) -> NamedPairs | None:
 def _read_for_group(
     ctx: Context, request: StreamReadRequest, key: bytes, after_id: int
 ) -> EncodedArray | list[Reply] | None:
-    """Read one stream for XREADGROUP: new entries for ">", otherwise the consumer's pending entries after `after_id`.
+    """Deliver entries of the stream at `key` to the consumer of an XREADGROUP `request`, and return them.
 
-    Return None if there is nothing to deliver for ">".
+    If `after_id` is `UNDELIVERED_ID` (the ID ">"), they are the group's new entries, and None means that there is
+    nothing to deliver. Otherwise they are the consumer's pending entries after `after_id`.
     """
     assert request.group is not None
     stream = ctx.write_as(key, Stream)
@@ -282,7 +287,11 @@ def _deliver_new_entries(
     entry_ids: list[int],
     no_ack: bool,
 ) -> None:
-    """Advance the group past `entry_ids`, make them pending for `consumer` unless `no_ack` is set, and propagate that."""
+    """Record that XREADGROUP has delivered the new entries `entry_ids` to `consumer`, and propagate the changes.
+
+    Advances the group's last delivered ID and, unless `no_ack` is set, makes the entries pending for the consumer.
+    `key_and_group` holds the stream's key and the group's name.
+    """
     consumer.active_ms = ctx.now_ms
     should_propagate = ctx.node.is_propagating
     for entry_id in entry_ids:
@@ -316,7 +325,10 @@ def _read_consumer_history(
 
 
 def _read_or_block(ctx: Context, args: Args, is_group_read: bool) -> Reply:
-    """Run XREAD or XREADGROUP: reply with the available entries, or block if there are none and BLOCK is given."""
+    """Run XREAD, or XREADGROUP if `is_group_read` is set, and reply with the available entries by key.
+
+    If there are none, block if BLOCK is given, and otherwise reply nil.
+    """
     request = _parse_request(ctx, args, is_group_read)
     results = read_streams(ctx, request)
     if is_group_read and ctx.effects is None and ctx.dirty:
@@ -358,6 +370,7 @@ def _compute_next_claim_ms(ctx: Context, request: StreamReadRequest, idle_ms: in
     ),
 )
 def xread(ctx: Context, args: Args) -> Reply:
+    """Run XREAD: reply with each stream's entries after a given ID. BLOCK waits if there are none."""
     return _read_or_block(ctx, args, False)
 
 
@@ -374,4 +387,5 @@ def xread(ctx: Context, args: Args) -> Reply:
     ),
 )
 def xreadgroup(ctx: Context, args: Args) -> Reply:
+    """Run XREADGROUP: deliver new entries (">") to a group's consumer, or redeliver its pending entries."""
     return _read_or_block(ctx, args, True)

@@ -46,7 +46,10 @@ def _read_string(ctx: Context, key: bytes) -> bytes | None:
 
 
 def _notify(ctx: Context, event: str, key: bytes) -> None:
-    """Send the keyspace notification `event` for `key`. Unlike `ctx.modified`, this does not increment `ctx.dirty`."""
+    """Report `event` on `key` to keyspace notifications, WATCH, tracking and blocked clients.
+
+    Unlike `ctx.modified`, this does not count as another change to the data.
+    """
     if ctx.node.observers:
         ctx.node.notify_observers(ctx.database, event, key)
 
@@ -188,7 +191,10 @@ def is_comparison_met(ctx: Context, key: bytes, comparison: bytes, expected: byt
     ),
 )
 def set_(ctx: Context, args: Args) -> Reply:
-    """Run SET. The form without options is handled here; the others go to `_set_with_options`."""
+    """Run SET: store a string at a key, and reply OK, or nil if a condition such as NX fails.
+
+    With GET, the reply is the previous value instead.
+    """
     if len(args) > 3:
         return _set_with_options(ctx, args)
     key = args[1]
@@ -257,6 +263,7 @@ def store_string(ctx: Context, key: bytes, text: bytes, expires_at_ms: int | Non
     replaced_by="`SET` with the `NX` argument",
 )
 def setnx(ctx: Context, args: Args) -> Reply:
+    """Run SETNX, the deprecated form of SET NX: store a string if the key is missing. Reply with 1 if stored, else 0."""
     if ctx.peek(args[1]) is not None:
         return 0
     store_string(ctx, args[1], args[2], None)
@@ -264,7 +271,10 @@ def setnx(ctx: Context, args: Args) -> Reply:
 
 
 def _set_with_ttl(ctx: Context, args: Args, unit: bytes, command: str) -> Reply:
-    """Run SETEX or PSETEX. `unit` is EX or PX, and `command` is the name for errors. Propagated as SET with PXAT."""
+    """Run SETEX or PSETEX: store a string with a TTL, and reply OK. Propagated as SET with PXAT.
+
+    `unit` is EX (seconds) or PX (milliseconds), and `command` is the command's name for errors.
+    """
     expires_at_ms = parse_expiry_ms(unit, args[2], ctx.now_ms, command)
     store_string(ctx, args[1], args[3], expires_at_ms)
     ctx.propagate(b"SET", args[1], args[3], b"PXAT", b"%d" % expires_at_ms)
@@ -282,6 +292,7 @@ def _set_with_ttl(ctx: Context, args: Args, unit: bytes, command: str) -> Reply:
     replaced_by="`SET` with the `EX` argument",
 )
 def setex(ctx: Context, args: Args) -> Reply:
+    """Run SETEX, the deprecated form of SET EX: store a string with a TTL in seconds."""
     return _set_with_ttl(ctx, args, b"EX", "setex")
 
 
@@ -296,6 +307,7 @@ def setex(ctx: Context, args: Args) -> Reply:
     replaced_by="`SET` with the `PX` argument",
 )
 def psetex(ctx: Context, args: Args) -> Reply:
+    """Run PSETEX, the deprecated form of SET PX: store a string with a TTL in milliseconds."""
     return _set_with_ttl(ctx, args, b"PX", "psetex")
 
 
@@ -339,6 +351,7 @@ def _set_pairs(ctx: Context, args: Args) -> None:
     complexity="O(N) for N keys.",
 )
 def msetnx(ctx: Context, args: Args) -> Reply:
+    """Run MSETNX: store several strings and reply with 1, or store none and reply with 0 if any key exists."""
     if not len(args) & 1:
         raise arity_error("msetnx")
     if any(ctx.peek(key) is not None for key in args[1::2]):
@@ -422,6 +435,7 @@ def _parse_msetex_options(ctx: Context, args: Args, first: int) -> tuple[bytes, 
     replaced_by="`SET` with the `!GET` argument",
 )
 def getset(ctx: Context, args: Args) -> Reply:
+    """Run GETSET, the deprecated form of SET with GET: store a string, and reply with the previous one or nil."""
     before = _read_string(ctx, args[1])
     store_string(ctx, args[1], args[2], None)
     ctx.propagate(b"SET", args[1], args[2])
@@ -437,6 +451,7 @@ def getset(ctx: Context, args: Args) -> Reply:
     summary="Reads a string and deletes its key.",
 )
 def getdel(ctx: Context, args: Args) -> Reply:
+    """Run GETDEL: delete a string key, and reply with its value, or nil if it is missing."""
     key = args[1]
     value = _read_string(ctx, key)
     if value is not None:
@@ -455,7 +470,10 @@ def getdel(ctx: Context, args: Args) -> Reply:
     summary="Reads a string, and sets or removes its expiry time.",
 )
 def getex(ctx: Context, args: Args) -> Reply:
-    """Reply with the string, and set or remove its expiry time. An expiry time in the past deletes the key."""
+    """Run GETEX: reply with the string at a key, and set or remove the key's expiry time as the options ask.
+
+    An expiry time in the past deletes the key.
+    """
     options = _SetOptions(args, 2, _GETEX_OPTIONS)
     key = args[1]
     value = _read_string(ctx, key)

@@ -36,7 +36,7 @@ def digest(ctx: Context, args: Args) -> Reply:
 
 
 def _delete_key(ctx: Context, key: bytes) -> int:
-    """Delete the existing `key`, notify, propagate DEL or UNLINK, and return 1."""
+    """Delete the existing `key`, send the "del" notification, and propagate DEL or UNLINK. Return the reply, 1."""
     ctx.discard(key)
     ctx.modified("del", key)
     ctx.propagate(b"UNLINK" if ctx.node.config.lazyfree_lazy_user_del else b"DEL", key)

@@ -134,9 +134,11 @@ class _IncrexRequest:
         return number
 
     def parse_current_value(self, value: Any) -> Any:
-        """Return the number in the stored string `value`, or 0 if it is None.
+        """Parse `value`, the string stored at the INCREX key, as an integer, or as a long double with BYFLOAT.
 
-        Raises: CommandError if the string is not a finite number of the request's type.
+        None (a missing key) gives 0.
+
+        Raises: CommandError if the string is not a finite number of that type.
         """
         if value is None:
             return self.arithmetic.zero
@@ -209,9 +211,10 @@ def _build_reply(number: Any, applied: Any) -> Reply:
 
 
 def _store_result(ctx: Context, key: bytes, key_exists: bool, number: Any, request: _IncrexRequest) -> None:
-    """Store `number` at `key`, apply the request's expiry options, notify, and propagate the result as SET.
+    """Store `number`, the result of an INCREX `request`, at `key`, and apply the request's expiry options.
 
-    An expiry time in the past deletes the key instead.
+    An expiry time in the past deletes the key instead. `key_exists` says whether the key had a value before. Sends the
+    keyspace notifications, and propagates a stored result as SET.
     """
     current_expiry_ms = ctx.get_expiry_ms(key) if key_exists else None
     expires_at_ms = request.expires_at_ms if current_expiry_ms is None or b"ENX" not in request.options else None
@@ -242,6 +245,9 @@ def _store_result(ctx: Context, key: bytes, key_exists: bool, number: Any, reque
 
 
 def _notify(ctx: Context, event: str, key: bytes) -> None:
-    """Send the keyspace notification `event` for `key`. Unlike `ctx.modified`, this does not increment `ctx.dirty`."""
+    """Report `event` on `key` to keyspace notifications, WATCH, tracking and blocked clients.
+
+    Unlike `ctx.modified`, this does not count as another change to the data.
+    """
     if ctx.node.observers:
         ctx.node.notify_observers(ctx.database, event, key)

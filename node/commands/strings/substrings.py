@@ -95,6 +95,7 @@ def append(ctx: Context, args: Args) -> Reply:
     complexity="O(1) for a short value, O(M) for one of M bytes.",
 )
 def setrange(ctx: Context, args: Args) -> Reply:
+    """Run SETRANGE: overwrite a string from an offset on, padding with zero bytes, and reply with its new length."""
     key, text = args[1], args[3]
     offset = parse_integer(args[2])
     if offset < 0:
@@ -118,7 +119,10 @@ def setrange(ctx: Context, args: Args) -> Reply:
 
 
 def _execute_getrange(ctx: Context, args: Args) -> Reply:
-    """Run GETRANGE or SUBSTR. Both offsets are inclusive, and negative ones count from the end."""
+    """Run GETRANGE or SUBSTR: reply with the substring between two offsets, which is empty for a missing key.
+
+    Both offsets are inclusive, and negative ones count from the end.
+    """
     start, end = parse_integer(args[2]), parse_integer(args[3])
     value = _lookup_for_read(ctx, args[1])
     if value is None or (start < 0 and end < 0 and start > end):
@@ -169,7 +173,7 @@ class _LcsOptions:
     __slots__ = ("idx", "len", "min_match_len", "with_match_len")
 
     def __init__(self, args: Args) -> None:
-        """Parse the options after the two keys.
+        """Parse the options of an LCS request (LEN, IDX, MINMATCHLEN, WITHMATCHLEN) into attributes.
 
         Raises: CommandError if an option is unknown, or if both LEN and IDX are given.
         """
@@ -201,7 +205,7 @@ class _LcsOptions:
     complexity="O(N*M) for strings of N and M bytes.",
 )
 def lcs(ctx: Context, args: Args) -> Reply:
-    """Reply with the longest common subsequence, its length (LEN), or the ranges that match (IDX)."""
+    """Run LCS: reply with the longest common subsequence of two strings, its length (LEN), or its ranges (IDX)."""
     values = [ctx.read(key) for key in args[1:3]]
     if any(value is not None and type(value) not in STRING_TYPES for value in values):
         raise CommandError("ERR The specified keys must contain string values")

@@ -55,7 +55,10 @@ def exec_(ctx: Context, args: Args) -> Reply:
         return NULL_ARRAY
 
     def run() -> Reply:
-        """Execute the queued commands. Pub/sub messages for this client are delivered after EXEC's reply."""
+        """Execute the commands that the client queued after MULTI, and return the list of their replies.
+
+        Any pub/sub messages that they caused for this same client follow that list.
+        """
         with node.pubsub.buffer_own_messages(client) as messages:
             replies = node.executor.execute_transaction(client, queued)
         return append_messages(replies, messages)

@@ -506,7 +506,10 @@ def vlinks(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N returned elements.",
 )
 def vrandmember(ctx: Context, args: Args) -> Reply:
-    """Reply with random elements: distinct ones for a positive count, possibly repeated ones for a negative count."""
+    """Run VRANDMEMBER: reply with one random element name of a vector set, or with a list if a count is given.
+
+    A positive count gives distinct elements, and a negative count allows repeats.
+    """
     if len(args) > 3:
         raise arity_error("vrandmember")
     count = 1
