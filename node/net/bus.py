@@ -99,7 +99,7 @@ class _BusConnection(asyncio.Protocol):
         self._pending_writes: list[bytes] = []
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Report the new link to the state machine, and send the data queued while connecting."""
+        """Report the new connection to the cluster state machine, and send the data queued while connecting."""
         self.transport = transport = cast(asyncio.Transport, transport)  # uvloop's transport is not a subclass
         peer = transport.get_extra_info("peername") or ("",)
         own = transport.get_extra_info("sockname") or ("",)
@@ -117,7 +117,10 @@ class _BusConnection(asyncio.Protocol):
         self._bus.on_link_lost(self)
 
     def data_received(self, data: bytes) -> None:
-        """Decode all complete frames and pass them to the bus. A malformed frame closes the link."""
+        """Decode each complete cluster bus message in the input received so far, and pass it to `ClusterBus.on_message`.
+
+        An incomplete message stays buffered. A malformed one closes the connection.
+        """
         buffer = self._buffer
         buffer += data
         try:
@@ -158,7 +161,8 @@ class ClusterBus:
     def __init__(self, node: Node, transports: TransportFactory, nodes_conf: Path, guard: LeaseGuard) -> None:
         """Connect the node's cluster state machine to the network and to replication. `start` then opens the bus port.
 
-        The cluster state is saved to the file `nodes_conf`. `guard` is refreshed whenever the state machine has run.
+        The cluster state is saved to the file `nodes_conf`. `guard`, which makes clients wait while the lease is
+        expired, is updated whenever the state machine has run.
         """
         assert node.cluster is not None
         self._node = node
@@ -198,7 +202,7 @@ class ClusterBus:
             node.config.on_change(name, self._on_setting_changed)
 
     async def start(self) -> None:
-        """Listen on the bus port, write nodes.conf, and run the first tick.
+        """Listen on the cluster bus port, write nodes.conf, and run the cluster state machine's periodic work once.
 
         Raises: ListenError if the port is unavailable.
         """
@@ -222,9 +226,9 @@ class ClusterBus:
             link.abort()
 
     def tick(self) -> None:
-        """Tick the state machine, fsync nodes.conf if due, and close links over the send buffer limit.
+        """Run the cluster state machine's periodic work, such as pings and failure detection. Called ten times per second.
 
-        Called ten times per second.
+        Also fsync nodes.conf if that is due, and close the bus connections that exceed `cluster-link-sendbuf-limit`.
         """
         if self._failed is not None:
             return
@@ -268,14 +272,14 @@ class ClusterBus:
         self._run_machine(self._cluster.check_lease)
 
     def report_writes(self) -> None:
-        """Give the cluster state machine the offset of recent writes, so that it can request write confirmation.
+        """Report the current replication offset to the cluster state machine, so that it can request write confirmation.
 
-        Called before their replies are sent.
+        Called after clients have written, and before the replies to those writes are sent.
         """
         self._run_machine(self._cluster.on_writes)
 
     def _run_machine(self, transition: Callable[[int], Sequence[events.Effect]]) -> None:
-        """Call `transition`, a method of the cluster state machine, with the current time, and apply its effects.
+        """Call `transition(now_ms)`, a method of the cluster state machine, and apply the effects that it returns.
 
         The state machine is first given the current replication offset.
         """
@@ -284,7 +288,10 @@ class ClusterBus:
             self.apply_effects(transition(monotonic_ms()))
 
     def apply_effects(self, effects: Sequence[events.Effect]) -> None:
-        """Apply the state machine's effects in order, then refresh the served slots, the lease guard and the write pause.
+        """Perform the cluster state machine's `effects` (send, connect, save and so on) in order.
+
+        Then bring the node up to date with the cluster state: which slots it serves, when its lease ends, and whether
+        writes are paused for lack of write confirmation.
 
         Raises: OSError if nodes.conf cannot be written. The remaining effects are skipped and the node shuts down, as
             Redis does, because any further message would depend on state that was not saved.
@@ -326,7 +333,11 @@ class ClusterBus:
         return self._node.config.proto_max_bulk_len * 2 if known else _UNKNOWN_PEER_FRAME_MAX
 
     def on_message(self, link: _BusConnection, message: Message, size: int) -> None:
-        """Pass a message of `size` bytes to the state machine, unless DEBUG or a simulated partition drops it."""
+        """Pass a `message` received on `link` to the cluster state machine, and count its `size` in the bus statistics.
+
+        The message is dropped if DEBUG DROP-CLUSTER-PACKET-FILTER matches it, or if a test has made its sender
+        unreachable.
+        """
         self._cluster.outbox.count_bytes(message, size, received=True)
         debug = self._node.debug
         kind = getattr(message, "type", None)
@@ -353,7 +364,10 @@ class ClusterBus:
                 link.abort()
 
     def _connect(self, effect: events.Connect) -> None:
-        """Start opening an outbound link. It fails at once if a simulated partition blocks the address."""
+        """Start connecting to the cluster bus address in `effect`, in the background.
+
+        If a test has made that address unreachable, report the connection as lost instead.
+        """
         link = _BusConnection(self, effect.link, outgoing=True)
         self._links[link.id] = link
         if self._node.fault_injection.is_partitioned_from(effect.ip, effect.bus_port):
@@ -423,7 +437,10 @@ class ClusterBus:
         log.log(_LEVELS[effect.level], "%s", effect.text)
 
     def _on_role_changed(self, effect: events.RoleChanged) -> None:
-        """Start or stop replication to match the node's new role, and recheck blocked clients."""
+        """Start replicating the primary named in `effect`, or stop replicating if this node has become a primary.
+
+        Blocked clients whose requests this node can no longer serve are unblocked with an error.
+        """
         replication = self._node.replication
         if effect.primary is None:
             replication.stop_following()
@@ -450,11 +467,14 @@ class ClusterBus:
         self._loop.call_soon(self._report_writes_paused)
 
     def _report_writes_paused(self) -> None:
-        """Give the state machine the replication offset at which writes were paused."""
+        """Report to the cluster state machine the replication offset at which a manual failover paused client writes."""
         self._run_machine(lambda now_ms: self._cluster.on_writes_paused(self._node.replication.offset, now_ms))
 
     def _request_replica_acks(self, effect: events.RequestReplicaAcks) -> None:
-        """Send REPLCONF GETACK to the replicas, and report the resulting stream offset to the state machine."""
+        """Send REPLCONF GETACK to the replicas, so that their acknowledgements can confirm recent writes.
+
+        The cluster state machine is given the replication offset just after the GETACK.
+        """
         replication = self._node.replication
         replication.request_acks()
         replication.flush()
@@ -462,14 +482,18 @@ class ClusterBus:
         self._cluster.on_getack_sent()
 
     def _on_replica_ack(self, replica: ConnectedReplica) -> None:
-        """Pass a replica's acknowledged offset to the state machine, if it is waiting for one."""
+        """Report the offset that `replica` has acknowledged to the cluster state machine, for write confirmation.
+
+        Does nothing unless the state machine is waiting for answers to a REPLCONF GETACK.
+        """
         if self._cluster.is_awaiting_replica_acks:
             self._run_machine(lambda now_ms: self._cluster.on_replica_ack(*replica.address, replica.acked_offset, now_ms))
 
     def _can_accept_full_sync(self, offset: int) -> bool:
-        """Return whether this replica may accept a full sync from a primary at `offset`.
+        """Return whether this replica may replace its data with a full sync from its primary, which is at `offset`.
 
-        If not, because the primary restarted with less data, a failover request is scheduled.
+        It may not if the primary has restarted with less data than this replica has. A failover request is then
+        scheduled.
         """
         self._cluster.offset = self._node.replication.offset
         if self._cluster.can_accept_full_sync(offset):
@@ -489,7 +513,10 @@ class ClusterBus:
         self._node.deliver_message(effect.channel, effect.message, effect.sharded)
 
     def _on_setting_changed(self, value: object) -> str | None:
-        """Schedule `_apply_settings` after CONFIG SET has changed a cluster setting."""
+        """Schedule passing the new settings to the cluster state machine, after CONFIG SET has changed one of them.
+
+        Always returns None, which accepts the new `value`.
+        """
         # The new value is final only after all listeners have accepted it.
         self._loop.call_soon(self._apply_settings)
         return None

@@ -27,9 +27,10 @@ def enforce_bus_protection(config: Config, bus_port: int) -> None:
     """
 
     def tls_changed(on: bool) -> str | None:
-        """Check a CONFIG SET of `tls-cluster`: return an error message if protected mode requires TLS, otherwise None.
+        """Validate a CONFIG SET of `tls-cluster` to `on`: return an error message to reject it, or None to accept it.
 
-        Logs a warning if turning TLS off leaves the bus open to other hosts.
+        Turning TLS off is rejected while `cluster-bus-port-protected-mode` is on. Otherwise it logs a warning if other
+        hosts can reach the bus.
         """
         if validate_bus_protection(config):
             return (

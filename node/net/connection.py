@@ -106,7 +106,10 @@ class Connection(asyncio.Protocol):
     # Event-loop callbacks ---------------------------------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Set up the client, or send an error and close if the server rejects the connection."""
+        """Record the new client's addresses and register its connection with the server.
+
+        If `maxclients` or protected mode rejects the client, send it an error and close the connection instead.
+        """
         self.transport = transport = cast(asyncio.Transport, transport)  # uvloop's transport is not a subclass
         transport.set_write_buffer_limits(high=_CONGESTED_BYTES)
         self._delay_natively = getattr(transport, "follow_stream", None)
@@ -208,18 +211,20 @@ class Connection(asyncio.Protocol):
         return self.can_use_fast_path
 
     def withhold_native_replies(self, data: bytes) -> bool:
-        """Check whether the native engine may send the replies `data` after the lease or write confirmation lapsed.
+        """Hold back `data`, replies from the native engine, if an expired lease or unconfirmed writes forbid sending them.
 
-        Return True if it must not, because `data` is now held here or the connection was closed.
+        Return False if the engine may send them. Return True if this connection now holds them for later, or was closed
+        because the writes may be lost.
         """
         return self._withhold_replies(data, first=True)
 
     # Requests -----------------------------------------------------------------------------------------------------
 
     def _serve(self, requests: list[Args], began_ns: int) -> None:
-        """Run `requests` and send their replies in one write. `began_ns` is when work on them began, for the lease check.
+        """Run the client's `requests` and send their replies in one write.
 
-        Requests that cannot run yet, or that exceed this iteration's share, are queued.
+        Requests that cannot run yet, and all beyond the first 256, are queued for later. `began_ns` is the time at
+        which work on the requests began; if the lease had expired by then, they may have to wait for its renewal.
         """
         client, guard = self.client, self._guard
         if guard is not None and began_ns > guard.lease_end_ns and self._hold_requests_for_lease(requests):
@@ -271,10 +276,10 @@ class Connection(asyncio.Protocol):
             self._close_after_replies()
 
     def _serve_slow_path(self, requests: list[Args]) -> None:
-        """Run `requests` for a client that is unauthenticated, has an unfinished request, or has sent invalid input.
+        """Run `requests`, or queue them if an earlier request of this client is still waiting.
 
-        They are queued if an earlier request is still waiting. After a protocol error, send the error and close the
-        connection.
+        Used when the client is unauthenticated, has had to wait, or has sent invalid input. After invalid input, send
+        the protocol error and close the connection.
         """
         parser = self._parser
         if self._has_unfinished_request():
@@ -331,10 +336,10 @@ class Connection(asyncio.Protocol):
         return verdict is not GuardVerdict.PROCEED
 
     def on_released(self, kept: bool) -> None:
-        """Send the held replies and resume reading, after waiting for the lease, write confirmation or the AOF.
+        """Send the held replies and resume reading, after a wait for the lease, write confirmation or an AOF fsync.
 
-        `kept` is False if this node stopped serving or lost slots meanwhile. If replies were held, their writes may
-        then be lost, so the connection is closed instead. Implements `HeldConnection`.
+        `kept` is False if this node stopped serving or lost slots during the wait. If replies were held, the writes
+        that they acknowledge may then be lost, so the connection is closed instead. Implements `HeldConnection`.
         """
         was_withholding, self._replies_withheld = self._replies_withheld, False
         self.client.send = self._send
@@ -352,15 +357,18 @@ class Connection(asyncio.Protocol):
             self._server.loop.call_soon(self.resume)
 
     def withhold_until_fsync(self) -> None:
-        """Hold this client's replies and stop reading its requests until `on_released` is called.
+        """Hold this client's replies and stop reading its requests, because its writes are not safely in the AOF yet.
 
-        The caller calls that once the client's writes are safely in the AOF.
+        The caller must call `on_released` once they are.
         """
         self._replies_withheld = True
         self.transport.pause_reading()
 
     def _requeue(self, requests: list[Args], not_run: list[Args]) -> list[Args]:
-        """Put `not_run`, the tail of `requests`, at the front of the queue. Return the requests that did run."""
+        """Put `not_run`, the unexecuted tail of `requests`, at the front of this client's request queue.
+
+        Return the rest of `requests`: those that did run.
+        """
         self._pending_requests.extendleft(reversed(not_run))
         return requests[: len(requests) - len(not_run)]
 
@@ -370,7 +378,10 @@ class Connection(asyncio.Protocol):
         self._server.loop.call_soon(self._resume_after_yield)
 
     def _resume_after_yield(self) -> None:
-        """Continue a long pipeline, unless the connection is closing or its replies are withheld."""
+        """Continue a long pipeline that was paused for one event-loop iteration so that other clients could be served.
+
+        Does nothing if the connection is closing or its replies are being held back.
+        """
         if not self.client.closing and not self._replies_withheld:
             self.transport.resume_reading()
             self.resume()
@@ -387,7 +398,10 @@ class Connection(asyncio.Protocol):
             self.abort()
 
     def resume(self) -> None:
-        """Run the queued requests, then any left in the parser. Called when a block, pause or other wait has ended."""
+        """Run the requests that this client sent while it had to wait, for example in BLPOP or during CLIENT PAUSE.
+
+        Does nothing if the client is still blocked, is closing, or has replies held back.
+        """
         if self._blocked_on is not None or self.client.closing or self._replies_withheld:
             return
         self.client.postponed = False
@@ -409,10 +423,10 @@ class Connection(asyncio.Protocol):
         self._send(data)
 
     def _send(self, data: bytes) -> None:
-        """Write `data` to the socket now, or buffer it if output must wait for this iteration's replication stream.
+        """Write `data` to the client's socket, ahead of any replies that are queued behind a blocked command.
 
-        It overtakes replies that are queued behind a blocked command. Push messages and the replication stream call
-        this directly.
+        If this event-loop iteration's writes must be sent to the replicas first, `data` is buffered until then. Push
+        messages and the replication stream call this directly.
         """
         if self._delayed_output is not None:
             self._delayed_output.append(data)
@@ -433,7 +447,7 @@ class Connection(asyncio.Protocol):
     def _delay_until_stream_sent(self) -> None:
         """Buffer this client's output until the replicas have been sent the writes of this event-loop iteration.
 
-        If the node crashes in between, it has then not acknowledged a write that no replica was sent.
+        That way, a crash cannot leave a write acknowledged to the client but never sent to a replica.
         """
         if self._delay_natively is not None:
             self._delay_natively()
@@ -442,9 +456,10 @@ class Connection(asyncio.Protocol):
             self._server.flush_after_stream(self)
 
     def flush_delayed_output(self) -> None:
-        """Send the replies that were buffered until the replication stream had been sent.
+        """Send this client's replies that were buffered so that the writes would be sent to the replicas first.
 
-        They are held further, or dropped, if the lease has expired or write confirmation is overdue.
+        If the lease has expired or write confirmation is overdue, the replies are held for longer, or the connection is
+        closed.
         """
         delayed, self._delayed_output = self._delayed_output, None
         if delayed:
@@ -458,9 +473,10 @@ class Connection(asyncio.Protocol):
             self.transport.close()
 
     def _defer(self, deferred: Deferred, out: list[bytes]) -> None:
-        """Send and clear the finished replies in `out`, then queue `deferred`, a reply that is not ready yet.
+        """Queue `deferred`, a reply that is not ready yet (as for BLPOP or WAIT), to be sent when it is ready.
 
-        Later replies wait behind it, so that they keep their order.
+        `out` holds the encoded replies to earlier requests; they are sent first, and `out` is emptied. Later replies
+        wait for `deferred`, so that the order is kept.
         """
         if out:
             if self._node.replication.is_feeding and self._node.replication.has_unflushed_data:
@@ -475,9 +491,9 @@ class Connection(asyncio.Protocol):
         deferred.when_ready(self._flush_ready_replies)
 
     def _flush_ready_replies(self) -> None:
-        """Send the queued replies in order, up to the first deferred reply that is not ready yet.
+        """Send this client's queued replies in order, stopping at the first that is not ready yet, such as a BLPOP's.
 
-        If none is left, go on with the queued requests, or close the connection if it is closing.
+        Once all are sent, schedule the client's queued requests to run, or close the connection if it is closing.
         """
         held = self._held_replies
         if self._replies_withheld:
@@ -557,16 +573,17 @@ class Connection(asyncio.Protocol):
         self.transport.abort()
 
     def close_gracefully(self) -> None:
-        """Send delayed output and close the connection. Used at server shutdown."""
+        """Send the client's buffered replies, then close the connection. Used at server shutdown."""
         self.client.closing = True
         self.flush_delayed_output()
         self.transport.close()
 
 
 def flush_delayed_replies(connections: list[Connection], aof_writer: AofWriter) -> None:
-    """Send the replies that `connections` buffered during this event-loop iteration. Call after sending to the replicas.
+    """Send the replies that `connections` buffered during this event-loop iteration.
 
-    The replies of a client whose writes the AOF has yet to persist are held until `aof_writer` has done so.
+    Call this after the iteration's writes have been sent to the replicas. If `aof_writer` has yet to persist a client's
+    writes, that client's replies are held until it has.
     """
     is_holding = aof_writer.is_holding_replies()
     for connection in connections:

@@ -123,17 +123,17 @@ class DebugSessions:
         node.script_debugging.sessions = self
 
     def start_session(self, client: Client, session: DebugSession, reply: Deferred, *, forked: bool) -> None:
-        """Schedule a debugger session for `client`, in a child process if `forked`.
+        """Schedule the Lua debugger `session` to run on `client`'s socket: in a child process if `forked`, else blocking.
 
-        `reply` is the deferred reply to its EVAL.
+        `reply` is the pending reply to the EVAL that is being debugged.
         """
         self._node.io.call_later(1, partial(self._run_session, client, session, reply, forked))
 
     def _run_session(self, client: Client, session: DebugSession, reply: Deferred, forked: bool) -> None:
         """Run a Lua debugger `session` on the client's socket: in a child process if `forked`, else blocking the node.
 
-        It is put off until the client's pending output is sent. A blocking session resolves `reply` with the script's
-        result.
+        The session is postponed until the client's pending output is sent. A blocking session sets `reply`, the pending
+        reply to EVAL, to the script's result.
         """
         connection = self._connections.get(client.id)
         if connection is None or client.closing:
@@ -158,7 +158,11 @@ class DebugSessions:
         reply.resolve(result)
 
     def _fork_session(self, connection: Connection, session: DebugSession, tls: TlsSession | None, reply: Deferred) -> None:
-        """Run `session` in a child process that takes over the client's socket, and drop the connection in this process."""
+        """Run the Lua debugger `session` in a child process that takes over the socket of `connection`.
+
+        This process drops the connection. `tls` is the connection's TLS state, if any. If the fork fails, the client
+        gets an error through `reply`.
+        """
         client, parent_pid, stats, began_ns = connection.client, os.getpid(), self._node.stats, ticks_ns()
         try:
             pid = os.fork()

@@ -76,7 +76,7 @@ class TlsSession:
         return self.outgoing.read() if self.outgoing.pending else b""
 
     def detach(self) -> None:
-        """Mark the session as taken over by another process, so that this one sends no close_notify."""
+        """Mark this TLS session as taken over by a forked child, so that the parent sends no close_notify when it closes."""
         self.ended = self._detached = True
 
     def create_close_notify(self) -> bytes:
@@ -150,7 +150,10 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             self.data_received(b"")  # The TLS client sends the first message.
 
     def data_received(self, data: bytes) -> None:
-        """Advance the handshake, and pass decrypted data to the plaintext protocol."""
+        """Decrypt `data` from the socket, and pass the plaintext to the wrapped protocol.
+
+        Until the TLS handshake is complete, `data` advances the handshake instead. A TLS error closes the connection.
+        """
         tls, inner = self._tls, self._inner
         plaintext, unsent = tls.decrypt(data), tls.take_pending_output()
         if tls.ready and self._adopt is not None and self._hand_over_socket(plaintext, unsent):
@@ -179,11 +182,11 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         return inner
 
     def _hand_over_socket(self, plaintext: bytes, unsent: bytes) -> bool:
-        """After the TLS handshake, pass a duplicate of the socket to the `adopt` callback (the native engine).
+        """Move this connection from the event loop to the native engine after its TLS handshake. Return True on success.
 
-        The callback also gets the `plaintext` already received and the `unsent` TLS output, and the event loop's
-        transport is dropped. Return True on success. Return False if the transport still has buffered output or the
-        session has ended; the connection then stays on the event loop.
+        The `adopt` callback gets a duplicate of the socket, the `plaintext` already received and the `unsent` TLS
+        output. Return False, and leave the connection on the event loop, if the transport still has buffered output or
+        the TLS session has ended.
         """
         adopt, self._adopt = self._adopt, None
         if adopt is None or self._raw.get_write_buffer_size() or self._tls.ended or self._tls.error is not None:
@@ -203,7 +206,11 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         self._raw.abort()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Notify the plaintext protocol, or report the failed handshake if there is none yet."""
+        """Notify the wrapped protocol that the connection is closed.
+
+        If the TLS handshake had not finished, log the failure instead, and make a waiting outbound connection attempt
+        fail.
+        """
         self._handshakes.remove(self)
         error = self._tls.error
         if self._inner is not None:

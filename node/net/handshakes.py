@@ -43,7 +43,10 @@ class HandshakeTracker:
         self._last_logged_s: dict[tuple[str, str], float] = {}
 
     def add(self, link: _PendingHandshake) -> None:
-        """Start the timeout of the inbound TLS handshake `link`, first aborting the oldest if too many are pending."""
+        """Start the timeout of the inbound TLS handshake `link`.
+
+        If too many handshakes are pending, the oldest are aborted first.
+        """
         self.abort_excess()
         reason = f"the TLS handshake timed out after {HANDSHAKE_TIMEOUT_S:.0f} s"
         self._timers[link] = asyncio.get_running_loop().call_later(HANDSHAKE_TIMEOUT_S, link.abort_handshake, reason)

@@ -74,7 +74,7 @@ class _TcpPort:
         return sockets
 
     async def _start_listeners(self, sockets: Sequence[socket.socket]) -> None:
-        """Start accepting clients on `sockets`. Stops early if a later rebind replaces them."""
+        """Start accepting clients on the bound `sockets`. Stops early if a CONFIG SET replaces the sockets meanwhile."""
         self._tcp = listeners = list[Listener](sockets)
         for index, sock in enumerate(sockets):
             if self._tcp is not listeners:
@@ -86,8 +86,8 @@ class _TcpPort:
     def _rebind(self, failure: str) -> str | None:
         """Move the listeners to the addresses and port just set by CONFIG SET. Return None on success.
 
-        Return the error message `failure` if they cannot be bound. CONFIG SET then restores the old values and calls
-        this again.
+        Return the error message `failure` if the new addresses cannot be bound. CONFIG SET then restores the old values
+        and calls this method again.
         """
         if (self._config.bind, self._port_number) == self._bound_address:
             return None

@@ -192,9 +192,9 @@ class _MigrateConnection(asyncio.Protocol):
             self._write_chunks()
 
     def data_received(self, data: bytes) -> None:
-        """Pass each reply line from the target to the MIGRATE in progress, and finish it after the last reply.
+        """Process the target server's replies to the RESTORE requests of a MIGRATE, and finish the MIGRATE after the last.
 
-        Keys whose payload the target rejected are sent again in a fallback RDB version. Unexpected data closes the
+        If the target rejects a key's payload, the key is sent again in another RDB version. Unexpected data closes the
         connection.
         """
         batch = self._batch

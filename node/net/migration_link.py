@@ -117,10 +117,10 @@ class MigrationLinks:
     # Imports ------------------------------------------------------------------------------------------------------
 
     def adopt_import_connection(self, client_id: int) -> None:
-        """Treat the connection of client `client_id` as the stream of an incoming slot migration.
+        """Throttle the connection of client `client_id`, because it now carries an incoming slot migration.
 
-        It gets a small receive buffer and yields to other clients after each read, so that it cannot monopolize the
-        node.
+        The connection gets a small receive buffer, and other clients are served after each read, so that the migration
+        cannot monopolize the node.
         """
         connection = self._connections.get(client_id)
         if connection is not None:
@@ -133,15 +133,19 @@ class MigrationLinks:
     # Control requests -------------------------------------------------------------------------------------------------
 
     def query_target(self, job: ExportJob) -> None:
-        """Start asking the target of `job` whether it has taken over the slots, unless a query is already running."""
+        """Start asking the target node of the slot migration `job`, in the background, whether it now owns the slots.
+
+        The answer goes to the migration's state machine. Does nothing if such a query is already running.
+        """
         if job.name not in self._jobs_being_queried:
             self._jobs_being_queried.add(job.name)
             self._start_task(self._query_target(job))
 
     async def _query_target(self, job: ExportJob) -> None:
-        """Ask the target node of the migration `job` whether it now owns the slots, and report the answer to the job.
+        """Ask the target node of the slot migration `job` whether it now owns the slots.
 
-        The answer is None if the outcome is still open or the node cannot be reached.
+        The migration's state machine gets the answer: True, False, or None if the outcome is still open or the target
+        is unreachable.
         """
         taken: bool | None = None
         try:
@@ -172,9 +176,9 @@ class MigrationLinks:
         self._start_task(self._send_command(replica, "replica", [b"CLUSTER", b"FAILOVER"], done))
 
     async def _send_command(self, node_id: NodeId, role: str, request: list[bytes], done: Callable[[str], None]) -> None:
-        """Send one request to another node, and call `done` with "" if it replies OK, otherwise with an error message.
+        """Send `request` to the node `node_id`, and call `done` with "" on an OK reply, or else with an error message.
 
-        `role` names that node in the message.
+        `role`, such as "replica", is what the error message calls that node if it is unreachable.
         """
         error = ""
         try:
@@ -306,9 +310,9 @@ class _ExportLink(asyncio.Protocol):
         self._closed = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Hand the connection to the outgoing slot migration, and send AUTH or CLUSTER SYNCSLOTS ESTABLISH.
+        """Begin the outgoing slot migration's handshake with its target: send AUTH or CLUSTER SYNCSLOTS ESTABLISH.
 
-        If the migration has ended in the meantime, close the connection instead.
+        If the migration ended while connecting, close the connection instead.
         """
         self._transport = cast(asyncio.Transport, transport)  # uvloop's transport is not a subclass
         self._transport.set_write_buffer_limits(high=_WRITE_HIGH_BYTES)
@@ -344,7 +348,10 @@ class _ExportLink(asyncio.Protocol):
         self._migrations.step(self._job, event)
 
     def _close(self) -> None:
-        """Abort the connection to the target without reporting it as lost, because the migration no longer needs it."""
+        """Abort the connection to the slot migration's target, because the migration no longer needs it.
+
+        The migration is not notified of a lost connection.
+        """
         if not self._closed:
             self._closed = True
             self._unread.close()
@@ -388,7 +395,10 @@ class _ExportLink(asyncio.Protocol):
             self._step(migration.JobFailure(f"The target replied with an error: -{reply}"))
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Handle what the target sent before the connection broke, then report the loss to the slot migration."""
+        """Fail the outgoing slot migration, because the connection to its target is lost.
+
+        Messages that the target sent before are handled first, since they may decide who owns the slots.
+        """
         if not self._closed:
             self.data_received(self._unread.read())  # The target's last message may decide who owns the slots.
         if not self._closed:

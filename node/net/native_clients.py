@@ -51,7 +51,7 @@ class NativeClients:
     """Hands a server's clients to the native engine. `owns_sockets` says whether the engine can take over their sockets."""
 
     def __init__(self, server: NodeServer) -> None:
-        """Set up the native engine to serve the clients of `server` and to apply its primary's replication stream.
+        """Set up the native engine to serve the clients of `server`, and to apply the replication stream on a replica.
 
         On Linux, also create the epoll in which the engine owns the client sockets, and add it to the event loop.
         """
@@ -83,7 +83,8 @@ class NativeClients:
     def create_protocol(self, *, unix: bool = False) -> asyncio.BaseProtocol:
         """Return an asyncio protocol that passes a new client's input to the native engine.
 
-        For sockets that the event loop owns, not the engine. `unix` is True for a client of the Unix socket.
+        Used when the event loop, and not the engine, reads the client's socket. `unix` is True for a client of the Unix
+        socket.
         """
         return core.TransportAdapter(self._service, Connection(self._server, unix))
 

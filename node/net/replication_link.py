@@ -79,9 +79,9 @@ class ReplicaLink:
             self.on_disconnected()
 
     def apply_partition(self) -> None:
-        """Abort the connection to the primary if a test has made the primary unreachable.
+        """Update this replica's link to its primary after a test has started or ended a simulated network partition.
 
-        If the link is waiting to reconnect, try again at once instead.
+        An open connection is aborted if the primary is now unreachable. A pending reconnect is tried at once.
         """
         if self.transport is not None:
             if self.node.fault_injection.is_partitioned_from(self._host, self._port):
@@ -91,7 +91,10 @@ class ReplicaLink:
             self._connect()
 
     def on_disconnected(self, reason: str = "") -> None:
-        """Report a lost or failed connection to the primary to `ReplicaSide`, and schedule a reconnect."""
+        """Mark this replica's link to its primary as down, and schedule a reconnect.
+
+        Called when the connection is lost or cannot be opened; `reason` says why. Does nothing after `close`.
+        """
         self.transport = None
         if self._closed:
             return
@@ -117,7 +120,7 @@ class _PrimaryConnection(asyncio.Protocol):
         self._unread: UnreadInput
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Configure the socket, and hand the connection to `ReplicaSide`, which starts the replication handshake."""
+        """Set the socket's TCP options, and start the replication handshake with the primary."""
         self._transport = cast(asyncio.Transport, transport)  # uvloop's transport is not a subclass
         self._link.transport = self._transport
         sock = self._transport.get_extra_info("socket")
@@ -140,7 +143,8 @@ class _PrimaryConnection(asyncio.Protocol):
     def _close(self) -> None:
         """Abort the connection to the primary and schedule a reconnect.
 
-        Called by `ReplicaSide`, which has already updated its own state.
+        Called when the replication logic (`ReplicaSide`) gives up on this connection; it has already updated its own
+        state.
         """
         if not self._ended:
             self._mark_ended()
@@ -148,12 +152,18 @@ class _PrimaryConnection(asyncio.Protocol):
             self._link.on_disconnected()
 
     def _mark_ended(self) -> None:
-        """Ignore further callbacks on this connection, and close the socket duplicate kept for reading leftover data."""
+        """Mark this connection to the primary as finished, so that later event-loop callbacks are ignored.
+
+        Also close the duplicate of its socket, which is kept for reading the data that arrived before a disconnect.
+        """
         self._ended = True
         self._unread.close()
 
     def data_received(self, data: bytes) -> None:
-        """Apply `data` from the primary. If that is too much work for one step, pause reading and finish incrementally."""
+        """Apply `data`, the next bytes of the handshake, full sync or replication stream from the primary.
+
+        If that would block clients for too long, pause reading and apply the rest in later event-loop iterations.
+        """
         if self._ended:
             return
         self._refresh_time()
@@ -187,7 +197,7 @@ class _PrimaryConnection(asyncio.Protocol):
             self._transport.resume_reading()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Apply the data still in the socket, then report the lost connection."""
+        """Apply the replication data that the primary sent before the connection broke, then schedule a reconnect."""
         if self._ended:
             return
         self._disconnect_reason = str(exc) if exc else "closed by the primary"
@@ -197,6 +207,6 @@ class _PrimaryConnection(asyncio.Protocol):
             self._report_disconnect()
 
     def _report_disconnect(self) -> None:
-        """End this connection and report its loss, so that the link reconnects."""
+        """Mark this lost connection to the primary as finished, and have the `ReplicaLink` schedule a reconnect."""
         self._mark_ended()
         self._link.on_disconnected(self._disconnect_reason or "")

@@ -144,7 +144,7 @@ class NodeServer:
     def _on_data_loaded(self, error: LoadError | None) -> None:
         """Finish startup once the RDB file or AOF is loaded: start the AOF if it is enabled, and announce readiness.
 
-        On `error`, log it and shut down with status 1, without modifying any file.
+        If loading failed with `error`, log the error and shut down with status 1, without modifying any file.
         """
         if error is None and self.config.appendonly:
             try:
@@ -167,9 +167,9 @@ class NodeServer:
         notify_ready(self.config.supervised)
 
     def _drop_foreign_slots(self) -> None:
-        """On a primary, delete loaded keys in slots that other nodes own, as Valkey does.
+        """On a primary, delete the keys just loaded from disk whose slots other nodes own, as Valkey does.
 
-        A replica leaves this to its primary.
+        Does nothing on a replica, which gets such deletions from its primary.
         """
         cluster = self.node.cluster
         if cluster is None or cluster.myself.is_replica or not len(self.node.databases[0]):
@@ -200,7 +200,10 @@ class NodeServer:
         return await self.loop.create_unix_server(lambda: self._create_protocol(unix=True), path)
 
     def _create_protocol(self, *, unix: bool = False) -> asyncio.BaseProtocol:
-        """Return the protocol for a new client whose socket belongs to the event loop."""
+        """Return the asyncio protocol that serves a new client, with the native engine if it is in use.
+
+        `unix` is True for a client of the Unix socket. Not used for sockets that the native engine accepts itself.
+        """
         return Connection(self, unix) if self._native is None else self._native.create_protocol(unix=unix)
 
     def install_signal_handlers(self, signals: Sequence[str]) -> None:
@@ -221,7 +224,10 @@ class NodeServer:
         """Make the signal `number` trigger a graceful shutdown."""
 
         def on_signal() -> None:
-            """Log the signal, and request a shutdown with the options in its setting, such as `shutdown-on-sigterm`."""
+            """Log the signal `number` for which this handler was installed, and request a graceful shutdown.
+
+            The shutdown options come from that signal's setting, such as `shutdown-on-sigterm`.
+            """
             log.warning("Received %s scheduling shutdown...", number.name)
             self.request_shutdown(f"shutdown-on-{number.name.lower()}")
 
@@ -267,7 +273,10 @@ class NodeServer:
     # NodeIO -----------------------------------------------------------------------------------------------------------
 
     def _check_lease(self) -> None:
-        """Make the cluster state machine re-evaluate its lease. Called by the lease guard."""
+        """Make the cluster state machine re-evaluate this primary's lease and write confirmation now.
+
+        Called by `LeaseGuard`, which makes clients wait while either has lapsed. Does nothing on a standalone server.
+        """
         if self.bus is not None:
             self._update_stream_sent()
             self.bus.check_lease()
@@ -290,7 +299,7 @@ class NodeServer:
             self._link = None
 
     def free_later(self, dropped: list[Any]) -> None:
-        """Queue the objects in `dropped` for incremental freeing."""
+        """Free the objects in `dropped` incrementally in later event-loop iterations, so as not to block clients."""
         if not self._lazy_free:
             self.loop.call_soon(self._free_next_slice)
         self._lazy_free.add(dropped)
@@ -320,7 +329,11 @@ class NodeServer:
             trim_heap()
 
     def shut_down(self, restart: bool = False, exit_status: int = 0) -> None:
-        """Make `run` return, recording whether to restart and the exit status."""
+        """Stop the server: `run` then closes all connections and returns.
+
+        `restart` and `exit_status` are stored for the caller of `run`, which restarts the process or exits with that
+        status.
+        """
         self.restart = restart
         self.exit_status = exit_status
         self._stopped.set()
@@ -362,21 +375,24 @@ class NodeServer:
     ticks_ns = staticmethod(time.perf_counter_ns)
 
     def call_later(self, delay_ms: int, action: Callable[[], None]) -> None:
-        """Run `action` after `delay_ms`, or after the end of a long script that is running then."""
+        """Run `action` after `delay_ms`. If a Lua script is then making the node reply BUSY, wait until the script ends."""
         self.loop.call_later(delay_ms / 1000, self._run_unless_busy, action)
 
     def _run_unless_busy(self, action: Callable[[], None]) -> None:
-        """Run `action` now, or after the long-running script has ended if there is one."""
+        """Run `action` now or, if a Lua script has exceeded `busy-reply-threshold`, when that script has ended."""
         if self.node.slow_path_flags & SlowPathFlags.BUSY:
             self.node.script_runner.busy.call_after_script(action)
         else:
             action()
 
     def run_in_thread(self, work: Callable[[], None], then: Callable[[], None]) -> None:
-        """Run `work` in a disk thread, then `then` on the event loop."""
+        """Call `work` in a background thread for disk operations. When it has returned, call `then` on the event loop."""
 
         def run() -> None:
-            """Call `work` in the worker thread, then schedule `then` on the event loop unless the loop has been closed."""
+            """Call the blocking function `work` in this worker thread, then schedule `then` on the event loop.
+
+            The callback `then` is skipped if the loop has been closed.
+            """
             work()
             with suppress(RuntimeError):  # The event loop has been closed.
                 self.loop.call_soon_threadsafe(then)
@@ -484,20 +500,23 @@ class NodeServer:
     def flush_after_stream(self, connection: Connection) -> None:
         """Schedule the replies that `connection` has buffered to be sent at the end of this event-loop iteration.
 
-        The iteration's writes are sent to the replicas first.
+        The write commands of the iteration are sent to the replicas before those replies.
         """
         if not self._delayed_connections:
             self.loop.call_soon(self._end_iteration)
         self._delayed_connections.append(connection)
 
     def _end_iteration(self) -> None:
-        """Send this event-loop iteration's writes to the replicas, then the client replies buffered until then."""
+        """Send the write commands of this event-loop iteration to the replicas, then the buffered replies to the clients."""
         self.send_stream()
         connections, self._delayed_connections = self._delayed_connections, []
         flush_delayed_replies(connections, self.node.aof.writer)
 
     def send_stream(self) -> None:
-        """Send this iteration's writes to the replicas. Called before any reply that depends on them is sent."""
+        """Send the write commands buffered during this event-loop iteration to the replicas.
+
+        Called before any reply that depends on those writes is sent to a client.
+        """
         guard = self.guard
         if guard is not None and self.bus is not None and ticks_ns() >= guard.report_writes_at_ns:
             self.bus.report_writes()
@@ -505,9 +524,9 @@ class NodeServer:
         self._update_stream_sent()
 
     def _update_stream_sent(self) -> None:
-        """Tell the `LeaseGuard` whether the replicas' sockets have sent the whole replication stream.
+        """Report to the `LeaseGuard` whether the whole replication stream has left the sockets that lead to the replicas.
 
-        Until they have, it holds replies to writes, because unsent data would be lost if this process died.
+        Until it has, the guard holds replies to writes, because unsent data would be lost if this process died.
         """
         if self.guard is not None:
             links = [
@@ -532,7 +551,10 @@ class NodeServer:
         self.node.latency.record("expire-cycle", elapsed_ns // 1_000_000)
 
     def _continue_expire_cycle(self) -> None:
-        """Run a follow-up slice of active expiry, unless a long script is running."""
+        """Run another time slice of active key expiry, because the last one ran out of time.
+
+        Skipped while a Lua script has exceeded `busy-reply-threshold`.
+        """
         self._expire_cycle_scheduled = False
         if not self.node.slow_path_flags & SlowPathFlags.BUSY:
             self.node.set_time(_now_ms())

@@ -123,7 +123,10 @@ def set_nagle(sock: socket.socket | None, enabled: bool) -> None:
 
 
 def is_output_sent(transport: asyncio.Transport) -> bool:
-    """Return whether all output has left the transport and the kernel's send queue, so it survives a kill."""
+    """Return whether all data written to `transport` has left both its buffer and the kernel's send queue.
+
+    Such data reaches the peer even if this process is killed.
+    """
     if transport.get_write_buffer_size():
         return False
     sock = transport.get_extra_info("socket")

@@ -13,7 +13,8 @@ log = logging.getLogger("hashslot")
 def detect_supervisor(mode: str) -> str:
     """Return the service manager that started this process, "systemd" or "upstart", or "" for none.
 
-    It is recognized by its environment variable. `mode`, the value of `supervised`, must be its name or "auto".
+    A manager is recognized by its environment variable, and only if `mode`, the value of `supervised`, names it or is
+    "auto".
     """
     for name, variable in (("upstart", "UPSTART_JOB"), ("systemd", "NOTIFY_SOCKET")):
         if mode in (name, "auto") and os.environ.get(variable):

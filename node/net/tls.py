@@ -95,9 +95,10 @@ def create_tls_contexts(config: Config, *, lenient: bool = False) -> TlsContexts
 
 
 def _create_context(config: Config, side: int, files: tuple[str, str, str]) -> ssl.SSLContext:
-    """Create a server or client context (`side`) that presents a certificate and does not yet verify the peer.
+    """Create an SSL context that presents this node's certificate and does not yet verify the peer.
 
-    `files` holds the names of the certificate and key settings, and the key's password.
+    `side` is `ssl.PROTOCOL_TLS_SERVER` or `ssl.PROTOCOL_TLS_CLIENT`. `files` is (name of the certificate setting, name
+    of the key setting, the key's password).
     """
     context = ssl.SSLContext(side)
     context.check_hostname = False  # As in Redis, peers are identified by their CA and not by host name.
@@ -207,7 +208,8 @@ def _load_certificate_and_key(config: Config, context: ssl.SSLContext, cert_name
 def _load_trusted_cas(config: Config, ssl_contexts: Sequence[ssl.SSLContext], *, needed: bool, lenient: bool) -> None:
     """Load the CA certificates from `tls-ca-cert-file` and `tls-ca-cert-dir` into `ssl_contexts`.
 
-    Raises: TlsError if they are `needed` but not configured, unreadable, or expired (unless `lenient`).
+    Raises: TlsError if neither setting is set although CAs are `needed`, if the certificates are unreadable, or if they
+        have expired and `lenient` is off.
     """
     file, directory = config.tls_ca_cert_file, config.tls_ca_cert_dir
     if not file and not directory:
@@ -236,7 +238,8 @@ def _load_trusted_cas(config: Config, ssl_contexts: Sequence[ssl.SSLContext], *,
 def _report_expired(text: str, lenient: bool) -> None:
     """Report an expired certificate: raise TlsError with the message `text`, or only log a warning if `lenient`.
 
-    Startup is lenient, because the node can still serve plain-text clients and peers that do not verify it.
+    Startup is lenient, because the node can still serve plain-text clients, and peers that do not verify its
+    certificate.
     """
     if not lenient:
         raise TlsError(text)
@@ -249,11 +252,11 @@ def _report_expired(text: str, lenient: bool) -> None:
 def _verify_own_certificate(
     config: Config, name: str, context: ssl.SSLContext, server: ssl.SSLContext | None, *, lenient: bool
 ) -> None:
-    """Test this node's own certificate with an in-memory TLS handshake between `context` and a peer that trusts it.
+    """Check that this node's certificate in `context` works, by running a TLS handshake in memory.
 
-    `name` is the setting that holds the certificate's path. Pass None as `server` to test `context` as a TLS server, or
-    this node's server context to test it as a client. Logs a warning if the certificate expires soon, or has expired
-    and `lenient` is set.
+    `name` is the setting that holds the certificate's path. If `server` is None, `context` is tested as a TLS server.
+    Otherwise `server` is this node's server context, and `context` is tested as a client. Logs a warning if the
+    certificate expires soon, or has expired and `lenient` is set.
 
     Raises: TlsError if the handshake fails for any other reason.
     """
@@ -292,7 +295,9 @@ def _verify_own_certificate(
 
 
 def _handshake_in_memory(verifier: ssl.SSLContext, candidate: ssl.SSLContext, *, verifier_is_server: bool) -> dict[str, Any]:
-    """Run a complete handshake between two contexts without a socket. Return the certificate that `verifier` received.
+    """Run a TLS handshake between `verifier` and `candidate` without a socket, and return `candidate`'s certificate.
+
+    `verifier_is_server` says which of the two acts as the server.
 
     Raises: SSLError if the handshake fails.
     """

@@ -84,9 +84,9 @@ class TransportFactory:
         return None
 
     def _activate_validated(self) -> None:
-        """Use the SSL contexts that `_validate_settings` built for all new connections.
+        """Switch new connections to the SSL contexts that were built and validated during a CONFIG SET of `tls-*` settings.
 
-        They are dropped instead if the `tls-*` settings have changed since, as when CONFIG SET was rolled back.
+        The contexts are discarded instead if those settings have changed again, as when the CONFIG SET was rolled back.
         """
         validated, self._validated = self._validated, None
         if validated is not None and all(self._config.get(name) == value for name, value in validated[0].items()):
@@ -105,8 +105,8 @@ class TransportFactory:
     def _reload_if_files_changed(self, known: list[tuple[int, ...]]) -> None:
         """Reload the TLS certificates if their files have changed, and schedule the next check.
 
-        `known` is the files' state at the last check, from `_stat_files`. If they cannot be loaded, a warning is logged
-        and the old ones stay in use.
+        `known` is the files' state at the last check, from `_stat_files`. If the new certificates cannot be loaded, a
+        warning is logged and the old ones stay in use.
         """
         current = self._stat_files()
         if current != known:
@@ -171,6 +171,8 @@ class TransportFactory:
 
 def _create_contexts_if_needed(config: Config, *, lenient: bool = False) -> TlsContexts | None:
     """Return the SSL contexts for the current settings, or None if TLS is not in use.
+
+    With `lenient`, an expired certificate is logged and used anyway.
 
     Raises: ValueError if the TLS settings are unusable.
     """

@@ -59,7 +59,7 @@ def lock_file_path(directory: Path, name: str) -> Path:
 
 
 def acquire_lock(path: Path) -> IO[str]:
-    """Lock the file at `path`, and return it. The lock lasts until the file is closed or the process ends in any way.
+    """Lock the file at `path`, and return the open file. The lock lasts until that is closed or the process ends.
 
     The file is never deleted, because two processes could then lock different files of the same name. On a file system
     without locks, this succeeds and excludes no one.

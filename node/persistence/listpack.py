@@ -20,7 +20,8 @@ _LONGEST_INT = 20
 def _encode_backlen(size: int) -> bytes:
     """Encode `size`, the length of a listpack entry, as the 1 to 5 bytes that end the entry and can be read backwards.
 
-    Each byte holds 7 bits. As in Redis, 16383 and the higher limits already take the next longer form.
+    Each byte holds 7 bits. As in Redis, the largest size that would fit in 2, 3 or 4 bytes (such as 16383) takes one
+    byte more.
     """
     if size < 128:
         return bytes((size,))

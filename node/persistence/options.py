@@ -43,12 +43,14 @@ DEFAULT_OPTIONS = SaveOptions()
 
 
 def rdb_version_for_replica(announced: str | None) -> int:
-    """Return the RDB version for a replica that sent `REPLCONF version <announced>`, or no version (None).
+    """Return the RDB version in which to send a full sync to a replica, given the server version that it `announced`.
 
-    hashslot announces 7.2 or a later 7.x, and reads what Redis 7.4 writes. Valkey announces its version from 8 on: 8
-    reads up to RDB 11 (higher versions belong to Redis), and 9 also reads its own 80. Redis announces nothing, and
-    Redis 7.0 rejects version 11, so a missing or invalid version means 10. For strings and hashes, 10 and 11 differ
-    only in the header; version 11 has new types for sets and streams.
+    `announced` is the argument of its `REPLCONF version`, or None if it sent none.
+
+    hashslot announces 7.2 or a later 7.x, and gets 12, which Redis 7.4 writes. Valkey 8 gets 11 (higher versions belong
+    to Redis), and Valkey 9 or later gets its own 80. Redis announces nothing, and Redis 7.0 rejects version 11, so a
+    missing or invalid version gets 10. For strings and hashes, 10 and 11 differ only in the header; version 11 has new
+    types for sets and streams.
     """
     if announced is None:
         return RDB_VERSION_OLDEST_WRITTEN

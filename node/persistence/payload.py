@@ -66,10 +66,10 @@ def _append_footer(body: bytes, version: int) -> bytes:
 
 
 def fallback_rdb_version(tag: int) -> int | None:
-    """Return another RDB version to dump a value with, after a server rejected its payload of RDB type `tag`.
+    """Return the RDB version to retry with after a server rejected a DUMP payload of RDB type `tag`, or None if none helps.
 
-    For a hash with field expiry, that is Valkey's version instead of Redis's, or the reverse. For other types that
-    Redis 7.0 lacks, it is 7.0's. Otherwise there is no alternative, and the result is None.
+    A hash with field expiry is retried in Valkey's version instead of Redis's, or the reverse. Other types that Redis
+    7.0 lacks are retried in Redis 7.0's version.
     """
     if min_rdb_version(tag) == RDB_VERSION_VALKEY:
         return RDB_VERSION_FIELD_EXPIRY
@@ -141,11 +141,14 @@ def dump_chunks(value: object, options: SaveOptions = DEFAULT_OPTIONS) -> Iterat
 
 
 def restore(payload: bytes, max_string: int = MAX_STRING, relaxed: bool = False) -> object:
-    """Return the value in a DUMP payload. `relaxed` accepts RDB versions newer than the known ones (`rdb-version-check`).
+    """Decode a DUMP `payload` and return its value.
 
-    The value must fill the payload exactly; Redis instead reads on into the footer, and ignores trailing bytes.
+    Strings longer than `max_string` bytes are rejected. `relaxed` accepts RDB versions newer than the known ones
+    (`rdb-version-check`). The value must fill the payload exactly; Redis instead reads on into the footer, and ignores
+    trailing bytes.
 
-    Raises: PayloadError with one of Redis's two messages. For a known but unsupported type, its name is appended.
+    Raises: PayloadError with Redis's message for a wrong version or checksum, or for bad data. If the value's type is
+        known but unsupported, the message names the type.
     """
     end = _verify_footer(payload, relaxed)
     if end < 1:

@@ -151,7 +151,10 @@ class RdbCursor:
         return self.data[pos:stop]
 
     def read_length(self) -> int:
-        """Read a length (0 to 2^64 - 1). Raises RdbError if the bytes start a special string form instead."""
+        """Read an RDB length-encoded integer (0 to 2^64 - 1) and return it.
+
+        Raises: RdbError if the next byte instead announces an integer-encoded or LZF-compressed string.
+        """
         first = self.read_byte()
         return first if first < 64 else self._read_long_length(first)
 
@@ -179,7 +182,7 @@ class RdbCursor:
         return lengths
 
     def _read_long_length(self, first: int) -> int:
-        """Read the rest of a multi-byte length whose `first` byte has been read."""
+        """Return a multi-byte RDB length-encoded integer, given its `first` byte, by reading its other bytes."""
         if first < 128:
             return (first & 63) << 8 | self.read_byte()
         if first == 0x80:

@@ -78,14 +78,17 @@ def make_native_key_loader(
 ) -> BulkKeyLoader | None:
     """Return a function that loads keys from RDB bytes straight into `databases`, or None without the native engine.
 
-    The function stops at a key that already exists or has expired at `now_ms`, leaving it to the caller. After each run
-    it calls `on_loaded` with the number of keys stored.
+    The function stops at a key that already exists or has expired at `now_ms`, and leaves that key to the Python
+    parser. Each time, it calls `on_loaded` with the number of keys that it stored.
     """
     if not NATIVE:
         return None
 
     def load_keys(data: bytes, position: int, end: int, db_index: int) -> int:
-        """Load keys from `data[position:end]` into database `db_index`, and return where loading stopped."""
+        """Load keys from the RDB bytes `data[position:end]` into database `db_index`, using the native engine.
+
+        Return the index in `data` of the first record that was not loaded.
+        """
         if db_index < len(databases):
             position, keys = load_rdb_keys(databases[db_index].data, data, position, end, now_ms)
             on_loaded(keys)
@@ -184,7 +187,8 @@ class RdbReader:
     def _buffer_rest(self, data: bytes, mark: int, need: int) -> None:
         """Keep the unparsed bytes `data[mark:]` for the next `feed`, and add the parsed ones to the running checksum.
 
-        Parsing resumes once enough input has arrived to extend `data` to `need` bytes.
+        `need` is the length that `data` would have needed for parsing to go on; `feed` only buffers input until the
+        missing bytes have arrived.
         """
         if mark:
             self._crc = crc64(data[:mark], self._crc)
@@ -195,7 +199,10 @@ class RdbReader:
         self._need = need - mark
 
     def _read_records(self, cursor: RdbCursor, records: list[RdbRecord]) -> None:
-        """Append records to `records` until the end of the RDB. Raises NeedMoreData if the input runs out first."""
+        """Parse `cursor` up to the end of the RDB, appending each key, aux field and other record to `records`.
+
+        Raises: NeedMoreData if the input runs out first.
+        """
         if self.version == 0:
             records.append(self._parse_header(cursor.read_exactly(_HEADER_SIZE)))
             cursor.commit()
@@ -250,11 +257,14 @@ class RdbReader:
             self._expire_ms = self._idle_s = self._freq = None
 
     def _make_value_error(self, reason: str) -> RdbError:
-        """Return an RdbError that names the current key and `reason`."""
+        """Return an RdbError which says that the value of the key being parsed cannot be read, because of `reason`."""
         return RdbError(f"the value of {self._key[:128]!r} cannot be read: {reason}")
 
     def _parse_header(self, head: bytes) -> RdbHeader:
-        """Parse the nine-byte magic and version, and select Redis's or Valkey's loaders. Raises RdbError if unsupported."""
+        """Parse and return the RDB header `head` (nine bytes), and set this reader up for Redis's or Valkey's value types.
+
+        Raises: RdbError if the magic or the version is not supported.
+        """
         magic, digits = (b"REDIS", head[5:]) if head.startswith(b"REDIS") else (head[:6], head[6:])
         if magic not in (b"REDIS", b"VALKEY") or not digits.isdigit():
             raise RdbError("not an RDB file: it starts with neither REDIS nor VALKEY and a version", 0)
@@ -270,9 +280,10 @@ class RdbReader:
         return RdbHeader(magic.decode(), version)
 
     def _read_opcode(self, code: int, cursor: RdbCursor, records: list[RdbRecord]) -> bool:
-        """Read the operands of the RDB opcode `code`, and return True if it is the end-of-file opcode.
+        """Read the operands of the RDB opcode `code` from `cursor`, and return True if it is the end-of-file opcode.
 
-        The result is appended to `records`, or kept for the next key if it is an expiry time or LRU/LFU data.
+        Most opcodes append a record, such as `AuxField` or `SelectDb`, to `records`. An expiry time or LRU/LFU data is
+        stored for the next key instead.
         """
         if code == EXPIRE_MS:
             self._expire_ms = int.from_bytes(cursor.read_exactly(8), "little", signed=True)
@@ -325,7 +336,7 @@ class RdbReader:
         return False
 
     def _skip_module_aux_item(self, cursor: RdbCursor) -> None:
-        """Skip one item of a module's aux data, and note whether more follow."""
+        """Skip one number or string of a module's auxiliary data in the RDB, and remember whether that data continues."""
         self._in_module = skip_module_item(cursor)
         cursor.commit()
 
@@ -418,7 +429,7 @@ class KeyChunks:
         return self
 
     def __next__(self) -> bytes:
-        """Return the next chunk of the key's RDB record. It is b"" if the encoder did some work but has no output yet."""
+        """Return the next chunk of the key's RDB record. The chunk is b"" if encoding has advanced but has no output yet."""
         chunk = next(self._chunks)
         if self._key and chunk:
             chunk = b"%b%b%b%b" % (self._expiry, chunk[:1], self._key, chunk[1:])
@@ -429,14 +440,16 @@ class KeyChunks:
     def retained(self) -> object:
         """The value's internal data, such as its hash table, that this iterator keeps alive; None if there is none.
 
-        The key may be deleted meanwhile, so the caller should free this incrementally when it is done.
+        If the key is deleted meanwhile, the iterator is the data's last owner. So the caller should free the data
+        incrementally after the last chunk.
         """
         return self._chunks.retained if isinstance(self._chunks, ValueChunks) else None
 
     def detach(self) -> bool:
-        """Make the remaining chunks independent of the value, so that it may be modified, and return True.
+        """Copy what is still needed of the value being encoded, so that the value may be modified, and return True.
 
-        Return False if its type does not support that; the caller must then consume the remaining chunks first.
+        Return False if the value's type does not support that; the caller must then consume the remaining chunks before
+        any change.
         """
         if not isinstance(self._chunks, ValueChunks):
             return False
@@ -447,9 +460,10 @@ class KeyChunks:
 def build_aux_fields(
     server_version: str, now_s: int, used_memory: int, aof_base: bool, replication: tuple[int, str, int] | None = None
 ) -> list[tuple[bytes, bytes | int]]:
-    """Return Redis 7.2's aux fields, in its order.
+    """Return the (name, value) aux fields for an RDB header, such as `redis-ver` and `ctime`, as Redis 7.2 orders them.
 
-    `replication` is (selected database, replication ID, offset), or None to omit those three fields.
+    `aof_base` says whether the RDB is an AOF's base file. `replication` is (selected database, replication ID, offset),
+    or None to omit those three fields.
     """
     fields: list[tuple[bytes, bytes | int]] = [
         (b"redis-ver", server_version.encode()),
@@ -501,7 +515,10 @@ class RdbWriter:
         self.write_raw(bytes((RESIZE,)) + encode_length(keys) + encode_length(expires))
 
     def write_key(self, key: bytes, value: object, expire_ms: int | None = None) -> None:
-        """Write one key in full. See `encode_key`."""
+        """Append the complete RDB record of `key` and its `value` to the output.
+
+        `expire_ms` is the key's expiry time in Unix milliseconds, or None.
+        """
         data = encode_key(key, value, expire_ms, self.options)
         self._parts.append(data)
         self.pending += len(data)
@@ -512,7 +529,7 @@ class RdbWriter:
         self.pending += len(data)
 
     def take_output(self) -> bytes:
-        """Return the bytes written since the last call."""
+        """Remove and return the RDB bytes that have been written since the last call."""
         data = b"".join(self._parts)
         self._parts.clear()
         self.pending = 0

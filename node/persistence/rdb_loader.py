@@ -133,9 +133,10 @@ class RdbLoader:
         self.expired = 0
 
     def prepare(self) -> None:
-        """If the file exists, enter the loading state and read up to its first key. Errors are reported by `start`.
+        """Open the RDB file, put the node in the loading state, and read the file's metadata, up to its first key.
 
-        This restores the replication offset, which a cluster node must know before other nodes ask for it.
+        The metadata has the replication offset, which a cluster node must know before other nodes ask for it. Does
+        nothing if the file does not exist. An error is not raised here; `start` passes it to `on_done`.
         """
         try:
             self._file = open(self._path, "rb")  # noqa: SIM115 - stays open while loading
@@ -158,7 +159,10 @@ class RdbLoader:
             self._error = self._make_load_error(error)
 
     def start(self) -> None:
-        """Load the rest of the file; call `prepare` first. If there is no file, `on_done` is called before this returns."""
+        """Start loading the rest of the RDB file in the background; call `prepare` first.
+
+        The constructor's `on_done` callback is called at the end, or at once if there is no file or `prepare` failed.
+        """
         if self._error is not None or self._file is None:
             self._clean_up_and_report(self._error)
         else:
@@ -171,7 +175,10 @@ class RdbLoader:
         )
 
     def _load_slice(self) -> None:
-        """Load for a few milliseconds, then schedule the next slice or finish."""
+        """Load keys from the RDB file for about 2 ms, then schedule another call so that clients are answered in between.
+
+        At the end of the file or on an error, finish loading and call `on_done` instead.
+        """
         if self._file is None:
             return
         started_ns = time.perf_counter_ns()
@@ -188,7 +195,10 @@ class RdbLoader:
         self._node.io.call_later(0, self._load_slice)
 
     def _read_chunk(self, size: int = CHUNK_BYTES) -> bool:
-        """Read and load up to `size` bytes. Return False at the end of the file."""
+        """Read up to `size` more bytes of the RDB file, and store the keys that they complete in the node.
+
+        Return True if any bytes were read, or False at the end of the file.
+        """
         assert self._file is not None
         chunk = self._file.read(size)
         self.bytes_read += len(chunk)
@@ -231,9 +241,9 @@ class RdbLoader:
         self.keys += keys
 
     def _before_first_key(self) -> None:
-        """Apply the RDB file's metadata, once it has been read and before any key is stored.
+        """Apply the RDB file's metadata to the node: install the function libraries, and restore the replication position.
 
-        This installs the function libraries, restores the replication ID and offset, and lets the native engine load
+        Called after the metadata has been read and before any key is stored. From here on, the native engine may load
         the keys.
         """
         self._keys_started = True
@@ -289,7 +299,10 @@ class RdbLoader:
         return LoadError(text + " without it.")
 
     def _clean_up_and_report(self, error: LoadError | None) -> None:
-        """Close the file, leave the loading state if `error` is None, and call `on_done`."""
+        """End loading: close the RDB file, and call the `on_done` callback with `error`, which is None on success.
+
+        Only on success does the node stop replying -LOADING.
+        """
         if self._file is not None:
             self._file.close()
             self._file = None

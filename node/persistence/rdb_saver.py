@@ -95,7 +95,7 @@ class RdbSaver:
 
     @property
     def has_requested_save(self) -> bool:
-        """Whether a background save is running that BGSAVE or a save point started.
+        """Whether a background save is running that was started by BGSAVE or by a rule of the `save` setting.
 
         The automatic save after FLUSHALL does not count, because another save may replace it.
         """
@@ -166,7 +166,7 @@ class RdbSaver:
         log.log(NOTICE, "Background saving aborted")
 
     def _discard(self, save: _BackgroundSave) -> None:
-        """Close the snapshot of `save` and delete its temporary file."""
+        """Release what the aborted or failed background `save` holds: close its snapshot and delete its temporary file."""
         if save.snapshot is not None:
             save.snapshot.close()
         if save.file is not None:
@@ -216,7 +216,10 @@ class RdbSaver:
         return None if save.file.is_committed() else _DISK_POLL_MS
 
     def _create_snapshot(self) -> IncrementalSnapshot:
-        """Start a snapshot whose aux fields record the current replication position and shard."""
+        """Start and return an incremental snapshot of the whole dataset for the RDB file.
+
+        Its header records the current replication ID and offset and, on a cluster node, the shard's name.
+        """
         node = self._node
         replication = node.replication
         replication.flush()
@@ -229,7 +232,10 @@ class RdbSaver:
         return create_file_snapshot(node, aux, RDB_VERSION)
 
     def _record_result(self, ok: bool, started_ms: int) -> None:
-        """Update the save statistics, and whether writes are refused, after a save has ended."""
+        """Record for INFO and LASTSAVE that the save begun at `started_ms` has succeeded (`ok`) or failed.
+
+        Also start or stop refusing writes, according to `stop-writes-on-bgsave-error`.
+        """
         node = self._node
         self.last_ok = ok
         self.last_duration_s = (node.now_ms - started_ms) // 1000
@@ -240,7 +246,7 @@ class RdbSaver:
         self.update_write_refusal()
 
     def reset_stats(self) -> None:
-        """Reset the counters for CONFIG RESETSTAT."""
+        """Reset the counts of started saves and of consecutive failed saves to 0, for CONFIG RESETSTAT."""
         self.saves = self.consecutive_failures = 0
 
     # Save points --------------------------------------------------------------------------------------------------
@@ -280,9 +286,10 @@ class RdbSaver:
 
 
 def create_file_snapshot(node: Node, aux: Iterable[tuple[bytes, bytes | int]], version: int) -> IncrementalSnapshot:
-    """Start a snapshot of the whole dataset for an RDB file or an AOF base.
+    """Start and return an incremental snapshot of `node`'s whole dataset, for an RDB file or an AOF base.
 
-    `version` is the RDB version to write, unless hash fields have expiry times, which need a newer one.
+    `aux` are the (name, value) fields of the RDB header. `version` is the RDB version to write, unless hash fields have
+    expiry times, which need a newer one.
     """
     config = node.config
     if any(database.next_field_expiry_ms is not None for database in node.databases):

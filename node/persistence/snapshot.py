@@ -84,9 +84,10 @@ class IncrementalSnapshot:
     ) -> None:
         """Start a point-in-time snapshot of `databases` in RDB format, without forking; `step` produces its bytes.
 
-        From now on, keys that are about to change are written out first. `aux` are the header's fields and `functions`
-        the library sources; `keys=False` writes only those. `free` receives data that only the snapshot still held, to
-        free it incrementally. `eviction_info` encodes a key's LRU or LFU data.
+        From now on, a key's old value is written out just before the key changes. `aux` are the header's fields and
+        `functions` the sources of the function libraries; with `keys=False`, only those two are written. `free` is
+        called with data that the keyspace has dropped and the snapshot no longer needs, to free it incrementally.
+        `eviction_info` encodes a key's LRU or LFU data.
         """
         self.finished = False
         self.keys_written = 0
@@ -132,7 +133,10 @@ class IncrementalSnapshot:
     # Keyspace callbacks -----------------------------------------------------------------------------------------------
 
     def before_change(self, database: Database, slot: int, key: bytes) -> None:
-        """Preserve the current value of `key`, which is about to change, unless the snapshot has already written it."""
+        """Add the current value of `key` to the snapshot now, because a command is about to change or delete the key.
+
+        Does nothing if the snapshot has already written the key.
+        """
         cursor = self._cursor_by_database[database.index]
         if cursor is None or cursor.done:
             return
@@ -179,9 +183,10 @@ class IncrementalSnapshot:
         self._cursor_by_database[database.index] = None
 
     def before_swap(self, first: Database, other: Database) -> None:
-        """Swap the snapshot's cursors for `first` and `other` before SWAPDB, so that each stays with its keys.
+        """Keep the snapshot consistent across a SWAPDB of `first` and `other`. Call this before the swap.
 
-        The keys keep their original database number in the RDB.
+        The snapshot's record of which keys it has written moves with the keys. They keep their original database number
+        in the RDB.
         """
         cursors = self._cursor_by_database
         cursors[first.index], cursors[other.index] = cursors[other.index], cursors[first.index]
@@ -189,10 +194,10 @@ class IncrementalSnapshot:
     # Producing output -------------------------------------------------------------------------------------------------
 
     def step(self, keys_max: int, bytes_max: int) -> bytes:
-        """Advance the snapshot by about `keys_max` keys or `bytes_max` bytes, and return the next bytes of the RDB.
+        """Encode about `keys_max` more keys or `bytes_max` more bytes, and return the next bytes of the RDB.
 
-        They include the keys that were written since the last call because they were about to change. The last call
-        sets `finished`.
+        The result also has the old values of keys that commands have changed since the previous call. `finished` is set
+        when the RDB is complete.
 
         Raises: UnsupportedValueError for a value that the receiving server cannot load; TypeError for one without an
             RDB encoding.
@@ -237,9 +242,10 @@ class IncrementalSnapshot:
                     self._deferred_output.append((cursor.db_index, data))
 
     def close(self) -> None:
-        """End the snapshot, complete or not: stop observing key changes, and release the data that only it still held.
+        """End the snapshot, whether or not it is complete, and stop observing key changes.
 
-        That data goes to the `free` callback, to be freed incrementally.
+        Data that was kept alive only for the snapshot, such as a flushed database, goes to the `free` callback to be
+        freed incrementally.
         """
         self.finished = True
         for database in self._databases:
@@ -258,9 +264,10 @@ class IncrementalSnapshot:
         self._pending_cursors = self._cursors = []
 
     def _write_batch(self, cursor: BucketCursor, budget: int, bytes_max: int) -> int:
-        """Write keys from `cursor.batch` until `budget` is spent or `bytes_max` bytes of output are waiting.
+        """Encode the next keys that `cursor` has listed into the RDB output, and return the cost of that work.
 
-        Return the budget spent: 1 for each string, and 16 for any other value.
+        A string costs 1, and any other value 16. Stops when the cost reaches `budget`, or the output buffer has
+        `bytes_max` bytes.
         """
         keys = cursor.slots[cursor.slot]
         batch = cursor.batch
@@ -278,9 +285,10 @@ class IncrementalSnapshot:
         return cost
 
     def _write_native_batch(self, cursor: TableCursor, budget: int, bytes_max: int) -> int:
-        """Have the native engine write the next keys of `cursor`. A key that it cannot encode is written in Python.
+        """Have the native engine encode the next keys of `cursor` into the RDB output, and return the cost of that work.
 
-        `budget` limits the work and the result is the work done, both in units of one string key written in Python.
+        A key that the engine cannot encode is encoded in Python. `budget` limits the cost, whose unit is the time to
+        encode one string key in Python.
         """
         assert cursor.table_snapshot is not None
         self._select_database(cursor.db_index)
@@ -304,10 +312,10 @@ class IncrementalSnapshot:
     def _write_key(
         self, cursor: BucketCursor | TableCursor, key: bytes, value: Value, expire_ms: int | None, bytes_max: int
     ) -> bool:
-        """Write `key` and its `value` to the RDB output; a large value is only begun, and `_write_chunks` continues it.
+        """Write `key` and its `value` to the RDB output. A large value is only begun; later steps write the rest.
 
-        Return True if the caller must stop writing keys, because the value is unfinished or `bytes_max` bytes of output
-        are waiting.
+        Return True if the caller must stop writing keys, because the value is unfinished or the output buffer has
+        `bytes_max` bytes.
         """
         if type(value) in STRING_TYPES and not _is_large(value):
             self._writer.write_raw(self._encode_eviction_info(cursor, key))
@@ -328,10 +336,10 @@ class IncrementalSnapshot:
         return b"" if self._eviction_info is None else self._eviction_info(cursor.db_index, cursor.data, key)
 
     def _write_chunks(self, bytes_max: int) -> int:
-        """Write more of the large value that is in progress, until it ends or `bytes_max` bytes of output are waiting.
+        """Continue writing a partly written large value to the RDB output, until it ends or `bytes_max` bytes are buffered.
 
-        At its end, the keys that were held back in order not to interrupt it are written. Returns the work done, as an
-        equivalent number of small keys.
+        Once the value ends, also write the keys that changed meanwhile, which could not be put in the middle of it.
+        Return the cost of the work, as an equivalent number of small keys.
         """
         assert self._chunks is not None
         for chunk in self._chunks:
@@ -350,9 +358,9 @@ class IncrementalSnapshot:
         return 1
 
     def _release_chunked_key(self) -> None:
-        """Stop watching for changes to the key whose value is being written in chunks, and count it as written.
+        """Mark the key of the large value that was being written in chunks as done, so that commands may change it freely.
 
-        Call this once the value is completely written, or the unwritten rest has been copied.
+        Call this once the value is completely written, or its unwritten rest has been copied.
         """
         if self._chunked_key is not None and self._chunked_slot >= 0:
             cursor, key = self._chunked_key
@@ -365,7 +373,10 @@ class IncrementalSnapshot:
         self._writer.write_raw(data)
 
     def _select_database(self, db_index: int) -> None:
-        """Write the SELECT opcode if `db_index` is not the current database, with a size hint on its first use."""
+        """Write a SELECTDB opcode for `db_index` to the RDB output, unless that database is already selected.
+
+        The first time that a database is selected, its size hint (RESIZEDB) follows.
+        """
         if db_index == self._selected:
             return
         self._selected = db_index

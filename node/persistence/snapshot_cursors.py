@@ -39,7 +39,10 @@ class _DictKeyLister:
     __slots__ = ("_back", "_from_front", "_front", "_iterator", "changes", "found")
 
     def __init__(self) -> None:
-        """Create a lister that collects the keys of one large, changing dict in `found`, over several calls."""
+        """Create a helper that copies the keys of one large dict into the list `found`, a part per call of `list_more`.
+
+        The dict may change between the calls.
+        """
         self.found: list[bytes] = []
         self.changes = 0
         """An upper bound on the keys deleted since the last slice."""
@@ -49,7 +52,10 @@ class _DictKeyLister:
         self._iterator: Iterator[bytes] | None = None
 
     def list_more(self, keys: Keys) -> bool:
-        """Append the next slice of `keys` to `found`. Return False when all have been listed."""
+        """Append the next 32,768 or so keys of the dict `keys` to the list `self.found`.
+
+        Return True if more calls are needed, or False once all keys have been listed.
+        """
         changes, self.changes = self.changes, 0
         if changes:
             self._iterator = None
@@ -91,7 +97,10 @@ class _TableKeyLister:
         self._iterator: Iterator[bytes] | None = None
 
     def list_more(self, keys: Keys) -> bool:
-        """Append the next slice of `keys` to `found`. Return False when all have been listed."""
+        """Append up to 32,768 more keys of the native hash table `keys` to the list `self.found`.
+
+        Return True if any were appended, or False once all keys have been listed.
+        """
         if self._iterator is None:
             self._iterator = iter(keys)
         before = len(self.found)
@@ -146,7 +155,10 @@ class BucketCursor:
         """By slot: keys ahead of the cursor that it must skip, because they were written early or are new."""
 
     def is_ahead(self, slot: int, key: bytes) -> bool:
-        """Return whether the cursor has yet to reach the position of `key`, whether or not the key exists."""
+        """Return whether the snapshot's pass over the database has yet to reach `key` in `slot`.
+
+        The key need not exist: the answer is then for the position that it would have.
+        """
         if self.done or slot != self.slot:
             return not self.done and slot > self.slot
         if self.lister is not None:
@@ -155,9 +167,11 @@ class BucketCursor:
         return bucket > self.bucket or (bucket == self.bucket and key in self.batch)
 
     def claim(self, slot: int, key: bytes) -> bool:
-        """Mark `key` in `slot` as written, so that the cursor will skip it. Used just before the key changes.
+        """Mark `key` in `slot` as written to the snapshot, so that the cursor will skip it.
 
-        Return True if the snapshot had not written it yet, in which case the caller must write it now.
+        Used just before the key changes.
+
+        Return True if the snapshot had not written the key yet, in which case the caller must write it now.
         """
         if not self.is_ahead(slot, key):
             return False
@@ -170,13 +184,14 @@ class BucketCursor:
         return True
 
     def mark_written(self, key: bytes) -> None:
-        """Remove `key` from `batch`, because the caller is writing it."""
+        """Remove `key` from `batch`, the keys that the snapshot writes next, because the caller is writing it now."""
         del self.batch[key]
 
     def advance(self) -> int:
-        """Do one bounded step towards loading the next unwritten keys into `batch`; set `done` if there are none.
+        """Fill `batch` with the next keys that the snapshot must write, or set `done` if no keys are left.
 
-        A large slot takes several calls. Returns the work done, as an equivalent number of keys written.
+        For a large slot this takes several calls, during which `batch` stays empty. Return the cost of this call, as an
+        equivalent number of keys written.
         """
         if self.lister is not None:
             return self._fill_buckets()
@@ -207,10 +222,10 @@ class BucketCursor:
         return 1
 
     def _fill_buckets(self) -> int:
-        """Do one step of splitting the current slot, which is too large for one batch, into buckets by key hash.
+        """Do part of the work of splitting a slot with too many keys for one batch into buckets, by key hash.
 
-        The first steps list its keys, and later ones distribute them. Returns the work done, as an equivalent number of
-        keys written.
+        The first calls list the slot's keys, and later calls put them into the buckets. Return the cost of this call,
+        as an equivalent number of keys written.
         """
         assert self.lister is not None
         if not self.listing_done:
@@ -227,14 +242,21 @@ class BucketCursor:
         return len(keys) // _BUCKETED_KEYS_PER_COST + 1
 
     def _set_batch(self, keys: Iterable[bytes]) -> None:
-        """Make `keys` the next to be written (`batch`), leaving out those that `claim` has already marked as written."""
+        """Set `batch`, the keys that the snapshot writes next, to `keys`.
+
+        Keys that have changed since the snapshot began are left out: they are new, or their old values were already
+        written.
+        """
         self.batch = dict.fromkeys(keys)
         if claimed := self.claimed.get(self.slot):
             for key in claimed.intersection(self.batch):
                 del self.batch[key]
 
     def release(self) -> list[Any]:
-        """Detach from the database. Return the data that only this cursor held (after a flush), for the caller to free."""
+        """End the cursor, and return the objects that the caller must free incrementally.
+
+        The list holds the old keyspace if the database was flushed during the snapshot, and is otherwise empty.
+        """
         to_free = [self.data] if self.detached else []
         self.data.snapshot_count -= 1
         self.data = _EMPTY_KEYSPACE
@@ -265,9 +287,11 @@ class TableCursor:
         self.done = table_snapshot is None
 
     def claim(self, slot: int, key: bytes) -> bool:
-        """Mark `key` in `slot` as written, so that the cursor will skip it. Used just before the key changes.
+        """Mark `key` in `slot` as written to the snapshot, so that the cursor will skip it.
 
-        Return True if the snapshot had not written it yet, in which case the caller must write it now.
+        Used just before the key changes.
+
+        Return True if the snapshot had not written the key yet, in which case the caller must write it now.
         """
         return self.table_snapshot is not None and self.table_snapshot.claim(slot, key)
 
@@ -304,32 +328,32 @@ class SlotCursor(TableCursor):
         """
 
     def record_if_new(self, slot: int, key: bytes) -> None:
-        """Remember `key` if it does not exist yet, so that the cursor visits it after it is created.
+        """If `key` does not exist yet, remember it so that the slot migration also sends it when it reaches `slot`.
 
-        Call this before a write to a `slot` that the cursor has not reached; new keys would otherwise count as written.
+        Call this before a write to a slot that the cursor has not reached. The native engine would otherwise treat a
+        new key as already sent.
         """
         if key not in self.slots[slot]:
             self._created_keys.setdefault(slot, {})[key] = None
 
     def claim(self, slot: int, key: bytes) -> bool:
-        """Mark `key` in `slot` as written, so that the cursor will skip it. Used just before the key changes.
+        """Mark `key` in `slot` as sent by the slot migration, so that the cursor will skip it. Used before the key changes.
 
-        Return True if it had not been written yet, in which case the caller must write it now.
+        Return True if the key had not been sent yet, in which case the caller must send it now.
         """
         listed = slot == self.slot and self.batch.pop(key, self) is None
         new = slot in self._created_keys and self._created_keys[slot].pop(key, self) is None
         return super().claim(slot, key) or listed or new
 
     def mark_written(self, key: bytes) -> None:
-        """Mark `key` of the current slot as written and remove it from `batch`, so that the cursor does not return it
-        again.
-        """
+        """Mark `key`, in the cursor's current slot, as sent by the slot migration, so that the cursor will skip it."""
         self.claim(self.slot, key)
 
     def advance(self) -> int:
-        """Load the current slot's next unwritten keys into `batch`, or move to the next slot; set `done` after the last.
+        """Fill `batch` with the next keys that the slot migration must send from the slot that the cursor is at.
 
-        Always returns 1, the work done as an equivalent number of keys written.
+        If that slot has none left, move to the next slot, or set `done` after the last. Always returns 1, the cost of
+        the call as an equivalent number of keys written.
         """
         assert self.table_snapshot is not None
         if self.slot >= 0:
@@ -363,7 +387,7 @@ def create_cursor(database: Database) -> BucketCursor | TableCursor:
 
 
 def create_slot_cursor(database: Database, slots: Iterable[int]) -> BucketCursor | SlotCursor:
-    """Return a cursor that visits only `slots` of `database`."""
+    """Return a cursor that tracks which keys in `slots` of `database` a slot migration has yet to send."""
     table_snapshot = KeyspaceSnapshot.begin(database.data) if NATIVE and len(database.data) else None
     if table_snapshot is not None:
         return SlotCursor(database, table_snapshot, slots)

@@ -58,7 +58,10 @@ class SnapshotFile:
             self._unsynced = 0
 
     def commit(self) -> None:
-        """Fsync the file and rename it into place, unless it was aborted. Blocks until that is durable."""
+        """Fsync the temporary file and rename it to the RDB file's path, blocking until the rename is durable.
+
+        The rename is skipped if `abort` was called.
+        """
         os.fsync(self._file.fileno())
         with self._lock:
             if self._aborted:
@@ -71,7 +74,7 @@ class SnapshotFile:
 
     @property
     def unwritten_bytes(self) -> int:
-        """The number of bytes that the thread has yet to write. Raises the thread's error, if it had one."""
+        """The number of queued bytes that the writer thread has yet to write. Raises that thread's error, if it had one."""
         if self._error is not None:
             raise self._error
         return self._queued - self._written
@@ -85,11 +88,17 @@ class SnapshotFile:
         self._queue.put(data)
 
     def commit_in_background(self) -> None:
-        """Have the thread `commit` after the queued data. Poll `is_committed` for the result."""
+        """Have the writer thread fsync the temporary file and rename it into place, once all queued data is written.
+
+        Poll `is_committed` for the result.
+        """
         self._queue.put(None)
 
     def is_committed(self) -> bool:
-        """Return whether the background commit has finished. Raises the thread's error, if it had one."""
+        """Return whether the writer thread has finished writing, fsyncing and renaming the file.
+
+        Raises the thread's error, if it had one.
+        """
         if not self._thread_done:
             return False
         if self._error is not None:
@@ -97,7 +106,10 @@ class SnapshotFile:
         return True
 
     def _run_writer_thread(self) -> None:
-        """Write queued data until told to commit or abort."""
+        """Write the queued data to the temporary file, then fsync and rename the file. Runs in the writer thread.
+
+        After `abort`, delete the file instead. An error is stored, to be raised in the main thread.
+        """
         try:
             while not self._aborted and (data := self._queue.get()) is not None:
                 self.write(data)
@@ -112,7 +124,10 @@ class SnapshotFile:
                 self._remove_temporary()
 
     def abort(self) -> None:
-        """Ensure that the file is never renamed into place, and have it deleted. Does not wait for the thread."""
+        """Cancel the save: the temporary file is deleted, and never replaces the RDB file.
+
+        Does not wait for the writer thread, which deletes the file itself if it is still running.
+        """
         with self._lock:
             self._aborted = True
             if self._thread is None or self._thread_done:

@@ -72,7 +72,7 @@ def load(cursor: RdbCursor) -> Array:
 
 
 def _read_element(cursor: RdbCursor) -> bytes:
-    """Read one array element in any of its four forms, and return it as a string."""
+    """Read one array element, stored as an integer, a double, a short string or a string, and return it as bytes."""
     form = cursor.read_byte()
     if form in (_TEXT, _SHORT):
         return cursor.read_string()
@@ -115,13 +115,13 @@ def _encode_chunks(head: bytes, remaining: RemainingItems[tuple[int, bytes]], co
 
 
 def save(value: Array, options: SaveOptions) -> tuple[bytes, bytes]:
-    """Return the RDB type tag and the body of an array."""
+    """Encode the array `value` for an RDB file or DUMP, and return (type byte, encoded value)."""
     remaining = RemainingItems(value.items(0, INDEX_MAX))
     return b"\x1c", b"".join(_encode_chunks(_encode_header(value), remaining, options.compress))
 
 
 def save_chunked(value: Array, options: SaveOptions) -> ValueChunks:
-    """Return the RDB encoding of an array in chunks, tag first."""
+    """Return an iterator over the RDB encoding of the array `value` in chunks, type byte first."""
     remaining = RemainingItems(value.items(0, INDEX_MAX))
     return ValueChunks(_encode_chunks(b"\x1c" + _encode_header(value), remaining, options.compress), remaining.detach)
 

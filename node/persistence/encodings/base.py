@@ -48,8 +48,8 @@ class ValueChunks:
     def __init__(self, chunks: Iterable[bytes], detach: Callable[[], None] = lambda: None, retained: object = None) -> None:
         """Wrap `chunks`, the RDB encoding of one value, in an iterator that can continue after the value changes.
 
-        The caller must call `detach` just before such a change, to copy what is still needed. `retained` is data of the
-        value that the chunks keep using afterwards.
+        Just before such a change, the caller must call `detach`, which copies the part of the value that is not encoded
+        yet. `retained` is internal data of the value, such as its hash table, that the iterator keeps using afterwards.
         """
         self._chunks = iter(chunks)
         self.detach = detach
@@ -63,9 +63,10 @@ class ValueChunks:
 
 
 def snapshot_native_table(table: object, pairs: bool) -> FieldTableSnapshot | None:
-    """Start a snapshot of the native hash or set `table` that is unaffected by later changes. `pairs` includes the values.
+    """Return a point-in-time view of `table`, a hash or set of the native engine, that later changes do not affect.
 
-    Return None if `table` is not a native table, or already has the maximum number of snapshots.
+    With `pairs`, the view gives fields with their values, otherwise only the fields. Return None if `table` is not
+    native, or already has the maximum number of such views.
     """
     return FieldTableSnapshot.begin(table, pairs) if NATIVE and isinstance(table, FieldTable) else None
 

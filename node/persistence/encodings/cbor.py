@@ -26,16 +26,22 @@ _ZSTD = b"\x28\xb5\x2f\xfd"
 
 
 def decode(data: bytes) -> Any:
-    """Decode the document in a ReJSON-RL value of version 4. Raises RdbError if it is invalid."""
+    """Decode `data`, a JSON document that RedisJSON stored as CBOR (ReJSON-RL version 4), to Python values.
+
+    Raises: RdbError if it is invalid.
+    """
     if data.startswith(_ZSTD):
         raise RdbError("a JSON document is compressed with zstd, which is not supported")
     return _decode_document(data, [])
 
 
 def decode_with_string_table(data: bytes, shared: SharedTables | None) -> Any:
-    """Decode the document in a ReJSON-RL value of version 5. Raises RdbError if it is invalid.
+    """Decode `data`, a JSON document that RedisJSON stored as CBOR (ReJSON-RL version 5), to Python values.
 
-    `shared` holds the string table of the enclosing RDB file; it is None for a DUMP payload.
+    The document may refer to strings that earlier documents in the same RDB file defined. `shared` holds those strings;
+    it is None for a DUMP payload.
+
+    Raises: RdbError if `data` is invalid.
     """
     marker = data[0] if data else -1
     if marker == _PLAIN:
@@ -88,7 +94,10 @@ class _CborReader:
         self._allows_shared_strings = allows_shared_strings
 
     def read_item(self, depth: int) -> Any:
-        """Read the next item, including its children, at nesting level `depth`."""
+        """Read the next CBOR item, including its children, and return it as a JSON value.
+
+        `depth` is the item's nesting level; RdbError is raised if that is too deep.
+        """
         if depth > DOCUMENT_DEPTH_MAX:
             raise RdbError("a JSON document is too deep")
         head = self._data[self.position]
@@ -120,7 +129,10 @@ class _CborReader:
         return taken
 
     def _read_argument(self, info: int) -> int:
-        """Read an item's integer argument, given the low five bits of its first byte (`info`)."""
+        """Read and return the number in a CBOR item's header: its integer value, length or tag.
+
+        `info`, the low five bits of the item's first byte, is either that number or says how many bytes hold it.
+        """
         if info < 24:
             return info
         if info > 27:
@@ -128,7 +140,10 @@ class _CborReader:
         return int.from_bytes(self._read_bytes(1 << (info - 24)), "big")
 
     def _read_simple_value(self, info: int) -> Any:
-        """Read a boolean, null or float (major type 7). A non-finite float becomes None."""
+        """Read and return a CBOR boolean, null or float (major type 7). A non-finite float becomes None.
+
+        `info`, the low five bits of the item's first byte, says which of these it is.
+        """
         if info in _SIMPLE:
             return _SIMPLE[info]
         if info not in _FLOATS:

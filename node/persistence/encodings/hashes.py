@@ -49,7 +49,7 @@ class _PartialHash:
     __slots__ = ("base_ms", "count", "expiry_times", "fields", "names")
 
     def __init__(self, count: int, base_ms: int = 0, names: Sequence[bytes] = ()) -> None:
-        """Create the empty state for loading a hash of `count` fields, which is kept while more RDB input is awaited.
+        """Create the state of a partly loaded hash of `count` fields, so that loading can resume with more RDB input.
 
         Stored expiry times are relative to `base_ms`. `names` are the field names, if the RDB stores them apart from
         the values.
@@ -63,9 +63,10 @@ class _PartialHash:
 
 
 def _start_or_resume(cursor: RdbCursor, base_bytes: int = 0) -> _PartialHash:
-    """Return the partly loaded hash kept in `cursor`. At the start of a value, read its header and create it first.
+    """Return the state of the hash that is being loaded from `cursor`, creating it if the hash is just starting.
 
-    The header is a base time of `base_bytes` bytes, to which expiry times are relative, and the field count.
+    Starting reads the hash's header: a time of `base_bytes` bytes, to which field expiry times are relative, and the
+    field count. The state is kept in `cursor`, so that loading can resume when more input arrives.
 
     Raises: EmptyValue if the count is 0.
     """
@@ -324,7 +325,7 @@ class _RemainingFields:
         return list(zip(self.names.take(count), self.values.take(count), strict=True))
 
     def detach(self) -> None:
-        """Copy what remains to be encoded, because the hash is about to change."""
+        """Copy the fields that `take` has not returned yet, so that the hash may change without affecting them."""
         if self.table_snapshot is None:
             self.names.detach()
             self.values.detach()
@@ -377,7 +378,11 @@ def _encode_expiring_chunks(remaining: _RemainingFields, earliest_ms: int, compr
 
 
 def _encode_valkey_chunks(remaining: _RemainingFields, compress: bool) -> Iterator[bytes]:
-    """Return the chunks of a hash with expiry times as Valkey's type 22, tag first. See `load_valkey_table`."""
+    """Return an iterator over the RDB encoding of a hash with field expiry times in Valkey's format (type 22).
+
+    The chunks hold the type byte, the field count, then the name, value and expiry time of each of the `remaining`
+    fields.
+    """
 
     def encode_entry(name: bytes, text: bytes) -> tuple[bytes, bytes, bytes]:
         """Return the RDB encodings of one field's `name`, value `text` and 8-byte expiry time (all bits set for none)."""
@@ -388,7 +393,10 @@ def _encode_valkey_chunks(remaining: _RemainingFields, compress: bool) -> Iterat
 
 
 def _encode_plain_chunks(remaining: _RemainingFields, compress: bool) -> Iterator[bytes]:
-    """Return the chunks of a hash without expiry times as type 4, tag first."""
+    """Return an iterator over the RDB encoding of a hash without field expiry times (type 4).
+
+    The chunks hold the type byte, the field count, then the name and value of each of the `remaining` fields.
+    """
 
     def encode_entry(name: bytes, text: bytes) -> tuple[bytes, bytes]:
         """Return a field's `name` and its value `text`, each encoded as an RDB string."""
@@ -398,7 +406,7 @@ def _encode_plain_chunks(remaining: _RemainingFields, compress: bool) -> Iterato
 
 
 def save(value: Hash, options: SaveOptions) -> tuple[bytes, bytes]:
-    """Return the RDB type tag and the body of a hash."""
+    """Encode the hash `value` for an RDB file or DUMP, and return (type byte, encoded value)."""
     if _should_write_expiry_times(value, options):
         encoded = b"".join(save_chunked(value, options))
         return encoded[:1], encoded[1:]
@@ -413,7 +421,7 @@ def save(value: Hash, options: SaveOptions) -> tuple[bytes, bytes]:
 
 
 def save_chunked(value: Hash, options: SaveOptions) -> ValueChunks:
-    """Return the RDB encoding of a hash in chunks, tag first."""
+    """Return an iterator over the RDB encoding of the hash `value` in chunks, type byte first."""
     compress = options.compress
     compact = not value.table and fits_listpack(value.as_mapping(), options.limits)
     expiry_times = value.expiries

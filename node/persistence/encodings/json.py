@@ -86,22 +86,22 @@ def load(cursor: RdbCursor) -> Json:
 
 
 def _expect_opcode(cursor: RdbCursor, expected: int) -> None:
-    """Read a module opcode. Raises RdbError unless it is `expected`."""
+    """Read the opcode that gives the type of a module value's next item. Raises RdbError unless it is `expected`."""
     found = cursor.read_length()
     if found != expected:
         raise RdbError(f"a JSON document has opcode {found} where {expected} was expected")
 
 
 def save(value: Json, options: SaveOptions) -> tuple[bytes, bytes]:
-    """Return the RDB type tag and the body of a JSON document."""
+    """Encode the JSON document `value` for an RDB file or DUMP, and return (type byte, encoded value)."""
     return b"\x07", _HEADER + encode_string(serialize(value.root), options.compress) + b"\x00"
 
 
 def save_chunked(value: Json, options: SaveOptions) -> Iterator[bytes]:
-    """Return the RDB encoding of a JSON document in chunks, tag first.
+    """Return an iterator over the RDB encoding of the JSON document `value` in chunks, type byte first.
 
-    The length precedes the text, so chunks are empty until a large document is fully serialized. It is not compressed,
-    because that takes longer than serializing.
+    The length precedes the text, so the chunks are b"" until a large document is fully serialized. A large document is
+    not compressed, because that takes longer than serializing it.
     """
     if count_values_up_to(value.root, _PLAIN_VALUES) <= _PLAIN_VALUES:
         return ValueChunks([b"".join(save(value, options))])
@@ -132,7 +132,7 @@ class _IncrementalJsonText:
         return fragments
 
     def detach(self) -> None:
-        """Serialize the rest at once, because the document is about to change."""
+        """Serialize the text that `take` has not returned yet, so that the JSON document may change without affecting it."""
         if not self._detached:
             self._detached = True
             text = serialize(self._root)

@@ -37,7 +37,13 @@ class _PartialList:
 
 
 def _start_or_resume(cursor: RdbCursor) -> _PartialList:
-    """Return the partly loaded list, first reading its count if this is the start of the value."""
+    """Return the state of the list that is being loaded from `cursor`, creating it if the list is just starting.
+
+    Starting reads the count of elements or nodes. The state is kept in `cursor`, so that loading can resume when more
+    input arrives.
+
+    Raises: EmptyValue if the count is 0.
+    """
     partial = cursor.partial_value
     if not isinstance(partial, _PartialList):
         partial = cursor.partial_value = _PartialList(cursor.read_length())
@@ -48,9 +54,10 @@ def _start_or_resume(cursor: RdbCursor) -> _PartialList:
 
 
 def _append_node(nodes: list[ListBlock], node: ListBlock) -> None:
-    """Append the quicklist `node` to `nodes`, and pack the third-last node into bytes to save memory.
+    """Append the quicklist `node` to `nodes`, the list being loaded, and pack the third-last node into bytes.
 
-    The two nodes at each end stay unpacked. Packing all others after loading would block for too long.
+    Packing saves memory, and doing it for all nodes after loading would block for too long. The two nodes at each end
+    stay unpacked.
     """
     nodes.append(node)
     if len(nodes) > 2 * OPEN_END_BLOCKS:
@@ -114,7 +121,7 @@ def _read_ziplist_node(cursor: RdbCursor) -> ListBlock | None:
 
 
 def _read_listpack_node(cursor: RdbCursor) -> ListBlock | None:
-    """Read a quicklist node of type 18, which is a listpack or one plain element. Return None if it is empty."""
+    """Read one node of a quicklist of RDB type 18: a listpack, or one plain element. Return None if the node is empty."""
     container = cursor.read_length()
     if container == _NODE_PLAIN:
         return ListBlock([cursor.read_string()], PLAIN)
@@ -133,13 +140,16 @@ def _encode_node(block: ListBlock, compress: bool) -> bytes:
 
 
 def save(value: List, options: SaveOptions) -> tuple[bytes, bytes]:
-    """Return the RDB type tag and the body of a list."""
+    """Encode the list `value` for an RDB file or DUMP, and return (type byte, encoded value)."""
     nodes = value.nodes()
     return b"\x12", encode_length(len(nodes)) + b"".join([_encode_node(node, options.compress) for node in nodes])
 
 
 def _encode_chunks(remaining: RemainingItems[ListBlock], count: int, compress: bool) -> Iterator[bytes]:
-    """Yield one chunk per node of a list of `count` nodes. The first chunk starts with the tag and the count."""
+    """Yield the RDB encoding of a list, one chunk for each of its `count` quicklist nodes in `remaining`.
+
+    The first chunk starts with the type byte and `count`.
+    """
     head = b"\x12" + encode_length(count)
     while nodes := remaining.take(1):
         yield head + _encode_node(nodes[0], compress)
@@ -147,7 +157,7 @@ def _encode_chunks(remaining: RemainingItems[ListBlock], count: int, compress: b
 
 
 def save_chunked(value: List, options: SaveOptions) -> ValueChunks:
-    """Return the RDB encoding of a list in chunks of one node each, tag first."""
+    """Return an iterator over the RDB encoding of the list `value`, one quicklist node per chunk, type byte first."""
     nodes = value.nodes()
     remaining = RemainingItems(nodes, ListBlock.copy)
     return ValueChunks(_encode_chunks(remaining, len(nodes), options.compress), remaining.detach)

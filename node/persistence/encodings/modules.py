@@ -198,15 +198,16 @@ class _PartialModuleValue:
 
 
 def make_module_encoding(modules: Iterable[ModuleType], fallback_loader: ValueLoader) -> RdbEncoding:
-    """Return the encoding that loads and saves all of `modules`, which share one RDB type tag.
+    """Return the `RdbEncoding` that loads and saves the values of all the module types in `modules`.
 
-    `fallback_loader` loads values of any other module type, starting at their ID.
+    All module types share one RDB type byte, and a module ID after it tells them apart. For an ID that is not in
+    `modules`, `fallback_loader` is called with the cursor at that ID.
     """
     by_id = {module.type_id: module for module in modules}
     by_class = {(module.value_class, module.legacy): module for module in by_id.values()}
 
     def load(cursor: RdbCursor) -> object:
-        """Read a module value from `cursor` and return its object. Raises NeedMoreData if the input runs out."""
+        """Read and return a module value, such as a Bloom filter. Raises NeedMoreData if `cursor` runs out of input."""
         partial = cursor.partial_value
         if not isinstance(partial, _PartialModuleValue):
             start = cursor.pos
@@ -224,7 +225,7 @@ def make_module_encoding(modules: Iterable[ModuleType], fallback_loader: ValueLo
         return partial.module.from_parts(partial.parts)
 
     def save_chunked(value: Any, options: SaveOptions) -> Iterator[bytes]:
-        """Return the RDB encoding of a module value in chunks, tag first."""
+        """Return an iterator over the RDB encoding of a module `value`, such as a Bloom filter, type byte first."""
         module = by_class[type(value), is_legacy_value(value)]
         chunks = encode_chunks(module, module.to_parts(value), options)
         detach = module.detach
@@ -255,7 +256,7 @@ def make_module_encoding(modules: Iterable[ModuleType], fallback_loader: ValueLo
         yield b"".join(gathered) + encode_length(_END)
 
     def save(value: Any, options: SaveOptions) -> tuple[bytes, bytes]:
-        """Return the RDB type tag and the body of a module value."""
+        """Encode a module `value`, such as a Bloom filter, for an RDB file or DUMP. Return (type byte, encoded value)."""
         data = b"".join(save_chunked(value, options))
         return data[:1], data[1:]
 

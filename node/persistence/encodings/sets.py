@@ -78,7 +78,11 @@ def load_listpack(cursor: RdbCursor) -> Set:
 
 
 def _encode_compact(value: Set, options: SaveOptions) -> tuple[bytes, bytes] | None:
-    """Return the tag and body of a set as an intset or listpack, or None if it must be written as a table."""
+    """Encode the set `value` as an intset or a listpack, and return (RDB type byte, encoded value).
+
+    Return None if the set is stored as a hash table, or needs a listpack and the RDB version in `options` has none for
+    sets.
+    """
     store = value.store
     if isinstance(store, array):
         return b"\x0b", encode_string(intset.encode(store, store.itemsize), options.compress)
@@ -88,7 +92,7 @@ def _encode_compact(value: Set, options: SaveOptions) -> tuple[bytes, bytes] | N
 
 
 def save(value: Set, options: SaveOptions) -> tuple[bytes, bytes]:
-    """Return the RDB type tag and the body of a set."""
+    """Encode the set `value` for an RDB file or DUMP, and return (type byte, encoded value)."""
     compact = _encode_compact(value, options)
     if compact is not None:
         return compact
@@ -98,14 +102,17 @@ def save(value: Set, options: SaveOptions) -> tuple[bytes, bytes]:
 
 
 def _encode_table_chunks(take: Callable[[int], list[bytes]], count: int, compress: bool) -> Iterator[bytes]:
-    """Yield a set of `count` members as type 2 in chunks, tag first. `take(n)` supplies the next members."""
+    """Yield the RDB encoding (type 2) of a set in chunks: the type byte and `count`, then the members.
+
+    `take(n)` must return up to `n` more members, or [] when none are left.
+    """
     yield b"\x02" + encode_length(count)
     while members := take(_CHUNK_MEMBERS):
         yield b"".join([encode_string(member, compress) for member in members])
 
 
 def save_chunked(value: Set, options: SaveOptions) -> ValueChunks:
-    """Return the RDB encoding of a set in chunks, tag first."""
+    """Return an iterator over the RDB encoding of the set `value` in chunks, type byte first."""
     compact = _encode_compact(value, options)
     if compact is not None:
         return ValueChunks([b"".join(compact)])

@@ -89,15 +89,18 @@ def _read_time(cursor: RdbCursor) -> int:
 
 
 def _read_node_count(partial: _PartialStream, cursor: RdbCursor) -> None:
-    """Read the stream's number of listpack nodes into `partial`, and make reading the nodes its next step."""
+    """Read from `cursor` how many listpack nodes a stream has, and store the number in its loading state, `partial`.
+
+    Sets `partial.step` so that the nodes are read next.
+    """
     partial.remaining = [cursor.read_length()]
     partial.step = _read_node
 
 
 def _read_node(partial: _PartialStream, cursor: RdbCursor) -> None:
-    """Read one listpack node of entries into the stream being loaded (`partial`).
+    """Read one listpack node of entries from `cursor`, and add it to the stream being loaded (`partial`).
 
-    If no node is left, make `_read_counters` the next step instead.
+    If all nodes have been read, set `partial.step` so that the stream's length and IDs are read next.
     """
     if not partial.remaining[0]:
         partial.step = _read_counters
@@ -115,9 +118,10 @@ def _read_node(partial: _PartialStream, cursor: RdbCursor) -> None:
 
 
 def _read_counters(partial: _PartialStream, cursor: RdbCursor) -> None:
-    """Read the stream's length, IDs and number of entries ever added into `partial`, then its number of groups.
+    """Read the metadata after a stream's entries from `cursor` into the stream being loaded (`partial`).
 
-    The next step is to read those consumer groups.
+    That is its length, its last, first and highest deleted IDs, the number of entries ever added, and the number of
+    consumer groups. Sets `partial.step` so that the groups are read next.
 
     Raises: RdbError if the length does not match the entries already read.
     """
@@ -138,9 +142,10 @@ def _read_counters(partial: _PartialStream, cursor: RdbCursor) -> None:
 
 
 def _read_group(partial: _PartialStream, cursor: RdbCursor) -> None:
-    """Read the name, last ID and counters of the next consumer group, and add it to the stream being loaded (`partial`).
+    """Read the header of the next consumer group from `cursor`, and add the group to the stream being loaded (`partial`).
 
-    If no group is left, advance `partial` to the idempotent producers (RDB type 26 and later), or to the end.
+    The header is the name, last delivered ID and counters. If all groups have been read, set `partial.step` to read the
+    XADD IDMP producers (RDB type 26 and later), or to None, which ends loading.
     """
     if not partial.remaining[0]:
         partial.step = _read_producers if partial.tag >= TAG_STREAM_8_6 else None
@@ -163,9 +168,10 @@ def _read_group(partial: _PartialStream, cursor: RdbCursor) -> None:
 
 
 def _read_group_pending_entry(partial: _PartialStream, cursor: RdbCursor) -> None:
-    """Read one entry of the current group's pending entries list (ID, delivery time and count) into `partial`.
+    """Read one pending entry (ID, delivery time and count) of the consumer group being loaded, and store it in `partial`.
 
-    If no entry is left, read the number of consumers instead, and make reading them the next step.
+    If all its pending entries have been read, read its number of consumers instead, and set `partial.step` to read
+    those next.
     """
     if not partial.remaining[1]:
         partial.remaining[1] = cursor.read_length()
@@ -183,9 +189,10 @@ def _read_group_pending_entry(partial: _PartialStream, cursor: RdbCursor) -> Non
 def _read_consumer(partial: _PartialStream, cursor: RdbCursor) -> None:
     """Read the name and times of the next consumer, and add it to the consumer group being loaded in `partial`.
 
-    If no consumer is left, finish the group and advance to the next one.
+    If all its consumers have been read, set `partial.step` so that the next group is read.
 
-    Raises: RdbError for a duplicate name, or if the finished group has a pending entry that is unaccounted for.
+    Raises: RdbError for a duplicate name, or if the finished group has a pending entry that is neither owned by a
+        consumer nor released with XNACK.
     """
     if not partial.remaining[1]:
         if partial.tag == TAG_STREAM_8_8:
@@ -206,9 +213,9 @@ def _read_consumer(partial: _PartialStream, cursor: RdbCursor) -> None:
 
 
 def _read_consumer_pending_entry(partial: _PartialStream, cursor: RdbCursor) -> None:
-    """Read one ID of the current consumer's pending entries, and assign that entry of the group to the consumer.
+    """Read one entry ID from `cursor`, and make that pending entry belong to the consumer being loaded in `partial`.
 
-    If no ID is left, advance `partial` to the next consumer instead.
+    If all the consumer's IDs have been read, set `partial.step` so that the next consumer is read.
 
     Raises: RdbError if the entry is not pending in the group, or already has a consumer.
     """
@@ -244,9 +251,9 @@ def _drop_placeholder_consumer(group: ConsumerGroup) -> None:
 
 
 def _read_released_entries(partial: _PartialStream, cursor: RdbCursor) -> None:
-    """Read the IDs of the current group's entries that were released with XNACK (RDB type 27), and mark them as such.
+    """Read which pending entries of the consumer group being loaded were released with XNACK, and mark them as released.
 
-    These entries are pending but have no consumer.
+    Such entries, which only RDB type 27 lists, are pending but have no consumer.
 
     Raises: RdbError if one is not pending in the group.
     """
@@ -289,9 +296,10 @@ def _encode_time(time_ms: int) -> bytes:
 
 
 def _choose_tag(stream: Stream, options: SaveOptions) -> int:
-    """Return the oldest RDB type that preserves all of `stream`.
+    """Return the RDB type number to save `stream` with: the oldest type that loses none of its data.
 
-    For Redis and Valkey replicas (`options.legacy_values` is off), it is never newer than what all of them read.
+    When `options` describes a Redis or Valkey replica (`legacy_values` is off), types that not all such servers can
+    read are avoided, even if data is lost.
     """
     if options.version < _VERSION_WITH_ACTIVE_TIME:
         return TAG_STREAM_7
@@ -313,7 +321,7 @@ def _encode_body(stream: Stream, tag: int, options: SaveOptions) -> Iterator[byt
 
 
 def _encode_node(node: StreamNode, compress: bool) -> tuple[bytes, bytes]:
-    """Return the encoded first ID and the encoded listpack of a stream node."""
+    """Return the two RDB strings that store a stream `node`: its first entry ID, and the listpack of its entries."""
     return encode_string(node.first.to_bytes(_ID_BYTES, "big"), False), encode_string(node.to_listpack(), compress)
 
 
@@ -372,7 +380,7 @@ def _encode_group(name: bytes, group: ConsumerGroup, tag: int, options: SaveOpti
 
 
 def save(value: Stream, options: SaveOptions) -> tuple[bytes, bytes]:
-    """Return the RDB type tag and the body of a stream."""
+    """Encode the stream `value` for an RDB file or DUMP, and return (type byte, encoded value)."""
     tag = _choose_tag(value, options)
     return bytes((tag,)), b"".join(_encode_body(value, tag, options))
 
@@ -380,8 +388,8 @@ def save(value: Stream, options: SaveOptions) -> tuple[bytes, bytes]:
 def save_chunked(value: Stream, options: SaveOptions) -> Iterator[bytes]:
     """Return an iterator over the RDB encoding of a stream in chunks, type byte first.
 
-    Call its `detach` before the stream changes. That copies the remaining nodes, which is much cheaper than encoding
-    them.
+    Call the iterator's `detach` before the stream changes. That copies the remaining nodes, which is much cheaper than
+    encoding them.
     """
     tag = _choose_tag(value, options)
     nodes, trailer = RemainingItems(value.nodes(), StreamNode.copy), RemainingItems(_encode_trailer(value, tag, options))

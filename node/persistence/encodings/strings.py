@@ -29,7 +29,7 @@ def load(cursor: RdbCursor) -> bytes | int:
 
 
 def save(value: bytes | int | bytearray, options: SaveOptions) -> tuple[bytes, bytes]:
-    """Return the RDB type tag and the body of a string."""
+    """Encode the string `value` for an RDB file or DUMP, and return (type byte, encoded value)."""
     if isinstance(value, int):
         return b"\x00", encode_int(value)
     return b"\x00", encode_string(bytes(value), options.compress)

@@ -63,7 +63,7 @@ def _from_parts(parts: list[ModulePart]) -> TopK:
 
 
 def _read_dimensions(reader: PartReader) -> TopK:
-    """Read k, width, depth and decay, and return a sketch in which only those are set."""
+    """Read k, width, depth and decay from `reader`, and return a top-k sketch that has only those four attributes so far."""
     value = TopK.__new__(TopK)
     value.k = reader.read_integer(1, K_MAX)
     value.width, value.depth = reader.read_integer(1, CELLS_MAX), reader.read_integer(1, CELLS_MAX)

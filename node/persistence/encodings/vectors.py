@@ -33,7 +33,8 @@ _NORM_AND_RANGE = Struct("<ff")
 def _to_parts(value: VectorSet) -> ModuleParts:
     """Return an iterator over the numbers and byte strings that represent the vector set `value` in an RDB.
 
-    It holds on to the present graph and elements, so the set may change later if it first switches to copies of them.
+    The iterator reads the graph and elements that `value` has now. Before changing during iteration, `value` must
+    replace both with copies.
     """
     return _iter_parts(value, value.graph, value.by_id)
 

@@ -98,7 +98,10 @@ def _make_skiplist_loader(read_score: Callable[[RdbCursor], float]) -> ValueLoad
 def _read_members(
     cursor: RdbCursor, scores: dict[bytes, float], stop: int, read_score: Callable[[RdbCursor], float]
 ) -> None:
-    """Read members and their scores into `scores` until it has `stop` entries."""
+    """Read sorted set members and their scores from `cursor` into the dict `scores`, until it has `stop` entries.
+
+    `read_score` reads one score.
+    """
     read_string = cursor.read_string
     for _ in range(len(scores), stop):
         member = read_string()
@@ -112,7 +115,10 @@ def _read_members(
 
 
 def _make_packed_loader(decode: Callable[[bytes], list[bytes]]) -> ValueLoader:
-    """Return the loader for type 12 or 17: one string, which `decode` splits into alternating members and scores."""
+    """Return a function that reads a small sorted set, stored in an RDB as one ziplist (type 12) or listpack (type 17).
+
+    `decode` splits that string into alternating members and scores.
+    """
 
     def load(cursor: RdbCursor) -> ZSet:
         """Read one RDB string from `cursor`, `decode` it into alternating members and scores, and return the sorted set.
@@ -138,7 +144,7 @@ def _make_packed_loader(decode: Callable[[bytes], list[bytes]]) -> ValueLoader:
 
 
 def _encode_listpack(value: ZSet, options: SaveOptions) -> bytes:
-    """Encode a small sorted set as a listpack, without the tag."""
+    """Return the RDB encoding of the small sorted set `value` as a listpack, without the type byte."""
     members, scores = value.list_ascending()
     items = chain.from_iterable(zip(members, map(format_double, scores), strict=True))
     return encode_string(listpack.encode(items), options.compress)
@@ -156,9 +162,10 @@ class _RemainingMembers:
         self._detached_blocks: list[tuple[list[bytes], array[float]]] | None = None
 
     def take(self) -> tuple[list[bytes], Sequence[float]]:
-        """Return the next batch as (members, scores): the highest that were not returned yet, in ascending order.
+        """Return the next batch of the sorted set as (members, scores), without changing the set.
 
-        Both are empty when none are left. The sorted set is not changed.
+        Batches go from the highest scores to the lowest, but each batch is in ascending order. Both sequences are empty
+        when no members are left.
         """
         if self._detached_blocks is not None:
             return self._detached_blocks.pop() if self._detached_blocks else ([], ())
@@ -167,14 +174,17 @@ class _RemainingMembers:
         return self._value.slice(start, stop)
 
     def detach(self) -> None:
-        """Copy the remaining members, because the sorted set is about to change."""
+        """Copy the members that `take` has not returned yet, so that the sorted set may change without affecting them."""
         if self._detached_blocks is None:
             self._detached_blocks = self._value.copy_blocks(self.count)
             self._value = ZSet()  # A deleted value is freed incrementally only if nothing else refers to it.
 
 
 def _encode_skiplist_chunks(remaining: _RemainingMembers, options: SaveOptions) -> Iterator[bytes]:
-    """Yield a sorted set as type 5 in chunks, tag first."""
+    """Yield the RDB encoding (type 5) of a sorted set in chunks: the type byte and count, then the `remaining` members.
+
+    Each member is followed by its score, and the highest scores come first.
+    """
     compress = options.compress
     pack = _DOUBLE.pack
     yield b"\x05" + encode_length(remaining.count)
@@ -184,7 +194,7 @@ def _encode_skiplist_chunks(remaining: _RemainingMembers, options: SaveOptions) 
 
 
 def save(value: ZSet, options: SaveOptions) -> tuple[bytes, bytes]:
-    """Return the RDB type tag and the body of a sorted set."""
+    """Encode the sorted set `value` for an RDB file or DUMP, and return (type byte, encoded value)."""
     if value.is_compact:
         return b"\x11", _encode_listpack(value, options)
     encoded = b"".join(_encode_skiplist_chunks(_RemainingMembers(value), options))
@@ -192,7 +202,7 @@ def save(value: ZSet, options: SaveOptions) -> tuple[bytes, bytes]:
 
 
 def save_chunked(value: ZSet, options: SaveOptions) -> ValueChunks:
-    """Return the RDB encoding of a sorted set in chunks, tag first."""
+    """Return an iterator over the RDB encoding of the sorted set `value` in chunks, type byte first."""
     if value.is_compact:
         return ValueChunks([b"\x11" + _encode_listpack(value, options)])
     remaining = _RemainingMembers(value)
