@@ -48,9 +48,10 @@ def on_verified_ping(core: ClusterCore, sender: Member, header: BusHeader) -> No
 
 
 def _differs_from_slot_map(core: ClusterCore, shard_primary: Member, header: BusHeader) -> bool:
-    """Return whether the slots in `header` differ from what this node has recorded for `shard_primary`.
+    """Return whether the slots claimed in `header` differ from those that this node has recorded for `shard_primary`.
 
-    Also true if that primary had stopped advertising some of its recorded slots, since the header may claim them again.
+    Also true if some of the recorded slots are flagged as no longer claimed by `shard_primary`, because `header` may
+    claim them again.
     """
     slotmap = core.slotmap
     unclaimed = slotmap.unclaimed and slotmap.unclaimed & slotmap.bits(shard_primary.id)
@@ -58,11 +59,11 @@ def _differs_from_slot_map(core: ClusterCore, shard_primary: Member, header: Bus
 
 
 def correct_unverified_claim(core: ClusterCore, sender: Member, header: BusHeader, link: BusLink) -> None:
-    """Send `sender` UPDATEs on `link` if its `header` claims slots that others own in a higher config epoch.
+    """Send `sender` UPDATEs on `link` if its `header` claims slots that other nodes own in a higher config epoch.
 
-    `link` is inbound, so the sender's identity is unproven and the slot map is not changed. If `sender` really opened
-    that link, it trusts the UPDATEs. They are sent before the PONG, so the sender learns that it has lost the slots
-    before the PONG can renew its lease.
+    The slot map is not changed: `link` is inbound, so the sender's identity is unproven. The real `sender` does trust
+    the UPDATEs, because they arrive on a link that it opened. They go out before the PONG, so the sender learns that it
+    has lost the slots before the PONG can renew its lease.
     """
     shard_primary = sender if sender.is_primary else sender.primary
     if shard_primary is not None and _differs_from_slot_map(core, shard_primary, header):
@@ -70,9 +71,11 @@ def correct_unverified_claim(core: ClusterCore, sender: Member, header: BusHeade
 
 
 def on_update(core: ClusterCore, update: Update) -> None:
-    """Apply a trusted UPDATE message: make the node that it names a primary, and assign it the slots that it wins.
+    """Apply a trusted UPDATE message, which says that the primary `update.node` owns certain slots.
 
-    Ignored unless the message has a higher config epoch than this node has recorded for that node.
+    Marks `update.node` as a primary and assigns it those of the slots that it wins: mainly unowned ones and those of a
+    lower config epoch. The message is ignored unless its config epoch is higher than the one recorded for
+    `update.node`.
     """
     member = core.members.get(update.node)
     if member is None or member.config_epoch >= update.config_epoch or not epochs.is_plausible(core, update.config_epoch):
@@ -134,11 +137,12 @@ def apply_claim(core: ClusterCore, claimant: Member, epoch: int, claimed: int, n
 
 
 def _slots_importing_from_other_shards(core: ClusterCore, claimant: Member) -> int:
-    """Return a bitmask of the slots that this node is importing and for which it ignores a claim by `claimant`.
+    """Return a bitmask of the slots that this primary is importing and that a claim by `claimant` must not reassign.
 
-    SETSLOT decides their owner instead. Not included are slots imported from the claimant's shard (it may have replaced
-    the source in a failover), any slot if the claimant is in this node's own shard, and slots that have no owner (the
-    SETSLOT was a mistake). Always 0 on a replica, whose importing marks only mirror its primary's.
+    The owner of an importing slot normally changes only by CLUSTER SETSLOT. The claim does count, and the slot is left
+    out, in three cases: `claimant` is in the source's shard (it may have replaced the source in a failover), `claimant`
+    is in this node's shard, or the slot has no owner (the SETSLOT was a mistake). Always 0 on a replica, whose
+    importing marks only mirror its primary's.
     """
     if core.myself.is_replica:
         return 0
@@ -177,9 +181,9 @@ def _slots_imported_from(core: ClusterCore, claimant: Member) -> int:
 
 
 def _is_source_or_successor(core: ClusterCore, claimant: Member, source: NodeId) -> bool:
-    """Return whether `claimant` is the node `source`, or is in its shard and so may have replaced it in a failover.
+    """Return whether `claimant` is the node `source`, or may have replaced `source` in a failover.
 
-    Another node of this node's own shard never counts, even if all three nodes are in one shard.
+    Any node of the shard of `source` may have, unless that is also this node's own shard.
     """
     shard = claimant.shard_id
     if claimant.id == source or shard is None:
@@ -188,10 +192,10 @@ def _is_source_or_successor(core: ClusterCore, claimant: Member, source: NodeId)
 
 
 def _defend_imported_slots(core: ClusterCore, claimant: Member, epoch: int, defended: int) -> None:
-    """Keep just-imported slots that their former owner still claims, by taking a config epoch above its `epoch`.
+    """Bump this node's config epoch above `epoch`, so that `claimant` cannot win back slots just imported from it.
 
-    `defended` is a bitmask of those slots. The new epoch is broadcast. Does nothing on a replica, if this node's epoch
-    is high enough, or if it may not take a new one now.
+    `claimant` is the former owner, and still claims the slots (the bitmask `defended`) in `epoch`. The new epoch is
+    broadcast. Does nothing on a replica, if this node's epoch is high enough, or if `core.can_bump_epoch` is false.
 
     The former owner's epoch may have grown for an unrelated reason. It must not win the slots back: their keys are
     here, and writes to them have been acknowledged.
@@ -203,14 +207,14 @@ def _defend_imported_slots(core: ClusterCore, claimant: Member, epoch: int, defe
 
 
 def expire_recent_imports(core: ClusterCore, now_ms: int) -> None:
-    """Stop tracking slots imported with SETSLOT NODE once no failover in their old shard can take them back.
+    """Drop the records of slots imported with SETSLOT NODE, once the source's shard can no longer take them back.
 
-    Called on every tick. That point is reached when the source has stopped claiming the slots and a majority has known
-    the new owner for a full node timeout.
+    While such a record exists, the source's stale claims are ignored. It is dropped when the source has stopped
+    claiming the slots and a majority has known the new owner for a full node timeout. Called on every tick.
 
-    This node also needs a config epoch above the one in which the source released the slots, and bumps its epoch here
-    if necessary. A replica of the source that missed the handover would claim the slots under the source's epoch, and
-    voters compare only epochs.
+    If necessary, this also bumps this node's config epoch above the one in which the source released the slots. A
+    replica of the source that missed the handover would claim the slots under the source's epoch, and voters compare
+    only epochs.
     """
     slotmap, timeout_ms, myself = core.slotmap, core.settings.node_timeout_ms, core.myself
     if slotmap.recent_imports and myself.primary is not None:
@@ -246,10 +250,11 @@ def expire_recent_imports(core: ClusterCore, now_ms: int) -> None:
 
 
 def _return_unconfirmed_imports(core: ClusterCore) -> None:
-    """Reassign just-imported slots to their previous owners in the slot map, after this primary was failed over.
+    """Give slots that this primary has just imported back to their previous owners, in this node's slot map.
 
-    Applies only if every slot left on this node came by SETSLOT NODE and is still claimed by its previous owner. No
-    other node, including the promoted replica, believes that those slots are here.
+    Called when one of this node's replicas has replaced it. Does nothing unless all of its remaining slots came by
+    SETSLOT NODE and are still claimed by their previous owners. No other node, not even the promoted replica, then
+    knows of the import.
     """
     slotmap, myself = core.slotmap, core.myself
     unreleased = {source: recent.unreleased for source, recent in slotmap.recent_imports.items()}
@@ -260,15 +265,16 @@ def _return_unconfirmed_imports(core: ClusterCore) -> None:
 
 
 def _drop_imports_unclaimed_by_primary(core: ClusterCore, primary: Member) -> None:
-    """On a replica, drop the record of slots imported with SETSLOT NODE if `primary` turns out not to own them.
+    """On a replica, forget that slots were imported with SETSLOT NODE if its `primary` turns out not to own them.
 
-    A replica applies SETSLOT before its primary does, and the primary may never do so: it dies first, or another
-    replica acknowledges too late. The primary may also give the slot away again before this replica has seen it claim
-    the slot, so that `on_verified_ping` sees no claim end. This replica would then defend the slot against its real
-    owner forever.
+    Otherwise this replica would ignore the real owner's claims forever. A replica applies SETSLOT before its primary
+    does, and the primary may never do so: it dies first, or another replica acknowledges too late. The primary may also
+    give the slot away again before this replica has seen it claim the slot, so that `on_verified_ping` sees no claim
+    end.
 
-    So the primary is believed if it answers a ping sent after it would have applied the SETSLOT, and does not claim the
-    slot. If it applies the SETSLOT later after all (with a long TIMEOUT), it announces that under a new epoch.
+    The import is forgotten once the primary answers a ping sent after it would have applied the SETSLOT, and does not
+    claim the slot. A primary that applies the SETSLOT even later (with a long TIMEOUT) announces that under a new
+    epoch.
     """
     header, slotmap = primary.verified_header, core.slotmap
     if header is None or header.primary is not None:
@@ -290,10 +296,10 @@ def _drop_imports_unclaimed_by_primary(core: ClusterCore, primary: Member) -> No
 
 
 def _retarget_open_slots(core: ClusterCore, claimant: Member, won: int) -> None:
-    """After a failover, make migrating and importing marks that name the old primary name `claimant` instead.
+    """After a failover, point slots that are migrating to or importing from the old primary at its successor.
 
-    `won` is a bitmask of the slots that `claimant` has just won. Only marks that name an owner of those slots in the
-    claimant's own shard change.
+    The successor is `claimant`, and `won` is a bitmask of the slots that it has just won. The old primary is any node
+    of the claimant's shard that owned some of those slots.
     """
     slotmap = core.slotmap
     if not won or not (slotmap.migrating or slotmap.importing):
@@ -313,11 +319,11 @@ def _replicate_winner(core: ClusterCore, winner: Member) -> None:
 
 
 def _slots_won_by(core: ClusterCore, claimant: Member, epoch: int, contested: int) -> int:
-    """Return a bitmask of the slots, among the bitmask `contested`, that `claimant` wins in config epoch `epoch`.
+    """Return which slots of the bitmask `contested` go to `claimant`, which claims them in config epoch `epoch`.
 
-    It wins slots that no node claims and slots whose owner has a lower config epoch. The exception is a primary from
-    another shard that owns no slots yet (`_is_newcomer_to`): it cannot take slots from a healthy owner unless they are
-    being migrated to it.
+    The result is a bitmask of the slots that no node claims or whose owner has a lower config epoch. However, a
+    claimant that is from another shard and owns no slots yet (`_is_newcomer_to`) takes no slots from a healthy owner,
+    except those being migrated to the claimant.
     """
     slotmap = core.slotmap
     won = contested
@@ -351,11 +357,11 @@ def _is_ownership_current(core: ClusterCore) -> bool:
 
 
 def _is_newcomer_to(claimant: Member, owner: Member) -> bool:
-    """Return whether `claimant` has no grounds to take slots from `owner`, whatever its config epoch.
+    """Return whether `claimant` is an outsider that may not take slots from `owner`, even with a higher config epoch.
 
     That is so if `owner` has not failed, and `claimant` owns no slots, is not known to be in the owner's shard, and was
-    never promoted from replica. A promoted replica may have replaced the owner, whatever its last known shard: it may
-    have moved to the owner's shard (replica migration) without the owner's knowledge.
+    never promoted from replica. A promoted replica is exempt because it may have moved to the owner's shard (replica
+    migration) without the owner's knowledge, and then replaced the owner.
     """
     if claimant.slot_count or claimant.was_promoted or owner.flags & FAIL:
         return False
@@ -363,7 +369,10 @@ def _is_newcomer_to(claimant: Member, owner: Member) -> bool:
 
 
 def _send_updates(core: ClusterCore, sender: Member, epoch: int, claimed: int, link: BusLink | None) -> None:
-    """Send `sender` an UPDATE on `link` for each node that owns some of the `claimed` slots in a higher config epoch.
+    """Send `sender` an UPDATE on `link` for each node that owns some of the `claimed` slots in an epoch above `epoch`.
+
+    `claimed` is a bitmask of the slots that `sender` claims, and `epoch` the config epoch of that claim. Does nothing
+    if `link` is None.
 
     Redis names one such owner per ping. This names all of them at once: a primary that was suspended past the end of
     its lease pings only twice before it serves again, and must not keep slots that a second or third new owner has by

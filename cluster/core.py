@@ -121,11 +121,11 @@ class ClusterCore:
 
     @property
     def advertised_offset(self) -> int:
-        """The replication offset sent to other nodes, which compare it with those of the shard's other replicas.
+        """The replication offset that this node sends to other nodes, which use it to rank the replicas in a failover.
 
-        Redis and Valkey nodes compare it too, so it counts only data from the current primary's stream. It is 0 on a
-        node that comes from another shard, as in Valkey. If a failover has split the history, it is the part that both
-        sides share.
+        A primary sends its own offset. A replica counts only data from its current primary's stream, because Redis and
+        Valkey nodes compare the offsets too. So the offset is 0 if the data comes from another shard, as in Valkey. If
+        the data has diverged from the primary's in a failover, it is the offset at which they diverged.
         """
         if self.myself.is_primary:
             return self.offset

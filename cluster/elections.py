@@ -132,11 +132,11 @@ def _failed_shard_rank(core: ClusterCore, primary: Member) -> int:
 
 
 def _schedule_election(core: ClusterCore, primary: Member, is_manual: bool, now_ms: int) -> None:
-    """Set the time at which this replica will request votes to replace `primary`, and ping the other replicas.
+    """Set the time at which this replica will request votes to replace `primary`.
 
-    The pings exchange replication offsets. There is no delay if `is_manual` (CLUSTER FAILOVER) or if this replica is
-    known to be the best candidate. Otherwise it is 0.5 to 1 s, plus 1 s for each replica with more data, and longer if
-    other failed shards go first.
+    There is no delay if `is_manual` (CLUSTER FAILOVER) or if this replica is known to be the best candidate. Otherwise
+    the delay is 0.5 to 1 s, plus 1 s for each replica with more data, plus a little for each other failed shard whose
+    election comes first. Also pings the other replicas of `primary`, to exchange replication offsets.
     """
     election = core.election
     election.planned_ms = now_ms
@@ -162,10 +162,11 @@ def _schedule_election(core: ClusterCore, primary: Member, is_manual: bool, now_
 
 
 def _is_known_best_candidate(core: ClusterCore, primary: Member, now_ms: int) -> bool:
-    """Return whether this replica knows that it has the most data in its shard, and so may skip the election delay.
+    """Return whether this replica knows that it has the most data among the replicas of `primary`.
 
-    Every other reachable, electable replica must have reported since the election was scheduled, with a lower offset
-    (on a tie, a higher ID). Failed shards with a lower primary ID must also have had their head start.
+    If so, it may skip the election delay. Every other reachable, electable replica must have reported a lower offset
+    (on a tie, have a higher ID) since the election was scheduled. If other primaries with lower IDs have failed too,
+    the result is false for a short time, so that their replicas request votes first.
     """
     election, myself = core.election, core.myself
     for sibling in _eligible_siblings(core, primary):
@@ -180,9 +181,10 @@ def _is_known_best_candidate(core: ClusterCore, primary: Member, now_ms: int) ->
 
 
 def _request_votes_when_due(core: ClusterCore, primary: Member, is_manual: bool, now_ms: int) -> None:
-    """Request votes to replace `primary` if the election delay is over or can be skipped.
+    """Request votes to replace `primary`, if this replica's election delay is over or can be skipped.
 
-    Unless `is_manual`, first add 1 s to the delay for each further replica that has turned out to have more data.
+    The delay is skipped if `is_manual` (CLUSTER FAILOVER) or if this replica is known to have the most data. It grows
+    by 1 s for each replica newly found to have more data than this one.
     """
     election = core.election
     assert election.due_ms is not None
@@ -201,7 +203,7 @@ def _request_votes_when_due(core: ClusterCore, primary: Member, is_manual: bool,
 
 
 def _request_votes(core: ClusterCore, primary: Member, now_ms: int) -> None:
-    """Start an election in a new epoch and send the vote request to all members."""
+    """Start an election in a new epoch, and ask all members to vote for this replica to replace `primary`."""
     election = core.election
     core.current_epoch = election.epoch = epochs.next_election_epoch(core)
     election.due_ms = now_ms
@@ -243,10 +245,11 @@ def _build_vote_request(core: ClusterCore) -> FailoverAuthRequest:
 
 
 def _broadcast_on_inbound_links(core: ClusterCore, message: Fail | FailoverAuthRequest) -> None:
-    """Send `message` to every member, on the link that the member opened if there is one, and otherwise on ours.
+    """Send `message` to every member, preferably on the link that the member opened to this node.
 
-    On its own link the member can trust the message without a verification round trip. That link could belong to an
-    impostor, so retries go over our outbound links.
+    A member trusts messages on a link that it opened, which saves a verification round trip. Without such a link, this
+    node's outbound link is used. An inbound link could belong to an impostor, so callers send retries on the outbound
+    links.
     """
     for member in core.members.values():
         link = member.inbound_link or member.link
@@ -258,10 +261,10 @@ def _broadcast_on_inbound_links(core: ClusterCore, message: Fail | FailoverAuthR
 
 
 def _check_vote_timeouts(core: ClusterCore, now_ms: int) -> None:
-    """While waiting for votes, resend the vote request when a retry is due.
+    """Resend this replica's failover vote request if a retry is due, or give up the election.
 
-    If by then the votes have expired or another replica competes in the same epoch, give up this election instead, so
-    that a new one is scheduled.
+    It is given up if, when the retry is due, it has timed out or another replica competes in the same epoch. A new
+    election is then scheduled.
     """
     election = core.election
     assert election.due_ms is not None
@@ -283,9 +286,10 @@ def _check_vote_timeouts(core: ClusterCore, now_ms: int) -> None:
 
 
 def _has_rivals(core: ClusterCore) -> bool:
-    """Return whether another node has requested votes in this election's epoch, or has it as its config epoch.
+    """Return whether another node competes with this replica's election, so that a majority may be out of reach.
 
-    Later epochs count too. Each voter has one vote per epoch, so a majority may then be out of reach.
+    A node competes if it has requested votes in the election's epoch or a later one, or has such an epoch as its config
+    epoch. Each voter has only one vote per epoch.
     """
     epoch = core.election.epoch
     return core.rival_election_epoch >= epoch or any(member.config_epoch >= epoch for member in core.members.values())

@@ -89,10 +89,10 @@ def next_election_epoch(core: ClusterCore) -> int:
 
 
 def next_own_epoch(core: ClusterCore) -> int:
-    """Return the config epoch that this node would take without an election: above all known ones, and its alone.
+    """Return the next config epoch that this node may take without an election. It is above all known epochs.
 
-    Of n nodes, the k-th in ID order uses only epochs congruent to k modulo n + 1, so two nodes that bump at once do not
-    collide.
+    No other node would pick the same epoch, even at the same time: of n nodes, the k-th in ID order uses only epochs
+    congruent to k modulo n + 1.
     """
     stride, myself = _epoch_stride(core), core.myself
     position = 1 + sum(member.id < myself.id for member in core.members.values() if not member.in_handshake)
@@ -110,7 +110,10 @@ def _epoch_stride(core: ClusterCore) -> int:
 
 
 def bump_config_epoch_if_needed(core: ClusterCore) -> bool:
-    """Take a new config epoch without an election, unless this node's is already the highest. Return whether it did."""
+    """Give this node a new config epoch, without an election, unless it already has the highest known epoch.
+
+    Returns whether the config epoch changed.
+    """
     myself = core.myself
     if myself.config_epoch and myself.config_epoch == max_known_epoch(core):
         return False
@@ -140,6 +143,6 @@ def bump_config_epoch(core: ClusterCore, reason: str) -> None:
 
 
 def _take_next_own_epoch(core: ClusterCore) -> None:
-    """Set the current epoch and this node's config epoch to `next_own_epoch`, and request a save."""
+    """Give this node a new config epoch above all known epochs, make that the current epoch, and request a save."""
     core.current_epoch = core.myself.config_epoch = next_own_epoch(core)
     core.outbox.mark_changed(update_state=False)

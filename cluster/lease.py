@@ -81,18 +81,18 @@ def is_needed(core: ClusterCore) -> bool:
 
 
 def expiry_ms(core: ClusterCore) -> int:
-    """Return when the lease expires: one node timeout after it sent the last ping that a majority answered.
+    """Return when this primary's lease expires: one node timeout after it sent the last ping that a majority answered.
 
-    If a majority accepted it later in another way, such as by electing it, the timeout runs from then.
+    If the lease was granted more recently than that, for example by winning an election, the timeout runs from the
+    grant.
     """
     return max(majority_acked_ms(core), core.lease.granted_ms) + core.settings.node_timeout_ms
 
 
 def majority_acked_ms(core: ClusterCore) -> int:
-    """Return the send time of the latest pings that a majority of the voters has answered, or 0 if there is none.
+    """Return the latest time T such that a majority of the voters has answered a ping sent at T or later, or 0.
 
-    That is the latest time such that a majority has answered pings sent then or later. This node counts toward the
-    majority. Requires at least one other voter.
+    This node counts toward the majority. Requires at least one other voter.
     """
     # A voter that may have been replaced does not count (see `voting.py`).
     acked_times = sorted(
@@ -105,8 +105,8 @@ def majority_acked_ms(core: ClusterCore) -> int:
 def has_expired(core: ClusterCore, now_ms: int) -> bool:
     """Return whether this primary's lease has expired, so that it must not serve.
 
-    Also true while its vote for its own replacement is unresolved. Otherwise false while it is checking that it still
-    owns its slots after its process was suspended, since clients are held anyway.
+    Always true if this primary has voted for its own replacement and does not know the outcome yet. Otherwise always
+    false while clients are on hold after a suspension of the process (SIGSTOP), since none is served then anyway.
     """
     if now_ms < core.myself.lease_blocked_until_ms:
         return True  # It has voted for its own successor, and withholds its lease like any other voter.
@@ -114,11 +114,12 @@ def has_expired(core: ClusterCore, now_ms: int) -> bool:
 
 
 def may_have_been_replaced(core: ClusterCore, now_ms: int) -> bool:
-    """Return whether a replica may well have replaced this primary: no majority has answered it for two node timeouts.
+    """Return whether this primary may have been failed over, because no majority has answered it for two node timeouts.
 
-    Also true while this node's vote for its own successor is unresolved. An expired lease alone is not enough: on a
-    busy machine all leases can lapse briefly at once, and if no node voted then, a dead primary would never be
-    replaced.
+    Also true if this primary has voted for its own replacement and does not know the outcome yet.
+
+    Such a primary does not vote in other shards' failovers. An expired lease alone is not enough: on a busy machine all
+    leases can lapse briefly at once, and if no node voted then, a dead primary would never be replaced.
     """
     if now_ms < core.myself.lease_blocked_until_ms:
         return True
@@ -126,10 +127,10 @@ def may_have_been_replaced(core: ClusterCore, now_ms: int) -> bool:
 
 
 def serves_until_ms(core: ClusterCore) -> int | None:
-    """Return the time until which this primary's lease lets it execute client requests.
+    """Return the time until which this primary's lease lets it execute client requests, or None for no limit.
 
-    Returns 0 while it is checking that it still owns its slots after its process was suspended. Returns None if the
-    lease sets no limit. That includes cluster state fail, when requests are rejected by slot routing.
+    Returns 0 while clients are on hold, after a suspension of the process, until a majority confirms this node's slots.
+    Returns None if this node needs no lease, or if the cluster state is fail, since slot routing then rejects requests.
     """
     if not core.ok or not is_needed(core):
         return None
@@ -218,10 +219,10 @@ def _latest_ack_first(member: Member) -> int:
 
 
 def _begin_revalidation(core: ClusterCore, suspended_ms: int, now_ms: int) -> None:
-    """Hold all clients, and start pinging the other nodes to check that this primary still owns its slots.
+    """Put all clients on hold, and ping the other nodes to find out whether this primary still owns its slots.
 
-    Called when the process was suspended for `suspended_ms`, past the end of its lease, so that it may have been
-    replaced.
+    Called when the process was suspended (SIGSTOP, a paused machine) for `suspended_ms`, past the end of its lease. A
+    replica may have replaced this primary in that time.
     """
     lease = core.lease
     cron.adjust_after_suspend(core.gossip, now_ms)
@@ -248,10 +249,10 @@ def _start_ping_round(core: ClusterCore, now_ms: int) -> None:
 
 
 def on_alleged_owner(core: ClusterCore, update: Update, now_ms: int) -> None:
-    """Record that `update`, an UPDATE from an unproven sender, names another owner for some of this primary's slots.
+    """Remember that an unverified UPDATE names `update.node` as the owner of some of this primary's slots.
 
-    This matters only while the primary is checking that it still owns its slots after its process was suspended. That
-    check then waits for the named node's own answer.
+    Does nothing unless this primary is resuming from a suspension of its process and has its clients on hold. The
+    clients then stay on hold until `update.node` has answered a ping, or a short time has passed.
     """
     own_slots = core.slotmap.bits(core.myself.id)
     if core.lease.revalidating_since_ms and int.from_bytes(update.slots, "little") & own_slots:
@@ -259,11 +260,11 @@ def on_alleged_owner(core: ClusterCore, update: Update, now_ms: int) -> None:
 
 
 def after_event(core: ClusterCore, now_ms: int) -> None:
-    """Update the lease after an event: start one if this node has just come to need it.
+    """Update the lease after any event: grant one if this node has just come to need it, such as by getting slots.
 
-    If this primary is checking that it still owns its slots after its process was suspended, also advance that check.
-    It resumes serving once a majority has answered two rounds of pings, and its lease ends if that takes longer than
-    the node timeout.
+    If clients are on hold after a suspension of the process, also check whether they can be released. Serving resumes
+    once a majority has answered two rounds of pings. If that takes longer than the node timeout, the lease expires
+    instead.
     """
     lease = core.lease
     needed = is_needed(core)
@@ -300,10 +301,10 @@ def after_event(core: ClusterCore, now_ms: int) -> None:
 
 
 def _is_awaiting_replies(core: ClusterCore, now_ms: int) -> bool:
-    """Return whether this primary, resuming from a suspension, awaits a PONG from a node that may have its slots.
+    """Return whether this primary must keep clients on hold for a PONG from a node that may have taken its slots.
 
-    Those nodes are its live replicas and any node that an UPDATE named as the owner. Each is awaited for only a
-    fraction of the node timeout.
+    Used when the process resumes from a suspension. The nodes in question are this primary's live replicas and any node
+    that an UPDATE named as the owner. Each is awaited for only a fraction of the node timeout.
     """
     lease, timeout_ms = core.lease, core.settings.node_timeout_ms
     if now_ms - lease.revalidating_since_ms <= timeout_ms // REPLICA_WAIT_DIVISOR:
@@ -322,7 +323,7 @@ def _is_awaiting_replies(core: ClusterCore, now_ms: int) -> bool:
 
 
 def _end_revalidation(lease: Lease) -> None:
-    """Stop holding clients after a suspension, by resetting the fields of `lease` that track the ownership check."""
+    """End the check of slot ownership that follows a suspension of the process, so that clients are no longer held."""
     lease.revalidating_since_ms = lease.round_started_ms = 0
     lease.in_second_round = False
     lease.alleged_owners.clear()

@@ -218,10 +218,10 @@ class ClusterMachine(ClusterCore):
         return self.outbox.finish()
 
     def check_lease(self, now_ms: int) -> list[Effect]:
-        """Renew the lease and request write confirmation now, without waiting for the next tick. Return the effects.
+        """Ping or query other nodes now, if needed to renew the lease or confirm writes, and return the effects.
 
-        Call this when a request arrives after `serves_until_ms` or with a time before the last tick, or when replies
-        are still withheld after `reply_deadline_ms`.
+        This is what the next tick would do. Call it when a request arrives after `serves_until_ms` or with a time
+        before the last tick, or when replies are still withheld after `reply_deadline_ms`.
         """
         lease.check_and_renew(self, now_ms)
         write_confirmation.request_confirmation(self, now_ms)
@@ -236,28 +236,35 @@ class ClusterMachine(ClusterCore):
         return lease.serves_until_ms(self)
 
     def on_writes(self, now_ms: int) -> list[Effect]:
-        """Record executed client writes, ask the replicas to confirm them if that is due, and return the effects.
+        """Record that client writes have run, ask the replicas to acknowledge them if that is due, and return the effects.
 
-        The writes end at the replication offset `stream_end`. From `next_confirmation_request_ms` on, call this before
-        sending their replies.
+        Call this before replying to writes, if the time `next_confirmation_request_ms` has been reached.
+        `self.stream_end` must be the replication offset after the writes.
         """
         write_confirmation.on_writes(self, now_ms)
         return self._finish_step(now_ms)
 
     def on_getack_sent(self) -> None:
-        """Record the replication offset just after a REPLCONF GETACK, so that later writes can be told apart from it.
+        """Store the replication offset at the end of the REPLCONF GETACK that was just sent to the replicas.
 
-        Call this once the `RequestReplicaAcks` effect has been applied and `stream_end` includes the GETACK.
+        If the offset later grows beyond that, there are newer writes that the replicas' answers do not confirm. Call
+        this once the `RequestReplicaAcks` effect has been applied and `stream_end` includes the GETACK.
         """
         self.confirmation.getack_end_offset = self.stream_end
 
     @property
     def is_awaiting_replica_acks(self) -> bool:
-        """Whether a GETACK is outstanding, so that replica acknowledgements should be passed to `on_replica_ack`."""
+        """Whether this primary has sent REPLCONF GETACK to confirm writes and is still waiting for the replicas' answers.
+
+        While it is, pass each REPLCONF ACK to `on_replica_ack`.
+        """
         return self.confirmation.required_offset is not None
 
     def on_replica_ack(self, ip: str, port: int, offset: int, now_ms: int) -> list[Effect]:
-        """Report that the replica at `ip`:`port` has acknowledged the stream up to `offset`, and return the effects."""
+        """Record that the replica at `ip`:`port` has acknowledged the replication stream up to `offset`.
+
+        This may confirm pending writes, so that their replies can be sent. Returns the effects.
+        """
         write_confirmation.on_replica_ack(self, ip, port, offset, now_ms)
         return self._finish_step(now_ms)
 
@@ -276,9 +283,9 @@ class ClusterMachine(ClusterCore):
 
     @property
     def next_confirmation_request_ms(self) -> int | None:
-        """The time from which the caller must call `on_writes` after executing writes, so that they get confirmed.
+        """The time from which executed writes must be reported to `on_writes`, which asks the replicas to confirm them.
 
-        0 means at once, and None that writes currently need no confirmation.
+        Earlier writes need no report. 0 means report at once, and None that writes currently need no confirmation.
         """
         return write_confirmation.next_request_ms(self)
 
@@ -319,9 +326,10 @@ class ClusterMachine(ClusterCore):
         return self._finish_step(now_ms)
 
     def on_writes_paused(self, offset: int, now_ms: int) -> list[Effect]:
-        """Send the final replication `offset` to the replica that requested a manual failover, and return the effects.
+        """Send this paused primary's replication `offset` to the replica that requested a manual failover.
 
-        Call this once the `PauseWrites` effect has been applied.
+        The replica catches up to that offset before it takes over. Call this once the `PauseWrites` effect has been
+        applied. Returns the effects.
         """
         self.offset = offset
         manual_failover.on_writes_paused(self, now_ms)
@@ -341,10 +349,10 @@ class ClusterMachine(ClusterCore):
         restarts.on_stream_started(self)
 
     def can_accept_full_sync(self, offset: int) -> bool:
-        """Return whether this replica may discard its data for a full sync whose replication offset is `offset`.
+        """Return whether this replica may discard its data for a full sync from a primary at the replication `offset`.
 
-        It may not if `offset` is below its own, which means that the primary has lost data, and it can still fail over
-        instead.
+        False if `offset` is below the replica's own offset and the replica is able to fail over. The primary has then
+        lost data, and the replica should replace it instead.
         """
         return restarts.can_accept_full_sync(self, offset)
 
@@ -356,9 +364,10 @@ class ClusterMachine(ClusterCore):
         return self._finish_step(now_ms)
 
     def should_defer_full_sync(self, offset: int) -> bool:
-        """Return whether this just-restarted primary must postpone a full sync, because the replica may have more data.
+        """Return whether this just-restarted primary must postpone the full sync of a replica that may have more data.
 
-        `offset` is the replica's replication offset. The sync would overwrite its data before it can take over.
+        `offset` is the replica's replication offset. The sync would overwrite the replica's data before the replica
+        could take over.
         """
         return restarts.should_defer_full_sync(self, offset)
 
@@ -386,9 +395,10 @@ class ClusterMachine(ClusterCore):
         return self.slotmap.owner_count
 
     def on_verified_header(self, sender: Member, header: BusHeader, now_ms: int) -> None:
-        """Record the current epoch and replication offset in a trusted `header` (one from a link that this node opened).
+        """Update this node's current epoch and the recorded replication offset of `sender` from a trusted `header`.
 
-        If `sender` is this replica's primary, also notice whether it has paused for a manual failover or has lost data.
+        A header is trusted if it came on a link that this node opened. If `sender` is this replica's primary, also
+        record its final offset if it has paused for a manual failover, and request a failover if it has lost data.
         """
         epochs.update_epoch_and_offset(self, sender, header, now_ms)
         manual_failover.record_paused_offset(self, sender, header)
@@ -406,26 +416,27 @@ class ClusterMachine(ClusterCore):
             voting.resolve_votes(self, sender, now_ms)
 
     def on_unverified_ping(self, sender: Member, header: BusHeader, link: BusLink, now_ms: int) -> None:
-        """Send UPDATEs on `link` if a PING or MEET from an unproven `sender` claims slots that have a newer owner.
+        """Send UPDATEs on `link` if the `header` of a PING or MEET claims slots that have a newer owner.
 
-        `link` is inbound, so the claim is not applied. If it shows that this restarted primary has been replaced, this
-        node resumes answering pings.
+        The claim is not applied: `link` is inbound, so the identity of `sender` is unproven. If this primary has
+        stopped answering pings so that a replica replaces it, a newer claim to its slots also ends that silence.
         """
         restarts.unmute_if_superseded(self, header, now_ms)
         claims.correct_unverified_claim(self, sender, header, link)
 
     def on_unverified_update(self, sender: Member, update: Update, now_ms: int) -> None:
-        """Record that an UPDATE from an unproven `sender` names another owner for this primary's slots. It is not applied.
+        """Remember that an UPDATE from an unproven `sender` names another owner for this primary's slots.
 
-        A primary that is resuming from a suspension then waits for that owner's answer before it serves. The gossip
-        layer pings the owner.
+        The slot map is not changed. The only effect is that a primary resuming from a suspension of its process does
+        not serve until the named owner, which the gossip layer pings, has answered.
         """
         lease.on_alleged_owner(self, update, now_ms)
 
     def on_message(self, sender: Member, message: Message, link: BusLink, now_ms: int) -> None:
-        """Pass an UPDATE, vote request, vote or MFSTART from `sender` to its handler, or deliver a pub/sub message.
+        """Act on a bus `message` from `sender` that is neither a ping nor a FAIL.
 
-        Module messages are ignored.
+        An UPDATE reassigns slots, a vote request is granted or denied, a vote is counted, an MFSTART pauses writes for
+        a manual failover, and a pub/sub message is delivered to local subscribers. Module messages are ignored.
         """
         if isinstance(message, Update):
             claims.on_update(self, message)

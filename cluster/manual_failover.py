@@ -70,10 +70,10 @@ def start_failover(core: ClusterCore, mode: FailoverMode, now_ms: int) -> None:
 
 
 def on_mfstart(core: ClusterCore, replica: Member, now_ms: int) -> None:
-    """Pause writes on this primary because its `replica` has requested a manual failover (an MFSTART message).
+    """Pause writes on this primary because `replica` has requested a manual failover (an MFSTART message).
 
-    `on_writes_paused` continues once they are paused. The request is ignored if `replica` is not this node's, or while
-    a slot migration is being finalized.
+    Does nothing if `replica` does not replicate this node, or while a slot migration is being finalized. Once writes
+    are paused, `on_writes_paused` sends the replica the offset that it must reach.
     """
     if replica.primary is not core.myself or core.myself.is_replica:
         return
@@ -90,9 +90,7 @@ def on_mfstart(core: ClusterCore, replica: Member, now_ms: int) -> None:
 
 
 def on_writes_paused(core: ClusterCore, now_ms: int) -> None:
-    """Send the final offset (`core.offset`) to the replica that requested the failover, once this primary has paused
-    writes.
-    """
+    """Tell the replica that requested a manual failover that this primary has paused writes, and at which offset."""
     if core.manual_failover.replica is not None:
         core.manual_failover.paused = True
         core.outbox.mark_changed(update_state=False)  # Save the agreement, so that it survives a restart.
@@ -100,14 +98,21 @@ def on_writes_paused(core: ClusterCore, now_ms: int) -> None:
 
 
 def _send_offset_to_replica(core: ClusterCore, now_ms: int) -> None:
-    """Send a PONG, whose header carries the offset and the PAUSED flag, to the replica that requested the failover."""
+    """Send this paused primary's replication offset to the replica that requested a manual failover.
+
+    The offset travels in the header of a PONG, with the PAUSED flag.
+    """
     replica = None if core.manual_failover.replica is None else core.members.get(core.manual_failover.replica)
     if replica is not None and replica.link is not None:
         core.gossip.send_ping(replica.link, MessageType.PONG, now_ms)
 
 
 def record_paused_offset(core: ClusterCore, sender: Member, header: BusHeader) -> None:
-    """On a replica in a manual failover, record the primary's final offset from its first header with the PAUSED flag."""
+    """On a replica in a manual failover, record the replication offset at which its primary has paused writes.
+
+    The offset is taken from `header`. Does nothing unless `sender` is the primary and this is its first header with the
+    PAUSED flag.
+    """
     manual = core.manual_failover
     if not manual.deadline_ms or manual.primary_offset is not None or not header.message_flags & MessageFlag.PAUSED:
         return
@@ -117,7 +122,10 @@ def record_paused_offset(core: ClusterCore, sender: Member, header: BusHeader) -
 
 
 def tick(core: ClusterCore, now_ms: int) -> None:
-    """End a manual failover that has timed out. Until then, a paused primary resends its final offset on every tick."""
+    """End a manual failover that has timed out, which resumes writes on the primary. Called on every tick.
+
+    Before the timeout, a primary that has paused writes resends its replication offset to the replica instead.
+    """
     manual = core.manual_failover
     if not manual.deadline_ms:
         return
@@ -131,11 +139,11 @@ def tick(core: ClusterCore, now_ms: int) -> None:
 
 
 def _is_awaiting_outcome(core: ClusterCore, now_ms: int) -> bool:
-    """Return whether writes must stay paused after a manual failover timed out, in case the replica won.
+    """Return whether this primary must keep writes paused after a manual failover timed out, in case the replica won.
 
-    If so, pings the replica and extends the pause, waiting up to `OUTCOME_WAIT_MS` for its answer. A primary that was
-    suspended has no other way to learn whether the replica won. The replica's deadline is the earlier one, so it cannot
-    win after it has answered.
+    While the outcome is unknown, this also pings the replica and extends the pause, for at most `OUTCOME_WAIT_MS`. A
+    primary that was suspended has no other way to learn the outcome. The replica's own deadline is the earlier one, so
+    the replica cannot win after it has answered.
     """
     manual = core.manual_failover
     replica = None if manual.replica is None else core.members.get(manual.replica)
@@ -149,9 +157,10 @@ def _is_awaiting_outcome(core: ClusterCore, now_ms: int) -> bool:
 
 
 def allow_start_if_caught_up(core: ClusterCore) -> None:
-    """Let the election start once this replica has reached exactly the paused primary's final offset.
+    """In a manual failover, let this replica request votes once it has reached the offset at which its primary paused.
 
-    The replication link must be up: after a restart both nodes may advertise offset 0 while only the primary has data.
+    The offsets must be equal, and the replication link must be up: after a restart both nodes may advertise offset 0
+    while only the primary has data.
     """
     manual = core.manual_failover
     if not manual.deadline_ms or manual.can_start or not core.replication_link.connected or not core.has_shard_data:

@@ -95,10 +95,10 @@ class ExportJob(MigrationJob):
         pause_ms: int,
         timeout_ms: int,
     ) -> None:
-        """Create the source's side of the migration `name` of the slot `ranges` to `target`, in stage CONNECTING.
+        """Create the source's side of the migration `name`, which moves the slot `ranges` from `source` to `target`.
 
-        `pause_ms` limits how long writes may be paused before the target is permitted to take over. The job fails if
-        the target is silent for `timeout_ms`.
+        The job starts in stage CONNECTING. It fails if the target is silent for `timeout_ms`, or if writes to the slots
+        have been paused for `pause_ms` and the target has not yet asked to take over.
         """
         super().__init__(name, source, target, ranges, Stage.CONNECTING, now_ms)
         self._pause_ms = pause_ms
@@ -124,7 +124,10 @@ class ExportJob(MigrationJob):
         return job
 
     def _step(self, event: Event, now_ms: int) -> None:
-        """Advance the export's state machine by one `event`, and queue the resulting effects for `step` to return."""
+        """Advance the export on one `event`: send the snapshot, pause writes, hand over the slots, or end the job.
+
+        The actions are queued as effects, which `step` returns.
+        """
         match event:
             case StageReached(stage):
                 self._enter_stage(stage, now_ms)
@@ -156,9 +159,10 @@ class ExportJob(MigrationJob):
                 self._tick(now_ms)
 
     def _on_peer_message(self, message: SyncSlotsMessage, now_ms: int) -> None:
-        """Handle the target's CLUSTER SYNCSLOTS message: a keepalive, or a request to pause writes or take the slots.
+        """Act on the target's CLUSTER SYNCSLOTS `message`: pause writes to the slots, or permit the target to take them.
 
-        A message that does not fit the stage fails the job, unless the target has already been permitted to take over.
+        An ACK only resets the timeout. A message that is out of order fails the job, unless the target already has
+        permission to take over.
         """
         self.acked_ms = now_ms
         if message is SyncSlotsMessage.ACK:
@@ -189,7 +193,8 @@ class ExportJob(MigrationJob):
     def _on_failure(self, reason: str, connection_lost: bool, now_ms: int) -> None:
         """Fail the export with `reason`, unless the target has already been permitted to take over the slots.
 
-        In that case the job must learn the outcome first, and `connection_lost` only makes it ask the target sooner.
+        After that permission, the job continues until it knows whether the target took the slots. If `connection_lost`
+        is true, it asks the target about that sooner.
         """
         if self.stage is not Stage.FAILOVER_GRANTED:
             self._abort(Stage.FAILED, reason, now_ms)
@@ -200,10 +205,10 @@ class ExportJob(MigrationJob):
             self._queried_ms = now_ms - QUERY_INTERVAL_MS // 2
 
     def _on_ownership(self, status: OwnershipStatus, now_ms: int) -> None:
-        """React to the current owner of the slots in `status`: succeed if it is the target, fail if it is a third node.
+        """End the export if `status` shows a new owner of the slots: as a success if that is the target, else as a failure.
 
-        The job also fails if this node is no longer a primary. If this node still owns the slots well after permitting
-        the target to take them, it starts or continues reclaiming them.
+        The job also fails if this node is no longer a primary. If the target was permitted to take the slots but failed
+        without doing so, this source keeps them under a new config epoch, and the job fails once a majority knows that.
         """
         self._failing_over = status.failing_over
         if status.owner == self.target:
@@ -219,10 +224,11 @@ class ExportJob(MigrationJob):
             self._reclaim_if_target_failed(status, now_ms)
 
     def _reclaim_if_target_failed(self, status: OwnershipStatus, now_ms: int) -> None:
-        """Keep the slots on this source if the target, which was permitted to take them, failed without claiming them.
+        """Keep the slots on this source if `status` shows that the target failed before using its permission to take them.
 
-        First pings the primaries, and reclaims the slots only shortly after a majority has answered. Any claim by the
-        target that they know of would come with those answers or just after them.
+        This takes several calls: the first pings the primaries, and the slots are reclaimed only shortly after a
+        majority has answered. If any of the primaries knew of a claim by the target, this node would have heard of it
+        by then.
         """
         if not status.peer_failed:
             self._polled_ms = 0
@@ -250,7 +256,7 @@ class ExportJob(MigrationJob):
     def _tick(self, now_ms: int) -> None:
         """Fail the export if the target is silent or writes are paused for too long, and otherwise send keepalives.
 
-        Once the target has been permitted to take the slots, periodically ask it whether it has done so instead.
+        Once the target has permission to take the slots, only ask the target periodically whether it has taken them.
         """
         if self.stage is Stage.FAILOVER_GRANTED:
             if now_ms - self._queried_ms >= QUERY_INTERVAL_MS:
@@ -268,7 +274,7 @@ class ExportJob(MigrationJob):
         self._finish_and_resume(stage, message, now_ms)
 
     def _finish_and_resume(self, stage: Stage, message: str, now_ms: int) -> None:
-        """End the job in the final `stage` given, and resume writes if they were paused."""
+        """End the export in the final `stage`, with `message` as any failure's reason, and resume any paused writes."""
         paused = self.stage in _PAUSED_STAGES
         self.paused_ms = now_ms - self.paused_ms if paused else 0
         self._finish(stage, message, now_ms)
@@ -324,8 +330,8 @@ class ImportJob(MigrationJob):
     def from_saved_grant(cls, grant: SlotGrant, target: NodeId, now_ms: int, epoch: int) -> ImportJob:
         """Recreate the import job of a target that restarted just after taking the slots, before the source had noticed.
 
-        `grant` is the source's permission to take them, as saved in nodes.conf. The slots count as the source's again
-        until the job has heard from it. `epoch` is the target's config epoch.
+        `grant` is the source's permission to take the slots, as saved in nodes.conf, and `epoch` is the target's config
+        epoch. The slots count as the source's again until the source has answered a ping.
         """
         job = cls(grant.job, grant.peer, target, grant.ranges, now_ms, timeout_ms=0)
         job.stage, job._claim_epoch = Stage.FAILOVER_GRANTED, epoch
@@ -337,16 +343,20 @@ class ImportJob(MigrationJob):
         self.acked_ms = now_ms
 
     def finish_on_replica(self, stage: Stage, message: str, now_ms: int) -> list[Effect]:
-        """End this replica's mirror of its primary's import, in the final `stage` reported, and return the effects.
+        """On a replica, end the job that mirrors its primary's slot import, and return the effects.
 
-        `message` is the reason for a failure. No keys are deleted here: the primary has already done that.
+        `stage` is the outcome that the primary reported, and `message` the reason for a failure. No keys are deleted
+        here: the primary has already done that.
         """
         self._finish(stage, message, now_ms)
         effects, self._effects = self._effects, []
         return effects
 
     def _step(self, event: Event, now_ms: int) -> None:
-        """Advance the import's state machine by one `event`, and queue the resulting effects for `step` to return."""
+        """Advance the import on one `event`: ask the source to pause writes, take over the slots, or end the job.
+
+        The actions are queued as effects, which `step` returns.
+        """
         match event:
             case KeysRemoved():
                 if self.stage is Stage.CLEANING_UP:
@@ -373,10 +383,10 @@ class ImportJob(MigrationJob):
                 self._tick(now_ms)
 
     def _on_peer_message(self, message: SyncSlotsMessage, now_ms: int) -> None:
-        """Advance the import on a CLUSTER SYNCSLOTS message from the source.
+        """Advance the import on a CLUSTER SYNCSLOTS `message` from the source.
 
-        At the end of the snapshot, ask the source to pause writes. Once it has, prepare to claim the slots, and take
-        them when it permits that. Until then, a message that does not fit the stage aborts the job.
+        SNAPSHOT-EOF makes this target ask the source to pause writes, PAUSED makes it prepare to claim the slots, and
+        FAILOVER-GRANTED makes it take them. Until the slots are taken, a message that is out of order aborts the job.
         """
         self.acked_ms = now_ms
         stage = self.stage
@@ -406,11 +416,12 @@ class ImportJob(MigrationJob):
             self.abort(Stage.FAILED, "Unexpected state machine transition", now_ms)
 
     def _on_ownership(self, status: OwnershipStatus, now_ms: int) -> None:
-        """Advance or abort the import according to `status`: who owns the slots, this node's role, and who has answered.
+        """Advance or abort the import according to `status`: who owns the slots, and which nodes have answered pings.
 
         The import is aborted if the slots leave the source before this node takes them, and fails if the source
-        reclaims them afterward. Answers from a majority let it go on to request the slots or, once it has them, to
-        accept writes.
+        reclaims them afterward. Once a majority has answered, this node asks the source for the slots or, if it has
+        already taken them, accepts writes to them. On a just-promoted replica, the job that mirrored its primary's
+        import ends.
         """
         self._can_bump_epoch = status.can_bump_epoch
         if self.stage is Stage.CLEANING_UP and not self._restarted:
@@ -446,10 +457,10 @@ class ImportJob(MigrationJob):
             self._request_failover_if_ready(now_ms)
 
     def _resolve_after_restart(self, status: OwnershipStatus, now_ms: int) -> None:
-        """Settle an import that a restart interrupted just after this node took the slots: take them again, or abort.
+        """Finish or abort an import that a restart interrupted just after this node had taken the slots.
 
-        Does nothing until the source and a majority have answered a ping. If the source had noticed the takeover, it
-        has stopped claiming the slots and this node takes them. Otherwise the job is aborted.
+        If `status` shows that the source has given up the slots, this node takes them again. If the source still claims
+        them, the import is aborted. Does nothing until the source and a majority have answered a ping.
         """
         if (
             not status.can_bump_epoch
@@ -476,8 +487,8 @@ class ImportJob(MigrationJob):
     def _request_failover_if_ready(self, now_ms: int) -> None:
         """Ask the source for permission to take over the slots (REQUEST-FAILOVER), if this target is ready.
 
-        It is ready once the source has paused writes, this node's replicas have the data, and a majority knows the
-        epoch in which it will claim the slots.
+        The target is ready once the source has paused writes, the target's replicas have the data, and a majority knows
+        the config epoch reserved for the takeover.
         """
         if self.stage is Stage.WAITING_FOR_PAUSED and self._replicated and self._claim_known:
             self._requested_ms = now_ms

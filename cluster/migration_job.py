@@ -61,7 +61,9 @@ class MigrationJob:
 
     @property
     def grant(self) -> SlotGrant:
-        """A `SlotGrant` with this job's name, peer and slots, for recording in nodes.conf that the target may take them."""
+        """A record of this job's name, slots and other node, saved in nodes.conf while the target may
+        take over the slots.
+        """
         return SlotGrant(self.name, self.peer, self.ranges)
 
     @property
@@ -77,14 +79,16 @@ class MigrationJob:
         return f"{{name: {self.name}, operation: {self.operation.lower()}, {where}}}"
 
     def step(self, event: Event, now_ms: int) -> list[Effect]:
-        """Process one event and return the effects. A job that has ended ignores all events."""
+        """Advance the migration by one `event`, and return the resulting effects. A job that has ended
+        ignores all events.
+        """
         if self.stage not in FINAL_STAGES:
             self._step(event, now_ms)
         effects, self._effects = self._effects, []
         return effects
 
     def _step(self, event: Event, now_ms: int) -> None:
-        """Handle `event` and append its effects. Subclasses implement this."""
+        """Advance the migration by one `event`, and queue the resulting effects for `step`. Subclasses implement this."""
         raise AssertionError("a job is an export or an import")
 
     def _enter_stage(self, stage: Stage, now_ms: int) -> None:
@@ -100,7 +104,10 @@ class MigrationJob:
         self._effects.append(JobLog(level, f"Slot migration {self.display_name} {text}"))
 
     def _finish(self, stage: Stage, message: str, now_ms: int) -> None:
-        """Enter the final `stage`, log the outcome, and emit the effects that close the connection and end the job."""
+        """End the job in the final `stage`, with `message` as any failure's reason.
+
+        Queues the effects that log the outcome and close the connection to the other node.
+        """
         self.message = message
         self._enter_stage(stage, now_ms)
         level = Level.WARNING if stage is Stage.FAILED else Level.NOTICE

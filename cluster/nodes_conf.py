@@ -95,9 +95,9 @@ def _format_ranges(ranges: Iterable[SlotRange]) -> str:
 
 
 def _format_node(state: SavedState, node: SavedNode, port_name: str) -> str:
-    """Return the nodes.conf line for `node`. This node's own line includes the migrating and importing slots in `state`.
+    """Return the nodes.conf line for `node`. The `myself` line also lists the migrating and importing slots of `state`.
 
-    `port_name` is "tls-port" or "tcp-port": the field under which the node's other client port is written.
+    `port_name` is "tls-port" or "tcp-port": the name of the field that holds the node's secondary client port.
     """
     fields = [
         node.id,
@@ -215,7 +215,10 @@ def parse_nodes_conf(data: bytes) -> SavedState:
 
 
 def is_complete(data: bytes) -> bool:
-    """Return whether the file ends with a `vars` line and a newline. A truncated file can otherwise look valid."""
+    """Return whether `data`, the content of nodes.conf, is complete: it ends with a `vars` line and a newline.
+
+    A truncated file can otherwise look valid.
+    """
     return data.endswith(b"\n") and data.rstrip().rpartition(b"\n")[2].startswith(b"vars ")
 
 

@@ -54,9 +54,10 @@ class ClusterOperations:
     """
 
     def __init__(self, core: ClusterCore, finish_step: Callable[[int], list[Effect]]) -> None:
-        """Create the administrative CLUSTER operations on the node state `core`.
+        """Create the object that implements MEET, SETSLOT and the other administrative CLUSTER commands on `core`.
 
-        Each operation ends by calling `finish_step` with the current time, and returns the effects that this gives.
+        `finish_step(now_ms)` must update the cluster state and return the queued effects. Each operation calls it last
+        and returns its result.
         """
         self._core = core
         self._finish_step = finish_step
@@ -227,9 +228,12 @@ class ClusterOperations:
     def validate_setslot(
         self, request: SetSlotRequest, has_keys_in_slot: bool, *, from_primary: bool = False
     ) -> Member | None:
-        """Check that a SETSLOT could be applied, and return the member that it names (None for STABLE).
+        """Check that the CLUSTER SETSLOT `request` could be applied, and return the member that it names (None for STABLE).
 
-        Raises: ClusterError with Redis's reply if it could not.
+        A primary may not give away a slot in which it holds keys (`has_keys_in_slot`). A replica accepts the command
+        only if it was replicated `from_primary`.
+
+        Raises: ClusterError with Redis's reply if the request would be refused.
         """
         self.check_setslot_role(from_primary=from_primary)
         core, slot = self._core, request.slot
@@ -335,10 +339,11 @@ class ClusterOperations:
         return self.set_slot(SetSlotRequest(slot, SlotAction.NODE, node), has_keys_in_slot, now_ms)
 
     def _set_slot_owner(self, slot: int, member: Member, has_keys_in_slot: bool, now_ms: int) -> None:
-        """Apply a validated SETSLOT NODE: assign `slot` to `member`, and record the import or export.
+        """Assign `slot` to `member` for a validated SETSLOT NODE, and remember from or to which node the slot moved.
 
-        An import bumps the config epoch. A primary that gives away its last slot becomes a replica, if replica
-        migration is allowed.
+        Any migrating mark is cleared unless this node still holds keys in the slot (`has_keys_in_slot`). Receiving the
+        slot bumps this node's config epoch. A primary that gives away its last slot becomes a replica of `member`, if
+        replica migration is allowed.
         """
         core = self._core
         myself = core.myself
@@ -387,8 +392,9 @@ class ClusterOperations:
     def grant_slots(self, grant: SlotGrant, now_ms: int) -> list[Effect]:
         """On a migration's source, record that the target may take the slots in `grant`, and return the effects.
 
-        The target's claim is then accepted even if it owns no other slot. The record is on disk before the target
-        learns of it. A source that restarts must not serve the slots until it knows whether the target has taken them.
+        The target's claim is then accepted even if the target owns no other slot. The record is saved to nodes.conf
+        before the target is told: a source that restarts must not serve the slots until it knows whether the target has
+        taken them.
         """
         self._core.slotmap.grants[grant.job] = grant
         # If the slots were recently imported from the target, stop defending them.
@@ -407,9 +413,9 @@ class ClusterOperations:
         return self._finish_step(now_ms)
 
     def reserve_epoch(self, now_ms: int) -> tuple[int, list[Effect]]:
-        """On a migration's target, choose the config epoch in which it will claim the slots. Return it and the effects.
+        """Choose the config epoch in which this migration target will claim the slots, and return (epoch, effects).
 
-        The epoch is above all known ones, and the next higher one is advertised as the current epoch. Once a majority
+        The chosen epoch is above all known ones, and this node's current epoch is set one higher still. Once a majority
         has seen that, no election can be won in the chosen epoch or below. So a replica that replaces the source always
         overrides the target's claim, never the reverse.
         """
@@ -420,10 +426,10 @@ class ClusterOperations:
         return epoch, self._finish_step(now_ms)
 
     def take_slots(self, grant: SlotGrant, epoch: int, now_ms: int) -> list[Effect]:
-        """On a migration's target, become the owner of the slots in `grant` and announce that. Return the effects.
+        """On a migration's target, become the owner of the slots in `grant`, announce that, and return the effects.
 
-        This node's config epoch is raised to `epoch`, which comes from `reserve_epoch`. If this node restarts before
-        the source has noticed (`revoke_grant`), it does not insist on the slots.
+        This node's config epoch is raised to `epoch`, which comes from `reserve_epoch`. Until `revoke_grant` is called,
+        a restart of this node gives the slots back to the source, which may not have noticed the takeover.
         """
         core = self._core
         core.slotmap.accepted_grants[grant.job] = grant
@@ -436,7 +442,8 @@ class ClusterOperations:
     def reclaim_slots(self, now_ms: int) -> list[Effect]:
         """On the source of a failed migration, keep the slots by announcing a config epoch above any of the target's.
 
-        The target may have recorded a takeover that no other node has seen. It then loses the slots when it comes back.
+        The target may have recorded a takeover that no other node has seen. If so, the target loses the slots when it
+        comes back. Returns the effects.
         """
         core = self._core
         core.current_epoch = epochs.max_known_epoch(core) + len(core.members) + 1
@@ -445,10 +452,10 @@ class ClusterOperations:
         return self._finish_step(now_ms)
 
     def ping_primaries(self, now_ms: int) -> list[Effect]:
-        """Ping all connected primaries now, and return the effects. `has_answered_since` tells when a majority has
-        answered.
+        """Ping all connected primaries now, and return the effects.
 
-        By then those primaries know which slots this node claims, and have sent UPDATEs first if the claim is stale.
+        Use `has_answered_since` to find out when a majority has answered. A primary that has answered knows which slots
+        this node claims, and has already sent UPDATEs if the claim is stale.
         """
         core = self._core
         for member in core.members.values():
@@ -458,11 +465,9 @@ class ClusterOperations:
         return self._finish_step(now_ms)
 
     def has_answered_since(self, since_ms: int, node: NodeId | None = None) -> bool:
-        """Return whether a majority of the voters has answered a ping sent at `since_ms` or later.
+        """Return whether `node`, or by default a majority of the voters, has answered a ping sent at `since_ms` or later.
 
-        This node counts for itself.
-
-        If `node` is given, return whether that node has.
+        If this node is a voter, it counts toward the majority.
         """
         core = self._core
         if node is not None:
@@ -480,9 +485,10 @@ class ClusterOperations:
         core = self._core
 
         def has_answered(node: NodeId | None = None) -> bool:
-            """Return whether `node`, or by default a majority of voters, has answered a ping sent at `polled_ms` or later.
+            """Return whether `node`, or by default a majority of the voters, has answered the migration job's pings.
 
-            False if `polled_ms` is None.
+            Only pings sent at or after `polled_ms`, when the job pinged the primaries, count. False if the job has not
+            pinged.
             """
             return polled_ms is not None and self.has_answered_since(polled_ms, node)
 

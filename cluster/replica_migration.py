@@ -20,10 +20,10 @@ def _count_working_replicas(primary: Member) -> int:
 
 
 def migrate_if_needed(core: ClusterCore, now_ms: int) -> None:
-    """Make this replica follow a primary that has had no working replica for five seconds (replica migration).
+    """Switch this replica to another primary that has had no working replica for five seconds (replica migration).
 
-    Only one replica moves: that with the lowest ID among the primaries with the most replicas, subject to
-    `cluster-migration-barrier`. Called on every tick.
+    Only one replica in the cluster moves: among the replicas of the primaries that have the most, the one with the
+    lowest ID. It must leave at least `cluster-migration-barrier` replicas behind. Called on every tick.
     """
     own_primary = core.myself.primary
     if own_primary is None or not core.ok or not core.settings.allow_replica_migration:

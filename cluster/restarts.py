@@ -116,10 +116,10 @@ def should_wait_for_replica(core: ClusterCore, now_ms: int) -> bool:
 
 
 def unmute_if_superseded(core: ClusterCore, header: BusHeader, now_ms: int) -> None:
-    """Resume answering pings if `header` claims this restarted primary's slots in a higher config epoch.
+    """Resume answering pings if `header` shows that another node claims this primary's slots in a higher config epoch.
 
-    The primary had stopped answering so that a replica with more data would take over. The sender of `header` is
-    unproven, and the claim can only be checked by exchanging pings with the other nodes.
+    A restarted primary stops answering so that a replica with more data takes over. The sender of `header` is unproven,
+    and its claim can be checked only by exchanging pings with the other nodes.
     """
     has_higher_epoch = header.config_epoch > core.myself.config_epoch
     if core.gossip.muted and has_higher_epoch and int.from_bytes(header.slots, "little") & core.slotmap.bits(core.myself.id):
@@ -135,9 +135,10 @@ def _stop_waiting(core: ClusterCore, now_ms: int) -> None:
 
 
 def should_defer_full_sync(core: ClusterCore, offset: int) -> bool:
-    """Return whether this just-restarted primary must postpone a full sync, because the replica may have more data.
+    """Return whether this just-restarted primary must postpone the full sync of a replica that may have more data.
 
-    That is so while the primary is still loading, or if the replica's replication `offset` is above its own.
+    True while the primary is still loading its data file, or if the replica's replication `offset` is above the
+    primary's.
     """
     recovery, myself = core.recovery, core.myself
     undecided = core.rejoining or recovery.waiting_since_ms is not None
@@ -162,8 +163,8 @@ def _can_request_failover(core: ClusterCore) -> bool:
 def can_replace_primary(core: ClusterCore, primary: Member) -> bool:
     """Return whether this replica may start a failover if `primary` turns out to have lost data in a restart.
 
-    It must have synced with that primary since its own start, hold data, be allowed to fail over, and not have
-    abandoned an earlier attempt.
+    The replica must have synced with `primary` since the replica's process started. It must also hold data, be allowed
+    to fail over, and not have abandoned an earlier attempt.
     """
     return _can_request_failover(core) and core.recovery.synced_with == primary.id
 
@@ -180,9 +181,10 @@ def on_data_loaded(core: ClusterCore, shard: str) -> None:
 
 
 def check_primary_offset(core: ClusterCore, sender: Member, header: BusHeader, now_ms: int) -> None:
-    """Start a failover if `header` shows that this replica's primary has a lower replication offset. It has then lost data.
+    """Request a failover if `header` shows that this replica's primary has lost data, as in a restart.
 
-    Called for every trusted message. Acts only on those from the primary while the replication link is down.
+    The sign of that is a replication offset below the replica's own. Does nothing unless `sender` is this replica's
+    primary and the replication link is down. Called for every trusted message.
     """
     recovery = core.recovery
     if sender is not core.myself.primary or core.replication_link.connected:
@@ -206,10 +208,10 @@ def check_primary_offset(core: ClusterCore, sender: Member, header: BusHeader, n
 
 
 def can_accept_full_sync(core: ClusterCore, offset: int) -> bool:
-    """Return whether this replica may discard its data for a full sync whose replication offset is `offset`.
+    """Return whether this replica may discard its data for a full sync from a primary at the replication `offset`.
 
-    It may not if `offset` is below its own, which means that the primary has lost data, and it can still fail over
-    instead.
+    False if `offset` is below the replica's own offset and the replica is able to fail over. The primary has then lost
+    data, and the replica should replace it instead.
     """
     primary = core.myself.primary
     return primary is None or not can_replace_primary(core, primary) or offset >= core.offset
@@ -255,9 +257,10 @@ def _abandon_failover(core: ClusterCore) -> None:
 
 
 def on_election_won(core: ClusterCore, former: Member, now_ms: int) -> None:
-    """Record that this node has replaced the restarted primary `former`, so that it waits before serving.
+    """Make this newly elected node wait before serving, because the restarted primary `former` may still be serving.
 
-    `former` may keep serving until it learns of that. The wait ends when it steps down, or after one node timeout.
+    `former` does not know yet that it has been replaced. The wait ends when `former` steps down, or after one node
+    timeout.
     """
     core.recovery.former_primary = former.id
     core.recovery.former_lease_end_ms = now_ms + core.settings.node_timeout_ms
@@ -283,7 +286,10 @@ def _has_stepped_down(core: ClusterCore, former: Member) -> bool:
 
 
 def on_stream_started(core: ClusterCore) -> None:
-    """Record that this replica is in sync with its primary, and drop any attempt to replace it after its restart."""
+    """Record that this replica has synced with its primary and is receiving the replication stream.
+
+    Also cancels any failover that the replica had requested because the primary restarted with less data.
+    """
     recovery, primary = core.recovery, core.myself.primary
     if primary is not None:
         core.has_foreign_data, core.shared_history_end, core.last_synced_shard = False, None, primary.shard_id

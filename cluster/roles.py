@@ -49,10 +49,10 @@ def _is_from_other_shard(replica: Member, primary: Member) -> bool:
 
 
 def _follow_new_primary(core: ClusterCore, sender: Member) -> None:
-    """If `sender` is this replica's primary and has become a replica itself, replicate its new primary.
+    """If `sender` is this replica's primary and has become a replica itself, replicate the primary of `sender` instead.
 
-    This may be the first news of a failover. The slots have then been reassigned already, so the successor's own claim
-    would trigger nothing.
+    The demotion may be the first news of a failover. The slots have then been reassigned already, so the successor's
+    own claim would not make this replica switch.
     """
     successor = sender.primary
     if core.myself.primary is not sender or successor is None or successor is core.myself:
@@ -65,10 +65,10 @@ def _follow_new_primary(core: ClusterCore, sender: Member) -> None:
 
 
 def _demote_member(core: ClusterCore, sender: Member, primary: Member | None, header: BusHeader) -> None:
-    """Record that `sender`, known as a primary, has become a replica of `primary` (None if unknown).
+    """Record that `sender`, so far known as a primary, has become a replica of `primary` (None if unknown).
 
-    If both are in one shard, this was a failover, and the slots of `sender` pass to `primary` unless `header` is stale.
-    Otherwise they become unassigned.
+    If both are in one shard, this was a failover, and the slots of `sender` pass to `primary`. If they are not, or if
+    `header` has an outdated config epoch, the slots become unassigned.
     """
     same_shard = primary is not None and primary.shard_id is not None and primary.shard_id == sender.shard_id
     if primary is not None and same_shard and primary is not core.myself:

@@ -99,8 +99,10 @@ def route(
 
 
 def _error_while_down(cluster: ClusterMachine, writes: bool, sharded_pubsub: bool) -> Redirect | None:
-    """Return the CLUSTERDOWN error for a request while the cluster state is fail, or None if the settings allow the
-    request.
+    """Return the CLUSTERDOWN error for a request while the cluster state is fail, or None if it may be served anyway.
+
+    A `sharded_pubsub` request is served if `cluster-allow-pubsubshard-when-down` is set. Any other is served if
+    `cluster-allow-reads-when-down` is set and `writes` is false.
     """
     settings = cluster.settings
     if sharded_pubsub:

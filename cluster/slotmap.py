@@ -78,7 +78,10 @@ class RecentImport(Struct):
 
     @property
     def bits(self) -> int:
-        """A bitmask (bit n is slot n) of all the imported slots, whether or not their previous owner still claims them."""
+        """A bitmask (bit n is slot n) of the slots in this record, which were received from one node with SETSLOT NODE.
+
+        It includes those that the previous owner still claims.
+        """
         return self.unreleased | self.released
 
 
@@ -206,9 +209,9 @@ class SlotMap:
         return touched
 
     def record_import(self, bits: int, source: NodeId, now_ms: int) -> None:
-        """Record that the slots in the bitmask `bits` came from `source` with SETSLOT NODE.
+        """Record that the slots in the bitmask `bits` were imported from the node `source` with SETSLOT NODE.
 
-        Its stale claims to them are then ignored.
+        While the record exists, stale claims by `source` to those slots are ignored.
         """
         recent = self.recent_imports.setdefault(source, RecentImport())
         recent.unreleased |= bits

@@ -92,10 +92,12 @@ def parse_slot_assignment(arguments: Sequence[bytes], is_assigned: Callable[[int
 
 
 def parse_range_assignment(arguments: Sequence[bytes], is_assigned: Callable[[int], bool], *, adding: bool) -> list[int]:
-    """Parse and validate the arguments of ADDSLOTSRANGE (if `adding`) or DELSLOTSRANGE, and return the slots in the
-    order given.
+    """Parse and validate the `start end` pairs of ADDSLOTSRANGE (if `adding`) or DELSLOTSRANGE, and return the slots.
 
-    Like `parse_slot_assignment`, except that each range is checked before the next is parsed, as in Redis.
+    The slots are in the order given. `is_assigned` returns whether a slot has an owner. As in Redis, each range is
+    checked before the next is parsed.
+
+    Raises: SlotError with Redis's message if a slot is invalid, repeated, or already in the requested state.
     """
     return _validate_assignment(
         (slot for start, end in parse_ranges(arguments) for slot in range(start, end + 1)), is_assigned, adding

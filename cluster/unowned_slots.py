@@ -48,8 +48,8 @@ def claim_unowned_slots(core: ClusterCore, now_ms: int) -> None:
 def _slots_exported_to_demoted_nodes(core: ClusterCore) -> int:
     """Return a bitmask of the slots that this shard gave to a node that is now a replica, and that no node claims.
 
-    Also removes the slots of such nodes that some node does claim from `recent_exports`, the record of slots given
-    away.
+    As a side effect, slots given to such a node that do have a claimant are removed from `recent_exports`, the record
+    of slots given away.
     """
     slotmap, found = core.slotmap, 0
     for target in [node for node in slotmap.recent_exports if node in core.members and core.members[node].is_replica]:
@@ -64,8 +64,8 @@ def _slots_exported_to_demoted_nodes(core: ClusterCore) -> int:
 def _has_waited_long_enough(core: ClusterCore, slot: int, since_ms: int, now_ms: int) -> bool:
     """Return whether this node has waited long enough to take `slot`, which no node has claimed since `since_ms`.
 
-    If it was importing the slot, it waits two node timeouts. If it gave the slot away, every possible owner must have
-    answered a ping sent over four node timeouts later.
+    A node that was importing the slot waits two node timeouts. A node that gave the slot away waits until every
+    possible owner has answered a ping sent more than four node timeouts after `since_ms`.
     """
     timeout_ms = core.settings.node_timeout_ms
     if not core.slotmap.is_unclaimed(slot):

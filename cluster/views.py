@@ -160,8 +160,9 @@ def _announced_client_address(node: NodeView, viewer: ClientProfile) -> ClientAd
 
 
 def client_ip(node: NodeView, viewer: ClientProfile) -> str:
-    """Return the IP address of `node` for the client `viewer`: the one announced for such clients, or
-    else the bus address.
+    """Return the IP address at which the client `viewer` should reach `node`.
+
+    That is the node's `cluster-announce-client-ipv4` or `-ipv6` if one applies to the client, and otherwise its bus IP.
     """
     announced = _announced_client_address(node, viewer)
     return (announced.ipv6 if viewer.ipv6 else announced.ipv4) or node.address.ip
@@ -283,9 +284,9 @@ def build_shards_reply(cluster: ClusterView, viewer: ClientProfile) -> list[dict
 
 
 def _shard_key(node: NodeView, by_id: Mapping[NodeId, NodeView]) -> str:
-    """Return the key that groups `node` with its shard: its primary's shard ID, or the primary's node ID if there is none.
+    """Return a string that identifies the shard of `node`: the shard ID of the shard's primary.
 
-    Redis 7.0 has no shard IDs.
+    For a primary without a shard ID (Redis 7.0), its node ID is used instead. `by_id` maps node IDs to nodes.
     """
     primary = by_id.get(node.primary, node) if node.primary else node
     return primary.shard_id or primary.id

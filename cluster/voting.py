@@ -68,9 +68,10 @@ def vote_validity_ms(core: ClusterCore, is_manual: bool) -> int:
 
 
 def on_vote_request(core: ClusterCore, candidate: Member, header: BusHeader, link: BusLink, now_ms: int) -> None:
-    """Handle a FAILOVER_AUTH_REQUEST: vote for the replica `candidate`, or log why not.
+    """Vote for the replica `candidate`, whose FAILOVER_AUTH_REQUEST arrived on `link`, or log why the vote is denied.
 
-    A node that owns no slots cannot vote. If it is a replica, it records the request, because its primary may grant it.
+    Only a primary that owns slots votes. A replica just remembers the request, because its own primary may have granted
+    the vote.
     """
     core.rival_election_epoch = max(core.rival_election_epoch, header.current_epoch)
     if not core.myself.is_voter:
@@ -103,8 +104,8 @@ def _is_manual_failover(header: BusHeader) -> bool:
 def _record_request_as_replica(core: ClusterCore, candidate: Member, header: BusHeader, now_ms: int) -> None:
     """If this node is a replica, remember that `candidate`, from another shard, has requested failover votes.
 
-    This replica's primary may grant the vote and then be replaced by this node, which must honour it. The request is
-    stored in `core.inherited_votes`.
+    This replica's primary may grant the vote. If this replica is later promoted, it must honour that vote as its own.
+    The request is stored in `core.inherited_votes`.
     """
     # Use the primary named in the request. The voter may know of a role change that this node has missed.
     primary = None if header.primary is None else core.members.get(header.primary)
@@ -114,10 +115,10 @@ def _record_request_as_replica(core: ClusterCore, candidate: Member, header: Bus
 
 
 def inherit_votes(core: ClusterCore, now_ms: int) -> None:
-    """On a just-promoted replica, treat as its own the failover votes that its former primary may have cast.
+    """On a just-promoted replica, take over the failover votes that its former primary may have cast in other shards.
 
-    Only votes whose outcome is still unknown count. This node then ignores the pings of the primaries that they were to
-    replace, so that their leases are not renewed.
+    For each vote whose outcome is still unknown, this node stops answering the pings of the primary being voted out, so
+    that the lease of that primary is not renewed.
     """
     longest_ms = restarts.max_wait_ms(core.settings.node_timeout_ms)
     for node, vote in core.inherited_votes.items():
@@ -166,10 +167,11 @@ def block_lease(core: ClusterCore, primary: Member, now_ms: int) -> None:
 
 
 def resolve_votes(core: ClusterCore, sender: Member, now_ms: int) -> None:
-    """Resume answering a primary that this node voted to replace, if a trusted ping from `sender` shows the outcome.
+    """Resume answering the pings of a primary that this node voted to replace, if the election is now known to be over.
 
-    If `sender` is the candidate and has won or can no longer win, answers resume at once. If it is that primary, with a
-    config epoch above the vote's, they resume within one node timeout.
+    Called after a trusted ping from `sender`. If `sender` is the candidate and has won or can no longer win, answers
+    resume at once. If `sender` is the old primary and has a config epoch above the vote's, they resume within one node
+    timeout.
     """
     timeout_ms = core.settings.node_timeout_ms
     for node, vote in core.votes.items():
@@ -231,7 +233,7 @@ def _has_voted_for(core: ClusterCore, candidate: Member, header: BusHeader) -> b
 def _send_vote(core: ClusterCore, candidate: Member, link: BusLink) -> None:
     """Send a failover vote (FAILOVER_AUTH_ACK) to `candidate`, whose request arrived on `link`.
 
-    The vote goes on the candidate's known link if that is open, and otherwise on `link`.
+    The vote goes on a link already associated with the candidate if one is open, and otherwise on `link`.
     """
     # If the request certainly came from the candidate, prefer the link that it opened: there it trusts the vote at
     # once.
@@ -291,9 +293,9 @@ def _stale_claim_reason(core: ClusterCore, header: BusHeader) -> str:
 
 
 def _better_candidate_reason(core: ClusterCore, candidate: Member, primary: Member, now_ms: int) -> str:
-    """Return why to deny `candidate` a vote if another live replica of `primary` has more data, and otherwise "".
+    """Return a reason to deny `candidate` a vote if another live replica of `primary` has more data, and otherwise "".
 
-    Always "" once `primary` has been failed for `grace_period_ms`, in case that replica never wins.
+    Always returns "" once `primary` has been failed for `grace_period_ms`, in case the better replica never wins.
     """
     offset = candidate.offset  # From its last header, or 0 if that offset belongs to another shard.
     timeout_ms = core.settings.node_timeout_ms

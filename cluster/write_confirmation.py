@@ -148,9 +148,10 @@ def reply_deadline_ms(core: ClusterCore) -> int | None:
 
 
 def next_request_ms(core: ClusterCore) -> int | None:
-    """Return when the next request to confirm writes is due. From then on, call `on_writes` after executing writes.
+    """Return the time at which this primary should next ask its replicas or the voters to confirm its writes.
 
-    Returns 0 if the next write must be reported at once, and None if writes currently need no confirmation.
+    Writes executed from then on must be reported to `on_writes`, which sends the request. Returns 0 for at once, and
+    None if writes currently need no confirmation.
     """
     confirmation = core.confirmation
     if confirmation.unconfirmed_since_ms is None:
@@ -190,9 +191,10 @@ def on_writes(core: ClusterCore, now_ms: int) -> None:
 
 
 def request_confirmation(core: ClusterCore, now_ms: int) -> None:
-    """Send REPLCONF GETACK to the replicas and ping other voters, if writes are unconfirmed and a request is due.
+    """If this primary has unconfirmed writes, ask for their confirmation, unless it has asked recently.
 
-    Called after writes, on every tick, and while replies are withheld.
+    The replicas get a REPLCONF GETACK. If they are late in answering, other voters are pinged too. Called after writes,
+    on every tick, and while replies are withheld.
     """
     confirmation = core.confirmation
     if confirmation.unconfirmed_since_ms is None:
@@ -207,9 +209,9 @@ def request_confirmation(core: ClusterCore, now_ms: int) -> None:
 
 
 def _ping_voters_if_late(core: ClusterCore, now_ms: int) -> None:
-    """Ping other primaries if the replicas are late in acknowledging writes, so that a majority confirms them.
+    """Ping other primaries if the replicas are late in acknowledging writes, so that a majority confirms the writes.
 
-    Once a write has been unconfirmed for twice `window_ms`, also log that and set `stalled`, which stops new writes.
+    If a write has been unconfirmed for twice the allowed time (`window_ms`), also log a warning and stop new writes.
     """
     confirmation = core.confirmation
     if confirmation.unconfirmed_since_ms is None:
@@ -229,8 +231,8 @@ def _ping_voters_if_late(core: ClusterCore, now_ms: int) -> None:
 def on_replica_ack(core: ClusterCore, ip: str, port: int, offset: int, now_ms: int) -> None:
     """Record that the replica at `ip`:`port` has acknowledged the replication stream up to `offset`.
 
-    Once every replica that could replace this node has, the writes made before the last REPLCONF GETACK count as
-    confirmed.
+    The writes made before the last REPLCONF GETACK count as confirmed once all electable replicas have acknowledged
+    them.
     """
     confirmation = core.confirmation
     if confirmation.required_offset is None or offset < confirmation.required_offset:
@@ -269,7 +271,8 @@ def after_event(core: ClusterCore, now_ms: int) -> None:
 def _check_majority(core: ClusterCore, now_ms: int) -> None:
     """Mark as confirmed the writes made before the latest ping that a majority of the voters has answered.
 
-    This is expensive in a large cluster, so it is done only when the replicas are late in acknowledging the writes.
+    Does nothing until the replicas are late in acknowledging the writes, because the check is expensive in a large
+    cluster.
     """
     confirmation = core.confirmation
     if confirmation.unconfirmed_since_ms is None or now_ms - confirmation.unconfirmed_since_ms < _voter_fallback_ms(core):

@@ -156,7 +156,10 @@ def decode(frame: bytes) -> Message:
 
 
 def _decode_ping(header: BusHeader, frame: bytes, kind: int, count: int, extensions: int) -> Message:
-    """Decode the body of a PING, PONG or MEET with `count` gossip entries and `extensions` extensions."""
+    """Return the PING, PONG or MEET message (according to `kind`) in `frame`, whose `header` is already parsed.
+
+    The body has `count` gossip entries, followed by as many extensions as `extensions` says.
+    """
     gossip_end = HEADER_BYTES + count * GOSSIP_ENTRY_BYTES
     if gossip_end > len(frame):
         raise CodecError(f"{count} gossip entries do not fit into {len(frame)} bytes")
@@ -191,32 +194,47 @@ def _decode_publish(header: BusHeader, frame: bytes, kind: int, count: int, exte
 
 
 def _decode_auth_request(header: BusHeader, frame: bytes, kind: int, count: int, extensions: int) -> Message:
-    """Decode a FAILOVER_AUTH_REQUEST, which has no body."""
+    """Return the FAILOVER_AUTH_REQUEST message with `header`, after checking that `frame` has no body.
+
+    `kind`, `count` and `extensions` are unused.
+    """
     expect_length(frame, HEADER_BYTES)
     return FailoverAuthRequest(header)
 
 
 def _decode_auth_ack(header: BusHeader, frame: bytes, kind: int, count: int, extensions: int) -> Message:
-    """Decode a FAILOVER_AUTH_ACK, which has no body."""
+    """Return the FAILOVER_AUTH_ACK message with `header`, after checking that `frame` has no body.
+
+    `kind`, `count` and `extensions` are unused.
+    """
     expect_length(frame, HEADER_BYTES)
     return FailoverAuthAck(header)
 
 
 def _decode_mfstart(header: BusHeader, frame: bytes, kind: int, count: int, extensions: int) -> Message:
-    """Decode an MFSTART (manual failover start), which has no body."""
+    """Return the MFSTART (manual failover start) message with `header`, after checking that `frame` has no body.
+
+    `kind`, `count` and `extensions` are unused.
+    """
     expect_length(frame, HEADER_BYTES)
     return MfStart(header)
 
 
 def _decode_update(header: BusHeader, frame: bytes, kind: int, count: int, extensions: int) -> Message:
-    """Decode the body of an UPDATE message: a config epoch, a node ID and a slot bitmap."""
+    """Return the UPDATE message in `frame`: the parsed `header`, plus a config epoch, a node ID and a slot bitmap.
+
+    `kind`, `count` and `extensions` are unused.
+    """
     expect_length(frame, HEADER_BYTES + _UPDATE.size)
     config_epoch, node, slots = _UPDATE.unpack_from(frame, HEADER_BYTES)
     return Update(header, config_epoch, decode_id(node), slots)
 
 
 def _decode_module(header: BusHeader, frame: bytes, kind: int, count: int, extensions: int) -> Message:
-    """Decode the body of a MODULE message, leaving its payload uninterpreted."""
+    """Return the MODULE message in `frame`, with the parsed `header` and the payload as raw bytes.
+
+    `kind`, `count` and `extensions` are unused.
+    """
     payload_at = HEADER_BYTES + _MODULE.size
     if len(frame) < payload_at:
         raise CodecError("a module message without its length")

@@ -97,10 +97,10 @@ def tick(gossip: Gossip, now_ms: int) -> None:
 
 
 def adjust_after_suspend(gossip: Gossip, now_ms: int) -> None:
-    """Adjust the ping timers after this process was suspended, so that the gap alone marks no member as failing.
+    """Restart the ping timeouts after this process was suspended, so that the pause alone marks no member as failing.
 
-    At most half a node timeout of the gap counts as silence of members with a pending ping. That way dead nodes are
-    still detected on a machine that suspends its processes repeatedly.
+    For a member with an unanswered ping, at most half a node timeout of the pause counts toward its timeout. That way
+    dead nodes are still detected on a machine that suspends its processes repeatedly.
     """
     stopped_ms, gossip.ticked_ms = gossip.ticked_ms, now_ms
     counted_ms = min(now_ms - stopped_ms, gossip.timeout_ms // 2) if stopped_ms else 0
@@ -126,7 +126,7 @@ def ping_period_ms(gossip: Gossip) -> int:
 
 
 def _spread_suspicion(gossip: Gossip, suspects: list[Member], now_ms: int) -> None:
-    """Notify some voters and the replicas of `suspects` at once that these members have just become PFAIL.
+    """Report at once, to some voters and to the suspects' replicas, that the members `suspects` have just become PFAIL.
 
     That way a majority agrees on FAIL quickly. A PING is used where possible, because its answer shows whether the
     receiver agrees. In a large cluster only a few voters are notified, and they notify others if they agree. Each
@@ -147,9 +147,9 @@ def _spread_suspicion(gossip: Gossip, suspects: list[Member], now_ms: int) -> No
 
 
 def _handle_overdue_ping(gossip: Gossip, member: Member, now_ms: int) -> bool:
-    """Handle a ping to `member` that is overdue: drop a stuck link, and set PFAIL after the node timeout.
+    """Flag `member` as PFAIL if it has left a ping unanswered for the node timeout. Return whether the flag is new.
 
-    Returns whether the member has just become PFAIL.
+    Also closes the link to `member` if it seems stuck, so that the next tick reconnects.
     """
     timeout_ms = gossip.timeout_ms
     link = member.link
@@ -170,10 +170,10 @@ def _handle_overdue_ping(gossip: Gossip, member: Member, now_ms: int) -> bool:
 
 
 def _resend_meet_if_needed(gossip: Gossip, member: Member, link: BusLink, now_ms: int) -> None:
-    """Resend MEET to a member that answers but has not connected back, which means that it does not know this node.
+    """Resend MEET on `link` if `member` answers pings but has not connected back, and so does not know this node.
 
-    Without this, which Redis lacks, the membership would stay one-sided forever. An inbound link that has outlived any
-    handshake proves that the member knows this node.
+    Without this, which Redis lacks, the membership would stay one-sided forever. The resending stops for good once
+    `member` has kept an inbound link open for longer than any handshake lasts.
     """
     lifetime_ms = handshake.handshake_timeout_ms(gossip.timeout_ms)
     if member.inbound_link is not None:

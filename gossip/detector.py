@@ -44,7 +44,11 @@ def quorum(voters: int) -> int:
 
 
 def should_mark_failed(member: Member, myself: Member, voters: int, now_ms: int, timeout_ms: int) -> bool:
-    """Return whether `member` is PFAIL and a majority of the `voters` agrees, counting `myself` if it is a voter."""
+    """Return whether `member` should go from PFAIL to FAIL, because a majority of the voters reports it as down.
+
+    `voters` is the number of voters, and `myself` counts as agreeing if it is one. Reports expire after a multiple of
+    `timeout_ms`, the node timeout.
+    """
     if member.flags & (PFAIL | FAIL) != PFAIL:
         return False
     needed = quorum(voters) - myself.is_voter
@@ -54,8 +58,8 @@ def should_mark_failed(member: Member, myself: Member, voters: int, now_ms: int,
 def can_clear_fail(member: Member, now_ms: int, timeout_ms: int) -> bool:
     """Return whether the FAIL flag of `member`, which is reachable again, may be cleared.
 
-    For a replica or a primary without slots, it may at once. A primary that still owns slots keeps the flag until its
-    replicas have had time to take over.
+    Always true for a replica or a primary without slots. A primary that still owns slots keeps the flag for a multiple
+    of the node timeout `timeout_ms`, so that its replicas have time to take over.
     """
     if member.flags & REPLICA or not member.slot_count:
         return True

@@ -113,9 +113,9 @@ def _decode_name(data: bytes, is_valid: Callable[[str], bool]) -> str | None:
 
 @lru_cache(maxsize=1024)
 def _decode_client_ip(data: bytes, version: int) -> str | None:
-    """Decode a ping extension's `data` as a NUL-padded address of IP `version`. Return None if it is not exactly that.
+    """Return the IPv4 or IPv6 (`version`) address in a ping extension's NUL-padded `data`, or None if it holds none.
 
-    In that case it is another server's extension with the same type number.
+    None means that the extension is a different one, to which another server gives the same type number.
     """
     text = data.rstrip(b"\0").decode("latin-1")
     return text if is_ip_of_version(text, version) and _pad_to_8_bytes(text.encode("ascii") + b"\0") == data else None

@@ -94,7 +94,10 @@ def process_liveness_only(gossip: Gossip, entries: Iterable[GossipEntry], now_ms
 
 
 def _update_pong_time(gossip: Gossip, member: Member, entry: GossipEntry, now_ms: int) -> None:
-    """Adopt a newer PONG time for `member` from `entry`, unless a ping to it is pending or it has failure reports."""
+    """Advance the last-PONG time of `member` to the time in the gossip `entry`, if that is later.
+
+    Does nothing while this node awaits a PONG from `member`, or while other nodes report `member` as failing.
+    """
     if not member.ping_sent_ms and not (member.failure_reports and count_reports(member, now_ms, gossip.timeout_ms)):
         pong_ms = entry.pong_received_s * 1000 - gossip.wall_ahead_ms
         if member.pong_received_ms < pong_ms <= now_ms + FUTURE_TOLERANCE_MS:
@@ -148,9 +151,9 @@ def process_extensions(gossip: Gossip, sender: Member, message: Ping, now_ms: in
 
 
 def _process_forgotten_node(gossip: Gossip, node: NodeId, seconds: int, now_ms: int) -> None:
-    """Remove the member `node` and ban it for `seconds`, because another node's ping lists it as forgotten.
+    """Remove the member `node` and ban it for `seconds`, because another node's ping says that it was forgotten.
 
-    Does nothing if it is unknown, this node itself, or its primary.
+    Does nothing if `node` is unknown, is this node, or is this node's primary.
     """
     member = gossip.members.get(node)
     if member is not None and member is not gossip.myself and member is not gossip.myself.primary:

@@ -65,8 +65,9 @@ def on_meet_from_unknown(gossip: Gossip, link: BusLink, header: BusHeader, now_m
 
 
 def abandon_handshake(gossip: Gossip, member: Member, now_ms: int) -> None:
-    """Remove `member`, whose handshake has timed out. If it was sent a MEET, remember its address in
-    case it answers late.
+    """Remove `member`, whose handshake has timed out.
+
+    If this node had sent it a MEET, remember its address, so that a late PING from there restarts the handshake.
     """
     if member.meet_sent_ms:
         gossip.missed_meets[member.address.ip, member.address.bus_port] = now_ms
@@ -83,10 +84,10 @@ def on_ping_from_unknown(gossip: Gossip, link: BusLink, header: BusHeader, now_m
 def complete_handshake(
     gossip: Gossip, link: BusLink, sender: Member | None, header: BusHeader, now_ms: int
 ) -> Member | None:
-    """Give the temporary member on `link` its real node ID from `header`, which ends the handshake, and return it.
+    """End the handshake on `link`: give its temporary member the real node ID from `header`, and return that member.
 
-    `sender` is the existing member with that ID, if there is one. In that case the temporary member is dropped, its
-    address is checked as a possible new address of `sender`, and None is returned.
+    `sender` is the existing member with that ID, or None. If there is one, the temporary member is removed instead and
+    None is returned. The handshake's address is then checked as a possible new address of `sender`.
     """
     member = link.member
     assert member is not None

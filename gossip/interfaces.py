@@ -39,7 +39,11 @@ class ClusterLayer(Protocol):
         """
 
     def on_message(self, sender: Member, message: Message, link: BusLink, now_ms: int) -> None:
-        """Handle a bus message that is neither a ping nor a FAIL: an UPDATE, or a failover, pub/sub or module message."""
+        """Act on a bus `message` from `sender` that is neither a ping nor a FAIL.
+
+        An UPDATE reassigns slots, failover messages advance an election, and pub/sub messages are delivered to local
+        subscribers.
+        """
 
     def on_address_changed(self, member: Member) -> None:
         """Reconnect replication if `member`, whose address has just changed, is this node's primary."""

@@ -238,9 +238,10 @@ class Gossip:
     def ping_now(
         self, member: Member, link: BusLink, now_ms: int, *, with_gossip: bool = True, even_if_muted: bool = False
     ) -> None:
-        """Send `member` a PING on `link`, even if one is already pending.
+        """Send `member` a PING on `link`, even if an earlier PING is still unanswered.
 
-        Its timeout still runs from the first unanswered PING. The keyword arguments are those of `send_ping`.
+        The member's timeout still runs from the first unanswered PING. `with_gossip` adds a gossip section, and
+        `even_if_muted` sends the PING even while this node is deliberately silent on the bus.
         """
         unanswered_ms = member.ping_sent_ms
         self.send_ping(link, MessageType.PING, now_ms, with_gossip=with_gossip, even_if_muted=even_if_muted)
@@ -319,7 +320,12 @@ class Gossip:
     # Receiving ----------------------------------------------------------------------------------------------------
 
     def _on_message(self, event: MessageReceived, now_ms: int) -> None:
-        """Route a received message to its handler, according to its sender and the kind of link it arrived on."""
+        """Count a message received on the bus, and apply it as far as its sender can be trusted.
+
+        A message on a link that this node opened is trusted. One on an inbound link is verified before it changes any
+        state. Messages from this node itself, and replies on links that test a member's new address, are handled
+        separately.
+        """
         link = self.links.get(event.link)
         if link is None:
             return
@@ -344,10 +350,10 @@ class Gossip:
                 self._on_verified_message(link, sender, message, now_ms)
 
     def _on_verified_message(self, link: BusLink, sender: Member | None, message: Message, now_ms: int) -> None:
-        """Dispatch a message that arrived on a link that this node opened, and whose sender is therefore trusted.
+        """Apply a `message` that arrived on a link that this node opened, and whose `sender` is therefore trusted.
 
-        Pings and FAIL messages are handled in this layer, and the rest go to the cluster layer. If `sender` is None
-        (not a member yet), only pings are handled.
+        A ping updates what is known of the sender and the cluster, a FAIL may mark a node as failed, and any other
+        message goes to the cluster layer. If `sender` is None (not a member yet), only pings are applied.
         """
         assert not isinstance(message, LightPublish)
         header = message.header
@@ -367,8 +373,9 @@ class Gossip:
             self.cluster.on_message(sender, message, link, now_ms)
 
     def _process_header(self, sender: Member, header: BusHeader, now_ms: int) -> None:
-        """Record that `sender` has sent a message on a link that this node opened, and give the cluster
-        layer its `header`.
+        """Record that `sender` was just heard from, and take the current epoch and its replication offset from `header`.
+
+        The header must have arrived on a link that this node opened.
         """
         if int(header.message_flags) & _EXTENSIONS_FLAG:
             sender.flags |= EXTENSIONS
@@ -390,8 +397,10 @@ class Gossip:
             self.remove_member(link.member)
 
     def _check_sender_matches_link(self, link: BusLink, header: BusHeader, message: Message) -> bool:
-        """Return whether the sender in `header` is the member that `link` belongs to, if any. If it is
-        not, close the link.
+        """Return False, and close `link`, if the link belongs to a member other than the sender named in `header`.
+
+        Otherwise return True. If the mismatched `message` is a ping on an outbound link, another node has taken the
+        member's address, so that address is cleared too.
         """
         member = link.member
         if member is None or member.flags & HANDSHAKE or header.sender == member.id:
@@ -409,10 +418,10 @@ class Gossip:
         return False
 
     def _identify_sender(self, link: BusLink, header: BusHeader, now_ms: int) -> Member | None:
-        """Return the member that `header` names as its sender, or None if it is unknown or in handshake.
+        """Return the member that `header` names as its sender, or None if that node is unknown or in handshake.
 
-        If `link` is inbound, also store it as that member's `inbound_link`, unless the member has one that has not
-        fallen silent.
+        An inbound `link` also becomes that member's `inbound_link`, unless the member already has one that is still
+        active.
         """
         member = link.member
         if member is not None and not member.flags & HANDSHAKE:
@@ -457,12 +466,12 @@ class Gossip:
         self.update_address(sender, header, now_ms)
 
     def learn_own_ip(self, link: BusLink, kind: MessageType, sender: Member | None) -> None:
-        """Learn this node's IP address from the local end of the inbound `link`, on which a message of type `kind` arrived.
+        """Set this node's IP address to the local address of the inbound `link`, if no IP address is configured.
 
-        Other nodes connect to the address by which they know this node, and a MEET goes to the address that the
-        administrator intended. An address restored from nodes.conf is replaced when the first node connects, because
-        containers get new addresses. A non-member, or a member that connects from an unexpected address, is believed
-        only while this node has no address or a loopback one.
+        The address is taken if this node has none yet, or if the message type `kind` is MEET, which goes to the address
+        that the administrator intended. An address restored from nodes.conf is also replaced when the first node
+        connects, because containers get new addresses. If `sender` is None (not a member) or connects from an
+        unexpected address, only a missing or loopback address is replaced.
         """
         own_address = self.myself.address
         if not self.learns_own_ip or not link.is_inbound or not link.local_ip:
@@ -514,7 +523,10 @@ class Gossip:
             self.outbox.mark_changed()
 
     def apply_fail_message(self, sender: Member, message: Fail, now_ms: int) -> None:
-        """Mark the node named in a FAIL message as failed, unless it already is or is this node."""
+        """Mark the node named in the FAIL `message` from `sender` as failed.
+
+        Does nothing if the named node is unknown, already failed, or this node itself.
+        """
         member = self.members.get(message.node)
         if member is not None and not member.flags & (FAIL | MYSELF):
             self.outbox.log(Level.NOTICE, f"FAIL message received from {sender.display_name} about {member.display_name}")

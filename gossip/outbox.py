@@ -99,10 +99,10 @@ class Outbox(Generic[ExtraEffectT]):
         counts[kind] = counts.get(kind, 0) + size
 
     def defer(self, effects: list[GossipEffect | ExtraEffectT]) -> list[GossipEffect | ExtraEffectT]:
-        """Requeue `effects`, a result of `finish`, so that the next `finish` returns them. Return those that cannot wait.
+        """Put `effects`, a result of `finish`, back in the queue for the next `finish`, and return an empty list.
 
-        Only saves, messages and log lines can wait, and the result is then empty. If there is any other effect, nothing
-        is requeued and all are returned unchanged.
+        Only saves, messages and log lines can be postponed. If `effects` contains anything else, nothing is queued and
+        the whole list is returned, for the caller to apply now.
         """
         if not all(isinstance(effect, Persist | SendMessage | Log) for effect in effects):
             return effects

@@ -127,10 +127,10 @@ def _sample_adjacent_members(
 
 
 def build_own_extensions(members: MemberTable, receiver: Member | None, now_ms: int) -> Extensions:
-    """Return the ping extensions for `receiver`: this node's names, shard ID and client address, and banned nodes.
+    """Return the extensions of a ping to `receiver`: this node's names, shard ID and client address, and banned nodes.
 
-    The client address is sent only to nodes that also accept Valkey's short pub/sub header (the LIGHT_HEADER flag).
-    Redis 8 gives extension type 4 another meaning, and would read past the end of the address.
+    The client address is included only if `receiver` is Valkey-compatible (has the LIGHT_HEADER flag). Redis 8 gives
+    extension type 4 another meaning, and would read past the end of the address.
     """
     myself = members.myself
     extensions = _cached_extensions(

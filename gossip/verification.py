@@ -121,10 +121,10 @@ def silence_ms(member: Member, now_ms: int, forever_ms: int) -> int:
 
 
 def request_verification(gossip: Gossip, member: Member, now_ms: int) -> None:
-    """Ping `member` on the link that this node opened, to check news that arrived in its name on an inbound link.
+    """Ping `member` on the link that this node opened, to get a trusted PONG that confirms or refutes unverified news.
 
-    Only the PONG is trusted. If such a PING is already pending, another is sent after its answer. Without an open link
-    this does nothing, since a PING is sent when the link opens.
+    If such a PING is already pending, another is sent after its answer. Does nothing if the link is not open, since a
+    PING is sent anyway when it opens.
     """
     link = member.link
     if link is None or not link.opened or member is gossip.myself:
@@ -172,10 +172,11 @@ def has_unverified_changes(member: Member, header: BusHeader) -> bool:
 
 
 def _resolve_unverified_messages(gossip: Gossip, member: Member, header: BusHeader, now_ms: int) -> None:
-    """Pass to the cluster layer the held votes and vote requests from `member` that its trusted `header` confirms.
+    """Deliver the held votes and vote requests from `member` to the cluster layer, if its trusted `header` confirms them.
 
-    They were held because they arrived on an inbound link, whose sender is unproven. One is confirmed when the header's
-    current epoch has reached its own. The others are held until the node timeout, and then rejected.
+    The messages were held because they arrived on an inbound link, whose sender is unproven. A message is confirmed if
+    the current epoch in `header` is at least the message's epoch. Unconfirmed messages are held until the node timeout,
+    and then rejected.
     """
     still_held: list[tuple[Message, BusLink, int]] = []
     held, member.unverified_messages = member.unverified_messages, still_held
@@ -199,11 +200,11 @@ def _resolve_unverified_messages(gossip: Gossip, member: Member, header: BusHead
 
 
 def on_unverified_message(gossip: Gossip, link: BusLink, sender: Member | None, message: Message, now_ms: int) -> None:
-    """Handle a message on an inbound link, whose sender is unproven: pings are answered, and news is checked first.
+    """Handle a `message` from an inbound link, whose sender is unproven, without trusting what it says.
 
-    Votes, vote requests, UPDATEs and FAILs take effect only once this node's own pings confirm them. MFSTART and
-    pub/sub messages are accepted only on the sender's known inbound link. `sender` is the member that the message
-    claims to come from, or None if unknown.
+    Pings are answered. Votes, vote requests, UPDATEs and FAILs take effect only once this node's own pings confirm
+    them. MFSTART and pub/sub messages are accepted only on the sender's known inbound link. `sender` is the member that
+    the message claims to come from, or None if unknown.
     """
     if isinstance(message, Ping):
         _on_unverified_ping(gossip, link, sender, message, now_ms)
@@ -228,10 +229,11 @@ def on_unverified_message(gossip: Gossip, link: BusLink, sender: Member | None, 
 
 
 def _on_unverified_ping(gossip: Gossip, link: BusLink, sender: Member | None, message: Ping, now_ms: int) -> None:
-    """Handle a ping on an inbound link, whose sender is unproven: answer a PING or MEET, but do not apply its news.
+    """Answer a PING or MEET from an inbound link, whose `sender` is unproven, but do not apply the changes it reports.
 
-    If it has news (slots, epochs, role, names, address or a failure), ping `sender` on the link that this node opened,
-    so that its PONG confirms it. A MEET from an unknown node (`sender` is None) starts a handshake.
+    If the message reports a change (slots, epochs, role, names, address or a failure), ping `sender` on the link that
+    this node opened, to get the change from a trusted PONG. A MEET from an unknown node (`sender` is None) starts a
+    handshake.
     """
     header = message.header
     if message.type is not MessageType.PONG:
@@ -304,9 +306,10 @@ def _has_new_failure_report(gossip: Gossip, sender: Member, message: Ping) -> bo
 
 
 def _on_unverified_update(gossip: Gossip, sender: Member, update: Update, now_ms: int) -> None:
-    """Check an UPDATE from an inbound link, whose sender is unproven, by pinging the slot owner that it names.
+    """Ping the slot owner named in an unverified `update`, to learn from that owner whether the UPDATE is true.
 
-    The UPDATE itself is not applied. It is ignored unless it has a newer config epoch for that owner.
+    The UPDATE came on an inbound link, so it is not applied. No ping is sent unless it has a higher config epoch than
+    is recorded for the owner.
     """
     owner = gossip.members.get(update.node)
     if owner is not None and owner is not gossip.myself and owner.config_epoch < update.config_epoch:
@@ -315,9 +318,10 @@ def _on_unverified_update(gossip: Gossip, sender: Member, update: Update, now_ms
 
 
 def on_fail_message(gossip: Gossip, link: BusLink, sender: Member, message: Fail, now_ms: int) -> None:
-    """Mark the node named in a FAIL `message` as failed if it has also ignored this node for half the node timeout.
+    """Mark the node named in a FAIL `message` as failed, if this node has also waited half the node timeout for it.
 
-    Otherwise hold the message and ping that node, which may be back. `tick` decides later.
+    Otherwise keep the message and ping the named node, which may be back. `tick` later applies the FAIL if the named
+    node stays silent, and drops it if that node answers.
     """
     member = gossip.members.get(message.node)
     if member is None or member.flags & (FAIL | MYSELF):
@@ -331,10 +335,10 @@ def on_fail_message(gossip: Gossip, link: BusLink, sender: Member, message: Fail
 
 
 def tick(gossip: Gossip, now_ms: int) -> None:
-    """Apply or drop held FAIL messages, and advance the checks of members' reported new addresses.
+    """Apply or drop the FAIL messages that await verification, and continue testing members' reported new addresses.
 
     A FAIL is applied once the node that it names has been silent for half the node timeout, and dropped if that node
-    answers. Called on every tick while there is anything to check.
+    answers. Called on every tick while there is anything to verify.
     """
     for node, (sender, message, link, since_ms) in list(gossip.pending_fails.items()):
         member, timeout_ms = gossip.members.get(node), gossip.timeout_ms
@@ -354,9 +358,10 @@ def tick(gossip: Gossip, now_ms: int) -> None:
 
 
 def on_unverified_address(gossip: Gossip, member: Member, address: Address, now_ms: int) -> None:
-    """Start checking a report from an untrusted source that `member` has moved to `address`.
+    """Start verifying a report from an untrusted source that `member` has moved to `address`.
 
-    The member is pinged at its known address. If it is silent there, a test connection is opened to the new one.
+    The member is pinged at its known address. If it does not answer there, a test connection is opened to `address`,
+    which is adopted if the member answers on that connection.
     """
     if member.id in gossip.address_claims or not address.bus_port:
         return
@@ -372,7 +377,7 @@ def on_unverified_address(gossip: Gossip, member: Member, address: Address, now_
 def on_verified_address(gossip: Gossip, member: Member, address: Address, now_ms: int) -> None:
     """Open a test connection to the new `address` that `member` itself has announced in a trusted message.
 
-    The old address and link are kept until it answers there.
+    The member's old address and link stay in use until the member answers at the new address.
     """
     claim = gossip.address_claims.get(member.id)
     if claim is not None:
@@ -427,10 +432,10 @@ def _advance_address_claim(gossip: Gossip, member: Member | None, claim: Address
 
 
 def _accept_address_if_confirmed(gossip: Gossip, member: Member, claim: AddressClaim, now_ms: int) -> None:
-    """Switch `member` to the new address in `claim`, at which it has answered a test connection.
+    """Switch `member` to the new address in `claim`, if the move is credible.
 
-    Does nothing unless the member announced the address itself, or has been silent at the old one for a quarter of the
-    node timeout.
+    It is credible if the member announced the address itself, or has been silent at its old address for a quarter of
+    the node timeout. Call this once the member has answered a test connection at the new address.
     """
     timeout_ms = gossip.timeout_ms
     if not claim.self_reported and silence_ms(member, now_ms, timeout_ms) * MOVE_SILENCE_DIVISOR < timeout_ms:
@@ -442,9 +447,10 @@ def _accept_address_if_confirmed(gossip: Gossip, member: Member, claim: AddressC
 
 
 def on_probe_reply(gossip: Gossip, link: BusLink, message: Message, now_ms: int) -> None:
-    """Handle a `message` on `link`, a connection opened to test whether a member has moved to a new address.
+    """Accept or reject a member's reported new address, based on the `message` received on the test connection `link`.
 
-    A PONG from that member shows that it is there, so the address may be adopted. Anything else rejects the address.
+    A PONG from that member proves that it is there. The address is then adopted, provided that the member announced it
+    or is silent at the old one. Any other message discards the report.
     """
     member = link.probed_member
     assert member is not None

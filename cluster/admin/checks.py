@@ -80,7 +80,8 @@ def find_blocking_problems(observed: ObservedCluster) -> list[Problem]:
     """Return the problems that must be fixed before slots or nodes can be moved.
 
     These are slots with no owner or a disputed one, migrating or importing slots, nodes that do not know each other,
-    nodes flagged as failing or in `cluster_state:fail`, and unreachable slot owners. An unreachable replica is not one.
+    nodes flagged as failing or in `cluster_state:fail`, and unreachable slot owners. An unreachable replica does not
+    block anything.
     """
     return [
         problem
@@ -285,7 +286,7 @@ def _check_owner_agreement(observed: ObservedCluster) -> Iterator[Problem]:
 
 
 def _check_open_slots(observed: ObservedCluster) -> Iterator[Problem]:
-    """Yield a problem for each primary and peer between which slots are marked migrating or importing."""
+    """Yield a problem for each group of slots that a primary has marked as migrating to, or importing from, one node."""
     for member in observed.reachable_nodes:
         assert member.view is not None
         if not member.is_primary:

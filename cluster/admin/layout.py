@@ -94,10 +94,10 @@ def _match_primaries_to_hosts(groups: list[list[HostPort]], max_per_host: int) -
     chosen: dict[int, HostPort] = {}
 
     def assign(index: int, visited: set[str]) -> bool:
-        """Choose a primary for group `index` on a host below `max_per_host`, and return whether that succeeded.
+        """Choose a primary from the shard `groups[index]`, without putting more than `max_per_host` primaries on any host.
 
-        Moves the primaries of other groups to other hosts if that makes room. The choice is stored in `chosen`.
-        `visited` collects the hosts that this search has already tried.
+        Returns whether that was possible, and stores the node in the enclosing function's result, `chosen`. Other
+        shards' primaries are moved to other hosts if that makes room. `visited` collects the hosts already tried.
         """
         for node in groups[index]:
             if node.name in visited:

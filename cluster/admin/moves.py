@@ -83,7 +83,9 @@ def _distribute_surplus(surplus: Mapping[NodeId, list[int]], wanted: Mapping[Nod
 
 
 def plan_moves_to_counts(slots: SlotsByNode, counts: Mapping[NodeId, int]) -> list[Move]:
-    """Return the fewest slot moves that leave each node in `counts` with that many slots. Other nodes are unaffected.
+    """Return the fewest slot moves after which each node in `counts` owns `counts[node]` slots.
+
+    `slots` maps each node to the slots that it owns now. Nodes that are not in `counts` are unaffected.
 
     Raises: MoveError if `counts` does not add up to the number of slots that those nodes own.
     """
@@ -148,9 +150,11 @@ def plan_reshard(slots: SlotsByNode, sources: Sequence[NodeId], target: NodeId, 
 
 
 def plan_reshard_of_slots(slots: SlotsByNode, wanted: Iterable[int], target: NodeId) -> list[Move]:
-    """Return the moves that bring exactly the `wanted` slots to `target`, skipping those that it already owns.
+    """Return the moves that bring the `wanted` slots to `target`, skipping those that `target` already owns.
 
-    Raises: MoveError if one of them has no owner.
+    `slots` maps each node to the slots that it owns now.
+
+    Raises: MoveError if a wanted slot has no owner.
     """
     remaining = set(wanted)
     moves = []

@@ -258,7 +258,10 @@ class ObservedCluster(Struct, frozen=True, dict=True):
         return [min(claim, key=self._claim_priority) if claim else None for claim in self.claims]
 
     def _claim_priority(self, node: NodeId) -> tuple[int, NodeId]:
-        """Return a sort key that puts first the `node` that wins a contested slot: highest config epoch, then lowest ID."""
+        """Return the sort key of `node` among the nodes that claim the same slot. The winner sorts first.
+
+        The winner has the highest config epoch or, on a tie, the lowest ID.
+        """
         # In an epoch collision, the node with the lower ID takes a new, higher epoch.
         return -self.members[node].entry.config_epoch, node
 

@@ -184,8 +184,8 @@ class _RepairPlanner:
     def _choose_owner_for_ownerless(self, slot: int, holders: list[NodeId], open_on: tuple[NodeId, ...]) -> NodeId | None:
         """Return the node that should get `slot`, which has no reachable owner, or None if no node is preferable.
 
-        That is the one of `holders` (the nodes with keys in the slot) that has most of them, or else one of `open_on`
-        (the nodes that have it marked as importing or migrating).
+        The node with the most keys in the slot is chosen from `holders`, the nodes that have any. If `holders` is
+        empty, a node is chosen from `open_on`, the nodes that have the slot marked as importing or migrating.
         """
         if holders:
             return max(holders, key=lambda node: (self._keys[node][slot], node))
@@ -195,10 +195,11 @@ class _RepairPlanner:
     def _choose_owner_for_owned(
         self, slot: int, owner: NodeId, open_on: tuple[NodeId, ...], claims: list[NodeId]
     ) -> tuple[NodeId, str, bool]:
-        """Decide who should own `slot`, whose `owner` is reachable. Return (new owner, reason to display, contested).
+        """Decide whether `slot` stays with its reachable `owner`. Return (new owner, reason to display, is contested).
 
-        The owner changes only if keys have already arrived at the target of an unfinished migration. Outside a
-        migration, the slot is contested if `claims`, the primaries that claim it, has more than one.
+        The slot goes to the target of an unfinished migration if keys have already arrived there, and otherwise stays.
+        Outside a migration, it is contested if `claims` lists more than one primary that claims it. `open_on` is
+        unused.
         """
         target = self._views[owner].migrating.get(slot)
         if target in self._views and self._views[target].importing.get(slot) == owner:
@@ -209,7 +210,10 @@ class _RepairPlanner:
         return owner, "several owners" if contested else "", contested
 
     def build_repairs(self) -> list[SlotRepair]:
-        """Return the repairs in execution order, after spreading empty ownerless slots over the least loaded primaries."""
+        """Return the slot repairs that `plan_slot` has decided on, in the order in which to execute them.
+
+        Slots that have neither keys nor a reachable owner are given to the primaries with the fewest slots.
+        """
         load = dict(self._slot_counts)
         for owner, slots in self._unplaced.items():
             counts = level_slot_counts(load, len(slots))

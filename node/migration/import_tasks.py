@@ -60,20 +60,30 @@ class ImportTasks:
     """The import tasks requested on this node, newest first."""
 
     def __init__(self, node: Node, migrations: SlotMigrations) -> None:
-        """Create the empty list of this node's CLUSTER MIGRATION IMPORT requests, whose jobs `migrations` runs."""
+        """Create the tracker of the CLUSTER MIGRATION IMPORT requests that `node` receives.
+
+        `migrations` runs the jobs that move the slots.
+        """
         self._node = node
         self._migrations = migrations
         self._tasks: list[ImportTask] = []
 
     def create(self, source: NodeId, ranges: Sequence[SlotRange]) -> str:
-        """Ask `source` to migrate `ranges` to this node, and return the new task's ID."""
+        """Start a CLUSTER MIGRATION IMPORT: ask the node `source` to migrate the slot `ranges` to this node.
+
+        Does not wait. Returns the task ID, for use with `status` and `cancel`.
+        """
         migrations = self._migrations
         task = ImportTask(random_id(self._node.random), source, tuple(ranges), migrations.clock_ms())
         self._tasks.insert(0, task)
         del self._tasks[self._node.config.cluster_slot_migration_log_max_len + 1 :]
 
         def on_reply(error: str) -> None:
-            """Fail the import request if the source answered with `error` ("" means success) and no job has started."""
+            """Mark the CLUSTER MIGRATION IMPORT request as failed if the source node refused to start the migration.
+
+            `error` is the source's error message, or "" if it accepted. Does nothing once the import has started or
+            been cancelled.
+            """
             if error and task.job is None and task.state == "connecting":
                 self._finish_task(task, "failed", error)
 
@@ -109,9 +119,9 @@ class ImportTasks:
         return any(task.state == "connecting" for task in self._tasks)
 
     def cancel(self, task_id: str | None) -> int:
-        """Cancel the import request or migration job with the ID `task_id`, or all if it is None. Return how many were.
+        """Cancel the import request or migration job with the ID `task_id`, or all of them if it is None.
 
-        A job whose target may already have taken the slots cannot be cancelled.
+        Returns the number cancelled. A job whose target may already have taken the slots cannot be cancelled.
         """
         migrations, count = self._migrations, 0
         task_id_by_job = {id(task.job): task.id for task in self._tasks if task.job is not None}

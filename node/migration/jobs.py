@@ -207,11 +207,11 @@ class SlotMigrations:
             )
 
     def start_import(self, client: Client, name: str, source: NodeId | None, ranges: Sequence[SlotRange]) -> None:
-        """Create the job `name` that imports the slot `ranges` from `source` (CLUSTER SYNCSLOTS ESTABLISH).
+        """Start the job `name`, which imports the slot `ranges` from the node `source` (CLUSTER SYNCSLOTS ESTABLISH).
 
-        `client` is the connection on which the data will arrive. Keys in the slots are hidden from clients during the
-        import. If `client` is this node's primary, the job only mirrors the primary's import; otherwise any keys
-        already in the slots are deleted first.
+        `client` is the connection on which the data will arrive. Keys already in the slots are deleted first, and
+        imported keys stay invisible to clients until the import ends. If `client` is this node's primary, nothing is
+        deleted, and the job only mirrors the primary's import.
         """
         node, cluster = self._node, self._node.cluster
         assert cluster is not None
@@ -240,14 +240,17 @@ class SlotMigrations:
         database.hidden.update(job.slots)
 
     def _attach_source_client(self, client: Client, job: ImportJob) -> None:
-        """Make `client` the source connection of `job`. Its commands are applied like a primary's, without replies."""
+        """Make `client` the connection on which the import `job` receives its data.
+
+        The client's commands are then applied like those in a replication stream, without replies.
+        """
         self._imports_by_client[client.id] = job
         client.mark_as_primary()
 
         def discard_reply(value: resp.Reply) -> bytes:
-            """Return b"" in place of the encoded reply `value`, so that the source gets none.
+            """Encode every reply to a slot import's source as b"", so that the source receives no replies.
 
-            An error reply fails the import.
+            If the reply `value` is an error, also log it and fail the import job.
             """
             if isinstance(value, CommandError):
                 log.warning("Slot migration %s: a command failed: %s", job.display_name, value.text)
@@ -286,9 +289,10 @@ class SlotMigrations:
             self.step(job, migration.CancelRequested())
 
     def on_primary_finished_import(self, job: ImportJob, stage: Stage, message: str) -> None:
-        """On a replica, end `job`, which mirrors the primary's slot import, in the final `stage` reported by it.
+        """On a replica, end `job`, which mirrors a slot import that the primary has just finished.
 
-        `message` is the reason for a failure. Does nothing if the job has ended or is not such a mirror.
+        `stage` is the outcome that the primary reported, and `message` the reason for a failure. Does nothing if the
+        job has already ended or is not such a mirror.
         """
         if job.tracking and job.stage not in FINAL_STAGES:
             for effect in job.finish_on_replica(stage, message, self.clock_ms()):
@@ -309,23 +313,25 @@ class SlotMigrations:
             node.propagate(node.databases[0], [b"CLUSTER", b"SYNCSLOTS", b"ESTABLISH", *args])
 
     def on_full_sync(self) -> None:
-        """After a full sync, end this replica's mirrors of its primary's slot imports as failed.
+        """After a full sync, mark as failed the jobs with which this replica mirrored its primary's slot imports.
 
-        The primary announces its current imports again.
+        The primary announces the imports that are still running again, which creates new jobs.
         """
         for job in self.active_jobs(ImportJob):
             assert isinstance(job, ImportJob)
             self.on_primary_finished_import(job, Stage.FAILED, "Full resynchronization occurred")
 
     def on_source_message(self, client: Client, message: SyncSlotsMessage) -> None:
-        """Pass a CLUSTER SYNCSLOTS message from the source `client` to its import job."""
+        """Advance the slot import that `client` is sending, on a CLUSTER SYNCSLOTS `message` such as SNAPSHOT-EOF or
+        PAUSED.
+        """
         job = self._imports_by_client[client.id]
         self.step(job, migration.PeerMessage(message))
 
     def on_client_closed(self, client: Client) -> None:
-        """Notify the import job that was receiving its data from `client`, if any, that the connection is lost.
+        """Fail the slot import that was receiving its data from the closed `client`, if there is one.
 
-        The job fails, unless it has already taken over the slots.
+        An import that has already taken over the slots does not fail.
         """
         job = self._imports_by_client.pop(client.id, None)
         self._client_seen_ms.pop(client.id, None)
@@ -334,7 +340,7 @@ class SlotMigrations:
             self.step(job, migration.JobFailure(reason, connection_lost=True))
 
     def on_flush(self) -> None:
-        """Fail all jobs in progress, because the dataset is about to be flushed."""
+        """Fail all slot migrations in progress, because the dataset is about to be flushed."""
         for job in list(self.jobs):
             if job.in_progress:
                 self.step(job, migration.JobFailure("Data was flushed"))
@@ -345,10 +351,10 @@ class SlotMigrations:
         return bool(self._polled_ms)
 
     def check_ownership(self) -> None:
-        """Send each unfinished migration job an event with its slots' current owner, so that it can advance or end.
+        """Tell each unfinished migration job who owns its slots now, so that the job can advance, succeed or fail.
 
-        Also deletes at once any old keys still awaiting deletion in slots that this node owns or imports again. Call
-        this whenever slots, roles or node states may have changed.
+        If slots that this node owns or imports again still hold old keys awaiting background deletion, delete those
+        keys now. Call this whenever slots, roles or node states may have changed.
         """
         cluster = self._node.cluster
         if cluster is None or self._node.slow_path_flags & SlowPathFlags.LOADING:
@@ -361,7 +367,11 @@ class SlotMigrations:
                 self.step(job, cluster.operations.ownership_status(job, self._polled_ms.get(job)))
 
     def tick(self) -> None:
-        """Record activity on import connections, and advance the timers of all jobs. Called ten times a second."""
+        """Run the timers of all migration jobs, which send keepalives and fail jobs that time out.
+
+        Also tells the jobs who owns their slots, and resets the timeout of imports that have received data. Called ten
+        times a second.
+        """
         if not self.jobs:
             return
         now_ms = self.clock_ms()
@@ -378,7 +388,9 @@ class SlotMigrations:
     # Effects ----------------------------------------------------------------------------------------------------------
 
     def _apply_effect(self, job: MigrationJob, effect: migration.Effect) -> None:
-        """Carry out one effect returned by the state machine of `job`."""
+        """Perform one `effect` that `job` has requested: log a line, send a message, ping the primaries, or act on its
+        slots.
+        """
         if isinstance(effect, migration.JobLog):
             log.log(_LEVELS[effect.level], "%s", effect.text)
         elif isinstance(effect, migration.SendToPeer):
@@ -392,7 +404,10 @@ class SlotMigrations:
             self._apply_import_effect(job, effect)
 
     def _poll_cluster(self, job: MigrationJob) -> None:
-        """Ping all primaries for `job`, and record when it first did, so that later answers count toward its majority."""
+        """Ping all primaries on behalf of the migration `job`, which needs answers from a majority to continue.
+
+        Remembers the time of the job's first such ping, because only answers to pings sent since then count.
+        """
         cluster = self._node.cluster
         assert cluster is not None
         now_ms = self._node.io.monotonic_ms()
@@ -475,7 +490,10 @@ class SlotMigrations:
             self._on_job_ended(job)
 
     def _on_job_ended(self, job: MigrationJob) -> None:
-        """Drop the epoch and ping time stored for the ended `job`, and record the outcome in its IMPORT request, if any."""
+        """Clean up after the migration `job` has ended, by forgetting its reserved config epoch and its ping time.
+
+        If a CLUSTER MIGRATION IMPORT request started the job, the outcome is copied to that request.
+        """
         self._reserved_epochs.pop(job, None)
         self._polled_ms.pop(job, None)
         self.tasks.on_job_ended(job)
@@ -501,7 +519,7 @@ class SlotMigrations:
     def _reserve_epoch(self, job: ImportJob) -> None:
         """Choose and store the config epoch under which the import `job` will later claim its slots.
 
-        The cluster's current epoch is raised above it, so that any later failover overrides the claim.
+        This node's current epoch is raised above the chosen one, so that any later failover overrides the claim.
         """
         cluster = self._node.cluster
         assert cluster is not None
@@ -521,7 +539,10 @@ class SlotMigrations:
         self._propagate_finish(job, b"success")
 
     def _unhide_slots(self, job: ImportJob) -> None:
-        """Let clients see the keys in `job`'s slots, except in those that another job imports or that are being emptied."""
+        """Make the keys in the slots of the import `job` visible to clients again.
+
+        Slots that another job is importing, or whose keys are being deleted, stay invisible.
+        """
         still_importing = {slot for other in self.active_jobs(ImportJob) if other is not job for slot in other.slots}
         self._node.databases[0].unhide_slots(
             slot for slot in job.slots if slot not in still_importing and slot not in self.cleaner
@@ -529,7 +550,9 @@ class SlotMigrations:
         self._node.update_next_field_expiry()
 
     def _propagate_finish(self, job: ImportJob, state: bytes) -> None:
-        """Propagate CLUSTER SYNCSLOTS FINISH with the outcome `state` to the replicas."""
+        """Tell the replicas that the import `job` has ended (CLUSTER SYNCSLOTS FINISH). `state` is
+        b"success" or b"failed".
+        """
         node = self._node
         if node.slow_path_flags & SlowPathFlags.REPLICA:
             return
@@ -541,9 +564,10 @@ class SlotMigrations:
     # Pausing writes ---------------------------------------------------------------------------------------------------
 
     def set_writes_paused(self, slots: Sequence[int], paused: bool) -> None:
-        """Pause writes to `slots`, or undo one earlier pause if `paused` is false.
+        """Pause client writes to `slots`, or undo one earlier pause if `paused` is false.
 
-        Pauses are counted per slot, and writes resume when none is left. Undoing one lets postponed clients try again.
+        Pauses are counted per slot, and writes to a slot resume when its count reaches zero. Undoing a pause also
+        retries the requests that were waiting.
         """
         pause_counts = self.paused_slots
         for slot in slots:
@@ -566,9 +590,9 @@ class SlotMigrations:
         self._node.set_slow_path_flag(SlowPathFlags.EXPORTING, bool(self._senders or self.paused_slots))
 
     def must_postpone(self, client: Client, command: Command, args: Args) -> bool:
-        """Return whether the request must wait because it may write to a slot that a migration has paused.
+        """Return whether the request of `client` must wait because it may write to a slot that a migration has paused.
 
-        If so, the waiting clients are resumed when a pause ends.
+        A True result also arranges for the waiting clients to be resumed when a pause ends.
         """
         if not self.paused_slots or client.is_primary or client.is_replica:
             return False
@@ -582,7 +606,8 @@ class SlotMigrations:
     def forward_write(self, slot: int, args: Args) -> None:
         """Forward the write command `args` to the target of any migration that is exporting `slot`.
 
-        It is skipped if the export's snapshot has not reached the slot yet, and so will include its effect.
+        Nothing is forwarded if the export's snapshot has not reached the slot yet, since the snapshot will include the
+        write.
         """
         for sender in self._senders.values():
             sender.forward_write(slot, args)

@@ -18,7 +18,10 @@ _CHUNK_VALUES = 256
 
 
 def encode_document(key: bytes, root: Any) -> Iterator[bytes]:
-    """Yield the encoded commands that recreate the document `root` at `key`. It must not change during iteration."""
+    """Yield the RESP-encoded JSON.* commands that recreate the JSON document `root` at `key` on another node.
+
+    The document must not change during the iteration.
+    """
     yield _encode_json_set(key, "$", _empty_if_container(root))
     yield from _fill_container(key, "$", root)
 
@@ -40,7 +43,10 @@ def _member_path(path: str, name: str) -> str:
 
 
 def _fill_container(key: bytes, path: str, container: Any) -> Iterator[bytes]:
-    """Yield commands that copy the contents of `container` into the empty container at `path`."""
+    """Yield encoded commands that copy the contents of `container` into the empty object or array at `path` in `key`.
+
+    Yields nothing if `container` is a scalar.
+    """
     if type(container) is dict:
         yield from _fill_object(key, path, container)
     elif type(container) is list:
@@ -67,7 +73,11 @@ def _fill_object(key: bytes, path: str, container: dict[str, Any]) -> Iterator[b
 
 
 def _encode_members(key: bytes, path: str, members: dict[str, Any]) -> Iterator[bytes]:
-    """Yield one JSON.MERGE that adds `members` at `path`, or a JSON.SET for each member if they may contain a null."""
+    """Yield the encoded commands that add `members` to the JSON object at `path` in `key`.
+
+    That is one JSON.MERGE, or one JSON.SET per member if the values may contain a null, which JSON.MERGE would treat as
+    a deletion.
+    """
     text = serialize(members)
     if b"null" in text:
         for name, child in members.items():

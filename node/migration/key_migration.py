@@ -89,7 +89,10 @@ class _SentPayload(Struct, frozen=True):
 
     @property
     def rejection_hint(self) -> str:
-        """A phrase for MIGRATE's error on why the target probably rejected this RESTORE, such as a missing module."""
+        """A phrase for MIGRATE's error message that says why the target probably rejected this RESTORE payload.
+
+        An example is "the target does not support hash field expiry".
+        """
         if self.tag == TAG_MODULE_2:
             return f"the target has no module for values of type {self.kind}"
         if min_rdb_version(self.tag) >= RDB_VERSION_FIELD_EXPIRY:
@@ -134,9 +137,9 @@ class MigrateBatch:
     def encode_requests(self, selected: int, version: int | None = None) -> Iterator[bytes]:
         """Yield, in chunks, the AUTH, SELECT and RESTORE requests that send the batch's keys to the MIGRATE target.
 
-        Each call starts a new attempt. An empty chunk means that some work was done, and the caller may serve other
-        clients. `selected` is the connection's current database (-1 if unknown), and `version` the RDB version that the
-        target reads (None if unknown).
+        `selected` is the database already selected on the connection (-1 if unknown), and `version` the RDB version
+        that the target can read (None if unknown). Empty chunks appear while a large value is serialized, so that the
+        caller can serve other clients. Calling this again restarts the batch from its first key.
         """
         self.attempts += 1
         self.replies_received = 0
@@ -168,10 +171,10 @@ class MigrateBatch:
         self._all_sent = True
 
     def _encode_restore(self, key: bytes, version: int, refusal: str = "") -> Iterator[bytes]:
-        """Yield the RESTORE request for `key` in chunks, or nothing if the key is missing or expired.
+        """Yield, in chunks, the RESTORE request for `key` in RDB `version`, or nothing if the key is missing or expired.
 
-        The whole payload is collected first, because its length precedes it; only one payload is held at a time.
-        `refusal` is the target's error for an earlier attempt in another version.
+        For a retry, `refusal` is the error with which the target rejected the value in another RDB version. The whole
+        payload is collected first, because its length precedes it; only one payload is held at a time.
         """
         node = self._migrator.node
         keys = self.database.slots[self.slot]
@@ -214,7 +217,10 @@ class MigrateBatch:
         return self.is_complete
 
     def _on_error_reply(self, sent: _SentPayload | _SetupCommand | None, text: str) -> None:
-        """Record the error `text` for the request `sent`, or queue a retry if another RDB version might be accepted."""
+        """Record the target's error `text` in reply to the request `sent`, so that MIGRATE fails with the first such error.
+
+        If the target could not read a RESTORE payload and another RDB version might work, queue a retry instead.
+        """
         if not isinstance(sent, _SentPayload):
             self._setup_failed = True
         elif text.endswith((WRONG_FOOTER, BAD_DATA)):
@@ -239,9 +245,11 @@ class MigrateBatch:
         self._migrator.complete(self, self._make_target_error() if self.first_error else OK)
 
     def fail(self, failure: MigrateFailure | None = None) -> None:
-        """Complete the MIGRATE with an error after the connection was lost. Keys confirmed earlier still count as migrated.
+        """End the MIGRATE with an error reply, because the connection to the target has failed or timed out.
 
-        If `failure` is None, it is a read or write failure, depending on whether everything was sent.
+        `failure` selects the IOERR message. By default it is a read error if everything was sent, and otherwise a write
+        error. An earlier error from the target takes precedence. Keys that the target has already confirmed still count
+        as migrated.
         """
         reason = failure or (MigrateFailure.READING if self._all_sent else MigrateFailure.WRITING)
         self._migrator.complete(self, self._make_target_error() if self.first_error else CommandError(reason.value))
@@ -257,9 +265,9 @@ class MigrateBatch:
 
 
 def may_modify_migrating_key(client: Client, command: Command, args: Args, is_migrating: Callable[[bytes], bool]) -> bool:
-    """Return whether running the request now may modify a key for which `is_migrating` is true.
+    """Return whether running `command` with `args` now may modify a key for which `is_migrating` returns true.
 
-    For EXEC, the queued commands are checked.
+    False for a command that `client` only queues inside MULTI. For EXEC, the queued commands are checked.
     """
     transaction = client.transaction
     if transaction is not None and transaction.queued is not None and command.name not in NOT_QUEUED_IN_MULTI:
@@ -295,8 +303,8 @@ class KeyMigrator:
     def start_batch(self, request: MigrateRequest, client: Client, slot: int, keys: list[bytes]) -> Deferred:
         """Start sending `keys`, which exist in `slot`, to the target of the MIGRATE `request`.
 
-        Return the reply for `client`, which is resolved when the transfer ends. Writes to the keys are postponed until
-        then.
+        Returns the pending reply for `client`, which is resolved when the transfer ends. Writes to the keys are
+        postponed until then.
         """
         batch = MigrateBatch(self, request, client, slot, keys)
         self._batch_count += 1
@@ -306,9 +314,9 @@ class KeyMigrator:
         return batch.deferred
 
     def must_postpone(self, client: Client, command: Command, args: Args) -> bool:
-        """Return whether the request must wait because it may modify a key that a MIGRATE is still sending.
+        """Return whether the request of `client` must wait because it may modify a key that a MIGRATE is still sending.
 
-        If so, the waiting clients are resumed when a MIGRATE ends.
+        A True result also arranges for the waiting clients to be resumed when a MIGRATE ends.
         """
         if client.is_primary or client.is_replica:
             return False
@@ -317,7 +325,11 @@ class KeyMigrator:
         return postponed
 
     def complete(self, batch: MigrateBatch, reply: Reply) -> None:
-        """Finish `batch`: delete the confirmed keys (unless COPY was given), send `reply`, and resume postponed clients."""
+        """End the MIGRATE command `batch`, and send `reply` to its client.
+
+        Deletes the keys that the target has confirmed, unless COPY was given, and resumes the clients that were waiting
+        to write to the batch's keys.
+        """
         node = self.node
         if node.slow_path_flags & SlowPathFlags.REPLICA:
             reply = CommandError(NOT_A_PRIMARY)  # Only its primary may change a replica's data.
@@ -341,7 +353,9 @@ class KeyMigrator:
         node.replication.flush()
 
     def _delete_migrated_keys(self, batch: MigrateBatch) -> None:
-        """Delete the keys that the target confirmed, and propagate the deletion."""
+        """Delete the keys of `batch` that the MIGRATE target has restored, and propagate a DEL to the
+        replicas and the AOF.
+        """
         node, context = self.node, self.node.context
         context.client = batch.client
         context.select_slot(batch.database, batch.slot)
