@@ -49,7 +49,7 @@ def find_real_server(kind: str) -> ServerProgram:
 
 def prepare_hashslot(repository: Path = REPOSITORY) -> ServerProgram:
     """Return the program for a hashslot node in `repository`, byte-compiled because startup time is measured too."""
-    for package in ("gossip", "cluster", "node"):
+    for package in ("gossip", "cluster", "node", "hashslot"):
         compileall.compile_dir(repository / package, quiet=2)
     return ServerProgram("hashslot", (sys.executable, "-m", "hashslot", "node"), repository)
 
