@@ -247,8 +247,9 @@ class ExportJob(MigrationJob):
         self._poll_primaries(now_ms)
 
     def _poll_primaries(self, now_ms: int) -> None:
-        """Queue the effect that pings all primaries. A later `OwnershipStatus` event says whether a
-        majority has answered.
+        """Have this node ping all primaries, whose replies show which slots they claim.
+
+        The job learns from a later `OwnershipStatus` event whether a majority has replied.
         """
         self._polled_ms = now_ms
         self._effects.append(JobAction.POLL)

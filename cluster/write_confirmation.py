@@ -191,10 +191,12 @@ def on_writes(core: ClusterCore, now_ms: int) -> None:
 
 
 def request_confirmation(core: ClusterCore, now_ms: int) -> None:
-    """If this primary has unconfirmed writes, ask for their confirmation, unless it has asked recently.
+    """Seek evidence that this primary has not been replaced since its latest writes, if it has none yet.
 
-    The replicas get a REPLCONF GETACK. If they are late in answering, other voters are pinged too. Called after writes,
-    on every tick, and while replies are withheld.
+    Either of two things confirms the writes: all electable replicas acknowledge them, or a majority of the primaries
+    answers a later ping. The replicas get a REPLCONF GETACK, at most twice per confirmation window. If they do not
+    answer in time, the other primaries are pinged too. Called after writes, on every tick, and while replies are
+    withheld.
     """
     confirmation = core.confirmation
     if confirmation.unconfirmed_since_ms is None:

@@ -174,11 +174,10 @@ class Cluster(ClusterEndpoint, ManagedServers):
         self._execute(nodes, ["REHEARSE", "CUT", "CLIENTS", *ids], ["REHEARSE", "FAILED", *ids])
 
     def _mark_failed(self, nodes: list[NodeHandle], failover: bool) -> None:
-        """Make the reachable nodes mark every killed, paused or partitioned node as failed, without the node timeout's
-        delay.
+        """Make the cluster react at once to the loss of `nodes`, instead of after the node timeout.
 
-        `nodes` are the ones that have just become unreachable. If `failover` is true, a replica is promoted for each
-        primary among them.
+        Each reachable node is sent the full list of unreachable nodes, and marks them as failed. If `failover` is true,
+        a replica is then promoted for each primary in `nodes`.
         """
         reachable = self._reachable_nodes
         if reachable:

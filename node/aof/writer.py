@@ -454,7 +454,11 @@ class AofWriter:
         self.release_waiters()
 
     def _write_and_sync_all(self) -> None:
-        """Wait for running thread jobs, then write and fsync the queue, file by file."""
+        """Block until all buffered commands are written to the AOF and fsynced.
+
+        First waits for any write or fsync that a background thread has started. If a rewrite has begun a new
+        incremental file, the old file is completed and closed before the new one is written.
+        """
         for job, on_done in ((self._write_job, self._on_write_done), (self._sync_job, self._on_sync_done)):
             if job is not None:
                 job.ended.wait()

@@ -132,8 +132,9 @@ class DebugSessions:
     def _run_session(self, client: Client, session: DebugSession, reply: Deferred, forked: bool) -> None:
         """Run a Lua debugger `session` on the client's socket: in a child process if `forked`, else blocking the node.
 
-        The session is postponed until the client's pending output is sent. A blocking session sets `reply`, the pending
-        reply to EVAL, to the script's result.
+        `reply` is the pending reply to EVAL. A blocking session resolves it with the script's result, and a forked
+        session answers the client from the child. If the client still has unsent output, this returns at once and the
+        session is scheduled again.
         """
         connection = self._connections.get(client.id)
         if connection is None or client.closing:

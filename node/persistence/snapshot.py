@@ -227,7 +227,10 @@ class IncrementalSnapshot:
         return writer.take_output()
 
     def _collect_native_early_writes(self) -> None:
-        """Add to the RDB output the old values that the native engine encoded just before it modified their keys."""
+        """Move keys that the C code has already encoded for this snapshot from its buffers to the RDB output.
+
+        Before C code modifies a key that the snapshot has not reached, it encodes the old value into such a buffer.
+        """
         for cursor in self._pending_cursors:
             if (
                 isinstance(cursor, TableCursor)

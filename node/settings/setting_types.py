@@ -262,7 +262,10 @@ class MemorySize(Int):
         return parse_memory(text)
 
     def format_config_lines(self, value: int) -> list[tuple[str, bool]]:
-        """Return the one line for CONFIG REWRITE, as (`value` with a unit such as "64mb", whether it is not the default)."""
+        """Return what CONFIG REWRITE writes after this setting's name, as a list with one pair.
+
+        The pair is the size with a unit, such as "64mb", and whether `value` differs from the default.
+        """
         return [(format_memory(value), value != self.default)]
 
     def describe_type(self) -> str:

@@ -200,10 +200,11 @@ def serialize_chunks(value: Any) -> Iterator[bytes]:
 
 
 def _group_children(value: Any) -> Iterator[tuple[Any, list[tuple[Any, Any]]]]:
-    """Split the children of the JSON array or object `value`, in order, into batches of a few hundred values.
+    """Split the children of the JSON array or object `value`, in order, into batches of about 256 values.
 
-    Yields: (batch, large). `batch` is a list or dict of consecutive small children. `large` is [(key, child)] if the
-        next child is too large for a batch, otherwise [].
+    Nested values count toward that size. Each yielded pair starts with a batch: a list or dict of consecutive children.
+    If the next child alone exceeds the size, the pair's second item is `[(name or index, child)]`. Otherwise it is
+    empty.
     """
     is_object = type(value) is dict
     batch: Any = {} if is_object else []

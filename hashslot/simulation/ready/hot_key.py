@@ -32,11 +32,12 @@ def scenario(
     clients: int = 20,
     parts: int = 8,
 ) -> dict[str, Any]:
-    """Compute the busiest node's percentage of all requests when key popularity has the Zipf exponent `skew`.
+    """Compute the load on the busiest node for one Zipf exponent `skew` and one mitigation `cure`.
 
-    `cure` is the mitigation: "none", "client caching" (by `clients` clients), "replica reads" or "split key" (the
-    hottest key becomes `parts` keys). `written` is the fraction of requests that are writes. Returns the metrics
-    `busiest_percent` and `reaching_a_node_percent`.
+    A tuple as a default lists the values that the simulator tries, one per call. `cure` is "none", "client caching" (by
+    `clients` clients), "replica reads" or "split key" (the hottest key becomes `parts` keys). `written` is the fraction
+    of requests that are writes. Returns two percentages of all requests: `busiest_percent` reach the busiest node, and
+    `reaching_a_node_percent` are not answered from a client's cache.
     """
     if cure not in CURES:
         raise ScenarioError(f"Unknown cure {cure!r}. Choose from: {', '.join(CURES)}.")
