@@ -36,6 +36,17 @@ def parse_host_argument(context: click.Context, parameter: click.Parameter, valu
         raise click.BadParameter(str(error), context, parameter) from None
 
 
+def parse_setting_options(texts: tuple[str, ...]) -> dict[str, str]:
+    """Parse the `--setting NAME=VALUE` options into a dict.
+
+    Raises: click.UsageError if one has no `=`.
+    """
+    pairs = [text.partition("=") for text in texts]
+    if invalid := next((text for text, separator, _ in pairs if not separator), ""):
+        raise click.UsageError(f"Invalid --setting {invalid!r}. Use NAME=VALUE, such as cluster-node-timeout=5000.")
+    return {name.strip().lower(): value.strip() for name, _, value in pairs}
+
+
 CLUSTER_ARGUMENT = click.argument("entry", metavar="CLUSTER", callback=parse_host_argument)
 """The address of any node of the cluster."""
 

@@ -11,12 +11,12 @@ import shlex
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 
+from hashslot.admin.async_connections import AsyncConnectionPool, NodeReplyError, NoReplyError
 from hashslot.admin.connection import ConnectOptions
 from hashslot.admin.options import to_command_line_args
+from hashslot.cli.local_cluster import LocalCluster, LocalClusterError
 from hashslot.cluster.slots import hash_tag, key_slot
-from hashslot.lab.connections import LabConnectionPool, NodeReplyError, NoReplyError
 from hashslot.lab.load import InvalidLoadError, LoadGenerator, parse_load
-from hashslot.lab.local_cluster import LabCluster, LabStartError
 from hashslot.lab.monitor import ClusterMonitor
 from hashslot.node.runtime.subprocesses import build_hashslot_command
 
@@ -39,7 +39,7 @@ class LabActions:
         watcher: ClusterMonitor,
         client: LoadGenerator,
         access: ConnectOptions,
-        nodes: LabCluster | None,
+        nodes: LocalCluster | None,
         may_change: bool,
     ) -> None:
         """Set up the actions (kill, partition, move slots and so on) that the lab's user can run on the cluster.
@@ -55,7 +55,7 @@ class LabActions:
         self._may_change = may_change
         self._has_load = client.load.rate > 0
         """True if the user passed `--load`. The load can then be changed even on a read-only cluster."""
-        self._connections = LabConnectionPool(access)
+        self._connections = AsyncConnectionPool(access)
         """Persistent connections: a node that is cut off from clients keeps serving the connection that cut it off."""
         self._partitioned: set[str] = set()
         """IDs of the partitioned nodes."""
@@ -93,7 +93,7 @@ class LabActions:
             command = await self._actions[action](**arguments)
         except (TypeError, KeyError, ValueError, InvalidLoadError) as error:
             raise ActionError(f"{action}: {error}") from None
-        except (LabStartError, NoReplyError, NodeReplyError) as error:
+        except (LocalClusterError, NoReplyError, NodeReplyError) as error:
             raise ActionError(f"{action} failed: {error}") from None
         if action == "load":
             description = str(self._load_generator.load)
@@ -111,8 +111,8 @@ class LabActions:
 
     # Actions on nodes that the lab started ----------------------------------------------------------------------------
 
-    def _find_owned_node(self, node: str) -> tuple[LabCluster, int]:
-        """Return the `LabCluster` that controls the process of the node with ID `node`, and that node's port.
+    def _find_owned_node(self, node: str) -> tuple[LocalCluster, int]:
+        """Return the `LocalCluster` that controls the process of the node with ID `node`, and that node's port.
 
         Raises: ActionError if the lab did not start that node.
         """
@@ -251,7 +251,7 @@ class LabActions:
         return shlex.join(["hashslot", "lab", self._find_entry_node(), "--load", str(self._load_generator.load)])
 
 
-async def explain_key(key: str, monitor: ClusterMonitor, connections: LabConnectionPool) -> Mapping[str, object]:
+async def explain_key(key: str, monitor: ClusterMonitor, connections: AsyncConnectionPool) -> Mapping[str, object]:
     """Return a dict with the hash tag, slot and owner of `key`, and each node's answer to EXISTS for it.
 
     The answers, such as a MOVED error or "no reply", are under "told", keyed by node name.

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hashslot.admin.options import parse_host_argument, with_connection_options
+from hashslot.admin.options import parse_host_argument, parse_setting_options, with_connection_options
 
 if TYPE_CHECKING:
     from hashslot.admin.connection import ConnectOptions
@@ -69,8 +69,8 @@ def lab(access: ConnectOptions, entry: HostPort | None, recording: Path | None, 
       hashslot lab --json | jq .figures                   metrics for plotting
       hashslot lab --record failover.jsonl                record, to play back later with --replay
     """
+    from hashslot.cli.local_cluster import LocalClusterError
     from hashslot.lab.load import InvalidLoadError, LoadSpec, parse_load
-    from hashslot.lab.local_cluster import LabStartError
     from hashslot.lab.monitor import ClusterNotFoundError
     from hashslot.lab.recording import InvalidRecordingError, read_frames
     from hashslot.lab.session import LabOptions, replay, run_lab
@@ -97,14 +97,14 @@ def lab(access: ConnectOptions, entry: HostPort | None, recording: Path | None, 
                 nodes=flags["nodes"],
                 replicas=flags["replicas"],
                 port=flags["port"],
-                settings=_parse_settings(flags["settings"]),
+                settings=parse_setting_options(flags["settings"]),
                 load=default_load if flags["load"] is None else parse_load(flags["load"]),
                 page=page,
                 open_browser=open_browser,
                 record=flags["record"],
             )
             asyncio.run(_run_until_signal(run_lab(options, echo, on_frame)))
-    except (InvalidLoadError, ClusterNotFoundError, LabStartError, InvalidRecordingError, OSError) as error:
+    except (InvalidLoadError, ClusterNotFoundError, LocalClusterError, InvalidRecordingError, OSError) as error:
         click.echo(f"hashslot lab: {error}", err=True)
         sys.exit(2)
     except KeyboardInterrupt:
@@ -115,17 +115,6 @@ def _has_display() -> bool:
     """Return whether a graphical browser is available. A text-mode browser would take over this terminal."""
     variables = ("DISPLAY", "WAYLAND_DISPLAY", "BROWSER")
     return sys.platform in ("win32", "darwin") or any(map(os.environ.get, variables))
-
-
-def _parse_settings(texts: tuple[str, ...]) -> dict[str, str]:
-    """Parse the `--setting NAME=VALUE` options into a dict.
-
-    Raises: click.UsageError if one has no `=`.
-    """
-    pairs = [text.partition("=") for text in texts]
-    if invalid := next((text for text, separator, _ in pairs if not separator), ""):
-        raise click.UsageError(f"Invalid --setting {invalid!r}. Use NAME=VALUE, such as cluster-node-timeout=5000.")
-    return {name.strip().lower(): value.strip() for name, _, value in pairs}
 
 
 async def _run_until_signal(coroutine: Any) -> None:

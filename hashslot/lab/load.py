@@ -22,9 +22,16 @@ from itertools import accumulate
 
 from msgspec import Struct
 
+from hashslot.admin.async_connections import (
+    Address,
+    AsyncConnection,
+    AsyncConnectionPool,
+    NodeReplyError,
+    NoReplyError,
+    parse_redirect_target,
+)
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.messages import SLOT_COUNT
-from hashslot.lab.connections import Address, LabConnection, LabConnectionPool, NodeReplyError, NoReplyError
 
 PREFIX = "lab:"
 _KEY_TTL_S = 3600
@@ -152,7 +159,7 @@ class LoadGenerator:
     It caches the slot map, follows redirects, retries failed requests, and refreshes the slot map after a MOVED.
     """
 
-    def __init__(self, connections: LabConnectionPool, load: LoadSpec, source: random.Random) -> None:
+    def __init__(self, connections: AsyncConnectionPool, load: LoadSpec, source: random.Random) -> None:
         """Set up a client that sends the requests that `load` describes over `connections`, once `set_load` is called.
 
         `source` supplies the randomness.
@@ -243,7 +250,7 @@ class LoadGenerator:
             self.error_count += 1
             await asyncio.sleep(_RETRY_DELAY_S)
 
-    def _record_redirect(self, kind: str, rest: str, connection: LabConnection) -> tuple[Address, bool]:
+    def _record_redirect(self, kind: str, rest: str, connection: AsyncConnection) -> tuple[Address, bool]:
         """Count a redirect of `kind` ("MOVED" or "ASK"). Return its target address and whether ASKING must be sent first.
 
         `rest` is the remainder of the error reply, "slot host:port". If the host there is empty or "?", the host of
@@ -256,8 +263,7 @@ class LoadGenerator:
         else:
             self.ask_count += 1
             stats.ask += 1
-        host, _, port = rest.split()[1].rpartition(":")
-        return (connection.address[0] if host in ("", "?") else host, int(port)), kind == "ASK"
+        return parse_redirect_target(rest, connection.address), kind == "ASK"
 
     async def _refresh_slot_owners(self, address: Address) -> None:
         """Update the cached slot map with CLUSTER SLOTS from the node at `address`. Errors are ignored."""

@@ -14,10 +14,10 @@ from collections.abc import Awaitable, Callable, Iterable
 
 from msgspec.structs import asdict
 
+from hashslot.admin.async_connections import Address, AsyncConnectionPool, NodeReplyError, NoReplyError
 from hashslot.admin.remote_cluster import parse_info_fields, reply_to_text
 from hashslot.cluster.admin.observed import NodesReply, NodesReplyError, parse_nodes_reply
 from hashslot.gossip.messages import SLOT_COUNT
-from hashslot.lab.connections import Address, LabConnectionPool, NodeReplyError, NoReplyError
 from hashslot.lab.load import LoadGenerator
 from hashslot.lab.metrics import Frame, LabMetrics
 from hashslot.lab.samples import (
@@ -59,7 +59,7 @@ class ClusterMonitor:
     def __init__(
         self,
         entry: Address,
-        connections: LabConnectionPool,
+        connections: AsyncConnectionPool,
         load_generator: LoadGenerator,
         on_frame: Callable[[Frame], None],
     ) -> None:

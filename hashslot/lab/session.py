@@ -17,11 +17,11 @@ from typing import Any
 
 from msgspec import Struct, field
 
+from hashslot.admin.async_connections import Address, AsyncConnectionPool
 from hashslot.admin.connection import ConnectOptions
+from hashslot.cli.local_cluster import LocalCluster
 from hashslot.lab.actions import ActionError, LabActions, explain_key
-from hashslot.lab.connections import Address, LabConnectionPool
 from hashslot.lab.load import WORKERS, LoadGenerator, LoadSpec
-from hashslot.lab.local_cluster import LabCluster
 from hashslot.lab.metrics import Frame
 from hashslot.lab.monitor import MAX_EVENTS, ClusterMonitor
 from hashslot.lab.recording import write_frame
@@ -56,20 +56,21 @@ async def run_lab(options: LabOptions, echo: Callable[[str], None], on_frame: Ca
 
     `echo` prints status messages. `on_frame`, if given, receives every snapshot of the cluster's state and metrics.
 
-    Raises: LabStartError if the nodes cannot be started; ClusterNotFoundError if `options.entry` is not a cluster node;
+    Raises: LocalClusterError if the nodes cannot be started; ClusterNotFoundError if `options.entry` is not a cluster node;
         OSError if the page or the recording cannot be opened.
     """
     async with AsyncExitStack() as exit_stack:
-        nodes: LabCluster | None = None
+        nodes: LocalCluster | None = None
         entry, access = options.entry, options.access
         if entry is None:
             access = replace(access, password=options.settings.get("requirepass", access.password))
-            nodes = LabCluster()
+            nodes = LocalCluster()
             exit_stack.push_async_callback(nodes.close)
             echo(f"Starting {options.nodes} nodes ...")
-            entry = await nodes.start(options.nodes, options.replicas, options.port, options.settings)
+            settings = {"cluster-slot-stats-enabled": "yes", **options.settings}  # For CPU time on the slot map.
+            entry = await nodes.start(options.nodes, options.replicas, options.port, settings)
             echo(f"The cluster is ready: redis-cli -c -p {entry[1]}")
-        monitor_pool, load_pool = LabConnectionPool(access, _MONITOR_CONNECTIONS), LabConnectionPool(access, WORKERS)
+        monitor_pool, load_pool = AsyncConnectionPool(access, _MONITOR_CONNECTIONS), AsyncConnectionPool(access, WORKERS)
         exit_stack.callback(monitor_pool.close)
         exit_stack.callback(load_pool.close)
         generator = LoadGenerator(load_pool, options.load, random.Random())
@@ -102,7 +103,7 @@ def _broadcast(frame: Frame, listeners: Iterable[Callable[[Frame], None]]) -> No
 
 
 def _make_thread_safe_callbacks(
-    loop: asyncio.AbstractEventLoop, monitor: ClusterMonitor, actions: LabActions, connections: LabConnectionPool
+    loop: asyncio.AbstractEventLoop, monitor: ClusterMonitor, actions: LabActions, connections: AsyncConnectionPool
 ) -> tuple[Callable[[], Frame], PostHandler]:
     """Return the lab web server's two callbacks: one returns the cluster's full state, the other handles a POST.
 

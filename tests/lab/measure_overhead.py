@@ -22,8 +22,8 @@ from statistics import median
 import click
 import psutil
 
+from hashslot.admin.async_connections import AsyncConnectionPool
 from hashslot.admin.connection import ConnectOptions
-from hashslot.lab.connections import LabConnectionPool
 from hashslot.lab.load import WORKERS, LoadGenerator, parse_load
 from tests.clients.up import UpProcess
 from tests.servers import ROOT
@@ -38,7 +38,7 @@ def generate_load(port: int, load: str) -> Iterator[None]:
     ends = threading.Event()
 
     async def run() -> None:
-        wires = LabConnectionPool(ConnectOptions(), WORKERS)
+        wires = AsyncConnectionPool(ConnectOptions(), WORKERS)
         client = LoadGenerator(wires, parse_load(load), random.Random(1))
         client.set_slot_owners({(0, 16_383): ("127.0.0.1", port)})
         client.set_load(client.load)

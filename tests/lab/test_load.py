@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
+from hashslot.admin.async_connections import Address, NodeReplyError
 from hashslot.cluster.slots import key_slot
-from hashslot.lab.connections import Address, NodeReplyError
 from hashslot.lab.load import InvalidLoadError, LoadGenerator, LoadSpec, RequestSampler, parse_load
 
 
@@ -62,7 +62,7 @@ def test_hot_key_is_split_and_keys_get_hash_tags() -> None:
 
 
 class FakeConnectionPool:
-    """Replaces `LabConnectionPool` with two nodes: the second owns all slots, and the first redirects to it."""
+    """Replaces `AsyncConnectionPool` with two nodes: the second owns all slots, and the first redirects to it."""
 
     OWNER = ("127.0.0.1", 2)
 

@@ -8,9 +8,9 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Any
 
+from hashslot.admin.async_connections import Address, AsyncConnectionPool, NodeReplyError, NoReplyError
 from hashslot.admin.connection import ConnectOptions
 from hashslot.lab import monitor
-from hashslot.lab.connections import Address, LabConnectionPool, NodeReplyError, NoReplyError
 from hashslot.lab.load import LoadGenerator, parse_load
 from hashslot.lab.monitor import ClusterMonitor
 from tests.lab.test_timeline import HEALTHY, format_cluster_nodes
@@ -53,7 +53,7 @@ class _FakeConnection:
 
 async def _check_polling(nodes: FakeNodes) -> None:
     frames: list[dict[str, Any]] = []
-    client = LoadGenerator(LabConnectionPool(ConnectOptions()), parse_load("none"), random.Random(1))
+    client = LoadGenerator(AsyncConnectionPool(ConnectOptions()), parse_load("none"), random.Random(1))
     monitor = ClusterMonitor(("127.0.0.1", 7000), nodes, client, frames.append)
     await monitor.connect()
     task = asyncio.create_task(monitor.run())

@@ -1,4 +1,4 @@
-"""The lab's asyncio connections to nodes. Performs I/O: sockets."""
+"""asyncio connections to nodes, which never retry a request. Performs I/O: sockets."""
 
 from __future__ import annotations
 
@@ -19,11 +19,21 @@ class NoReplyError(Exception):
     """The node did not reply: it is unreachable, or the request timed out."""
 
 
+class NotConnectedError(NoReplyError):
+    """The connection could not be opened, so the request was never sent."""
+
+
 class NodeReplyError(Exception):
     """The node sent an error reply. The message is the node's error text."""
 
 
-class LabConnection:
+def parse_redirect_target(text: str, sender: Address) -> Address:
+    """Return the address at the end of a MOVED or ASK error `text`. An unknown host means the host of `sender`."""
+    host, _, port = text.split()[-1].rpartition(":")
+    return sender[0] if host in ("", "?") else host, int(port)
+
+
+class AsyncConnection:
     """A connection to one node, opened on first use and reopened after a failure. Concurrent callers take turns."""
 
     def __init__(self, address: Address, access: ConnectOptions) -> None:
@@ -55,14 +65,16 @@ class LabConnection:
         Raises: NoReplyError if the connection fails or `timeout_s` passes.
         """
         async with self._lock:
+            error_class: type[NoReplyError] = NotConnectedError
             try:
                 async with asyncio.timeout(timeout_s):
                     if self._streams is None:
                         await self._connect()
+                    error_class = NoReplyError
                     return await self._exchange(requests)
             except (OSError, TimeoutError, hiredis.ProtocolError) as error:
                 self.close()
-                raise NoReplyError(f"{self.address[0]}:{self.address[1]}: {str(error) or 'no reply'}") from None
+                raise error_class(f"{self.address[0]}:{self.address[1]}: {str(error) or 'no reply'}") from None
             except BaseException:
                 self.close()  # Otherwise the next caller would read the outstanding replies.
                 raise
@@ -109,7 +121,7 @@ class LabConnection:
             streams[1].transport.abort()
 
 
-class LabConnectionPool:
+class AsyncConnectionPool:
     """Up to `connections_per_node` connections to each node. A socket is opened only when concurrent use requires it."""
 
     def __init__(self, access: ConnectOptions, connections_per_node: int = 1) -> None:
@@ -119,15 +131,15 @@ class LabConnectionPool:
         """
         self._access = access
         self._connections_per_node = connections_per_node
-        self._connections: dict[Address, list[LabConnection]] = {}
+        self._connections: dict[Address, list[AsyncConnection]] = {}
         self._next = 0
 
-    def get_connection(self, address: Address) -> LabConnection:
+    def get_connection(self, address: Address) -> AsyncConnection:
         """Return an idle connection to `address`, or the next one in round-robin order if all are busy."""
         connections = self._connections.get(address)
         if connections is None:
             connections = self._connections[address] = [
-                LabConnection(address, self._access) for _ in range(self._connections_per_node)
+                AsyncConnection(address, self._access) for _ in range(self._connections_per_node)
             ]
         self._next += 1
         return next(
@@ -143,7 +155,7 @@ class LabConnectionPool:
         for address in addresses:
             self.get_connection(address)
 
-    def get_random_connection(self) -> LabConnection:
+    def get_random_connection(self) -> AsyncConnection:
         """Return a connection to a random node in the pool."""
         return random.choice(random.choice(list(self._connections.values())))
 

@@ -1,7 +1,7 @@
-"""Controls the cluster that the lab starts itself. Performs I/O: a subprocess and its pipes.
+"""A local cluster that an asyncio program starts and controls. Performs I/O: a subprocess and its pipes.
 
-The nodes are forked by a separate launcher process (`hashslot/cli/control.py`), so that the lab can use threads and an
-event loop. Unlike in the test API, failures are not announced to the other nodes: they detect them as in production.
+The nodes are forked by a separate launcher process (`control.py`), so that the caller can use threads and an event loop.
+Unlike in the test API, failures are not announced to the other nodes: they detect them as in production.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import json
 import sys
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
@@ -17,15 +17,15 @@ from msgspec import Struct
 
 from hashslot.node.runtime.subprocesses import build_hashslot_command
 
-_DEFAULT_SETTINGS = {"enable-rehearse-command": "yes", "cluster-node-timeout": "2000", "cluster-slot-stats-enabled": "yes"}
-"""Failovers finish within seconds, and the slot map can show CPU time per slot."""
+_DEFAULT_SETTINGS = {"enable-rehearse-command": "yes", "cluster-node-timeout": "2000"}
+"""Partitions can be injected, and failovers finish within seconds."""
 
 
-class LabStartError(Exception):
-    """The lab's nodes could not be started or controlled. The message gives the reason and a remedy."""
+class LocalClusterError(Exception):
+    """The nodes could not be started or controlled. The message gives the reason and a remedy."""
 
 
-class LabNodeProcess(Struct, frozen=True):
+class LocalNode(Struct, frozen=True):
     """One node's identity and process. `pid` is 0 while the node is not running."""
 
     id: str
@@ -34,14 +34,14 @@ class LabNodeProcess(Struct, frozen=True):
     pid: int
 
 
-class LabCluster:
-    """A local cluster that is started by the lab and stops with it."""
+class LocalCluster:
+    """A cluster of local processes, which stops when `close` is called or this process exits."""
 
     def __init__(self) -> None:
         """Create a handle for a local cluster that is not running yet; `start` launches it."""
         self._launcher: asyncio.subprocess.Process | None = None
         self._lock = asyncio.Lock()
-        self._processes: list[LabNodeProcess] = []
+        self._processes: list[LocalNode] = []
         self.paused: set[int] = set()
         """Ports of the nodes that are suspended with SIGSTOP."""
 
@@ -51,7 +51,7 @@ class LabCluster:
         `replicas` is the number per primary (None for the default), `port` is the first node's port (0 for free ports),
         and `settings` are redis.conf settings for all nodes.
 
-        Raises: LabStartError if the nodes cannot be started.
+        Raises: LocalClusterError if the nodes cannot be started.
         """
         options = [
             argument for name, value in {**_DEFAULT_SETTINGS, **settings}.items() for argument in (f"--{name}", value)
@@ -71,7 +71,7 @@ class LabCluster:
         `do` is "kill", "stop", "continue", "start" or "add" respectively. Returns the equivalent shell command, for
         display.
 
-        Raises: LabStartError if the launcher reports an error or has exited.
+        Raises: LocalClusterError if the launcher reports an error or has exited.
         """
         number = next((index for index, process in enumerate(self._processes) if process.port == port), 0)
         pid = self._processes[number].pid
@@ -79,38 +79,43 @@ class LabCluster:
         signal_commands = {"kill": f"kill -9 {pid}", "stop": f"kill -STOP {pid}", "continue": f"kill -CONT {pid}"}
         return signal_commands.get(do) or str(reply.get("command", ""))
 
-    def find_by_port(self, port: int) -> LabNodeProcess | None:
-        """Return the node listening on `port`, or None if the lab did not start it."""
+    def find_by_port(self, port: int) -> LocalNode | None:
+        """Return the node listening on `port`, or None if it is not one of this cluster's."""
         return next((process for process in self._processes if process.port == port), None)
 
     @property
-    def newest(self) -> LabNodeProcess:
+    def nodes(self) -> Sequence[LocalNode]:
+        """All nodes, including those that are not running."""
+        return self._processes
+
+    @property
+    def newest(self) -> LocalNode:
         """The most recently added node."""
         return self._processes[-1]
 
     async def _request(self, request: dict[str, Any]) -> dict[str, Any]:
         """Send one JSON request to the launcher, refresh the node list from its reply, and return the reply.
 
-        Raises: LabStartError if the launcher reports an error or has exited.
+        Raises: LocalClusterError if the launcher reports an error or has exited.
         """
         launcher = self._launcher
         if launcher is None or launcher.stdin is None or launcher.stdout is None:
-            raise LabStartError("the nodes are not running")
+            raise LocalClusterError("the nodes are not running")
         async with self._lock:
             launcher.stdin.write(json.dumps(request).encode() + b"\n")
             line = await launcher.stdout.readline()
         if not line:
-            raise LabStartError(f"the launcher process has exited (exit status {await launcher.wait()})")
+            raise LocalClusterError(f"the launcher process has exited (exit status {await launcher.wait()})")
         reply: dict[str, Any] = json.loads(line)
         if "error" in reply:
-            raise LabStartError(reply["error"])
-        self._processes = [LabNodeProcess(**fields) for fields in reply["nodes"]]
+            raise LocalClusterError(reply["error"])
+        self._processes = [LocalNode(**fields) for fields in reply["nodes"]]
         return reply
 
     async def close(self) -> None:
         """Stop all nodes and wait for the launcher to exit. The launcher removes their files."""
         for port in list(self.paused):  # A suspended process cannot handle SIGTERM.
-            with suppress(LabStartError, OSError):
+            with suppress(LocalClusterError, OSError):
                 await self.send_command("continue", port)
         if self._launcher is not None and self._launcher.stdin is not None:
             self._launcher.stdin.close()
