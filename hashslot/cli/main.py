@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import signal
 import sys
+from importlib import import_module
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +16,15 @@ import click
 from hashslot.node.runtime.version import HASHSLOT_VERSION, REDIS_VERSION
 
 _PASS_THROUGH_OPTIONS = {"ignore_unknown_options": True, "allow_extra_args": True}
+_LAZY_COMMANDS = {
+    "aof": "hashslot.cli.aof",
+    "cluster": "hashslot.admin.cli",
+    "lab": "hashslot.lab.cli",
+    "rdb": "hashslot.cli.rdb",
+    "simulate": "hashslot.simulation.cli",
+    "verify": "hashslot.verify.cli",
+}
+"""Subcommands that are imported on first use, each with the module that defines it under the same name."""
 
 
 class _LazyGroup(click.Group):
@@ -22,30 +32,13 @@ class _LazyGroup(click.Group):
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         """Return the names of all subcommands, including those that have not been imported yet."""
-        return [*super().list_commands(ctx), "aof", "cluster", "lab", "rdb", "simulate"]
+        return [*super().list_commands(ctx), *_LAZY_COMMANDS]
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         """Return the subcommand `cmd_name`, importing its module if necessary, or None if there is no such command."""
-        if cmd_name == "cluster":
-            from hashslot.admin.cli import cluster
-
-            return cluster
-        if cmd_name == "lab":
-            from hashslot.lab.cli import lab
-
-            return lab
-        if cmd_name == "aof":
-            from hashslot.cli.aof import aof
-
-            return aof
-        if cmd_name == "rdb":
-            from hashslot.cli.rdb import rdb
-
-            return rdb
-        if cmd_name == "simulate":
-            from hashslot.simulation.cli import simulate
-
-            return simulate
+        if cmd_name in _LAZY_COMMANDS:
+            command: click.Command = getattr(import_module(_LAZY_COMMANDS[cmd_name]), cmd_name)
+            return command
         return super().get_command(ctx, cmd_name)
 
     def resolve_command(self, ctx: click.Context, args: list[str]) -> Any:
@@ -95,6 +88,7 @@ def main() -> None:
       hashslot aof check PATH         check an append-only file for corruption
       hashslot rdb info dump.rdb      summarize an RDB file from hashslot, Redis or Valkey
       hashslot simulate               simulate failures and rebalancing
+      hashslot verify                 inject faults, and check for lost writes and stale reads
 
     Connect with any Redis client: redis-cli -c -p 7000, or redis-py's RedisCluster(port=7000).
     """

@@ -1,0 +1,159 @@
+"""The `hashslot verify` command line. Performs I/O: terminal output and signal handling.
+
+Heavy modules are imported inside the command, because `hashslot --help` imports this module.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import random
+import signal
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from hashslot.admin.options import parse_host_argument, parse_setting_options, with_connection_options
+from hashslot.verify.fault_names import FAULTS
+
+if TYPE_CHECKING:
+    from hashslot.admin.connection import ConnectOptions
+    from hashslot.cluster.admin.observed import HostPort
+    from hashslot.verify.report import VerifyReport
+    from hashslot.verify.run import ShowProgress, VerifyOptions
+
+_MAX_OPERATIONS = 20_000_000
+"""The history is kept in memory, at about 300 bytes per operation."""
+_LOG_INTERVAL_S = 10
+"""Without a terminal, progress is printed as a line this often."""
+_OWN_CLUSTER_OPTIONS = ("faults", "nodes", "replicas", "setting")
+_FAULT_LIST = "\b\nFaults:\n" + "\n".join(f"  {name:17}{description}" for name, description in FAULTS.items())
+
+
+@click.command("verify", context_settings={"help_option_names": ["-h", "--help"]}, epilog=_FAULT_LIST)
+@click.option("--duration", type=click.IntRange(1), default=30, show_default=True, help="Seconds to run the clients.")
+@click.option("--clients", type=click.IntRange(1, 256), default=8, show_default=True, help="Number of concurrent clients.")
+@click.option("--rate", type=click.IntRange(1), default=1000, show_default=True, help="Operations per second, in total.")
+@click.option("--seed", type=int, help="Seed for the operations and faults.  [default: random]")
+@click.option("--faults", metavar="NAME,...", help="Faults to inject, or 'none'.  [default: all]")
+@click.option("--nodes", type=click.IntRange(1), help="Number of nodes to start.  [default: 6]")
+@click.option(
+    "--replicas", type=click.IntRange(0), help="Replicas per primary.  [default: 1 with six or more nodes, otherwise 0]"
+)
+@click.option("--setting", multiple=True, metavar="NAME=VALUE", help="A redis.conf setting for those nodes. Repeatable.")
+@click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
+@with_connection_options
+@click.argument("entry", metavar="[CLUSTER]", required=False, callback=parse_host_argument)
+def verify(access: ConnectOptions, entry: HostPort | None, as_json: bool, **flags: Any) -> None:
+    """Check a cluster for lost writes and stale reads.
+
+    Concurrent clients read and write without retries, and their history is checked for linearizability. Without
+    CLUSTER, this starts a temporary cluster and injects faults. With the HOST:PORT of an existing hashslot, Redis or
+    Valkey node, it injects no faults and uses only keys that start with "hashslot-verify:".
+
+    Ctrl-C ends the run early and checks what was recorded. The exit status is 1 if there is a violation, and 2 if the
+    check could not be completed.
+    """
+    import asyncio
+
+    from hashslot.cli.local_cluster import LocalClusterError
+    from hashslot.verify.run import VerifyError
+
+    options = _build_options(access, entry, flags)
+    try:
+        with _display_progress(options.duration_s) as show_progress:
+            report = asyncio.run(_run_until_signal(options, show_progress))
+    except (VerifyError, LocalClusterError) as error:
+        click.echo(f"hashslot verify: {error}", err=True)
+        sys.exit(2)
+    click.echo(json.dumps(report.to_json(), indent=2) if as_json else report.to_text())
+    sys.exit(report.exit_status)
+
+
+def _build_options(access: ConnectOptions, entry: HostPort | None, flags: dict[str, Any]) -> VerifyOptions:
+    """Validate the command-line `flags` and fill in their defaults.
+
+    Raises: click.UsageError if they contradict each other or ask for too long a history.
+    """
+    from hashslot.verify.run import VerifyOptions
+
+    if entry is not None and (name := next((name for name in _OWN_CLUSTER_OPTIONS if flags[name] not in (None, ())), "")):
+        raise click.UsageError(f"--{name} applies only to a cluster that verify starts. Remove it, or remove {entry}.")
+    if flags["duration"] * flags["rate"] > _MAX_OPERATIONS:
+        raise click.UsageError(f"A run can record at most {_MAX_OPERATIONS:,} operations. Lower --duration or --rate.")
+    return VerifyOptions(
+        entry=None if entry is None else (entry.name, entry.port),
+        access=access,
+        duration_s=flags["duration"],
+        clients=flags["clients"],
+        rate=flags["rate"],
+        seed=random.randrange(1_000_000) if flags["seed"] is None else flags["seed"],
+        faults=_parse_faults(flags["faults"]) if entry is None else [],
+        nodes=flags["nodes"] or 6,
+        replicas=flags["replicas"],
+        settings=parse_setting_options(flags["setting"]),
+    )
+
+
+def _parse_faults(text: str | None) -> list[str]:
+    """Return the fault names in the `--faults` value `text`. None and "all" give every fault that this system supports.
+
+    Raises: click.UsageError if a name is unknown.
+    """
+    names = [name.strip() for name in ("all" if text is None else text).lower().split(",")]
+    if names == ["all"]:
+        return [name for name in FAULTS if name != "pause" or os.name == "posix"]
+    if names == ["none"]:
+        return []
+    for name in names:
+        if name not in FAULTS:
+            raise click.UsageError(f"Unknown fault {name!r}. Use 'all', 'none' or a list of: {', '.join(FAULTS)}.")
+    return names
+
+
+async def _run_until_signal(options: VerifyOptions, show_progress: ShowProgress) -> VerifyReport:
+    """Run the verification. The first SIGINT or SIGTERM ends the run early, and a second one aborts the command."""
+    import asyncio
+
+    from hashslot.verify.run import run_verification
+
+    loop, stop = asyncio.get_running_loop(), asyncio.Event()
+
+    def stop_early() -> None:
+        """End the run, and restore the default signal handling so that the next signal takes effect at once."""
+        click.echo("Finishing the current fault and checking the history. Press Ctrl-C again to abort.", err=True)
+        stop.set()
+        for number in (signal.SIGINT, signal.SIGTERM):
+            loop.remove_signal_handler(number)
+
+    for number in (signal.SIGINT, signal.SIGTERM):
+        with suppress(NotImplementedError):  # Windows
+            loop.add_signal_handler(number, stop_early)
+    return await run_verification(options, stop, show_progress)
+
+
+@contextmanager
+def _display_progress(duration_s: float) -> Iterator[ShowProgress]:
+    """Yield a callback that shows progress on stderr: as a bar on a terminal, and otherwise as an occasional line."""
+    from rich.console import Console
+    from rich.progress import BarColumn, Progress, TextColumn
+
+    console = Console(stderr=True)
+    columns = (BarColumn(20), TextColumn("{task.completed:.0f} s"), TextColumn("{task.description}", markup=False))
+    next_line_s = _LOG_INTERVAL_S
+
+    with Progress(*columns, console=console, transient=True, disable=not console.is_terminal) as bar:
+        task = bar.add_task("", total=duration_s)
+
+        def show(text: str, elapsed_s: float) -> None:
+            """Show `text` as the current step, `elapsed_s` seconds into the run."""
+            nonlocal next_line_s
+            bar.update(task, description=text, completed=elapsed_s)
+            if not console.is_terminal and elapsed_s >= next_line_s:
+                next_line_s += _LOG_INTERVAL_S
+                click.echo(f"{elapsed_s:.0f} of {duration_s:.0f} s: {text}", err=True)
+
+        yield show

@@ -1,0 +1,13 @@
+"""The names of the faults, apart from their code so that `hashslot --help` stays fast."""
+
+FAULTS = {
+    "kill": "kill a primary, and restart it",
+    "pause": "suspend a primary, and resume it",
+    "partition": "cut a primary off from all other nodes",
+    "failover": "promote a replica with CLUSTER FAILOVER",
+    "migrate": "move a slot to another primary",
+    "kill-all": "kill every node, and restart them all",
+    "lagging-replica": "cut a primary off from its replicas, then kill it",
+    "stale-restart": "kill the replicas, later the primary; restart the replicas first",
+}
+"""Each fault's name for `--faults`, and what it does."""
