@@ -166,7 +166,7 @@ class _RepairPlanner:
             new_owner, reason, contested = chosen, _ownerless_reason(owner), True
             self._slot_counts[new_owner] += 1
         else:
-            new_owner, reason, contested = self._choose_owner_for_owned(slot, owner, open_on, claims)
+            new_owner, reason, contested = self._choose_owner_for_owned(slot, owner, claims)
         key_sources = tuple(sorted((node for node in holders if node != new_owner), key=lambda node: (node != owner, node)))
         if new_owner == owner and not open_on and not key_sources and slot not in self._disputed and not contested:
             return
@@ -192,14 +192,11 @@ class _RepairPlanner:
         importing = [node for node in open_on if slot in self._views[node].importing]
         return min(importing or open_on, key=lambda node: (self._slot_counts[node], node), default=None)
 
-    def _choose_owner_for_owned(
-        self, slot: int, owner: NodeId, open_on: tuple[NodeId, ...], claims: list[NodeId]
-    ) -> tuple[NodeId, str, bool]:
+    def _choose_owner_for_owned(self, slot: int, owner: NodeId, claims: list[NodeId]) -> tuple[NodeId, str, bool]:
         """Decide whether `slot` stays with its reachable `owner`. Return (new owner, reason to display, is contested).
 
         The slot goes to the target of an unfinished migration if keys have already arrived there, and otherwise stays.
-        Outside a migration, it is contested if `claims` lists more than one primary that claims it. `open_on` is
-        unused.
+        Outside a migration, it is contested if `claims` lists more than one primary that claims it.
         """
         target = self._views[owner].migrating.get(slot)
         if target in self._views and self._views[target].importing.get(slot) == owner:
