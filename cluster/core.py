@@ -67,10 +67,7 @@ class ClusterCore:
         self.offset_is_comparable = True
         """Whether `offset` reflects how much data this node has."""
         self.was_up_to_date = False
-        """Since this process started, it has received a primary's stream or served slots itself. Never cleared.
-
-        Until then its data comes from a file, and any number of writes may have been acknowledged since that was written.
-        """
+        """This process has received a primary's stream or served slots. Until then, its data is a file of unknown age."""
         self.has_foreign_data = False
         """This replica holds another shard's data, or none. Cleared once it has synced with its primary."""
         self.last_synced_shard: ShardId | None = None
