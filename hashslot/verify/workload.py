@@ -9,6 +9,7 @@ import time
 from array import array
 from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from itertools import count
 from typing import Any
 
@@ -148,7 +149,9 @@ class Workload:
             key = self._make_key(tag, "register" if is_register else f"list-{self._append_counts[tag] // _LIST_LENGTH}")
             self._append_counts[tag] += action is Action.APPEND
             await self._perform(client, action, self._keys.setdefault(key, key))
-            await asyncio.sleep(due_s - self.elapsed_s)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(due_s - self.elapsed_s):
+                    await stop.wait()
 
     def _make_key(self, tag: int, name: str) -> str:
         """Return the key called `name` under hash tag number `tag`."""

@@ -85,6 +85,12 @@ def test_flushing_an_existing_cluster_is_found_when_the_run_is_interrupted():
         assert client.dbsize(target_nodes=client.PRIMARIES) == 0
 
 
+def test_run_ends_without_waiting_for_the_next_operation_of_a_slow_client():
+    """At this rate each client waits 256 s between operations, which is longer than `finish` allows."""
+    status, output, _ = finish(launch("--nodes", 1, "--faults", "none", "--clients", 256, "--rate", 1, "--duration", 1))
+    assert status == 0 and "OK: " in output
+
+
 def test_server_that_acknowledges_no_write_is_an_error_not_a_pass(tmp_path):
     with start("hashslot", tmp_path) as server:
         server.client.config_set("requirepass", "secret")
