@@ -75,7 +75,11 @@ class LocalCluster:
         """
         number = next((index for index, process in enumerate(self._processes) if process.port == port), 0)
         pid = self._processes[number].pid
+        if do == "stop":
+            self.paused.add(port)  # Before the request, so that `close` resumes the node even if this call is cancelled.
         reply = await self._request({"do": do, "node": number})
+        if do in ("kill", "continue"):
+            self.paused.discard(port)
         signal_commands = {"kill": f"kill -9 {pid}", "stop": f"kill -STOP {pid}", "continue": f"kill -CONT {pid}"}
         return signal_commands.get(do) or str(reply.get("command", ""))
 

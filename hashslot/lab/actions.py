@@ -125,20 +125,17 @@ class LabActions:
     async def _kill(self, node: str) -> str:
         """Kill the node with ID `node` (SIGKILL), and return the equivalent shell command."""
         nodes, port = self._find_owned_node(node)
-        nodes.paused.discard(port)
         return await nodes.send_command("kill", port)
 
     async def _pause(self, node: str) -> str:
         """Suspend the node with ID `node` (SIGSTOP), and return the equivalent shell command."""
         nodes, port = self._find_owned_node(node)
-        nodes.paused.add(port)
         return await nodes.send_command("stop", port)
 
     async def _start(self, node: str) -> str:
         """Resume the node with ID `node` if it is paused, otherwise restart it. Return the equivalent shell command."""
         nodes, port = self._find_owned_node(node)
         if port in nodes.paused:
-            nodes.paused.discard(port)
             return await nodes.send_command("continue", port)
         return await nodes.send_command("start", port)
 

@@ -95,10 +95,8 @@ class FaultRunner:
     async def _pause_primary(self, shard: _Shard) -> None:
         """Suspend the primary with SIGSTOP, and resume it before or after the failover."""
         await self._signal("stop", [shard.primary])
-        try:
-            await self._wait(0.5, 2)
-        finally:
-            await self._signal("continue", [shard.primary])
+        await self._wait(0.5, 2)
+        await self._signal("continue", [shard.primary])
 
     async def _partition_primary(self, shard: _Shard) -> None:
         """Partition the primary from all other nodes, while clients can still reach it."""
