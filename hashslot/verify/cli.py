@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hashslot.admin.options import parse_host_argument, parse_setting_options, with_connection_options
+from hashslot.admin.options import INTERRUPTED_STATUS, parse_host_argument, parse_setting_options, with_connection_options
 from hashslot.verify.fault_names import FAULTS
 
 if TYPE_CHECKING:
@@ -69,6 +69,8 @@ def verify(access: ConnectOptions, entry: HostPort | None, as_json: bool, **flag
     except (VerifyError, LocalClusterError) as error:
         click.echo(f"hashslot verify: {error}", err=True)
         sys.exit(2)
+    except KeyboardInterrupt:  # click would exit with 1, which means a violation.
+        sys.exit(INTERRUPTED_STATUS)
     click.echo(json.dumps(report.to_json(), indent=2) if as_json else report.to_text())
     sys.exit(report.exit_status)
 
