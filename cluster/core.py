@@ -66,8 +66,6 @@ class ClusterCore:
         """The dataset is still being loaded from disk."""
         self.offset_is_comparable = True
         """Whether `offset` reflects how much data this node has."""
-        self.was_up_to_date = False
-        """This process has received a primary's stream or served slots. Until then, its data is a file of unknown age."""
         self.has_foreign_data = False
         """This replica holds another shard's data, or none. Cleared once it has synced with its primary."""
         self.last_synced_shard: ShardId | None = None

@@ -15,10 +15,6 @@ free:
 
 Offsets are comparable only between replicas of the same replication stream. A replica that comes from another shard
 advertises offset 0 (`ClusterCore.advertised_offset`) and does not run until it has this shard's data.
-
-A node that has only loaded a file since it started does not run either. If it won, the failed primary would return as its
-replica and discard every write since that file. The shard waits for the primary or for an operator instead. The exception is
-a primary that is running and asks to be replaced, because it has less data still (`restarts.py`).
 """
 
 from __future__ import annotations
@@ -68,8 +64,8 @@ def advance_election(core: ClusterCore, now_ms: int) -> None:
     if core.settings.replica_no_failover and not is_manual:
         return
     skip_age_check = is_manual or (core.recovery.loaded_from_file and core.recovery.failover_requested_ms is not None)
-    if not skip_age_check and (obstacle := find_data_obstacle(core, now_ms)):
-        _log_obstacle(core, obstacle, now_ms)
+    if not skip_age_check and not has_recent_data(core, now_ms):
+        _log_obstacle(core, FailoverObstacle.DATA_AGE if _has_synced_with_shard(core) else FailoverObstacle.NO_DATA, now_ms)
         return
     if election.due_ms is None:
         _schedule_election(core, primary, is_manual, now_ms)
@@ -85,24 +81,27 @@ def reset_election(core: ClusterCore) -> None:
         core.election = Election()
 
 
-def find_data_obstacle(core: ClusterCore, now_ms: int) -> FailoverObstacle | None:
-    """Return why this replica's data rules out an automatic failover, or None if it does not.
+def _has_synced_with_shard(core: ClusterCore) -> bool:
+    """Return whether this replica has received its current shard's replication stream, and not just another shard's."""
+    return core.replication_link.last_io_ms is not None and core.has_shard_data
 
-    The replica must hold its shard's data, have been up to date at some time since it started, and have heard from its
-    primary recently. `cluster-replica-validity-factor` defines "recently", and 0 waives the last two conditions.
+
+def has_recent_data(core: ClusterCore, now_ms: int) -> bool:
+    """Return whether this replica has its shard's data and that data is recent enough for a failover.
+
+    The age limit comes from `cluster-replica-validity-factor`; 0 means no limit.
     """
-    settings, last_io_ms = core.settings, core.replication_link.last_io_ms
-    if last_io_ms is None or not core.has_shard_data:
-        return FailoverObstacle.NO_DATA
+    settings = core.settings
+    if not _has_synced_with_shard(core):
+        return False
+    assert core.replication_link.last_io_ms is not None
     if not settings.replica_validity_factor:
-        return None
-    if not core.was_up_to_date:
-        return FailoverObstacle.NOT_SYNCED
-    age_ms = now_ms - last_io_ms
+        return True
+    age_ms = now_ms - core.replication_link.last_io_ms
     if age_ms > settings.node_timeout_ms:
         age_ms -= settings.node_timeout_ms
-    longest_ms = settings.repl_ping_replica_period_s * 1000 + settings.node_timeout_ms * settings.replica_validity_factor
-    return FailoverObstacle.DATA_AGE if age_ms > longest_ms else None
+    longest_ms = settings.node_timeout_ms * settings.replica_validity_factor
+    return age_ms <= settings.repl_ping_replica_period_s * 1000 + longest_ms
 
 
 # Scheduling -----------------------------------------------------------------------------------------------------------
@@ -362,5 +361,4 @@ def _log_obstacle(core: ClusterCore, obstacle: FailoverObstacle, now_ms: int) ->
     if obstacle is election.obstacle and now_ms - election.obstacle_logged_ms < _LOG_REPEAT_MS:
         return
     election.obstacle, election.obstacle_logged_ms = obstacle, now_ms
-    reason = obstacle.value.format(primary=core.shard_primary(core.myself).display_name)
-    core.outbox.log(Level.NOTICE, f"Currently unable to failover: {reason}")
+    core.outbox.log(Level.NOTICE, f"Currently unable to failover: {obstacle.value}")

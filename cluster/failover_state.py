@@ -19,17 +19,13 @@ from hashslot.gossip.ids import NodeId
 
 
 class FailoverObstacle(Enum):
-    """Why a replica has not failed over yet. The values are templates of log texts, Redis's where it has one."""
+    """Why a replica has not failed over yet. The values are log texts, Redis's where it has one."""
 
     DATA_AGE = (
         "Disconnected from master for longer than allowed. Please check the 'cluster-replica-validity-factor' "
         "configuration option."
     )
     NO_DATA = "This replica has not yet received the data of its shard."
-    NOT_SYNCED = (
-        "This node has not synced with its primary {primary} since it started, so it may lack acknowledged writes. "
-        "Restart that primary, or run CLUSTER FAILOVER FORCE on this node to give up those writes."
-    )
     WAITING_DELAY = "Waiting the delay before I can start a new failover."
     EXPIRED = "Failover attempt expired."
     WAITING_VOTES = "Waiting for votes, but majority still not reached."

@@ -214,8 +214,6 @@ class ClusterMachine(ClusterCore):
             self.gossip.unmute(now_ms)
             manual_failover.allow_start_if_caught_up(self)
             elections.advance_election(self, now_ms)
-        elif self.ok and self.myself.is_voter:
-            self.was_up_to_date = True
         self.refresh_slot_tables()
         return self.outbox.finish()
 

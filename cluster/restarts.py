@@ -293,7 +293,6 @@ def on_stream_started(core: ClusterCore) -> None:
     recovery, primary = core.recovery, core.myself.primary
     if primary is not None:
         core.has_foreign_data, core.shared_history_end, core.last_synced_shard = False, None, primary.shard_id
-        core.was_up_to_date = True
         recovery.synced_with = primary.id
         recovery.loaded_from_file = False
         recovery.primary_behind_since_ms = recovery.failover_requested_ms = None

@@ -132,12 +132,10 @@ def replicate(core: ClusterCore, primary: Member) -> None:
         core.slotmap.close_all_slots()
     myself.flags = myself.flags & ~(PRIMARY | MIGRATE_TO) | REPLICA
     core.end_manual_failover()
+    core.recovery = RestartRecovery()
     myself.lease_blocked_until_ms = 0
     core.has_foreign_data = core.has_foreign_data or changes_shard
-    core.recovery = RestartRecovery(loaded_from_file=not core.was_up_to_date and not core.has_foreign_data)
-    # A former primary's stream diverges beyond the offset that its successor had. If that offset is unknown, only the
-    # first byte counts as shared, which is enough to keep a successor that restarts empty from overwriting this node.
-    core.shared_history_end = max(primary.offset, 1)
+    core.shared_history_end = primary.offset  # A former primary's stream diverges beyond the offset that its successor had.
     core.gossip.members.set_primary(myself, primary)
     if primary.shard_id is not None:
         set_shard(myself, primary.shard_id)

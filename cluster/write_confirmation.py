@@ -92,7 +92,7 @@ class WriteConfirmation(Struct):
 def failover_candidates(core: ClusterCore, now_ms: int) -> list[Member]:
     """Return the replicas that could be elected to replace this node.
 
-    Excludes replicas that never fail over, and those that failed so long ago that `elections.find_data_obstacle` rules
+    Excludes replicas that never fail over, and those that failed so long ago that `elections.has_recent_data` rules
     them out.
     """
     settings, excluded = core.settings, HANDSHAKE | NOFAILOVER

@@ -80,7 +80,7 @@ def make_candidate(**settings: object) -> ClusterMachine:
     """Return the machine of the replica ME. ME and D replicate B, and C is another voter."""
     state = make_saved_state(primary(B, 2), primary(C, 3), replica(ME, B, NodeFlag.MYSELF), replica(D, B))
     cluster = ClusterMachine.from_saved(state, replace(SETTINGS, **settings), Random(1), now_ms=NOW)  # type: ignore[arg-type]
-    cluster.offset, cluster.was_up_to_date = 100, True
+    cluster.offset = 100
     cluster.replication_link = ReplicationLinkState(connected=False, last_io_ms=NOW)
     for member in cluster.members.values():
         if member is not cluster.myself:

@@ -47,12 +47,7 @@ def test_manual_failover_and_migration_lose_nothing():
     assert report["operations"]["ok"] > 100
 
 
-def test_restarting_a_stale_replica_before_its_primary_loses_nothing():
-    status, output, _ = finish(launch("--faults", "stale-restart", "--duration", 2))
-    assert status == 0 and "stale-restart" in output and "the cluster has recovered" in output, output
-
-
-@pytest.mark.parametrize("fault", ["kill", "pause", "partition", "kill-all"])
+@pytest.mark.parametrize("fault", ["kill", "pause", "partition", "kill-all", "stale-restart"])
 def test_fault_is_injected_and_undone(fault):
     status, output, _ = finish(launch("--faults", fault, "--duration", 2, *FAST_FAILOVER, "--json"))
     report = json.loads(output)
