@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec import Struct, field
 
+from hashslot.node.engine.adjustable_clock import AdjustableClock
 from hashslot.node.engine.client import Client, SlowPathFlags
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.executor import Postponed
@@ -64,6 +65,7 @@ class FaultInjector:
     def __init__(self, node: Node) -> None:
         """Create the state of the REHEARSE test command for `node`: no faults, no partition and no saved data."""
         self._node = node
+        self.clock = AdjustableClock()
         self._faults: dict[bytes, list[InjectedFault]] = {}
         self._delayed: dict[int, bool] = {}
         """For each client ID with a delayed request, whether the delay has elapsed."""
