@@ -19,7 +19,7 @@ from hashslot.node.types import count_elements
 from hashslot.node.types.json import Json
 
 if NATIVE:
-    from hashslot.node.engine.native.core import FieldTable, Keyspace, KeyspaceSnapshot, NativeVectorGraph
+    from hashslot.node.engine.native.core import Keyspace, KeyspaceSnapshot
 
 LAZY_FREE_THRESHOLD = 1000
 """Values with more elements than this are freed incrementally."""
@@ -66,7 +66,7 @@ class LazyFreeQueue:
                     break
             elif getrefcount(value) > _SOLE_OWNER_REFCOUNT:
                 continue
-            elif NATIVE and isinstance(value, (FieldTable, NativeVectorGraph)):
+            elif hasattr(value, "free"):  # A native container, which frees its own elements.
                 if value.free(budget) is not None:
                     pending.append(value)
                     break

@@ -175,7 +175,7 @@ int rdb_write_key(Buffer *out, const Entry *e, const RdbOptions *options) {
         [INTSET] = RDB_INTSET, [LIST] = RDB_LIST,      [ZSET] = RDB_ZSET, [STREAM] = RDB_STREAM,
     };
     unsigned kind = entry_kind(e);
-    if (kind == OBJECT) return 0;
+    if (kind == OBJECT || kind == JSON) return 0;
     size_t start = out->size;
     if (options->access_source && write_access_info(out, e, options->access_source)) return -1;
     char *to = buffer_reserve(out, 10), *from = to;

@@ -49,6 +49,18 @@ static uint64_t *move_buckets(TableIterator *it, uint64_t *bucket) {
     return it->leaf->buckets + (bucket - old_buckets);
 }
 
+/* Move the entry of `bucket` to a new allocation. Does nothing if out of memory. */
+static void move_entry(SlotTables *s, uint64_t *bucket) {
+    Entry *from = bucket_entry(*bucket);
+    size_t size = entry_alloc_size(from);
+    Entry *to = heap_alloc(size);
+    if (!to) return;
+    memcpy(to, from, size);
+    if (s->on_entry_moved) s->on_entry_moved(s, from, to);
+    *bucket = (*bucket & ~BUCKET_ADDRESS) | (uint64_t)(uintptr_t)to;
+    heap_free(from, size);
+}
+
 /* Move the bucket arrays and entries that are being evacuated, until the iterator ends or uses up its budget. */
 static void move_entries(TableIterator *it) {
     const Table *leaf = NULL;
@@ -61,8 +73,7 @@ static void move_entries(TableIterator *it) {
         Entry *e = bucket_entry(*bucket);
         /* A large block is not in a chunk: see store/heap.c. */
         if (((uintptr_t)e & 4095) == 16 && entry_alloc_size(e) > BLOCK_MAX) continue;
-        if (heap_should_move(e, 0))
-            *bucket = (*bucket & ~BUCKET_ADDRESS) | (uint64_t)(uintptr_t)move_block(e, entry_alloc_size(e));
+        if (heap_should_move(e, 0)) move_entry(it->slots, bucket);
     }
 }
 

@@ -40,6 +40,7 @@ enum Kind {
     LIST = 6,
     ZSET = 7,
     STREAM = 8,
+    JSON = 9, /* a JSON document as compact text */
     KIND_MASK = 15,
     HAS_EXPIRY = 16,
     HAS_WIDE_LENGTHS = 32,
@@ -142,6 +143,8 @@ typedef struct SlotTables {
     struct SlotTables *next, *prev;     /* links in the list of all instances (store/defrag.c) */
     int registered;                     /* whether it is in that list; false once it is being freed */
     struct EvictionPool *eviction_pool; /* state of store/eviction.c; NULL until the first eviction */
+    /* If set, defragmentation calls this after it has copied an entry and before it frees the original. */
+    void (*on_entry_moved)(struct SlotTables *s, const Entry *from, Entry *to);
 } SlotTables;
 
 /* Return the entry that a bucket points to. */
