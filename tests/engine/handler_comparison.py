@@ -9,7 +9,7 @@ from collections.abc import Callable
 import pytest
 
 from hashslot.node.engine import resp
-from tests.commands.harness import Harness
+from tests.commands.harness import Harness, RecordingObserver
 from tests.oracle.oracle import PropagationRecorder
 from tests.seeds import FUZZ_SEED
 
@@ -26,6 +26,7 @@ LIMITS = {
     "list-max-listpack-size": "list_size",
     "stream-node-max-entries": "stream_entries",
     "stream-node-max-bytes": "stream_bytes",
+    "hll-sparse-max-bytes": "hll_sparse_max",
 }
 """Maps settings to their names in the native engine's `Limits`."""
 
@@ -40,26 +41,31 @@ class HandlerComparison:
         self.plain = Harness(settings={name: str(value) for name, value in limits.items()})
         self.propagated = PropagationRecorder(self.plain)
         self.limits = {LIMITS[name]: value for name, value in limits.items()}
+        self.observer = RecordingObserver()
+        self.plain.node.observers.append(self.observer)
         self.keyspace = core.Keyspace(1, self.plain.node.config)
 
     def run(self, *args: bytes, protocol: int = 2) -> bool:
-        """Run a request on both and compare. Return False if the native handler declines, in which case
-        neither has run it.
+        """Run a request on both, without blocking, and compare the replies, counters, propagation and keyspace events.
+
+        Return False if the native handler declines, in which case neither has run it.
         """
         node = self.plain.node
         native = core.run_handler(self.keyspace, list(args), now_ms=node.now_ms, resp=protocol, limits=self.limits)
         if native is None:
             return False
         story = f"{args}, seed {FUZZ_SEED}"
-        reply, changes, rewritten, hits, misses = native
+        reply, changes, rewritten, hits, misses, events = native
+        self.observer.seen.clear()
+        node.context.may_block = False
         before = node.dirty, node.stats.keyspace_hits, node.stats.keyspace_misses
         effects = self.propagated.capture(*args, protocol=protocol)
         after = node.dirty, node.stats.keyspace_hits, node.stats.keyspace_misses
         assert reply == self.propagated.reply, story
         assert (changes, hits, misses) == tuple(map(operator.sub, after, before)), story
-        assert (rewritten or (resp.encode_request(list(args)) if changes else b"")) == b"".join(
-            map(resp.encode_request, effects)
-        ), story
+        as_sent = resp.encode_request(list(args)) if changes and rewritten is not None else b""
+        assert (rewritten or as_sent) == b"".join(map(resp.encode_request, effects)), story
+        assert events in (None, self.observer.seen), story
         return True
 
 

@@ -45,6 +45,9 @@ def lzf_decompress(data: bytes, size: int) -> bytes | None:
 def load_rdb_keys(keyspace: Any, data: bytes, start: int, end: int, now_ms: int | None) -> tuple[int, int]:
     """Load the RDB records in `data[start:end]` into `keyspace`. Return the offset reached and the number of keys loaded."""
 
+def list_native_commands() -> list[str]:
+    """Return the names of the commands that have a native handler, such as "get" and "xgroup|create"."""
+
 def run_handler(keyspace: Any, args: list[bytes], *more: Any, **options: Any) -> Any:
     """Run the fast-path handler for one request. Return None if it declines or there is none."""
 

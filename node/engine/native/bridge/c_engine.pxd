@@ -79,7 +79,8 @@ cdef extern from "store/heap.h" nogil:
     size_t heap_block_size(size_t size)
 
 cdef extern from "commands/handler.h":
-    int DECLINED, DONE
+    int DECLINED, DONE, BLOCKED, SUSPENDED
+    int CMD_WRITE, CMD_WRITE_BIT, CMD_SCRIPT
     ctypedef struct Slice:
         const char *data
         size_t size
@@ -91,14 +92,20 @@ cdef extern from "commands/handler.h":
     int buffer_append(Buffer *buffer, const char *text, size_t size)
     ctypedef struct Limits:
         int64_t hash_entries, hash_value, set_intset, set_entries, set_value, zset_entries, zset_value, list_size
-        int64_t stream_entries, stream_bytes, bulk_max
+        int64_t stream_entries, stream_bytes, bulk_max, hll_sparse_max
+        int64_t lazy_user_del, lazy_expire, lazy_server_del
+    ctypedef struct KeySpec:
+        int begin, last, step, limit, count_at, first_at
+        char[12] keyword
+    ctypedef struct Call
+    ctypedef struct Request
+    ctypedef int (*Handler)(Call *call, Request *request) except? 0
     ctypedef struct Command:
-        const char *name
-        bint has_key
-        int args_min
-        int args_max
-        int keys_end
-        int keys_step
+        Handler handler
+        int flags, traits
+        int args_min, args_max
+        int key_index, spec_count
+        KeySpec *specs
         PyObject *python
         PyObject *last_request
         int64_t calls
@@ -106,41 +113,39 @@ cdef extern from "commands/handler.h":
         bint is_quick
         uint64_t *histogram
         Command *next
+        const char *name
     ctypedef struct Request:
-        int argc
+        int argc, first_key
         Slice *argv
         size_t start, end
         Command *command
         Table *table
         uint64_t hash
+        bint is_canonical
+    ctypedef struct Blocking:
+        int first_key, key_count, kind
+        int64_t timeout_ms
+        bint times_out_with_nil
+    ctypedef struct RetryArg:
+        int index, size
+        char *text
+    ctypedef struct KeyEvent:
+        Slice key
+        const char *name
     ctypedef struct Call:
         SlotTables *slots
         const Limits *limits
         int64_t now_ms
         int resp
-        int propagates
+        bint propagates, may_block, is_retry, is_observed, has_hidden_slots
         Buffer *out
-        PyObject *channels
-        PyObject *patterns
-        PyObject *broadcast
-        PyObject *cluster_nodes
+        PyObject *chunk
         int64_t hits, misses, changes
         Slice unsaved_key
-        PyObject *chunk
-        Buffer rewritten
+        Buffer rewritten, events, retry_args
         int rewritten_count
-    ctypedef int (*Handler)(Call *call, Request *request) except? 0
-    ctypedef struct HandlerSpec:
-        const char *name
-        Handler handler
-        int writes
-    const HandlerSpec STRING_HANDLERS[]
-    const HandlerSpec KEY_HANDLERS[]
-    const HandlerSpec HASH_HANDLERS[]
-    const HandlerSpec LIST_HANDLERS[]
-    const HandlerSpec SET_HANDLERS[]
-    const HandlerSpec SORTED_SET_HANDLERS[]
-    const HandlerSpec STREAM_HANDLERS[]
+        bint skips_propagation
+        Blocking blocking
     bint reply_bulk(Call *call, const char *text, size_t size)
     bint reply_integer(Call *call, int64_t number)
     bint reply_raw(Call *call, const char *line, size_t size)

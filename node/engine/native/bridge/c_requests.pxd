@@ -3,7 +3,7 @@
 from cpython.ref cimport PyObject
 from libc.stdint cimport int64_t, uint64_t
 
-from c_engine cimport Buffer, Call, Command, HandlerSpec, Request, SlotTables, Table
+from c_engine cimport Buffer, Call, Command, Request, Slice, SlotTables, Table
 
 cdef extern from "net/tracking.h":
     ctypedef struct TrackingFilter:
@@ -15,8 +15,19 @@ cdef extern from "net/tracking.h":
     void tracking_clear_keys(TrackingFilter *filter)
     int tracking_append(Buffer *buffer, const char *text, size_t size)
 
+cdef extern from "net/command_table.h":
+    int COMMANDS_MAX, KEY_SPECS_MAX
+    int IS_CONTAINER, HAS_UNKNOWN_KEYS, IS_WRITE, IS_NOSCRIPT, IS_QUEUEABLE, IS_TRACKABLE
+    Command *command_table
+    int command_count
+    Command *declare_command(const char *name)
+    Command *lookup_command(const Slice *argv, int argc)
+    void clear_command_cache()
+    void locate_first_key(const SlotTables *slots, Request *request)
+    bint has_single_slot(const SlotTables *slots, const Request *request)
+
 cdef extern from "net/acl.h":
-    int COMMANDS_MAX, CHECK_IN_PYTHON, NO_KEYS
+    int CHECK_IN_PYTHON, NO_KEYS
     ctypedef struct KeyPattern:
         const char *text
         size_t size
@@ -29,14 +40,12 @@ cdef extern from "net/acl.h":
         KeyPattern *patterns
 
 cdef extern from "net/requests.h":
-    int OBSERVERS_MAX, REPLY_BYTES_MAX
-    int get_commands(Command **first)
-    void clear_command_cache()
-    const HandlerSpec *const HANDLER_GROUPS[]
+    int OBSERVERS_MAX, REPLY_BYTES_MAX, BATCH_ARGS_MAX
     enum ParseStatus:
         COMPLETE, INCOMPLETE, IRREGULAR
     ctypedef struct Batch:
         Request *requests
+        Slice *arguments
         int count
         ParseStatus status
         size_t missing
@@ -49,6 +58,10 @@ cdef extern from "net/requests.h":
         size_t replica_count
     ctypedef struct Engine:
         Call call
+        PyObject *channels
+        PyObject *patterns
+        PyObject *broadcast
+        PyObject *cluster_nodes
         const unsigned char *served
         const unsigned char *readable
         const unsigned char *migrating

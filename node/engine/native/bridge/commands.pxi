@@ -21,32 +21,69 @@ cdef list args_to_list(const Request *request, int first):
     return [PyBytes_FromStringAndSize(request.argv[i].data, request.argv[i].size) for i in range(first, request.argc)]
 
 
-cdef int load_command_metadata(dict by_name) except -1:
-    """Copy arity, key positions and flags from the Python declarations in `by_name` to the commands with native handlers.
+cdef void free_call_buffers(Call *call) noexcept:
+    """Free the buffers that handlers fill."""
+    free(call.rewritten.data)
+    free(call.events.data)
+    free(call.retry_args.data)
+
+
+cdef object loaded_commands = None  # the CommandTable whose commands the native table borrows
+
+
+cdef int load_command_metadata(commands) except -1:
+    """Copy arity, key positions and flags from the `CommandTable` `commands` to the native command table.
 
     A command that has been renamed or disabled is left to Python.
     """
-    cdef Command *command
-    cdef int remaining = get_commands(&command)
+    global loaded_commands
+    cdef int i
     clear_command_cache()
-    while remaining:
-        remaining -= 1
-        name = <bytes>command.name
-        python_command = by_name.get(name.lower())
-        if python_command is None or python_command.name.encode() != name.lower():
-            command.python, command.histogram = NULL, NULL
-            command += 1
-            continue
-        if command.last_request == NULL:
-            last_request = [name]
-            Py_INCREF(last_request)
-            command.last_request = <PyObject *>last_request
-        command.python, command.histogram = <PyObject *>python_command, NULL
-        command.args_min, command.args_max = python_command.min_args, min(python_command.max_args, 1 << 30)
-        command.has_key = python_command.key_index != 0
-        command.is_quick = python_command.is_constant_time
-        command.keys_end, command.keys_step = 2, 1
-        if python_command.key_slice is not None:
-            command.keys_end, command.keys_step = python_command.key_slice.stop or 0, python_command.key_slice.step
-        command += 1
+    for i in range(command_count):
+        command_table[i].python, command_table[i].histogram = NULL, NULL
+    loaded_commands = commands
+    for name, declared in commands.by_name.items():
+        if declared.name.encode() == name:
+            load_command(declared)
+            for subcommand in declared.subcommands.values():
+                load_command(subcommand)
     return 0
+
+
+cdef int load_command(declared) except -1:
+    """Copy the metadata of the Python `Command` `declared` to the native command table."""
+    cdef bytes name = declared.name.upper().encode(), keyword
+    cdef Command *command = declare_command(name)
+    cdef KeySpec *to
+    if command == NULL:
+        return 0
+    if command.last_request == NULL:
+        last_request = name.split(b"|")
+        Py_INCREF(last_request)
+        command.last_request = <PyObject *>last_request
+    command.python = <PyObject *>declared
+    command.args_min, command.args_max = declared.min_args, min(declared.max_args, 1 << 30)
+    command.key_index, command.is_quick = declared.key_index, declared.is_constant_time
+    command.traits = find_traits(declared)
+    command.spec_count = 0
+    for spec in declared.keys[:1 if command.traits & HAS_UNKNOWN_KEYS else KEY_SPECS_MAX]:
+        to, keyword = &command.specs[command.spec_count], spec.keyword.encode()[:sizeof(to.keyword) - 1]
+        to.begin, to.last, to.step, to.limit, to.first_at = spec.begin, spec.last, spec.step, spec.limit, spec.first_at
+        to.count_at = -1 if spec.count_at is None else spec.count_at
+        memcpy(to.keyword, PyBytes_AS_STRING(keyword), len(keyword) + 1)
+        command.spec_count += 1
+    return 0
+
+
+cdef int find_traits(declared) except -1:
+    """Return the traits (net/command_table.h) of the Python `Command` `declared`."""
+    cdef int traits = IS_CONTAINER if declared.subcommands else 0
+    if declared.find_keys is not None or len(declared.keys) > KEY_SPECS_MAX:
+        traits |= HAS_UNKNOWN_KEYS
+    return traits
+
+
+def list_native_commands():
+    """Return the names of the commands that have a native handler, such as "get" and "xgroup|create"."""
+    cdef int i
+    return [command_table[i].name.decode().lower() for i in range(command_count) if command_table[i].handler != NULL]

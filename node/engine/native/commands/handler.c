@@ -1,5 +1,5 @@
 /* Helpers for handlers: key lookup, replies, integers and propagation. commands/handler.h documents the public functions. */
-#include <stdlib.h>
+#include "commands/doubles.h"
 #include "rdb/rdb.h"
 
 /* Buffers --------------------------------------------------------------------------------------------------------------- */
@@ -24,10 +24,17 @@ int buffer_append(Buffer *buffer, const char *text, size_t size) {
 
 /* Keys ------------------------------------------------------------------------------------------------------------------ */
 
+/* Return whether the key in `bucket` has expired. If so, record it for the dispatcher. */
+static inline int has_expired(Call *call, uint64_t bucket, const Slice *key) {
+    if (!(bucket & BUCKET_HAS_EXPIRY) || entry_expiry(bucket_entry(bucket)) > call->now_ms) return 0;
+    call->expired_key = *key;
+    return 1;
+}
+
 int find_key(Call *call, Table *table, uint64_t hash, const Slice *key, int writes, uint64_t **bucket) {
     uint64_t *found = *bucket = table_find(table, hash, key->data, key->size);
     if (found) {
-        if (*found & BUCKET_HAS_EXPIRY && entry_expiry(bucket_entry(*found)) <= call->now_ms) return 0;
+        if (has_expired(call, *found, key)) return 0;
         if (writes && is_snapshot_pending(call->slots, *found)) {
             int written = rdb_save_before_change(call->slots, found);
             if (written < 0) call->unsaved_key = *key;
@@ -45,24 +52,9 @@ int find_key(Call *call, Table *table, uint64_t hash, const Slice *key, int writ
 
 int peek_key(Call *call, Table *table, uint64_t hash, const Slice *key, uint64_t **bucket) {
     uint64_t *found = *bucket = table_find(table, hash, key->data, key->size);
-    if (found && *found & BUCKET_HAS_EXPIRY && entry_expiry(bucket_entry(*found)) <= call->now_ms) return 0;
+    if (found && has_expired(call, *found, key)) return 0;
     if (found) call->hits++;
     else call->misses++;
-    return 1;
-}
-
-int keys_share_slot(const Call *call, const Request *r, int step) {
-    if (call->slots->count == 1 || r->argc <= 1 + step) return 1;
-    /* A key that matches the first key up to the end of its hash tag is in the same slot, so it needs no CRC. */
-    const char *first = r->argv[1].data;
-    size_t tag_size;
-    const char *tag = find_hash_tag(first, r->argv[1].size, &tag_size);
-    size_t prefix_size = tag ? (size_t)(tag - first) + tag_size + 1 : SIZE_MAX;
-    for (int i = 1 + step; i < r->argc; i += step) {
-        const Slice *key = &r->argv[i];
-        if (key->size >= prefix_size && bytes_equal(key->data, first, prefix_size)) continue;
-        if (table_for_key(call->slots, key->data, key->size) != r->table) return 0;
-    }
     return 1;
 }
 
@@ -94,6 +86,35 @@ void remove_key(Call *call, Table *table, uint64_t hash, uint64_t *bucket) {
     Entry *old = bucket_entry(*bucket);
     table_remove(call->slots, table, hash, bucket);
     entry_free(old);
+}
+
+void record_key_event(Call *call, const Slice *key, const char *name) {
+    KeyEvent event = {*key, name};
+    /* Aborting is better than a WATCH that misses a change. */
+    if (buffer_append(&call->events, (const char *)&event, sizeof event))
+        Py_FatalError("out of memory while recording a keyspace event");
+}
+
+/* Blocking -------------------------------------------------------------------------------------------------------------- */
+
+int block_on_keys(Call *call, Blocking blocking) {
+    if (!call->may_block) return blocking.times_out_with_nil ? reply_nil(call) : reply_null_array(call);
+    call->blocking = blocking;
+    return BLOCKED;
+}
+
+int replace_arg_for_retry(Call *call, int index, const char *text, size_t size) {
+    RetryArg arg = {index, (int)size, {0}};
+    memcpy(arg.text, text, size);
+    return buffer_append(&call->retry_args, (const char *)&arg, sizeof arg);
+}
+
+int parse_timeout(const Call *call, const Slice *arg, int64_t *timeout_ms) {
+    double seconds;
+    if (!parse_double(arg->data, arg->size, &seconds) || !(seconds >= 0 && seconds < 1e15)) return 0;
+    double ms = seconds * 1000;
+    *timeout_ms = (int64_t)ms + ((double)(int64_t)ms < ms);
+    return 1;
 }
 
 /* Arguments ------------------------------------------------------------------------------------------------------------- */
@@ -175,6 +196,43 @@ int reply_bulk(Call *call, const char *text, size_t size) { return append_bulk(c
 
 int reply_nil(Call *call) { return call->resp == 3 ? reply_raw(call, "_\r\n", 3) : reply_raw(call, "$-1\r\n", 5); }
 
+int reply_null_array(Call *call) { return call->resp == 3 ? reply_raw(call, "_\r\n", 3) : reply_raw(call, "*-1\r\n", 5); }
+
+int reply_ok(Call *call) { return reply_raw(call, "+OK\r\n", 5); }
+
+int reply_bulk_integer(Call *call, int64_t number) {
+    char digits[20];
+    return reply_bulk(call, digits, (size_t)format_int64(digits, number));
+}
+
+int reply_error(Call *call, const char *text, size_t size) {
+    call->failed = 1;
+    return reply_raw(call, "-", 1) && reply_raw(call, text, size) && reply_raw(call, "\r\n", 2);
+}
+
+enum { SHORTEST_HEADER = 4 };
+
+int reply_deferred_begin(Call *call, size_t *mark) {
+    *mark = call->out->size;
+    return reply_raw(call, "*0\r\n", SHORTEST_HEADER);
+}
+
+int reply_deferred_end(Call *call, size_t mark, int (*header)(Call *, int64_t), int64_t count) {
+    char text[24];
+    Buffer *out = call->out, line = {text, 0, sizeof text};
+    call->out = &line;
+    header(call, count);
+    call->out = out;
+    size_t extra = line.size - SHORTEST_HEADER;
+    if (extra) {
+        if (!buffer_reserve(out, extra)) return DECLINED;
+        memmove(out->data + mark + line.size, out->data + mark + SHORTEST_HEADER, out->size - mark - SHORTEST_HEADER);
+        out->size += extra;
+    }
+    copy_bytes(out->data + mark, text, line.size);
+    return DONE;
+}
+
 int reply_array(Call *call, int64_t count) { return append_header(call->out, '*', count) ? DECLINED : DONE; }
 
 int reply_set(Call *call, int64_t count) {
@@ -193,3 +251,16 @@ int propagate_begin(Call *call, int count) {
 }
 
 int propagate_arg(Call *call, const char *text, size_t size) { return append_bulk(&call->rewritten, text, size); }
+
+int propagate_integer(Call *call, int64_t number) {
+    char digits[20];
+    return propagate_arg(call, digits, (size_t)format_int64(digits, number));
+}
+
+int propagate_command(Call *call, const char *name, const Slice *args, int count) {
+    if (!call->propagates) return 0;
+    if (propagate_begin(call, count + 1) || propagate_arg(call, name, strlen(name))) return -1;
+    for (int i = 0; i < count; i++)
+        if (propagate_slice(call, &args[i])) return -1;
+    return 0;
+}

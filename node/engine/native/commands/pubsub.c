@@ -1,5 +1,6 @@
 /* Fast path for PUBLISH. node/commands/pubsub/commands.py defines the command, and node/clients/pubsub.py the message. */
 #include "bridge/pyclass.h"
+#include "net/requests.h"
 
 enum { SEND, RESP, CLOSING };
 
@@ -40,24 +41,25 @@ static int send_to_subscribers(const Request *r, PyObject *clients) {
 
 /* Fast path for PUBLISH. Declines if there are any pattern subscriptions. */
 static int publish_command(Call *call, Request *r) {
-    if (r->argc != 3 || !call->channels || PyDict_GET_SIZE(call->patterns)) return DECLINED;
+    Engine *engine = (Engine *)call;
+    if (r->argc != 3 || !engine->channels || PyDict_GET_SIZE(engine->patterns)) return DECLINED;
     /* No subscribers and no other nodes. */
-    if (!PyDict_GET_SIZE(call->channels) && (!call->broadcast || PyList_GET_SIZE(call->cluster_nodes) < 2)) {
-        if (!call->broadcast) call->rewritten_count = 1;
+    if (!PyDict_GET_SIZE(engine->channels) && (!engine->broadcast || PyList_GET_SIZE(engine->cluster_nodes) < 2)) {
+        if (!engine->broadcast) call->rewritten_count = 1;
         return reply_integer(call, 0);
     }
     PyObject *channel = PyBytes_FromStringAndSize(r->argv[1].data, (Py_ssize_t)r->argv[1].size);
-    PyObject *found = channel ? PyDict_GetItemWithError(call->channels, channel) : NULL;
+    PyObject *found = channel ? PyDict_GetItemWithError(engine->channels, channel) : NULL;
     PyObject *clients = found ? PyDict_Keys(found) : NULL; /* a copy: sending may disconnect a client */
     int64_t count = found ? PyDict_GET_SIZE(found) : 0;
     int failed = PyErr_Occurred() != NULL || !reply_integer(call, count);
-    if (!call->broadcast) call->rewritten_count = 1;
+    if (!engine->broadcast) call->rewritten_count = 1;
     if (!failed && clients) failed = !send_to_subscribers(r, clients);
     PyErr_Clear();
-    if (!failed && call->broadcast && PyList_GET_SIZE(call->cluster_nodes) > 1) {
+    if (!failed && engine->broadcast && PyList_GET_SIZE(engine->cluster_nodes) > 1) {
         PyObject *message = PyBytes_FromStringAndSize(r->argv[2].data, (Py_ssize_t)r->argv[2].size);
-        discard_result(message ? PyObject_CallFunctionObjArgs(call->broadcast, channel, message, Py_False, NULL) : NULL,
-                       call->broadcast);
+        discard_result(message ? PyObject_CallFunctionObjArgs(engine->broadcast, channel, message, Py_False, NULL) : NULL,
+                       engine->broadcast);
         Py_XDECREF(message);
     }
     Py_XDECREF(clients);
@@ -65,4 +67,5 @@ static int publish_command(Call *call, Request *r) {
     return failed ? DECLINED : DONE;
 }
 
-const HandlerSpec PUBSUB_HANDLERS[] = {{"PUBLISH", publish_command, 0}, {0}};
+static const HandlerSpec HANDLERS[] = {{"PUBLISH", publish_command, CMD_READ}, {0}};
+REGISTER_HANDLERS(HANDLERS)

@@ -1,56 +1,62 @@
 # Runs a single fast-path handler without a connection, for tests.
 
-cdef const HandlerSpec *find_handler(bytes name):
-    """Return the handler of the command `name`, or NULL if it has none."""
-    cdef const HandlerSpec *const *group = HANDLER_GROUPS
-    cdef const HandlerSpec *ptr
-    while group[0] != NULL:
-        ptr = group[0]
-        while ptr.name != NULL:
-            if ptr.name == name.upper():
-                return ptr
-            ptr += 1
-        group += 1
-    return NULL
-
-
 DEFAULT_LIMITS = {
     "hash_entries": 128, "hash_value": 64, "set_intset": 512, "set_entries": 128, "set_value": 64, "zset_entries": 128,
     "zset_value": 64, "list_size": -2, "stream_entries": 100, "stream_bytes": 4096, "bulk_max": 512 << 20,
+    "hll_sparse_max": 3000, "lazy_user_del": 0, "lazy_expire": 0, "lazy_server_del": 0,
 }
 
 
 def run_handler(Keyspace keyspace, list args, int64_t now_ms=0, int resp=2, dict limits=None):
-    """Run the fast-path handler for one request. Return None if it declines or there is none.
+    """Run the fast-path handler for one request, as inside MULTI. Return None if it declines or there is none.
 
-    Otherwise return the reply, the number of changes, the rewritten commands for replicas, the hits and the misses.
-    `limits` overrides entries of DEFAULT_LIMITS.
+    Otherwise return the reply, the number of changes, the commands for replicas, the hits, the misses and the keyspace
+    events as (name, key). The commands are b"" if the request itself is propagated or nothing changed, and None if
+    nothing is propagated despite changes. `limits` overrides entries of DEFAULT_LIMITS.
     """
-    cdef const HandlerSpec *spec = find_handler(args[0])
-    cdef Call call
-    cdef Request request
-    cdef Slice argv[64]
-    cdef Buffer out
-    cdef Limits call_limits
-    if spec == NULL or len(args) > 64:
-        return None
-    memset(&out, 0, sizeof(out))
-    memset(&call, 0, sizeof(call))
-    memset(&request, 0, sizeof(request))
-    call.slots, call.now_ms, call.resp, call.propagates, call.out = &keyspace.slots, now_ms, resp, 1, &out
-    call_limits = dict(DEFAULT_LIMITS, **(limits or {}))
-    call.limits = &call_limits
-    for i in range(len(args)):
-        argv[i].data, argv[i].size = PyBytes_AS_STRING(args[i]), PyBytes_GET_SIZE(args[i])
-    request.argc, request.argv = len(args), argv
-    if len(args) > 1:
-        request.table = table_for_key(&keyspace.slots, argv[1].data, argv[1].size)
-        request.hash = hash_bytes(argv[1].data, argv[1].size)
+    cdef Engine *engine = <Engine *>calloc(1, sizeof(Engine))
+    cdef Call *call = &engine.call
+    cdef Request *request = &engine.batch.requests[0]
+    cdef Buffer out = Buffer(NULL, 0, 0)
+    cdef Limits call_limits = dict(DEFAULT_LIMITS, **(limits or {}))
+    cdef int i
+    if engine == NULL:
+        raise MemoryError
     try:
-        if spec.handler(&call, &request) == DECLINED:
+        if loaded_commands is None:
+            from hashslot.node.runtime.node import COMMANDS
+            load_command_metadata(COMMANDS)
+        call.slots, call.now_ms, call.resp, call.out, call.limits = &keyspace.slots, now_ms, resp, &out, &call_limits
+        call.propagates = call.is_observed = True
+        request.argc, request.argv = min(len(args), BATCH_ARGS_MAX), engine.batch.arguments
+        for i in range(request.argc):
+            request.argv[i] = Slice(PyBytes_AS_STRING(args[i]), PyBytes_GET_SIZE(args[i]))
+        request.command = lookup_command(request.argv, request.argc)
+        locate_first_key(call.slots, request)
+        if not can_run_alone(call, request) or request.command.handler(call, request) == DECLINED:
             return None
-        rewritten = call.rewritten.data[:call.rewritten.size] if call.rewritten.size else b""
-        return out.data[:out.size], call.changes, rewritten, call.hits, call.misses
+        return describe_call(call, request.command)
     finally:
         free(out.data)
-        free(call.rewritten.data)
+        free_call_buffers(call)
+        free(engine)
+
+
+cdef bint can_run_alone(Call *call, Request *request) noexcept:
+    """Return whether a request has a handler that needs no client, and passes the dispatcher's checks of its arguments."""
+    cdef Command *command = request.command
+    if command.handler == NULL or command.flags & CMD_SCRIPT or not command.args_min <= request.argc <= command.args_max:
+        return False
+    return not command.key_index or (request.table != NULL and has_single_slot(call.slots, request))
+
+
+cdef tuple describe_call(Call *call, Command *command):
+    """Return the result of `run_handler` for a call that has completed."""
+    cdef KeyEvent *events = <KeyEvent *>call.events.data
+    cdef size_t i
+    rewritten = call.rewritten.data[:call.rewritten.size] if call.rewritten.size else None if call.skips_propagation else b""
+    reported = [
+        (events[i].name.decode(), events[i].key.data[:events[i].key.size])
+        for i in range(call.events.size // sizeof(KeyEvent)) if events[i].name != NULL
+    ] if command.flags & CMD_WRITE != CMD_WRITE_BIT else None
+    return call.out.data[:call.out.size], call.changes, rewritten, call.hits, call.misses, reported

@@ -1,6 +1,5 @@
 /* ACL checks on the fast path. net/acl.h documents the public function. */
 #include "net/acl.h"
-#include "net/requests.h"
 
 /* Return whether a pattern allows `access` on `key`. */
 static int allows_key(const AclRules *acl, const Slice *key, int access) {
@@ -11,12 +10,12 @@ static int allows_key(const AclRules *acl, const Slice *key, int access) {
     return 0;
 }
 
-int acl_allows(const AclRules *acl, int command_index, const Request *r) {
-    int access = acl->needs[command_index];
+int acl_allows(const AclRules *acl, const Request *r) {
+    int access = acl->needs[r->command - command_table];
     if (access == CHECK_IN_PYTHON) return 0;
     if (access == NO_KEYS || acl->all_keys) return 1;
-    int end = keys_end(r);
-    for (int i = 1; i < end; i += r->command->keys_step)
+    if (!r->first_key) return 0;
+    FOR_EACH_KEY (r, i)
         if (!allows_key(acl, &r->argv[i], access)) return 0;
     return 1;
 }

@@ -2,9 +2,7 @@
  * (see node/access/native_grants.py). Any other request goes to Python, which allows or rejects it. */
 #ifndef HASHSLOT_NET_ACL_H
 #define HASHSLOT_NET_ACL_H
-#include "commands/handler.h"
-
-enum { COMMANDS_MAX = 160 }; /* maximum number of commands with a native handler */
+#include "net/command_table.h"
 
 enum { CHECK_IN_PYTHON = -2, NO_KEYS = -1 }; /* special values in `needs` */
 
@@ -22,7 +20,7 @@ typedef struct {
     KeyPattern *patterns;
 } AclRules;
 
-/* Return whether the rules certainly allow a request. `command_index` is the index of its command in the command table. */
-int acl_allows(const AclRules *acl, int command_index, const Request *request);
+/* Return whether the rules certainly allow a request. */
+int acl_allows(const AclRules *acl, const Request *request);
 
 #endif

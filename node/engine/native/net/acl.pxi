@@ -10,12 +10,13 @@ cdef class FastPathAcl:
     cdef object pattern_owner  # keeps the bytes of the patterns alive
 
     def __cinit__(self, dict needs, patterns):
-        cdef Command *command
+        cdef PyObject *python
         cdef int i
-        for i in range(get_commands(&command)):
-            known = command.python != NULL
-            self.rules.needs[i] = needs.get(<object>command.python, CHECK_IN_PYTHON) if known else CHECK_IN_PYTHON
-            command += 1
+        memset(self.rules.needs, CHECK_IN_PYTHON, COMMANDS_MAX)
+        for i in range(command_count):
+            python = command_table[i].python
+            if python != NULL:
+                self.rules.needs[i] = needs.get(<object>python, CHECK_IN_PYTHON)
         self.rules.all_keys = patterns is None
         self.pattern_owner = patterns = patterns or []
         self.rules.patterns = <KeyPattern *>calloc(len(patterns) + 1, sizeof(KeyPattern))

@@ -27,59 +27,19 @@ static int ping_command(Call *call, Request *r) {
     return r->argc == 1 ? reply_raw(call, "+PONG\r\n", 7) : reply_bulk(call, r->argv[1].data, r->argv[1].size);
 }
 
-static const HandlerSpec CONNECTION_HANDLERS[] = {{"PING", ping_command, 0}, {0}};
+static const HandlerSpec CONNECTION_HANDLERS[] = {{"PING", ping_command, CMD_READ}, {0}};
+REGISTER_HANDLERS(CONNECTION_HANDLERS)
 
-const HandlerSpec *const HANDLER_GROUPS[] = {
-    CONNECTION_HANDLERS, STRING_HANDLERS,     KEY_HANDLERS,    HASH_HANDLERS,   LIST_HANDLERS,
-    SET_HANDLERS,        SORTED_SET_HANDLERS, STREAM_HANDLERS, PUBSUB_HANDLERS, NULL};
+/* Tables that do not register themselves. */
+extern __attribute__((weak)) const HandlerSpec STRING_HANDLERS[], KEY_HANDLERS[], HASH_HANDLERS[], LIST_HANDLERS[],
+    SET_HANDLERS[], SORTED_SET_HANDLERS[], STREAM_HANDLERS[];
 
-enum { COMMAND_CACHE_SIZE = 1024 };
-
-Command NOT_NATIVE;
-static Command commands[COMMANDS_MAX];
-
-int get_commands(Command **first) {
-    static int count;
-    *first = commands;
-    if (count) return count;
-    for (const HandlerSpec *const *group = HANDLER_GROUPS; *group; group++)
-        for (const HandlerSpec *spec = *group; spec->name && count < COMMANDS_MAX; spec++)
-            commands[count++] = (Command){
-                .name = spec->name,
-                .handler = spec->handler,
-                .writes = spec->writes,
-                .has_field = *group == HASH_HANDLERS || *group == SET_HANDLERS,
-            };
-    return count;
+__attribute__((constructor)) static void register_listed_handlers(void) {
+    const HandlerSpec *tables[] = {STRING_HANDLERS, KEY_HANDLERS,        HASH_HANDLERS,  LIST_HANDLERS,
+                                   SET_HANDLERS,    SORTED_SET_HANDLERS, STREAM_HANDLERS};
+    for (size_t i = 0; i < sizeof tables / sizeof *tables; i++)
+        if (tables[i]) register_handlers(tables[i]);
 }
-
-/* Search all enabled native commands for `name`, ignoring case. Return &NOT_NATIVE if there is none. */
-static Command *find_command(const Slice *name) {
-    Command *first;
-    for (int remaining = get_commands(&first); remaining--; first++)
-        if (first->python && is_keyword(name, first->name)) return first;
-    return &NOT_NATIVE;
-}
-
-/* A command name as a client spelled it, and its command. */
-typedef struct {
-    ShortString text;
-    size_t size;
-    Command *command;
-} CachedCommand;
-
-static CachedCommand command_cache[COMMAND_CACHE_SIZE];
-
-Command *lookup_command(const Slice *name) {
-    if (!name->size || name->size > SHORT_MAX) return &NOT_NATIVE;
-    ShortString text = load_short_string(name->data, name->size);
-    CachedCommand *found = &command_cache[((text.front ^ text.back * 31) * 0x9e3779b97f4a7c15ull) >> 54];
-    if (found->text.front != text.front || found->text.back != text.back || found->size != name->size)
-        *found = (CachedCommand){text, name->size, find_command(name)};
-    return found->command;
-}
-
-void clear_command_cache(void) { memset(command_cache, 0, sizeof command_cache); }
 
 /* Parsing --------------------------------------------------------------------------------------------------------------- */
 
@@ -150,13 +110,16 @@ static void prefetch_keys(const Batch *batch) {
     int count = 0;
     for (const Request *r = batch->requests; r < batch->requests + batch->count; r++) {
         if (!r->table) continue;
-        int pos = 1, end = keys_end(r) < r->argc ? keys_end(r) : r->argc;
-        do {
+        lookups[count].table = r->table;
+        lookups[count++].hash = r->hash;
+        table_prefetch_bucket(r->table, r->hash);
+        if (r->command->key_index > 0 || r->command->flags & CMD_SCRIPT) continue;
+        KeyRange keys = find_key_range(r, 0);
+        for (int pos = keys.first + keys.step; pos < keys.end && count < EXTRA_KEYS; pos += keys.step) {
             lookups[count].table = r->table;
-            lookups[count].hash = pos > 1 ? hash_bytes(r->argv[pos].data, r->argv[pos].size) : r->hash;
+            lookups[count].hash = hash_bytes(r->argv[pos].data, r->argv[pos].size);
             table_prefetch_bucket(r->table, lookups[count++].hash);
-            pos += r->command->keys_step;
-        } while (pos < end && count < EXTRA_KEYS);
+        }
     }
     for (int i = 0; count > 1 && i < count; i++) table_prefetch_entry(lookups[i].table, lookups[i].hash);
 }
@@ -172,7 +135,7 @@ static void prefetch_fields(const Batch *batch) {
     const Request *previous = NULL;
     int count = 0;
     for (const Request *r = batch->requests; r < batch->requests + batch->count; r++) {
-        if (!r->command->has_field || !r->table || r->argc < 3) continue;
+        if (!(r->command->flags & CMD_HAS_FIELD) || !r->table || r->argc < 3) continue;
         if (!previous || previous->hash != r->hash || previous->table != r->table) {
             uint64_t *bucket = table_find(r->table, r->hash, r->argv[1].data, r->argv[1].size);
             fields = bucket ? entry_field_table(bucket_entry(*bucket)) : NULL;
@@ -196,13 +159,9 @@ void parse_batch(Engine *engine, const char *chunk, size_t size, size_t offset) 
         Request *r = &batch->requests[count];
         batch->status = parse_request(engine, r, chunk, chunk + size, offset, arguments, capacity);
         if (batch->status != COMPLETE) break; /* a request whose arguments do not fit starts the next batch */
-        r->command = lookup_command(&r->argv[0]);
-        r->table = NULL;
-        if (r->command->has_key && r->argc > 1) {
-            r->table = table_for_key(engine->call.slots, r->argv[1].data, r->argv[1].size);
-            r->hash = hash_bytes(r->argv[1].data, r->argv[1].size);
-            __builtin_prefetch(r->table);
-        }
+        r->command = lookup_command(r->argv, r->argc);
+        locate_first_key(engine->call.slots, r);
+        __builtin_prefetch(r->table);
         offset = r->end;
         arguments += r->argc;
         capacity -= r->argc;
@@ -224,7 +183,7 @@ void prefetch_first_requests(Engine *engine, ReceivedChunk *chunks, int count) {
             || parse_request(engine, &r, received->chunk, received->chunk + received->size, 0, arguments, ARGS_MAX)
                    != COMPLETE)
             continue;
-        if (r.argc < 2 || !lookup_command(&arguments[0])->has_key) continue;
+        if (r.argc < 2 || lookup_command(arguments, r.argc)->key_index != 1) continue;
         received->table = table_for_key(received->slots, arguments[1].data, arguments[1].size);
         received->hash = hash_bytes(arguments[1].data, arguments[1].size);
         __builtin_prefetch(received->table);
@@ -252,18 +211,16 @@ static int is_key_observed(const Engine *engine, const char *text, size_t size) 
 
 /* Return whether any key of a request is observed. */
 static int has_observed_key(const Engine *engine, const Request *r) {
-    int end = keys_end(r), found = 0;
-    for (int i = 1; i < end && !found; i += r->command->keys_step)
-        found = is_key_observed(engine, r->argv[i].data, r->argv[i].size);
-    return found;
+    FOR_EACH_KEY (r, i)
+        if (is_key_observed(engine, r->argv[i].data, r->argv[i].size)) return 1;
+    return 0;
 }
 
 /* Return whether a request has several keys and a client may be caching one of them. Only the Python handlers report
  * which of several keys they changed. */
 static int is_tracked_multi_key(const Engine *engine, const Request *r) {
-    int end = keys_end(r), step = r->command->keys_step;
-    if (1 + step >= end) return 0;
-    for (int i = 1; i < end; i += step)
+    if (r->command->key_index > 0) return 0;
+    FOR_EACH_KEY (r, i)
         if (tracking_may_match(&engine->tracking, hash_bytes(r->argv[i].data, r->argv[i].size), r->argv[i].data,
                                r->argv[i].size))
             return 1;
@@ -280,15 +237,18 @@ static void queue_invalidation(Engine *engine, uint64_t hash, const char *key, s
 
 int needs_slow_path(const Engine *engine, const Request *r) {
     const Command *command = r->command;
-    if (!command->handler || !(command->writes ? engine->writes_allowed : engine->reads_allowed)) return 1;
+    if (!command->handler || !(command->flags & CMD_WRITE_BIT ? engine->writes_allowed : engine->reads_allowed)) return 1;
     if (r->argc < command->args_min || r->argc > command->args_max) return 1;
-    if (engine->acl && !acl_allows(engine->acl, (int)(command - commands), r)) return 1;
+    if (engine->acl && !acl_allows(engine->acl, r)) return 1;
+    if (command->key_index && !(r->table ? has_single_slot(engine->call.slots, r) : command->flags & CMD_SCRIPT)) return 1;
+    if (command->flags & CMD_SCRIPT) return 1;
     if (r->table) {
         ptrdiff_t slot = r->table - engine->call.slots->tables;
-        if (!engine->served[slot] && (!engine->readonly || command->writes || !engine->readable[slot])) return 1;
+        if (!engine->served[slot] && (!engine->readonly || command->flags & CMD_WRITE_BIT || !engine->readable[slot]))
+            return 1;
         if (engine->migrating && engine->migrating[slot]) return 1;
     }
-    if (!command->writes) return 0;
+    if (!(command->flags & CMD_WRITE_BIT)) return 0;
     return (engine->observer_count && has_observed_key(engine, r))
            || (engine->tracking.active && is_tracked_multi_key(engine, r));
 }
@@ -299,6 +259,7 @@ static int propagate_request(Engine *engine, const Request *r, const char *chunk
     Call *call = &engine->call;
     Buffer *stream = &engine->stream;
     if (!call->rewritten.size) {
+        if (call->skips_propagation) return 0;
         if (r->is_canonical) return buffer_append(stream, chunk + r->start, r->end - r->start);
         if (propagate_begin(call, r->argc)) return -1;
         for (int i = 0; i < r->argc; i++)
@@ -353,9 +314,7 @@ int evict_keys(Engine *engine) {
 
 /* Update the access clock of the keys of a request that changed data, for the LRM policies. */
 static void touch_modified_keys(const Call *call, const Request *r) {
-    const Command *command = r->command;
-    int end = keys_end(r);
-    for (int i = 1; command->has_key && i < end; i += command->keys_step) {
+    FOR_EACH_KEY (r, i) {
         const Slice *key = &r->argv[i];
         uint64_t *bucket = table_find(table_for_key(call->slots, key->data, key->size), hash_bytes(key->data, key->size),
                                       key->data, key->size);
@@ -371,8 +330,10 @@ static int execute_request(Engine *engine, Request *r, const char *chunk) {
     if (needs_slow_path(engine, r)) return 0;
     call->hits = call->misses = call->changes = 0;
     call->rewritten.size = 0;
-    call->rewritten_count = 0;
-    if (r->command->handler(call, r) == DECLINED) {
+    call->rewritten_count = call->skips_propagation = 0;
+    call->retry_args.size = 0;
+    call->may_block = 1;
+    if (r->command->handler(call, r) != DONE) {
         call->out->size = reply_start;
         return 0;
     }
@@ -381,8 +342,8 @@ static int execute_request(Engine *engine, Request *r, const char *chunk) {
         Py_FatalError("out of memory while appending to the replication stream");
     if (call->adopted.data) trim_adopted_chunk(call);
     if (call->changes && call->slots->touch_on_write) touch_modified_keys(call, r);
-    if (engine->tracking.active && call->changes && r->command->has_key)
-        queue_invalidation(engine, r->hash, r->argv[1].data, r->argv[1].size);
+    if (engine->tracking.active && call->changes && r->table)
+        queue_invalidation(engine, r->hash, r->argv[r->first_key].data, r->argv[r->first_key].size);
     engine->hits += call->hits;
     engine->misses += call->misses;
     engine->changes += call->changes;
@@ -424,7 +385,9 @@ static void count_slot_cost(Engine *engine, const Request *r, RequestCost cost, 
  * large. Return false if the request is declined. */
 static int execute_at(Engine *engine, int index, const char *chunk) {
     Request *r = &engine->batch.requests[index];
-    if (heap_live > engine->heap_max && r->command->writes && (needs_slow_path(engine, r) || !evict_keys(engine))) return 0;
+    if (heap_live > engine->heap_max && r->command->flags & CMD_WRITE_BIT
+        && (needs_slow_path(engine, r) || !evict_keys(engine)))
+        return 0;
     if (!execute_request(engine, r, chunk)) return 0;
     if (engine->call.out->size > REPLY_BYTES_MAX) engine->batch.count = index + 1;
     return 1;
@@ -463,7 +426,7 @@ static int execute_timing_group(Engine *engine, int from, const char *chunk, uin
     /* In a group, the largest request is the one logged. */
     engine->must_log |= engine->last_cost.ticks >= engine->log_threshold.ticks;
     count_calls(engine, command, index - from, engine->last_cost.ticks);
-    if (engine->costs.ns && command->has_key)
+    if (engine->costs.ns && batch->requests[from].table)
         count_slot_cost(engine, &batch->requests[from], engine->last_cost, engine->stream.size - stream_start);
     *start_ticks = end_ticks;
     return index;
@@ -483,12 +446,11 @@ int execute_batch(Engine *engine, int from, const char *chunk) {
 int execute_script_call(Engine *engine, Request *r, const Table *table) {
     uint64_t start_ticks = ticks_now();
     engine->must_log = 0;
-    r->command = lookup_command(&r->argv[0]);
+    r->command = lookup_command(r->argv, r->argc);
     r->start = r->end = 0;
     r->is_canonical = 0;
-    if (!r->command->has_key || r->argc < 2) return 0;
-    r->table = table_for_key(engine->call.slots, r->argv[1].data, r->argv[1].size);
-    r->hash = hash_bytes(r->argv[1].data, r->argv[1].size);
+    locate_first_key(engine->call.slots, r);
+    if (!r->table) return 0;
     if ((table && r->table != table) || !execute_request(engine, r, NULL)) return 0;
     engine->last_cost = (RequestCost){ticks_now() - start_ticks, 0, 0};
     engine->must_log = engine->last_cost.ticks >= engine->log_threshold.ticks;

@@ -8,6 +8,7 @@
 #include "net/tracking.h"
 #include "commands/handler.h"
 #include "net/acl.h"
+#include "net/command_table.h"
 
 enum {
     BATCH_MAX = 32,
@@ -16,40 +17,6 @@ enum {
     /* A client with more unsent bytes is not served further in this iteration: it may not be reading. */
     REPLY_BYTES_MAX = 1 << 20
 };
-
-/* A command's metadata and counters. All commands without a native handler share the instance NOT_NATIVE. */
-struct Command {
-    const char *name; /* in upper case */
-    Handler handler;
-    int writes, has_key;
-    int has_field;           /* whether a field or member may follow the key */
-    int args_min, args_max;  /* including the command name */
-    int keys_end, keys_step; /* keys run from argv[1] to `keys_end` (relative to argc if <= 0), `keys_step` apart */
-    PyObject *python;        /* its Python Command; borrowed from the command table */
-    PyObject *last_request;  /* the list [name], recorded as a client's last request; owned */
-    int64_t calls, ticks;    /* not flushed to Python yet */
-    int is_quick;            /* its cost is small and independent of the size of the data */
-    uint64_t *histogram;     /* latency buckets (node/engine/histogram.py); NULL until Python has created them */
-    Command *next;           /* the next command with unflushed counters */
-};
-
-extern Command NOT_NATIVE;
-
-/* Return the index of the argument after a request's last key. */
-static inline int keys_end(const Request *r) { return r->command->keys_end + (r->command->keys_end > 0 ? 0 : r->argc); }
-
-/* Return the command for a name as the client spelled it. Results are kept in a small direct-mapped cache. */
-Command *lookup_command(const Slice *name);
-
-/* Clear the cache of lookup_command. Call this when the `python` field of any command changes. */
-void clear_command_cache(void);
-
-/* Set *first to the array of commands with a native handler and return its length. Python fills in their metadata; until
- * then `python` is NULL. */
-int get_commands(Command **first);
-
-/* All tables of native handlers, terminated by NULL. */
-extern const HandlerSpec *const HANDLER_GROUPS[];
 
 /* The result of parsing: a complete request, the start of one, or input that only the Python parser handles. */
 enum ParseStatus { COMPLETE, INCOMPLETE, IRREGULAR };
@@ -78,8 +45,10 @@ typedef struct {
 /* The state and counters of the fast path. One per node. */
 typedef struct {
     Call call;
-    const unsigned char *served;   /* one byte per slot: 1 if this node serves it without further checks */
-    const unsigned char *readable; /* the same on a replica, for reads by READONLY clients */
+    PyObject *channels, *patterns;       /* subscriptions: the dicts of node/clients/pubsub.py */
+    PyObject *broadcast, *cluster_nodes; /* in cluster mode: Node.broadcast_message, and the list of all nodes */
+    const unsigned char *served;         /* one byte per slot: 1 if this node serves it without further checks */
+    const unsigned char *readable;       /* the same on a replica, for reads by READONLY clients */
     /* One byte per slot: 1 if it is being exported, so Python must see its requests; may be NULL. */
     const unsigned char *migrating;
     int readonly;                           /* whether the current client has sent READONLY */

@@ -78,12 +78,12 @@ cdef class NativeService:
         self.engine.ns_per_tick = self.counters.ns_per_tick
         self.settings = NativeSettings(node.config)
         self.engine.call.limits = &self.settings.limits
-        self.engine.call.channels = <PyObject *>node.pubsub.channels  # the node owns both dicts for its lifetime
-        self.engine.call.patterns = <PyObject *>node.pubsub.patterns
+        self.engine.channels = <PyObject *>node.pubsub.channels  # the node owns both dicts for its lifetime
+        self.engine.patterns = <PyObject *>node.pubsub.patterns
         if node.cluster is not None:
             self.broadcast = node.broadcast_message
-            self.engine.call.broadcast = <PyObject *>self.broadcast
-            self.engine.call.cluster_nodes = <PyObject *>node.cluster.gossip.members.all_members
+            self.engine.broadcast = <PyObject *>self.broadcast
+            self.engine.cluster_nodes = <PyObject *>node.cluster.gossip.members.all_members
         from hashslot.node.engine.client import SlowPathFlags
         self.readonly_flag = int(SlowPathFlags.READONLY)
         self.ignored_flags = int(SlowPathFlags.RECORDING_ACCESS)
@@ -94,7 +94,7 @@ cdef class NativeService:
         self.pending_links, self.held_replies = [], HeldReplies(self)
         self.scripting = ScriptFastPath(self, node)
         self.time_slice_factor = 1
-        load_command_metadata(node.commands.by_name)
+        load_command_metadata(node.commands)
         node.memory.native = node.tracking.native = self
         node.memory.schedule_next_check()
         node.command_log.attach_native(self)
@@ -103,7 +103,7 @@ cdef class NativeService:
     def __dealloc__(self):
         cdef int i
         if self.engine != NULL:
-            free(self.engine.call.rewritten.data)
+            free_call_buffers(&self.engine.call)
             free(self.engine.stream.data)
             tracking_clear_keys(&self.engine.tracking)
             free(self.engine.tracking.prefixes.data)
@@ -454,7 +454,7 @@ cdef class NativeService:
         """Point the engine at `database` for the following requests."""
         cdef Call *call = &self.engine.call
         self.feed.flush_to_python(self.engine)  # the pending stream holds commands for one database only
-        call.slots = database_tables(database)
+        call.slots, call.has_hidden_slots = database_tables(database), bool(database.hidden)
         self.database, self.database_index = database, database.index
         self.engine.database = <PyObject *>self.database_index
         # A snapshot without a bucket bit must see new keys too, so all writes take the slow path.

@@ -1,0 +1,87 @@
+/* The table of all commands, with or without a native handler, and how to find the keys of a request. Python's
+ * declarations (node/engine/registry.py) are copied into it by bridge/commands.pxi. */
+#ifndef HASHSLOT_NET_COMMAND_TABLE_H
+#define HASHSLOT_NET_COMMAND_TABLE_H
+#include "commands/handler.h"
+
+enum { COMMANDS_MAX = 768, COMMAND_NAME_MAX = 40, KEY_SPECS_MAX = 2 };
+
+/* The fields of `KeySpec` in node/engine/registry.py. `count_at` is -1 and `keyword` is empty if unused. */
+typedef struct {
+    int begin, last, step, limit, count_at, first_at;
+    char keyword[12];
+} KeySpec;
+
+/* A command's metadata and counters. */
+struct Command {
+    Handler handler;        /* NULL if it has none */
+    int flags;              /* those of its HandlerSpec */
+    int args_min, args_max; /* including the command name */
+    int key_index;          /* the position of its only key; 0 if it has no keys; -1 if the key specs must be applied */
+    int is_quick;           /* its cost is small and independent of the size of the data */
+    int traits;             /* see below */
+    PyObject *python;       /* its Python Command, borrowed from the command table; NULL if renamed or disabled */
+    PyObject *last_request; /* the list [name], recorded as a client's last request; owned */
+    int64_t calls, ticks;   /* not flushed to Python yet */
+    uint64_t *histogram;    /* latency buckets (node/engine/histogram.py); NULL until Python has created them */
+    Command *next;          /* the next command with unflushed counters */
+    int spec_count;
+    KeySpec specs[KEY_SPECS_MAX];
+    char name[COMMAND_NAME_MAX]; /* in upper case, such as "GET" or "XGROUP|CREATE" */
+};
+
+/* What a command's declaration in Python implies for the dispatcher. */
+enum {
+    IS_CONTAINER = 1,     /* argv[1] names a subcommand */
+    HAS_UNKNOWN_KEYS = 2, /* only Python can find all its keys; a handler must decline if there are several */
+    IS_WRITE = 4,
+    IS_NOSCRIPT = 8,
+    IS_QUEUEABLE = 16, /* inside MULTI it is queued, and a native EXEC can run it, in Python if necessary */
+    IS_TRACKABLE = 32, /* CLIENT TRACKING records the keys that it reads */
+};
+
+/* Stands for a name that only Python can resolve or reject. */
+extern Command UNKNOWN_COMMAND;
+
+/* All commands. A command keeps its index for the life of the process. */
+extern Command command_table[COMMANDS_MAX];
+extern int command_count;
+
+/* Return the command with the upper-case `name`, adding it if it is new. Return NULL if it does not fit. */
+Command *declare_command(const char *name);
+
+/* Return the command or subcommand that a request names, or &UNKNOWN_COMMAND. */
+Command *lookup_command(const Slice *argv, int argc);
+
+/* Clear the cache of lookup_command. Call this when the `python` field of any command changes. */
+void clear_command_cache(void);
+
+/* The positions of keys in a request: from `first` up to, but not including, `end`. */
+typedef struct {
+    int first, end, step;
+} KeyRange;
+
+/* Return the keys that the key spec number `spec` of a request's command finds. */
+KeyRange find_key_range(const Request *r, int spec);
+
+/* Run the statement that follows for the position `index` of each key of the request `r`. `break` does not end it. */
+#define FOR_EACH_KEY(r, index)                                                                                              \
+    for (int spec_ = 0; spec_ < (r)->command->spec_count; spec_++)                                                          \
+        for (KeyRange range_ = find_key_range(r, spec_); range_.step; range_.step = 0)                                      \
+            for (int index = range_.first; index < range_.end; index += range_.step)
+
+/* Return the position of the first key of a request whose `key_index` is -1, or 0 if it has none. */
+int find_first_key(const Request *r);
+
+/* Set the `first_key`, `table` and `hash` of a request whose `command` is set. */
+static inline void locate_first_key(const SlotTables *slots, Request *r) {
+    int index = r->command->key_index;
+    r->first_key = index = index < 0 ? find_first_key(r) : index < r->argc ? index : 0;
+    r->table = index ? table_for_key(slots, r->argv[index].data, r->argv[index].size) : NULL;
+    if (index) r->hash = hash_bytes(r->argv[index].data, r->argv[index].size);
+}
+
+/* Return whether all keys of a request, which must have one, are in the slot of the first. */
+int has_single_slot(const SlotTables *slots, const Request *r);
+
+#endif
