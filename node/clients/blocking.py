@@ -192,6 +192,12 @@ class BlockedClients:
                 waiter.retry_ms = None
                 self._retry(waiter)
 
+    def shift_timeouts(self, delta_ms: int) -> None:
+        """Add `delta_ms` to the deadlines of all blocked requests, because a test has moved or frozen the clock."""
+        for waiter in self._by_client.values():
+            if waiter.deadline_ms is not None:
+                waiter.deadline_ms += delta_ms
+
     def recheck_routing(self) -> None:
         """Unblock clients with an error if this node can no longer serve their request.
 

@@ -31,6 +31,7 @@ cdef class NativeService:
     cdef object served, readable, migrating  # memoryviews that keep the per-slot tables from being reallocated
     cdef public int64_t check_after_bytes  # bytes that clients may send and receive before memory usage is checked again
     cdef public int64_t fixed_time_ms  # wall-clock time set by a test; 0 uses the system clock
+    cdef int64_t time_offset_ms  # what a test has added to the system clock
     cdef public int64_t time_slice_factor  # multiplies each client's time slice: 1, except in tests (0 gives the minimum)
     cdef int clock  # ID of the system clock that the guard uses
     cdef bint fast_path_allowed  # whether the node's state allows the fast path at all
@@ -98,6 +99,7 @@ cdef class NativeService:
         node.memory.native = node.tracking.native = self
         node.memory.schedule_next_check()
         node.command_log.attach_native(self)
+        node.fault_injection.clock.attach_native(self)
         node.users.enable_native_grants(FastPathAcl)
 
     def __dealloc__(self):
@@ -114,9 +116,15 @@ cdef class NativeService:
 
     # Event-loop iterations -------------------------------------------------------------------------------------------------
 
+    def set_wall_clock(self, int64_t frozen_ms, int64_t offset_ms):
+        """Use the time `frozen_ms` from now on or, if that is 0, the system's time plus `offset_ms` (REHEARSE CLOCK)."""
+        self.fixed_time_ms, self.time_offset_ms = frozen_ms, offset_ms
+        # The requests that follow in this iteration must see the new time too.
+        self.now = self.engine.call.now_ms = frozen_ms or clock_ns(CLOCK_REALTIME) // 1000000 + offset_ms
+
     cdef int begin_iteration(self, int clients) except -1:
         """Prepare to serve `clients` ready clients: set their time slice and refresh the time and the node's state."""
-        cdef int64_t now_ms = self.fixed_time_ms or clock_ns(CLOCK_REALTIME) // 1000000
+        cdef int64_t now_ms = self.fixed_time_ms or clock_ns(CLOCK_REALTIME) // 1000000 + self.time_offset_ms
         cdef int64_t slice_ns = (
             max(SLICE_MIN_NS, min(SLICE_MAX_NS, ITERATION_NS // max(clients, 1))) * self.time_slice_factor
         )
