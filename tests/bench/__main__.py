@@ -1,6 +1,8 @@
 """`python -m tests.bench`: compare hashslot with redis-server and valkey-server. `docs/performance.md` explains the output.
 
 Subcommands:
+    apps                real libraries, application mixes, value sizes, latency and idle clusters
+    page                rewrite the chart and tables of docs/performance.md from the stored results of `apps`
     complexity          the cost of operations on small and very large collections
     elements            memory per element
     stalls              how long requests on large collections delay other clients
@@ -18,6 +20,7 @@ import contextlib
 import json
 import os
 import sys
+import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import asdict
 from functools import partial
@@ -27,16 +30,16 @@ from typing import Any
 import click
 from rich.console import Console
 
-from tests.bench import cluster, encrypted, eviction, load, memory, persistence, stalls, states
+from tests.bench import applications, cluster, encrypted, eviction, load, memory, persistence, stalls, states
 from tests.bench import complexity as costs
 from tests.bench.client import BenchError
-from tests.bench.report import OURS, BenchReport
+from tests.bench.comparison import MODES, BenchPlan
+from tests.bench.report import BenchReport
 from tests.bench.requests import PIPELINES, QUICK, REQUESTS, STRING_TARGETS
-from tests.bench.servers import NAMES, REPOSITORY, ServerProgram, find_real_server, prepare_hashslot, read_version
+from tests.bench.servers import NAMES, OURS, REPOSITORY, ServerProgram, find_real_server, prepare_hashslot, read_version
 from tests.bench.tables import ResultTable, write_page
 
 PARTS = ("SPEED", "REPLICA", "MEMORY", "PING", "UP")
-PAGE = REPOSITORY / "docs" / "performance.md"
 TLS_PAGE = REPOSITORY / "docs" / "tls.md"
 WIDTH_OF_FILES = 150
 PIPELINED_SETS = 1_000_000
@@ -105,6 +108,11 @@ def _servers_option(default: str) -> Callable[[Callable[..., None]], Callable[..
     return click.option("--servers", default=default, show_default=True, help="Comma-separated servers to measure.")
 
 
+_add_share_option = click.option(
+    "--share", type=click.FloatRange(0.01), default=1.0, show_default=True, help="Scale the length of each run."
+)
+
+
 @click.group(invoke_without_command=True)
 @click.option("--quick", is_flag=True, help="Run one short round of a few commands.")
 @click.option("--parts", default=",".join(PARTS).lower(), show_default=True, help="The parts to measure.")
@@ -119,6 +127,10 @@ def _servers_option(default: str) -> Callable[[Callable[..., None]], Callable[..
 @click.option(
     "--checkout", type=click.Path(path_type=Path, file_okay=False), default=REPOSITORY, help="Measure another checkout."
 )
+@click.option(
+    "--baseline", type=click.Path(path_type=Path, file_okay=False), help="Compare with this checkout, not with real servers."
+)
+@_add_share_option
 @click.pass_context
 def main(
     context: click.Context,
@@ -133,6 +145,8 @@ def main(
     form: str,
     page: bool,
     checkout: Path,
+    baseline: Path | None,
+    share: float,
 ) -> None:
     """Compare hashslot with redis-server and valkey-server: CPU per request, throughput, memory and latency."""
     if context.invoked_subcommand is not None:
@@ -143,9 +157,11 @@ def main(
     ]
     names = _parse_names(only, list(REQUESTS)) or default_requests
     requests, pipelines = [REQUESTS[name] for name in names], _parse_numbers(pipeline)
-    round_count, share = count or (1 if quick else 3), 0.2 if quick else 1.0
+    round_count, share = count or (1 if quick else 3), share * (0.2 if quick else 1.0)
     with _show_progress("checking the servers") as show_status:
-        kinds = _parse_servers(servers, checkout)
+        kinds = _parse_servers(OURS if baseline else servers, checkout)
+        if baseline:
+            kinds.insert(0, prepare_hashslot(baseline.absolute(), "baseline"))
         results = BenchReport({kind.name: read_version(kind) for kind in kinds}, load=os.getloadavg()[0], rounds=round_count)
         if "SPEED" in wanted:
             results.alone = load.measure(kinds, requests, pipelines, round_count, share, show_status)
@@ -163,8 +179,46 @@ def main(
         if "UP" in wanted:
             results.start = cluster.measure(max(round_count, 3), show_status)
     if page:
-        write_page(PAGE, _format_markdown(results.tables(), results.caption()))
+        write_page(applications.PAGE, _format_markdown(results.tables(), results.caption()))
     _print_results(form, results.as_json(), results.tables(), results.caption())
+
+
+@main.command()
+@click.option("--parts", default=",".join(applications.PARTS), show_default=True, help="The parts to measure.")
+@click.option("--only", default="", help=f"Workloads to measure.  [{', '.join(applications.WORKLOADS)}]")
+@click.option("--modes", default=",".join(MODES), show_default=True, help="Server modes for libraries and mixes.")
+@click.option("--rounds", type=click.IntRange(1), default=3, show_default=True, help="Rounds; the median is reported.")
+@_add_share_option
+@_servers_option("redis,redis8,valkey,hashslot")
+@_add_format_options
+@click.option("--page", is_flag=True, help="Also store the results, and rewrite docs/performance.md.")
+def apps(parts: str, only: str, modes: str, rounds: int, share: float, servers: str, form: str, page: bool) -> None:
+    """Measure real libraries, application mixes, value sizes, latency and idle clusters."""
+    selected = _parse_names(only, [name.upper() for name in applications.WORKLOADS])
+    mode_names = [name.lower() for name in _parse_names(modes, [mode.upper() for mode in MODES])]
+    if page and (selected or len(mode_names) < len(MODES) or len(_parse_names(servers)) <= len(NAMES)):
+        raise click.UsageError("--page replaces whole tables, so it needs all workloads, modes and servers")
+    caption = ""
+    for part in [name.lower() for name in _parse_names(parts, [name.upper() for name in applications.PARTS])]:
+        began = time.monotonic()
+        with _show_progress(part) as show_status:
+            plan = BenchPlan(_parse_servers(servers), rounds, share, selected, mode_names, show_status)
+            caption = caption or applications.describe_run(plan)
+            results = applications.PARTS[part].measure(plan)
+        if not results.samples:
+            continue
+        results.caption = caption
+        if page:  # After each part, so that an interrupted run keeps what it has measured.
+            applications.store_results(part, results)
+            applications.update_page()
+        tables = [*applications.PARTS[part].build_tables(results), *applications.build_slow_path_table(results)]
+        _print_results(form, {part: asdict(results)}, tables, f"{caption} This took {time.monotonic() - began:.0f} s.")
+
+
+@main.command("page")
+def update_page() -> None:
+    """Rewrite the chart and the tables of docs/performance.md from the results that `apps --page` has stored."""
+    applications.update_page()
 
 
 @main.command()

@@ -11,7 +11,7 @@ from typing import Any, Self
 import hiredis
 
 BATCH_SIZE = 500
-_CHUNK = 1 << 20
+_CHUNK = 1 << 16
 
 
 class BenchError(Exception):
@@ -48,8 +48,12 @@ class BenchClient:
     def execute_batch(self, requests: Sequence[bytes]) -> list[Any]:
         """Send encoded requests as one pipeline, and return their replies."""
         self.send_without_waiting(requests)
+        return self.read_replies(len(requests))
+
+    def read_replies(self, count: int) -> list[Any]:
+        """Wait for the next `count` replies or messages, and return them."""
         replies: list[Any] = []
-        while len(replies) < len(requests):
+        while len(replies) < count:
             reply = self._reader.gets()
             if reply is False:
                 chunk = self._socket.recv(_CHUNK)

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 
 from tests.bench.client import BenchError
 from tests.bench.datasets import fill
-from tests.bench.requests import KEYS, BenchRequest, generate_setup_requests
+from tests.bench.requests import BenchRequest, generate_setup_requests
 from tests.bench.servers import BenchServer, ServerProgram, start_servers
 
 CLIENTS = 50
@@ -42,10 +42,28 @@ Results = dict[tuple[Case, str], Runs]
 """Runs by (case, server name)."""
 
 
+@dataclass(frozen=True)
+class LoadResult:
+    """The result of one run of redis-benchmark: throughput, the server's CPU time per request, and latency."""
+
+    rps: float
+    cpu_us: float
+    p50_us: float
+    p99_us: float
+
+
 def run(
     server: BenchServer, request: BenchRequest, pipeline: int, share: float, more: Sequence[str] = ()
 ) -> tuple[float, float]:
-    """Run redis-benchmark once, and return requests per second and the server's CPU microseconds per request.
+    """Call `run_benchmark`, and return only requests per second and the server's CPU microseconds per request."""
+    result = run_benchmark(server, request, pipeline, share, more)
+    return result.rps, result.cpu_us
+
+
+def run_benchmark(
+    server: BenchServer, request: BenchRequest, pipeline: int, share: float, more: Sequence[str] = (), clients: int = CLIENTS
+) -> LoadResult:
+    """Run redis-benchmark once.
 
     `share` scales the number of requests, and `more` holds extra redis-benchmark options. If the server has a replica,
     the time includes its catching up.
@@ -56,10 +74,11 @@ def run(
     if program is None:
         raise BenchError("redis-benchmark is missing: apt-get install redis-tools")
     default_count = next((count for longest, count in _REQUESTS.items() if pipeline <= longest), _REQUESTS[100])
-    count = int(default_count * share) // request.weight
+    # redis-benchmark sends whole pipelines, so any other count would be exceeded.
+    count = max(1, int(default_count * share) // request.weight // pipeline) * pipeline
     if request.pops_from is not None:
         fill(server, *request.pops_from, count)
-    line = [program, "-h", "127.0.0.1", "-p", str(server.port), "-c", str(CLIENTS), "-r", str(KEYS)]
+    line = [program, "-h", "127.0.0.1", "-p", str(server.port), "-c", str(clients), "-r", str(request.keys)]
     line += ["-n", str(count), "-P", str(pipeline), "--csv", *more, *request.args]
     server.wait_until_replicated()
     errors, cpu_s = server.count_error_replies(), server.read_cpu_s()
@@ -72,8 +91,9 @@ def run(
     # redis-benchmark ignores some error replies, so check the server's own count.
     if server.count_error_replies() != errors:
         raise BenchError(f"{label}: there were error replies")
-    rows = list(csv.DictReader(row for row in done.stdout.splitlines() if row.startswith('"')))
-    return float(rows[-1]["rps"]), cpu_s / count * 1e6
+    *_, row = csv.DictReader(line for line in done.stdout.splitlines() if line.startswith('"'))
+    p50_us, p99_us = (float(row[f"{name}_latency_ms"]) * 1000 for name in ("p50", "p99"))
+    return LoadResult(float(row["rps"]), cpu_s / count * 1e6, p50_us, p99_us)
 
 
 def measure(

@@ -21,9 +21,8 @@ from tests.bench import event_loop, load
 from tests.bench.client import BenchClient, BenchError, encode
 from tests.bench.datasets import ADD_COMMANDS, MIXED_ELEMENTS, generate_add_requests, generate_mixed_requests
 from tests.bench.event_loop import LoopLatency
-from tests.bench.report import BASE, OURS
 from tests.bench.requests import REQUESTS
-from tests.bench.servers import BenchServer, ServerProgram, start_and_load, start_without_waiting
+from tests.bench.servers import NAMES, OURS, BenchServer, ServerProgram, start_and_load, start_without_waiting
 from tests.bench.tables import Cell, ResultTable, format_number, rate_against_target
 
 MIXED = "mixed"
@@ -272,7 +271,7 @@ class PersistenceResults:
         machine = f"{os.cpu_count()} processors ({_read_cpu_model()}), {platform.system()} {platform.release()}"
         text = (
             f"Of {self.count:,} mixed keys half are strings, and collections have {MIXED_ELEMENTS} elements. CPU times are "
-            f"of the server's process; ratios are relative to {BASE}. Measured on {machine}, Python "
+            f"of the server's process; ratios are relative to {NAMES['redis']}. Measured on {machine}, Python "
             f"{platform.python_version()}, with a load average of {self.load:.1f} before."
         )
         return fill(text, 125)
@@ -312,7 +311,7 @@ def _build_cost_table(found: Sequence[SnapshotCost]) -> ResultTable:
             content,
             *[f"{format_number(item.save_us)} / {format_number(item.load_us)}" for item in by_server.values()],
         ]
-        ours, base = by_server.get(OURS), by_server.get(BASE)
+        ours, base = by_server.get(OURS), by_server.get(NAMES["redis"])
         if ours and base:
             bar = _TARGETS.get(content, _DEFAULT_TARGET)
             row += [

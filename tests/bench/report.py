@@ -11,10 +11,9 @@ from tests.bench.cluster import StartupCost
 from tests.bench.load import CLIENTS, Results
 from tests.bench.memory import MemoryCost
 from tests.bench.requests import KEYS, REPLICATED_TARGETS, REQUESTS, Targets
+from tests.bench.servers import OURS
 from tests.bench.tables import Cell, ResultTable, format_number, rate_against_target
 
-BASE = "redis-server"
-OURS = "hashslot"
 _BUSY = 1.0
 """Above this load average, the server and redis-benchmark no longer have a core each on a small machine."""
 _STARTUP_TARGET = StartupCost(seconds=0.6, mib=100.0)
@@ -131,21 +130,21 @@ def _format_ratio(results: Results, case: tuple[str, int], targets: Targets | No
 
 
 def _build_throughput_table(results: Results) -> ResultTable:
-    """Return a table of requests per second, with hashslot's also as a multiple of redis-server's."""
+    """Return a table of hashslot's requests per second, also as a multiple of the best other server's."""
     names, pipelines = _list_cases(results)
-    servers = [server for server in (BASE, OURS) if ((names[0], pipelines[0]), server) in results]
-    table = ResultTable(
-        "Throughput, requests per second", ["", *[f"{server}, P={item}" for item in pipelines for server in servers]]
-    )
+    title = f"Throughput of {OURS}, requests per second (relative to the fastest other server)"
+    table = ResultTable(title, ["", *[f"P={pipeline}" for pipeline in pipelines]])
     for name in names:
-        row = [name]
-        for pipeline in pipelines:
-            rates = [results[(name, pipeline), server].best_rps() for server in servers]
-            row += [f"{rate:,.0f}" for rate in rates]
-            if len(rates) == 2:
-                row[-1] += f" ({rates[1] / rates[0]:.1f}x)"
-        table.rows.append(row)
+        table.rows.append([name, *[_format_throughput(results, (name, pipeline)) for pipeline in pipelines]])
     return table
+
+
+def _format_throughput(results: Results, case: tuple[str, int]) -> str:
+    rates = {server: runs.best_rps() for (item, server), runs in results.items() if item == case}
+    ours = rates.pop(OURS, None)
+    if ours is None:
+        return "-"
+    return f"{ours:,.0f} ({ours / max(rates.values()):.1f}x)" if rates else f"{ours:,.0f}"
 
 
 def _build_startup_table(start: StartupCost) -> ResultTable:

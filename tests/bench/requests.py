@@ -34,6 +34,7 @@ class BenchRequest:
         writes: Also measure it with a replica.
         weight: Its cost in simple requests, used to give all runs a similar duration.
         pops_from: The type and key of the collection that each request removes an element from.
+        keys: The number of distinct values of `NUMBER`.
     """
 
     name: str
@@ -42,6 +43,7 @@ class BenchRequest:
     writes: bool = False
     weight: int = 1
     pops_from: tuple[str, str] | None = None
+    keys: int = KEYS
 
 
 def _split_args(line: str) -> tuple[str, ...]:

@@ -1,4 +1,4 @@
-"""Start the servers to compare, each in cluster mode and owning all slots, optionally with a replica."""
+"""Start the servers to compare: standalone, or in cluster mode and owning all slots, optionally with a replica."""
 
 from __future__ import annotations
 
@@ -6,14 +6,15 @@ import compileall
 import contextlib
 import os
 import random
+import re
 import socket
 import subprocess
 import sys
 import tempfile
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
-from functools import partial
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
@@ -24,6 +25,7 @@ from tests.bench.client import BenchClient, BenchError
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 START_TIMEOUT_S = 60
+OURS = "hashslot"
 NAMES = {"redis": "redis-server", "redis8": "redis-server 8", "valkey": "valkey-server"}
 
 
@@ -47,17 +49,25 @@ def find_real_server(kind: str) -> ServerProgram:
     return ServerProgram(NAMES[kind], (program,))
 
 
-def prepare_hashslot(repository: Path = REPOSITORY) -> ServerProgram:
+def prepare_hashslot(repository: Path = REPOSITORY, name: str = OURS) -> ServerProgram:
     """Return the program for a hashslot node in `repository`, byte-compiled because startup time is measured too."""
     for package in ("gossip", "cluster", "node", "hashslot"):
         compileall.compile_dir(repository / package, quiet=2)
-    return ServerProgram("hashslot", (sys.executable, "-m", "hashslot", "node"), repository)
+    return ServerProgram(name, (sys.executable, "-m", "hashslot", "node"), repository)
 
 
 def read_memory_bytes(process: psutil.Process) -> int:
     """Return the proportional set size if the system reports it, otherwise the resident set size."""
     full = process.memory_full_info()
     return int(getattr(full, "pss", 0) or full.rss)
+
+
+@dataclass
+class ServerUsage:
+    """A server's CPU time during a measurement, and the calls of each command that hashslot ran in Python."""
+
+    cpu_s: float = 0.0
+    slow_path_calls: Counter[str] = field(default_factory=Counter)
 
 
 class BenchServer:
@@ -94,6 +104,21 @@ class BenchServer:
         except (OSError, ValueError, IndexError):
             times = self._psutil.cpu_times()
             return float(times.user + times.system)
+
+    @contextlib.contextmanager
+    def measure_usage(self) -> Iterator[ServerUsage]:
+        """Yield an object that holds, after the block, what the server used during it."""
+        usage = ServerUsage()
+        with self.connect() as client:  # It stays open, so that closing it is not measured.
+            calls, cpu_s = self._count_slow_path_calls(client), self.read_cpu_s()
+            yield usage
+            usage.cpu_s = self.read_cpu_s() - cpu_s
+            usage.slow_path_calls = self._count_slow_path_calls(client) - calls - Counter(["info"])
+
+    @staticmethod
+    def _count_slow_path_calls(client: BenchClient) -> Counter[str]:
+        found = re.findall(r"slowpath_(\S+):calls=(\d+)", client.execute("INFO", "slowpath").decode())
+        return Counter({name: int(calls) for name, calls in found})
 
     def read_memory_bytes(self) -> int:
         return read_memory_bytes(self._psutil)
@@ -141,6 +166,18 @@ class BenchServer:
         """Wait until the server answers PING."""
         self.wait_until("answers PING", lambda: bool(self.execute("PING") == b"PONG"))
 
+    def is_serving(self) -> bool:
+        return b"cluster_state:ok" in self.execute("CLUSTER", "INFO")
+
+    def replicate(self, primary: BenchServer) -> None:
+        """Make this cluster node a replica of `primary`, as soon as it knows that node."""
+        name = primary.execute("CLUSTER", "MYID")
+        self.wait_until("knows its primary", lambda: bool(self.execute("CLUSTER", "REPLICATE", name) == b"OK"))
+
+    def wait_until_synced(self) -> None:
+        """Wait until this replica has completed its full sync."""
+        self.wait_until("in sync", lambda: self.info("replication").get("master_link_status") == "up")
+
     def wait_until_replicated(self) -> None:
         """Wait until the replica, if there is one, has all writes so far."""
         if self.replica is None:
@@ -175,10 +212,11 @@ def find_free_ports(count: int = 1) -> int:
 
 
 @contextlib.contextmanager
-def _start_cluster_node(kind: ServerProgram) -> Iterator[BenchServer]:
-    """Start a server in cluster mode on a free port, in a temporary directory."""
+def start_empty_server(kind: ServerProgram, *, cluster: bool = True) -> Iterator[BenchServer]:
+    """Start a server without persistence on a free port, in a temporary directory."""
     with tempfile.TemporaryDirectory(prefix="hashslot-bench-") as directory:
-        options = ["--cluster-enabled", "yes", "--save", "", "--appendonly", "no", "--repl-diskless-sync-delay", "0"]
+        options = ["--cluster-enabled", "yes" if cluster else "no", "--save", "", "--appendonly", "no"]
+        options += ["--repl-diskless-sync-delay", "0"]
         with start_and_load(Path(directory), kind, *options) as running:
             yield running
 
@@ -213,44 +251,34 @@ def start_without_waiting(directory: Path, kind: ServerProgram, *options: str) -
 
 def read_version(kind: ServerProgram) -> str:
     """Start a server and return its version, or the engine in use for hashslot."""
-    with _start_cluster_node(kind) as running:
+    with start_empty_server(kind) as running:
         server = running.info("server")
         return f"engine {server['engine']}" if "engine" in server else server.get("valkey_version", server["redis_version"])
 
 
 @contextlib.contextmanager
-def start_servers(kinds: Sequence[ServerProgram], replica: bool = False) -> Iterator[list[BenchServer]]:
-    """Start one server of each kind, each serving all slots, and with `replica` a replica for each.
+def start_servers(
+    kinds: Sequence[ServerProgram], replica: bool = False, cluster: bool = True
+) -> Iterator[list[BenchServer]]:
+    """Start one server of each kind. With `cluster` each serves all slots, and with `replica` too each has a replica.
 
     They start concurrently, because a Redis primary waits two seconds before it serves.
 
     Raises: BenchError if one fails to start.
     """
     with contextlib.ExitStack() as stack:
-        servers = [stack.enter_context(_start_cluster_node(kind)) for kind in kinds]
-        for server in servers:
-            server.execute("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
-        for server in servers:
-            server.wait_until("says cluster_state:ok", partial(_is_serving, server))
+        servers = [stack.enter_context(start_empty_server(kind, cluster=cluster)) for kind in kinds]
+        if cluster:
+            for server in servers:
+                server.execute("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
+            for server in servers:
+                server.wait_until("says cluster_state:ok", server.is_serving)
         if replica:
-            for server in servers:
-                server.replica = stack.enter_context(_start_cluster_node(server.kind))
-                server.replica.execute("CLUSTER", "MEET", "127.0.0.1", server.port)
-            for server in servers:
-                _attach_replica(server)
+            replicas = [stack.enter_context(start_empty_server(kind)) for kind in kinds]
+            for server, node in zip(servers, replicas, strict=True):
+                server.replica = node
+                node.execute("CLUSTER", "MEET", "127.0.0.1", server.port)
+            for server, node in zip(servers, replicas, strict=True):
+                node.replicate(server)
+                node.wait_until_synced()
         yield servers
-
-
-def _is_serving(running: BenchServer) -> bool:
-    return b"cluster_state:ok" in running.execute("CLUSTER", "INFO")
-
-
-def _attach_replica(primary: BenchServer) -> None:
-    """Make the primary's second node, which has already met it, its replica.
-
-    Raises: BenchError if it does not sync in time.
-    """
-    replica, name = primary.replica, primary.execute("CLUSTER", "MYID")
-    assert replica is not None
-    replica.wait_until("knows its primary", lambda: bool(replica.execute("CLUSTER", "REPLICATE", name) == b"OK"))
-    replica.wait_until("in sync", lambda: replica.info("replication").get("master_link_status") == "up")

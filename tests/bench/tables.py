@@ -39,25 +39,26 @@ def format_number(value: float) -> str:
 
 @dataclass
 class ResultTable:
-    """A table whose first column holds labels and whose other columns hold numbers."""
+    """A table whose first `text_columns` columns hold text and whose other columns hold numbers."""
 
     title: str
     headings: Sequence[str]
     rows: list[Sequence[Cell]] = field(default_factory=list)
     note: str = ""
+    text_columns: int = 1
 
     def to_rich_table(self) -> Grid:
         """Render the table for a terminal, with missed targets in red."""
         grid = Grid(title=self.title, caption=self.note)
         for index, heading in enumerate(self.headings):
-            grid.add_column(heading, justify="right" if index else "left")
+            grid.add_column(heading, justify="left" if index < self.text_columns else "right")
         for row in self.rows:
             grid.add_row(*[_format_for_terminal(cell) for cell in row])
         return grid
 
     def to_markdown(self) -> str:
         """Render the table as Markdown for the manual, which shows measurements without the project's targets."""
-        lines = [self.headings, ["---", *["---:"] * (len(self.headings) - 1)]]
+        lines = [self.headings, ["---"] * self.text_columns + ["---:"] * (len(self.headings) - self.text_columns)]
         lines += [[_format_for_markdown(cell) for cell in row] for row in self.rows]
         body = "\n".join(f"| {' | '.join(line)} |" for line in lines)
         return f"**{self.title}**\n\n{body}\n" + (f"\n{self.note}\n" if self.note else "")

@@ -1,0 +1,108 @@
+"""The parts of `python -m tests.bench apps`, their stored results, and the sections of the manual that show them."""
+
+from __future__ import annotations
+
+import json
+import os
+import platform
+import re
+from dataclasses import asdict
+from pathlib import Path
+
+from hashslot.simulation.charts import draw_bar_chart
+from tests.bench import idle, latency, libraries, mixes, value_sizes
+from tests.bench.comparison import THROUGHPUT, BenchPlan, Comparison
+from tests.bench.servers import REPOSITORY, read_version
+from tests.bench.tables import ResultTable, write_page
+
+PAGE = REPOSITORY / "docs" / "performance.md"
+RESULTS = REPOSITORY / "docs" / "performance" / "results.json"
+CHART = RESULTS.with_name("libraries.svg")
+PARTS = {"libraries": libraries, "mixes": mixes, "values": value_sizes, "latency": latency, "idle": idle}
+WORKLOADS = (*libraries.LIBRARIES, *mixes.MIXES, *[f"{size}-nodes" for size in idle.SIZES], "connections")
+"""The names that --only accepts."""
+_NOTICEABLE = 1.1
+"""A ratio that is above this counts as slower. Medians of the same server differ by about this much."""
+_RARE = 0.005
+"""Slow-path calls per job or step below which a command is not reported."""
+
+Results = dict[str, Comparison]
+"""By the name of the part."""
+
+
+def describe_run(plan: BenchPlan) -> str:
+    """Return a caption with the servers' versions, the machine and the number of rounds."""
+    servers = ", ".join(f"{kind.name} ({read_version(kind)})" for kind in plan.kinds)
+    cpu_info = Path("/proc/cpuinfo")
+    model = re.search(r"model name\s*: (.*)", cpu_info.read_text()) if cpu_info.exists() else None
+    machine = f"{os.cpu_count()} cores of {model[1] if model else platform.machine()}, {platform.system()}"
+    rounds = "a single round" if plan.rounds == 1 else f"medians of {plan.rounds} rounds"
+    length = "" if plan.share == 1 else f" of {plan.share:g} times the default length"
+    return f"{servers}; {machine}, Python {platform.python_version()}; {rounds}{length}."
+
+
+def build_slow_path_table(results: Comparison) -> list[ResultTable]:
+    """Return a table of the commands that hashslot ran in Python, unless there were none."""
+    table = ResultTable("Calls on the slow path, per job or step", ["", "commands"], text_columns=2)
+    for workload, rates in results.slow_path.items():
+        ranked = sorted(rates.items(), key=lambda item: -item[1])
+        if commands := [f"{name.upper().replace('|', ' ')} {rate:.2g}" for name, rate in ranked if rate >= _RARE]:
+            table.rows.append([workload, ", ".join(commands)])
+    return [table] if table.rows else []
+
+
+def build_slower_table(results: Results) -> ResultTable:
+    """Return a table of all measurements in which another server is noticeably better."""
+    title = f"Results that are more than {_NOTICEABLE - 1:.0%} worse than the best other server's"
+    table = ResultTable(title, ["table", "rows"], text_columns=2)
+    for part, comparison in results.items():
+        rows = []
+        for workload, metrics in comparison.samples.items():
+            ratios = {metric: ratio for metric in metrics if (ratio := comparison.compute_ratio(workload, metric))}
+            worse = [name for name, ratio in ratios.items() if (1 / ratio if name == THROUGHPUT else ratio) > _NOTICEABLE]
+            if worse:
+                rows.append(workload if len(worse) == len(ratios) else f"{workload} ({' and '.join(worse)})")
+        table.rows.append([part, "; ".join(rows) or "none"])
+    return table
+
+
+def draw_libraries_chart(results: Comparison) -> str:
+    """Return an SVG chart of each standalone server's CPU time, relative to the best real server."""
+    bars: dict[str, list[float]] = {server: [] for server in results.list_servers()}
+    for name in results.samples:
+        best = results.get_best_other(name, "standalone")
+        assert best is not None
+        for server, median in results.get_medians(name, "standalone").items():
+            bars[server].append(round(median / best, 2))
+    title = "Server CPU time per job or call (lower is better)"
+    return draw_bar_chart(title, "", "relative to the best of Redis and Valkey", list(results.samples), bars)
+
+
+def load_results() -> Results:
+    stored = json.loads(RESULTS.read_text(encoding="utf-8")) if RESULTS.exists() else {}
+    return {part: Comparison(**stored[part]) for part in PARTS if part in stored}
+
+
+def store_results(part: str, results: Comparison) -> None:
+    """Replace the stored results of one part, with one line per workload."""
+    stored = {name: asdict(comparison) for name, comparison in {**load_results(), part: results}.items()}
+    rounded = json.loads(json.dumps(stored), parse_float=lambda text: float(f"{float(text):.4g}"))
+    RESULTS.parent.mkdir(exist_ok=True)
+    RESULTS.write_text(re.sub(r"\n {4,}|\n {3}(?=})", "", json.dumps(rounded, indent=1)) + "\n", encoding="utf-8")
+
+
+def update_page() -> None:
+    """Rewrite the chart and the tables of the manual from the stored results."""
+    results = load_results()
+    sections = {
+        part: [table.to_markdown() for table in PARTS[part].build_tables(comparison)] for part, comparison in results.items()
+    }
+    sections["slower"] = [build_slower_table(results).to_markdown()]
+    parts_by_caption: dict[str, list[str]] = {}
+    for part, comparison in results.items():
+        parts_by_caption.setdefault(comparison.caption, []).append(part)
+    sections["machine"] = [f"Measured ({', '.join(parts)}) with {caption}\n" for caption, parts in parts_by_caption.items()]
+    for name, texts in sections.items():
+        write_page(PAGE, "\n".join(texts).strip(), f"python -m tests.bench page ({name})")
+    if "libraries" in results:
+        CHART.write_text(draw_libraries_chart(results["libraries"]), encoding="utf-8")
