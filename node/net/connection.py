@@ -153,7 +153,7 @@ class Connection(asyncio.Protocol):
         """Parse a chunk of input, and run the requests that it completes."""
         began_ns = ticks_ns()
         node = self._node
-        node.context.now_ms = self.client.last_seen_ms = time_ns() // 1_000_000
+        node.context.now_ms = self.client.last_seen_ms = node.fault_injection.clock.state.read(time_ns() // 1_000_000)
         if node.context.now_ms >= node.next_field_expiry_ms:
             node.expire_fields()
             if node.replication.has_unflushed_data:

@@ -360,9 +360,8 @@ class NodeServer:
 
     def clock_ms(self) -> int:
         """Read the wall clock, update the node's cached time, and return it as Unix time in ms."""
-        now_ms = _now_ms()
-        self.node.set_time(now_ms)
-        return now_ms
+        self.node.set_time(_now_ms())
+        return self.node.now_ms
 
     def monotonic_ms(self) -> int:
         """Return monotonic time in ms, offset to equal Unix time at process start."""
@@ -471,8 +470,7 @@ class NodeServer:
         Called ten times per second.
         """
         node = self.node
-        now_ms = _now_ms()
-        node.set_time(now_ms)
+        now_ms = self.clock_ms()
         if node.slow_path_flags & SlowPathFlags.PAUSED:
             node.expire_pauses()
         node.reply_gate.tick(monotonic_ms())

@@ -126,7 +126,6 @@ class Node:
         self.cluster = cluster
         self.clustered = cluster is not None
         self.identity = identity or ProcessIdentity(run_id=random_id(random))
-        self.started_ms = now_ms
         self.commands = _build_command_table(config)
         self.stats = Stats()
         self.reply_gate = ReplyGate()
@@ -163,7 +162,7 @@ class Node:
         self.internal_client = Client(0, self.databases[0], now_ms)
         """The client on whose behalf the node itself acts, for example in active expiry and DEBUG."""
         self.context = Context(self, self.internal_client, self.databases[0])
-        self.context.now_ms = now_ms
+        self.context.now_ms = self.started_ms = self.fault_injection.clock.state.read(now_ms)
         self.next_field_expiry_ms = LLONG_MAX
         """The earliest Unix time in ms at which a hash field may expire. Fields are not checked before then."""
         self.notifications = KeyspaceNotifier(self)
@@ -189,9 +188,12 @@ class Node:
         """The Unix time in ms at the start of the current event-loop iteration."""
         return self.context.now_ms
 
-    def set_time(self, now_ms: int) -> None:
-        """Set the cached time at the start of an event-loop iteration, and expire the hash fields that are due."""
-        self.context.now_ms = now_ms
+    def set_time(self, system_ms: int) -> None:
+        """Set the cached time at the start of an event-loop iteration, and expire the hash fields that are due.
+
+        The cached time equals the system's Unix time `system_ms`, unless a test has moved the clock (REHEARSE CLOCK).
+        """
+        self.context.now_ms = now_ms = self.fault_injection.clock.state.read(system_ms)
         if now_ms >= self.next_field_expiry_ms:
             self.expire_fields()
 

@@ -114,6 +114,7 @@ SUPPORTED = {
         "machine (`local`)."
     ),
     "enable-rehearse-command": "Enable REHEARSE, with which the pytest fixtures and the lab inject faults.",
+    "rehearse-dir": "Where the nodes of a test cluster share their clock and fault counts. `hashslot up` sets it.",
     "foreign-replicas-have-modules": (
         "Assume that this node's Redis and Valkey replicas support JSON, arrays, vector sets and the probabilistic types."
     ),

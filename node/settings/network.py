@@ -111,6 +111,7 @@ class CommandSettings:
     enable_protected_configs = Choice("no", "no yes local", immutable=True)
     enable_debug_command = Choice("no", "no yes local", immutable=True)
     enable_rehearse_command = Bool(False, immutable=True)
+    rehearse_dir = Text(immutable=True)
     enable_module_command = Choice("no", "no yes local", immutable=True)
     notify_keyspace_events = KeyspaceEvents("")
     hz = Int(10, clamp=(1, 500))
