@@ -23,6 +23,7 @@ cdef object log = logging.getLogger("hashslot")
 
 include "store/keyspace.pxi"
 include "store/fields.pxi"
+include "store/zset_table.pxi"
 include "store/mappings.pxi"
 include "algorithms/probabilistic.pxi"
 include "algorithms/vectors.pxi"
