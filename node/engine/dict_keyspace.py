@@ -12,6 +12,7 @@ from typing import Any
 
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.engine.scan import DictScanner
+from hashslot.node.engine.size_ledger import SizeLedger
 
 _SLOT_BITS = 14
 _LINEAR_LOOKUP_MAX = 1024
@@ -25,9 +26,18 @@ class DictKeyspace:
     Attributes:
         by_slot: For each slot, the values by key.
         expiry_times: Unix time in ms for each key that expires.
+        ledger: The bytes that the keys take.
     """
 
-    __slots__ = ("_key_lists", "_listings", "_unvisited_volatile_keys", "by_slot", "expiry_times", "snapshot_count")
+    __slots__ = (
+        "_key_lists",
+        "_listings",
+        "_unvisited_volatile_keys",
+        "by_slot",
+        "expiry_times",
+        "ledger",
+        "snapshot_count",
+    )
 
     def __init__(self, count: int, limits: object = None, before: object = None) -> None:
         """Create an empty keyspace with `count` slots.
@@ -36,6 +46,7 @@ class DictKeyspace:
         """
         self.by_slot: list[dict[bytes, Any]] = [{} for _ in range(count)]
         self.expiry_times: dict[bytes, int] = {}
+        self.ledger = SizeLedger(self.by_slot, self.expiry_times)
         self.snapshot_count = 0
         """The number of snapshots that are reading this keyspace, even after it was dropped."""
         self._listings = DictScanner()
@@ -47,17 +58,26 @@ class DictKeyspace:
     def __len__(self) -> int:
         return sum(map(len, self.by_slot))
 
+    def __bool__(self) -> bool:
+        return any(self.by_slot)
+
     def __sizeof__(self) -> int:
         """Return the size of the dicts themselves, without their keys and values."""
         return sum(map(getsizeof, self.by_slot)) + getsizeof(self.expiry_times)
 
     def store(self, key: bytes, slot: int, value: Any, deadline_ms: int | None) -> None:
         """Store `value` at `key` in `slot`, with `deadline_ms` as its expiry time in Unix ms (None for no expiry)."""
+        self.ledger.subtract(slot, key)
         self.by_slot[slot][key] = value
+        self.ledger.settle_key(key)
         if deadline_ms is None:
             self.expiry_times.pop(key, None)
         else:
             self.expiry_times[key] = deadline_ms
+
+    def get_object(self, slot: int, key: bytes) -> Any:
+        """Return the value of `key` in `slot`, or None. The native keyspace returns only values that are Python objects."""
+        return self.by_slot[slot].get(key)
 
     def keys(self, hidden: Collection[int] = ()) -> Iterator[bytes]:
         """Iterate over all keys, skipping the slots listed in `hidden`. The keyspace must not change meanwhile."""

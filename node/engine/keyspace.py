@@ -10,7 +10,6 @@ Value types are defined in `node/types/`. A string is `bytes`, `int` (if that is
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from heapq import heappop, heappush
 from typing import TYPE_CHECKING, Any, Protocol
 
 from hashslot.cluster.slots import key_slot
@@ -18,6 +17,7 @@ from hashslot.gossip.ids import RandomSource
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.engine.choice import NATIVE
 from hashslot.node.engine.dict_keyspace import DictKeyspace
+from hashslot.node.engine.field_expiry_queue import Check, FieldExpiryQueue
 from hashslot.node.engine.scan import DictScanner
 from hashslot.node.types import EncodingSettings
 from hashslot.node.types.field_tables import AnyFieldTable
@@ -36,7 +36,10 @@ Keys = dict[bytes, Value]
 
 
 class Walker(Protocol):
-    """An incremental snapshot of a database, which must see every key as it was when the snapshot began."""
+    """An incremental snapshot of a database, which must see every key as it was when the snapshot began.
+
+    The Python engine's memory accounting is one too, because it must also learn of every change in advance.
+    """
 
     def before_change(self, database: Database, slot: int, key: bytes) -> None:
         """Write the current value of `key` to the incremental snapshot now, unless the snapshot has already passed it.
@@ -69,7 +72,7 @@ class Database:
 
     __slots__ = (
         "_due_hidden_hashes",
-        "_field_expiry_heap",
+        "_field_expiry_queue",
         "_limits",
         "_listings",
         "clustered",
@@ -97,8 +100,7 @@ class Database:
         self.hidden: set[int] = set()
         """Slots whose keys must not be seen or counted, because they are still being imported or have been exported."""
         self._listings = DictScanner()
-        self._field_expiry_heap: list[tuple[int, bytes]] = []
-        """A heap of (Unix time in ms, key): when to check which hash for expired fields."""
+        self._field_expiry_queue = FieldExpiryQueue()
         self._due_hidden_hashes: list[bytes] = []
         """Hashes that came due while their slot was hidden. Nothing expires in hidden slots."""
 
@@ -171,24 +173,29 @@ class Database:
             return None
         if expiries.scheduled_ms is None or next_ms < expiries.scheduled_ms:
             expiries.scheduled_ms = next_ms
-            heappush(self._field_expiry_heap, (next_ms, key))
+            self._field_expiry_queue.push((next_ms, key), self._is_current)
         return next_ms
+
+    def _is_current(self, check: Check) -> bool:
+        """Return whether the hash that `check` names still exists, and is scheduled for the time of `check`."""
+        when_ms, key = check
+        value = self.data.get_object(self.get_slot(key), key)
+        return type(value) is Hash and value.expiries is not None and value.expiries.scheduled_ms == when_ms
 
     @property
     def next_field_expiry_ms(self) -> int | None:
         """The earliest time at which a hash field may expire, as Unix time in ms; None if nothing is scheduled."""
-        return self._field_expiry_heap[0][0] if self._field_expiry_heap else None
+        return self._field_expiry_queue.next_ms
 
     def pop_due_hash(self, now_ms: int) -> tuple[bytes, Hash] | None:
         """Return the next (key, hash) that is scheduled for a check of its expired fields by `now_ms`, or None.
 
         The hash is taken off the schedule until `schedule_field_expiry` is called for it again.
         """
-        queue = self._field_expiry_heap
-        while queue and queue[0][0] <= now_ms:
-            when_ms, key = heappop(queue)
-            value = self.get_mapping(key).get(key)
-            if type(value) is Hash and value.expiries is not None and value.expiries.scheduled_ms == when_ms:
+        while (check := self._field_expiry_queue.pop_due(now_ms)) is not None:
+            if self._is_current(check):
+                key = check[1]
+                value = self.get_mapping(key)[key]
                 value.expiries.scheduled_ms = None
                 if self.hidden and self.get_slot(key) in self.hidden:
                     self._due_hidden_hashes.append(key)
@@ -202,7 +209,7 @@ class Database:
             walker.before_flush(self)
         dropped = [self.data, *self._listings.clear()]
         self._reset_keyspace(self.data)
-        self._field_expiry_heap = []
+        self._field_expiry_queue = FieldExpiryQueue()
         self._due_hidden_hashes = []
         return dropped
 
@@ -213,7 +220,7 @@ class Database:
         self.data, other.data = other.data, self.data
         self.slots, other.slots = other.slots, self.slots
         self.expires, other.expires = other.expires, self.expires
-        self._field_expiry_heap, other._field_expiry_heap = other._field_expiry_heap, self._field_expiry_heap
+        self._field_expiry_queue, other._field_expiry_queue = other._field_expiry_queue, self._field_expiry_queue
         self.hidden, other.hidden = other.hidden, self.hidden
         self._listings.clear()
         other._listings.clear()

@@ -30,9 +30,12 @@ _SOLE_OWNER_REFCOUNT = 2
 
 
 def is_slow_to_free(value: Any) -> bool:
-    """Return whether `value` should be freed incrementally: it is JSON, or has over `LAZY_FREE_THRESHOLD` elements. O(1)."""
+    """Return whether `value` should be freed incrementally: it has over `LAZY_FREE_THRESHOLD` elements. O(1).
+
+    A JSON document always should while it is open, because counting its values would take too long.
+    """
     kind = type(value)
-    return kind not in _LEAF_TYPES and (kind is Json or count_elements(value) > LAZY_FREE_THRESHOLD)
+    return kind not in _LEAF_TYPES and (value.text is None if kind is Json else count_elements(value) > LAZY_FREE_THRESHOLD)
 
 
 class LazyFreeQueue:

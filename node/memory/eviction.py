@@ -21,6 +21,9 @@ _POOL_SIZE = 16
 _ORDERS = {"lru": 1, "lrm": 1, "lfu": 2, "ttl": 3, "random": 4}
 """LRU and LRM differ in what counts as a use, but choose keys the same way."""
 _VOLATILE_FLAG = 8
+_BUCKETS_PER_SEARCH = 1 << 15
+"""`SCAN_BUCKETS_MAX` of `eviction.c`."""
+_BUCKETS_PER_KEY_MAX, _BUCKETS_PER_SLOT_MAX = 4, 16
 
 
 class EvictionPolicy(NamedTuple):
@@ -60,6 +63,10 @@ class EvictionSampler:
         self._unsampled: dict[int, list[bytes]] = {}
         """For each database, the keys not yet sampled in this round."""
         self._policy = 0
+        self._misses: dict[int, int] = {}
+        """For each database, how many native searches in a row have found no key."""
+        self.is_still_searching = False
+        """Set when a search has found no key, but has not covered its whole database yet. The caller resets it."""
 
     def choose_victim(self, database: Database, policy: EvictionPolicy) -> tuple[int, bytes] | None:
         """Sample `database` and return (score, key) for the best key to evict under `policy`, or None if there is none.
@@ -68,8 +75,7 @@ class EvictionSampler:
         """
         samples = self._node.config.maxmemory_samples
         if NATIVE:
-            served = _build_visible_slot_map(database) if database.hidden else None
-            return get_native_keyspace(database).choose_eviction_candidate(policy.native_code, samples, served)
+            return self._choose_natively(database, policy, samples)
         if policy.native_code != self._policy:
             self._pools.clear()
             self._unsampled.clear()
@@ -87,6 +93,17 @@ class EvictionSampler:
                     del pool[least]
                 return score, key
         return None
+
+    def _choose_natively(self, database: Database, policy: EvictionPolicy, samples: int) -> tuple[int, bytes] | None:
+        """Return the native engine's choice for `choose_victim`. It searches only part of a large database per call."""
+        served = _build_visible_slot_map(database) if database.hidden else None
+        victim: tuple[int, bytes] | None
+        victim = get_native_keyspace(database).choose_eviction_candidate(policy.native_code, samples, served)
+        misses = self._misses[database.index] = 0 if victim else self._misses.get(database.index, 0) + 1
+        if misses:
+            buckets_max = _BUCKETS_PER_KEY_MAX * len(database.data) + _BUCKETS_PER_SLOT_MAX * len(database.slots)
+            self.is_still_searching |= misses * _BUCKETS_PER_SEARCH <= buckets_max
+        return victim
 
     def _sample_keys(self, database: Database, policy: EvictionPolicy, count: int) -> list[bytes]:
         """Return up to `count` random keys of `database` that `policy` allows to be evicted.

@@ -34,7 +34,6 @@ class Node(interfaces.Node, Protocol):
 class MemoryAccounting(MemoryHooks, Protocol):
     """`MemoryLimiter` as seen by the memory report."""
 
-    reusable_bytes: int
     uncounted_bytes: int
 
     @property
@@ -42,7 +41,4 @@ class MemoryAccounting(MemoryHooks, Protocol):
         """The highest memory use measured so far, in bytes (`used_memory_peak`)."""
 
     def measure(self) -> None:
-        """Read the process's resident set size, and update the estimates of used and peak memory from it."""
-
-    def read_resident_bytes(self) -> int:
-        """Return the process's resident set size in bytes, as the operating system reports it."""
+        """Recount the buffers, and update the peak."""

@@ -46,18 +46,19 @@ def _counts_as_access(command: Command) -> bool:
 
 
 class _DictAccessStore:
-    """The Python engine's access data: (last use as Unix ms, frequency) by key, in one dict per database."""
+    """The Python engine's access data, in one dict per database: the last use as Unix ms, times 256, plus the frequency."""
 
     def __init__(self) -> None:
         """Create the Python engine's empty store of each key's last-use time and LFU counter."""
-        self._by_database: dict[int, dict[bytes, tuple[int, int]]] = {}
+        self._by_database: dict[int, dict[bytes, int]] = {}
 
     def get(self, number: int, data: Any, key: bytes) -> tuple[int, int] | None:
         """Return (last use in Unix ms, LFU counter) for `key` in database `number`, or None if nothing is recorded.
 
         `data` is ignored; only the native engine's store needs it.
         """
-        return self._by_database.get(number, {}).get(key)
+        record = self._by_database.get(number, {}).get(key)
+        return None if record is None else divmod(record, 256)
 
     def put(self, database: Database, key: bytes, last_ms: int, frequency: int) -> None:
         """Record `last_ms` (Unix time) as the last use of `key`, and `frequency` as its LFU counter.
@@ -65,10 +66,14 @@ class _DictAccessStore:
         The key need not exist yet. Occasionally prunes the records of deleted keys.
         """
         records = self._by_database.setdefault(database.index, {})
-        if len(records) > _PRUNE_THRESHOLD and len(records) > 2 * len(database):
+        if key not in records and records and len(records) % _PRUNE_THRESHOLD == 0 and len(records) > 2 * len(database):
             records = {name: record for name, record in records.items() if name in database.get_mapping(name)}
             self._by_database[database.index] = records
-        records[key] = (last_ms, frequency)
+        records[key] = last_ms * 256 + frequency
+
+    def forget(self, database: Database, key: bytes) -> None:
+        """Drop the record of `key`."""
+        self._by_database.get(database.index, {}).pop(key, None)
 
     def swap(self, one: Database, other: Database) -> None:
         """Exchange the last-use times and LFU counters recorded for the keys of two databases (SWAPDB)."""
@@ -273,6 +278,11 @@ class KeyAccessTracker:
             self._store.put(database, key, self._node.now_ms, frequency)
         elif not self.is_lfu and idle_ms is not None:
             self._store.put(database, key, self._node.now_ms - idle_ms, _INITIAL_FREQUENCY)
+
+    def forget(self, database: Database, key: bytes) -> None:
+        """Drop what is recorded for `key`, which was evicted. The native engine's record is part of the key."""
+        if isinstance(self._store, _DictAccessStore):
+            self._store.forget(database, key)
 
     def swap(self, one: Database, other: Database) -> None:
         """Exchange the recorded last-use times and LFU counters of two databases (SWAPDB)."""

@@ -1,32 +1,28 @@
-"""Measure the node's memory use, and enforce `maxmemory`.
+"""Enforce `maxmemory` on the node's data, client buffers and replication buffers (`accounting.py` counts them).
 
-The limit applies to the whole process as the operating system sees it. Most of that is known exactly at all times: the
-native engine counts every byte of its tables and entries (`heap.h`). The rest belongs to Python (the program, large
-lists and sorted sets, buffers), and is derived from the resident set size ten times per second. Python retains much of
-the memory that it frees, so evicted bytes count as free immediately, until the process grows again.
-
-Before each write, the native engine compares its tables with their share of the limit and evicts keys itself. If it
-cannot, or with the Python engine, `SlowPathFlags.OUT_OF_MEMORY` sends requests through the slow path, which calls
-`evict_if_needed`.
+Before each write, the native engine compares its allocator's count with the limit and evicts keys itself. If it cannot,
+`SlowPathFlags.OUT_OF_MEMORY` sends requests through the slow path, which calls `evict_if_needed`. The Python engine
+sets that flag after every write, because it knows a value's new size only once it has measured it.
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
 from typing import TYPE_CHECKING, Protocol
 
 from hashslot.node.engine.choice import NATIVE
 from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.engine.keyspace import Database
 from hashslot.node.engine.lazy_free import LazyFreeQueue, is_slow_to_free
+from hashslot.node.memory.accounting import AllocatorAccounting, LedgerAccounting
 from hashslot.node.memory.clients import get_client_memory_limit
 from hashslot.node.memory.eviction import EvictionPolicy, EvictionSampler
-from hashslot.node.memory.process import read_resident_bytes
-from hashslot.node.memory.sizes import estimate_key_size, is_stored_natively
+from hashslot.node.memory.release import MemoryReleaser
+from hashslot.node.memory.sizes import estimate_key_size
+from hashslot.node.types.json import OPEN_DOCUMENTS
 
 if NATIVE:
-    from hashslot.node.engine.native.core import defrag_step, heap_usage, reset_external_usage
+    from hashslot.node.engine.native.core import is_heap_exhausted
 
 if TYPE_CHECKING:
     from hashslot.node.memory.interfaces import Node
@@ -34,11 +30,18 @@ if TYPE_CHECKING:
 log = logging.getLogger("hashslot")
 
 NO_LIMIT = (1 << 63) - 1
-_FRAGMENTATION_FACTOR = 8
-"""For each byte that the process grows, this many bytes that were assumed reusable are written off as fragmentation."""
+_NO_HEAP_LIMIT = 1 << 61
+"""More than any heap, but less than the native engine counts once an allocation has failed (`HEAP_EXHAUSTED`)."""
+_OUT_OF_MEMORY = int(SlowPathFlags.OUT_OF_MEMORY)
+_REPLICA = int(SlowPathFlags.REPLICA)
+_EVICTION_BARRED = int(SlowPathFlags.PAUSED | SlowPathFlags.BUSY | SlowPathFlags.LOADING)
+_USED_MIN = 4096
+"""Even an empty node exceeds `maxmemory 1`, which tests use to provoke OOM errors."""
 _CHECK_INTERVAL_BYTES = 1 << 20
 _KEYS_PER_CLOCK_CHECK = 16
-_DEFRAG_STEP_WORDS = 1000
+_FREE_STEP_ELEMENTS = 500
+_OPEN_DOCUMENTS_KEPT = 16
+"""This many JSON documents may stay open while keys are evicted, so that busy ones are not parsed for every request."""
 _BACKGROUND_NS = 500_000
 
 
@@ -48,7 +51,7 @@ class NativeEviction(Protocol):
     check_after_bytes: int
 
     def set_memory_limit(self, heap_max: int, policy: int, samples: int, ns: int, lazily: bool, sole_database: int) -> None:
-        """Configure the native engine to evict keys when its tables exceed `heap_max` bytes.
+        """Configure the native engine to evict keys when its allocator counts more than `heap_max` bytes.
 
         `policy` is an `EvictionPolicy.native_code`, `samples` is `maxmemory-samples`, `ns` is the time that one write
         may spend evicting, and `lazily` is `lazyfree-lazy-eviction`. The engine may evict only from the database
@@ -77,25 +80,25 @@ class MemoryLimiter:
     def __init__(self, node: Node) -> None:
         """Start measuring the node's memory use, and subscribe to `maxmemory` and the other eviction settings."""
         self._node = node
-        self.read_resident_bytes: Callable[[], int] = read_resident_bytes
-        """Returns the process's resident set size. Tests can replace it."""
+        self._accounting = AllocatorAccounting(node) if NATIVE else LedgerAccounting(node, self._on_data_changed)
+        self._releaser = MemoryReleaser(node, self._on_documents_closed)
+        self.lazy_free = LazyFreeQueue()
+        """The deleted values that have yet to be freed. The server works through them between requests."""
         self.native: NativeEviction | None = None
         """The native engine, which evicts faster where it can."""
         self.is_full = False
         """Whether the last attempt to free memory found nothing to evict."""
         self.next_check_at_bytes = NO_LIMIT
         """The value of `Stats.net_input_bytes` at which `check_limits` is due."""
-        self.reusable_bytes = 0
-        """Bytes that were evicted and are now free within Python's heap."""
         self.uncounted_bytes = 0
         """Bytes exempt from `maxmemory`: the AOF buffer, and replica output beyond the backlog size.
 
         Evicting keys for them would only make them grow.
         """
-        self._python_bytes = self._pending_free_bytes = self._peak = self.peak_ms = 0
+        self._buffer_bytes = self._pending_free_bytes = self._peak = self.peak_ms = 0
         self._sampler = EvictionSampler(node)
         self._first_database = 0
-        self._eviction_scheduled = self._is_defragmenting = False
+        self._eviction_scheduled = self._is_exhausted = False
         self._sole_database: Database | None = None
         """The database that the native engine may evict from: set only if it is the only one with keys."""
         self._tolerated_excess = 0
@@ -115,33 +118,36 @@ class MemoryLimiter:
 
     @property
     def used(self) -> int:
-        """The bytes that the process uses, excluding memory that is free for reuse or about to be freed."""
-        live = heap_usage()[0] if NATIVE else 0
-        return max(0, live + self._python_bytes - self.reusable_bytes - self._pending_free_bytes)
+        """The bytes of data and buffers (`used_memory`), excluding deleted values that are about to be freed."""
+        return max(_USED_MIN, self._accounting.count_data() - self._pending_free_bytes) + self._buffer_bytes
 
     @property
     def peak(self) -> int:
         """The highest value of `used` measured so far."""
         return self._peak
 
-    def measure(self) -> None:
-        """Read the process's resident set size, and update the estimates of used and peak memory.
-
-        Also recounts the bytes that are exempt from `maxmemory`: the AOF buffer, and replica output beyond the backlog
-        size.
-        """
-        if NATIVE:
-            reset_external_usage()
-        held = heap_usage()[1] if NATIVE else 0
-        rest = max(0, self.read_resident_bytes() - held)
-        grown, self._python_bytes = rest - self._python_bytes, rest
-        self.reusable_bytes = max(0, self.reusable_bytes - (grown * _FRAGMENTATION_FACTOR if grown > 0 else -grown))
-        if self._pending_free_bytes and not self._node.io.is_freeing():
+    def measure(self, *, with_buffers: bool = True) -> None:
+        """Update the peak and, if `with_buffers`, recount the buffers, which takes time for each client."""
+        node = self._node
+        self._buffer_bytes = self.uncounted_bytes = 0
+        if with_buffers:
+            self._buffer_bytes = self._accounting.count_buffers()
+            waiting = sum([client.output_bytes for client in node.clients.values() if client.is_replica])
+            self.uncounted_bytes = max(0, waiting - node.config.repl_backlog_size) + node.aof.writer.queued
+        if self._pending_free_bytes and not node.io.is_freeing():
             self._pending_free_bytes = 0
         if (used := self.used) > self._peak:
-            self._peak, self.peak_ms = used, self._node.now_ms
-        waiting = sum([client.output_bytes for client in self._node.clients.values() if client.is_replica])
-        self.uncounted_bytes = max(0, waiting - self._node.config.repl_backlog_size) + self._node.aof.writer.queued
+            self._peak, self.peak_ms = used, node.now_ms
+
+    def _on_data_changed(self) -> None:
+        """On the Python engine, make the next request check the limit, if there is one."""
+        if self.limit != NO_LIMIT:
+            self._node.set_slow_path_flag(SlowPathFlags.OUT_OF_MEMORY, True)
+
+    def _on_documents_closed(self) -> None:
+        """Account for JSON documents that have been closed. The native engine's allocator already has."""
+        if isinstance(self._accounting, LedgerAccounting):
+            self._accounting.recheck_documents()
 
     def drop_database(self, database: Database) -> None:
         """Remove all keys of `database`. They are freed incrementally, but count as freed immediately."""
@@ -149,20 +155,27 @@ class MemoryLimiter:
         others = sum([len(other) for other in self._node.databases if other is not database])
         dropped = database.clear()
         if count:
-            self._pending_free_bytes += heap_usage()[0] * count // (count + others) if NATIVE else 0
             self._node.io.free_later(dropped)
             self._node.stats.lazyfreed_objects += count
+            if NATIVE and self._node.io.is_freeing():
+                backlog = self._node.replication.backlog
+                data = self.used - self._buffer_bytes - (0 if backlog is None else backlog.length)
+                self._pending_free_bytes += max(0, data) * count // (count + others)
+                self._sync_native_limit()
 
     def free_pending(self, queue: LazyFreeQueue, budget: int) -> None:
         """Free about `budget` elements of the deleted values in `queue`.
 
-        Those values were already subtracted from `used`, so the accounting is adjusted to avoid subtracting them twice.
+        Values that were already subtracted from `used` are not subtracted again.
         """
-        before = heap_usage()[0] if NATIVE else 0
+        if not self._pending_free_bytes:
+            queue.free(budget)
+            return
+        before = self._accounting.count_data()
         queue.free(budget)
-        if self._pending_free_bytes:
-            self._pending_free_bytes = max(0, self._pending_free_bytes - before + heap_usage()[0]) if NATIVE and queue else 0
-            self._sync_native_limit()
+        freed = before - self._accounting.count_data()
+        self._pending_free_bytes = max(0, self._pending_free_bytes - freed) if queue else 0
+        self._sync_native_limit()
 
     # The limit ----------------------------------------------------------------------------------------------------
 
@@ -170,7 +183,7 @@ class MemoryLimiter:
     def limit(self) -> int:
         """`maxmemory` in bytes, or `NO_LIMIT` if it is unset or this is a replica that ignores it."""
         config = self._node.config
-        is_ignored = self._node.slow_path_flags & SlowPathFlags.REPLICA and config.replica_ignore_maxmemory
+        is_ignored = self._node.slow_path_flags & _REPLICA and config.replica_ignore_maxmemory
         return config.maxmemory if config.maxmemory and not is_ignored else NO_LIMIT
 
     @property
@@ -180,26 +193,29 @@ class MemoryLimiter:
         return EvictionPolicy.from_name("noeviction" if config.import_mode else config.maxmemory_policy)
 
     def tick(self) -> None:
-        """Defragment, measure memory, and start or stop eviction. Called ten times per second."""
-        if not self._is_defragmenting:
-            self._defragment()
-        self.measure()
+        """Measure memory, release what is unused, and start or stop eviction. Called ten times per second."""
+        self.measure(with_buffers=self.limit != NO_LIMIT)
+        self._releaser.tick(self.used)
         self._sync_native_limit()
         self.schedule_next_check()
-        if self._compute_excess() > 0:
+        if self._compute_excess() > 0 or self._check_exhausted():
             self.on_limit_exceeded()
             self._schedule_eviction()
-        elif self._node.slow_path_flags & SlowPathFlags.OUT_OF_MEMORY:
+        elif self._node.slow_path_flags & _OUT_OF_MEMORY or self.is_full:
             self._clear_out_of_memory()
 
-    def _defragment(self) -> None:
-        """Compact a small part of the native engine's heap, so that memory can be returned to the OS.
-
-        Runs again a millisecond later if more work remains. Does nothing with the Python engine.
-        """
-        self._is_defragmenting = NATIVE and defrag_step(_DEFRAG_STEP_WORDS)
-        if self._is_defragmenting:
-            self._node.io.call_later(1, self._defragment)
+    def _check_exhausted(self) -> bool:
+        """Return whether the operating system has refused memory and still has none to spare. Logs each change."""
+        is_exhausted = NATIVE and is_heap_exhausted()
+        if is_exhausted != self._is_exhausted:
+            self._is_exhausted = is_exhausted
+            log.warning(
+                "The operating system refused an allocation, so writes fail with OOM. Delete keys, and set maxmemory "
+                "below the memory that this process may use."
+                if is_exhausted
+                else "The operating system provides memory again, so writes are accepted."
+            )
+        return is_exhausted
 
     def schedule_next_check(self) -> None:
         """Arrange for `check_limits` to run after another megabyte of client input, or never if no memory limit is set."""
@@ -208,7 +224,9 @@ class MemoryLimiter:
             self._node.stats.net_input_bytes + _CHECK_INTERVAL_BYTES if limited or limits_clients else NO_LIMIT
         )
         if self.native is not None:
-            self.native.check_after_bytes = _CHECK_INTERVAL_BYTES if limits_clients else NO_LIMIT
+            # The allocator counts the AOF buffer, so its exemption must keep up while the disk is slow.
+            must_check = limits_clients or (limited and self._node.config.appendonly)
+            self.native.check_after_bytes = _CHECK_INTERVAL_BYTES if must_check else NO_LIMIT
 
     def check_limits(self) -> None:
         """Measure memory now, and enforce `maxmemory` and `maxmemory-clients`.
@@ -219,6 +237,7 @@ class MemoryLimiter:
         if get_client_memory_limit(self._node):
             self._node.io.enforce_client_limits()
         self.measure()
+        self._sync_native_limit()
         if self._compute_excess() > 0:
             self.on_limit_exceeded()
 
@@ -229,7 +248,7 @@ class MemoryLimiter:
         memory fails with OOM if none can be evicted.
         """
         natively = self.native is not None and self._sole_database is not None and not self.is_full
-        if self.limit != NO_LIMIT and not (natively and self.evict_if_needed()):
+        if self._check_exhausted() or (self.limit != NO_LIMIT and not (natively and self.evict_if_needed())):
             self._node.set_slow_path_flag(SlowPathFlags.OUT_OF_MEMORY, True)
 
     def _compute_excess(self) -> int:
@@ -240,18 +259,17 @@ class MemoryLimiter:
     def _sync_native_limit(self) -> None:
         """Pass the eviction settings and a memory limit to the native engine, if it is in use.
 
-        That limit is `maxmemory` minus the memory that the Python side of the process uses.
+        That limit is `maxmemory`, adjusted for the differences between its allocator's count and what `maxmemory` limits.
         """
-        if self.native is None:
+        if self.native is None or not isinstance(self._accounting, AllocatorAccounting):
             return
         node, limit = self._node, self.limit
         config = node.config
-        non_empty = [database for database in node.databases if len(database.data)]
+        non_empty = [database for database in node.databases if len(database.data)] if limit != NO_LIMIT else []
         self._sole_database = non_empty[0] if len(non_empty) == 1 and self._can_evict() else None
+        exempt = self._accounting.baseline + self.uncounted_bytes + self._pending_free_bytes
         self.native.set_memory_limit(
-            NO_LIMIT
-            if limit == NO_LIMIT
-            else max(0, limit + self.uncounted_bytes - self._python_bytes + self.reusable_bytes + self._pending_free_bytes),
+            min(max(0, limit + exempt - self._buffer_bytes), _NO_HEAP_LIMIT),
             self._policy.native_code,
             config.maxmemory_samples,
             min(compute_eviction_budget_ns(config.maxmemory_eviction_tenacity), 1 << 40),
@@ -274,9 +292,9 @@ class MemoryLimiter:
         self._sync_native_limit()
         if self._compute_excess() > 0:
             log.warning(
-                "maxmemory is %d bytes, but %d bytes are already in use, %d of them by the program itself. Keys will "
-                "be evicted or writes refused, according to maxmemory-policy.",
-                limit, self.used, min(self.used, self._python_bytes),
+                "maxmemory is %d bytes, but %d bytes are already in use. Keys will be evicted or writes refused, "
+                "according to maxmemory-policy.",
+                limit, self.used,
             )  # fmt: skip
             self.on_limit_exceeded()
             self._schedule_eviction()
@@ -302,26 +320,30 @@ class MemoryLimiter:
         Any remaining excess is evicted in the background. Return False if more must be freed but no key can be evicted.
         """
         node, count = self._node, 0
-        if self._compute_excess() <= 0 or not self._can_evict():
+        if self._check_exhausted():
+            self.is_full = True
+            return False
+        excess = self._compute_excess()
+        if excess <= 0 or not self._can_evict():
             self._clear_out_of_memory()
             return True
-        policy, began_ns = self._policy, node.io.ticks_ns()
-        if self._compute_excess() > allowed_excess:
+        policy, until_ns = self._policy, node.io.ticks_ns() + ns_max
+        if excess > allowed_excess:
             self._sync_native_limit()
-        while self._compute_excess() > allowed_excess:
-            sole_database = self._sole_database
-            natively = (
-                self.native is not None
-                and sole_database is not None
-                and self.native.evict(sole_database, ns_max, not allowed_excess)
-            )
-            if not natively and not (policy.native_code and self._evict_one(policy)):
-                self.is_full, self._tolerated_excess = True, 0
-                self._start_exceeded_timer()
-                return False
+        while excess > allowed_excess:
+            is_slow_step = self._release_without_evicting(_OPEN_DOCUMENTS_KEPT)
+            if not is_slow_step:
+                sole = self._sole_database
+                if self.native is not None and sole is not None and self.native.evict(sole, ns_max, not allowed_excess):
+                    break
+                if not (policy.native_code and self._evict_one(policy)) and not self._try_before_refusing():
+                    self.is_full, self._tolerated_excess = True, 0
+                    self._start_exceeded_timer()
+                    return False
             count += 1
-            if natively or (count % _KEYS_PER_CLOCK_CHECK == 0 and node.io.ticks_ns() - began_ns > ns_max):
+            if (is_slow_step or count % _KEYS_PER_CLOCK_CHECK == 0) and node.io.ticks_ns() > until_ns:
                 break
+            excess = self._compute_excess()
         self._tolerated_excess = max(0, self._compute_excess())
         if self._tolerated_excess:
             self.is_full = False
@@ -331,24 +353,45 @@ class MemoryLimiter:
             self._clear_out_of_memory()
         return True
 
+    def _release_without_evicting(self, documents_kept: int) -> bool:
+        """Free part of a deleted value, or close a JSON document if more than `documents_kept` are open.
+
+        Return False if there is neither.
+        """
+        if NATIVE and self.lazy_free:  # The Python engine's ledger does not count deleted values.
+            self.free_pending(self.lazy_free, _FREE_STEP_ELEMENTS)
+        elif len(OPEN_DOCUMENTS) > documents_kept:
+            OPEN_DOCUMENTS.close_oldest()
+            self._on_documents_closed()
+        else:
+            return False
+        return True
+
+    def _try_before_refusing(self) -> bool:
+        """Return whether memory use has fallen, or may still fall, although no key was found to evict."""
+        if self._release_without_evicting(0):
+            return True
+        if self._buffer_bytes >= self._compute_excess():
+            self.measure()  # The buffers may have drained since they were last counted.
+        return self._compute_excess() <= 0 or (self._policy.native_code != 0 and self._sampler.is_still_searching)
+
     def _can_evict(self) -> bool:
         """Return whether keys may be evicted now.
 
         They may not while writes are paused, a long script runs, data is loading, or a migration is handing over slots.
         """
         node = self._node
-        return (
-            not node.slow_path_flags & (SlowPathFlags.PAUSED | SlowPathFlags.BUSY | SlowPathFlags.LOADING)
-            and not node.migrations.paused_slots
-        )
+        return not node.slow_path_flags & _EVICTION_BARRED and not node.migrations.paused_slots
 
     def _evict_one(self, policy: EvictionPolicy) -> bool:
-        """Evict the one key that `policy` ranks first among all databases. Return False if no key can be evicted."""
+        """Evict the one key that `policy` ranks first among all databases. Return False if none was found."""
         best: tuple[int, bytes, Database] | None = None
         databases = self._node.databases
         self._first_database = (self._first_database + 1) % len(databases)
+        self._sampler.is_still_searching = False
         for database in databases[self._first_database :] + databases[: self._first_database]:
-            candidate = self._sampler.choose_victim(database, policy) if len(database.data) else None
+            has_candidates = database.expires if policy.volatile_only else database.data
+            candidate = self._sampler.choose_victim(database, policy) if has_candidates else None
             if candidate is not None and (best is None or candidate[0] > best[0]):
                 best = *candidate, database
                 if policy.is_random:
@@ -359,23 +402,26 @@ class MemoryLimiter:
         return True
 
     def _evict_key(self, database: Database, key: bytes) -> None:
-        """Delete `key` as evicted: update the accounting, propagate the deletion and notify observers."""
+        """Delete `key` as evicted: propagate the deletion and notify observers."""
         node = self._node
-        context, client = node.context, node.context.client
+        context = node.context
+        previous = context.client, context.database, context.slot
         context.client = node.internal_client
         context.select_slot(database, database.get_slot(key))
-        size, value = estimate_key_size(database, key), context.keys.get(key)
-        if is_slow_to_free(value):
-            self._pending_free_bytes += size
-        elif not NATIVE or not (type(value) is bytes or is_stored_natively(value)):
-            self.reusable_bytes += size
-        del value
+        is_lazy = NATIVE and is_slow_to_free(database.data.get_object(context.slot, key))
+        size = estimate_key_size(database, key) if is_lazy else 0
         context.discard(key)
+        if size and node.io.is_freeing():
+            self._pending_free_bytes += size
+        node.key_access.forget(database, key)
         node.stats.evicted_keys += 1
-        if not node.slow_path_flags & SlowPathFlags.REPLICA:
+        if not node.slow_path_flags & _REPLICA:
             node.propagate(database, [b"UNLINK" if node.config.lazyfree_lazy_eviction else b"DEL", key])
         node.notify_observers(database, "evicted", key)
-        context.client = client
+        context.client = previous[0]
+        context.select_slot(*previous[1:])
+        if size:
+            self._sync_native_limit()
 
     def _schedule_eviction(self) -> None:
         """Schedule a round of background key eviction, to run after waiting clients have been served.
@@ -400,7 +446,7 @@ class MemoryLimiter:
         Also stops counting the time spent above `maxmemory`, which INFO reports.
         """
         self.is_full, self._tolerated_excess = False, 0
-        if self._node.slow_path_flags & SlowPathFlags.OUT_OF_MEMORY:
+        if self._node.slow_path_flags & _OUT_OF_MEMORY:
             self._node.set_slow_path_flag(SlowPathFlags.OUT_OF_MEMORY, False)
             self._sync_native_limit()
         if self._exceeded_since_ns:

@@ -57,7 +57,3 @@ def trim_heap() -> None:
     """Ask the C library to return free heap memory to the OS. Has an effect only with glibc."""
     with suppress(OSError, AttributeError, TypeError):
         _library.malloc_trim(0)  # type: ignore[union-attr]
-
-
-STARTUP_BYTES = read_resident_bytes()
-"""The resident set size before the process held any data."""

@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from hashslot.node.engine.choice import NATIVE
 from hashslot.node.memory.clients import estimate_client_memory
-from hashslot.node.memory.process import STARTUP_BYTES, read_peak_resident_bytes
+from hashslot.node.memory.process import read_peak_resident_bytes, read_resident_bytes
 
 if NATIVE:
     from hashslot.node.engine.native.core import heap_usage
@@ -22,7 +22,8 @@ class MemoryReport(Struct, frozen=True):
     """A snapshot of the node's memory use, in bytes.
 
     Attributes:
-        idle: Memory that is free within the process, available for reuse.
+        startup: The part of `used` that the program itself takes. Always 0, because the program is not counted.
+        idle: Memory that is free between the entries of the native heap, available for reuse.
         tables: The size of the hash tables of each non-empty database.
         uncounted: Memory exempt from `maxmemory`.
     """
@@ -42,9 +43,9 @@ class MemoryReport(Struct, frozen=True):
 
     @property
     def overhead(self) -> int:
-        """The bytes used for everything but keys and values: startup memory, buffers, scripts and hash tables."""
+        """The bytes used for everything but keys and values: buffers, scripts and hash tables."""
         buffers = self.backlog + self.replicas + self.clients
-        return min(self.used, self.startup + buffers + self.scripts + sum(self.tables.values()))
+        return min(self.used, buffers + self.scripts + sum(self.tables.values()))
 
     @property
     def dataset(self) -> int:
@@ -53,8 +54,8 @@ class MemoryReport(Struct, frozen=True):
 
     @property
     def dataset_percent(self) -> float:
-        """The bytes used by keys and values, as a percentage of the memory allocated since startup."""
-        return min(100.0, 100 * self.dataset / max(1, self.used - self.startup))
+        """The bytes used by keys and values, as a percentage of the used memory."""
+        return min(100.0, 100 * self.dataset / max(1, self.used))
 
     @property
     def peak_percent(self) -> float:
@@ -67,14 +68,14 @@ def build_memory_report(node: Node) -> MemoryReport:
     memory, clients = node.memory, list(node.clients.values())
     memory.measure()
     live, held = heap_usage() if NATIVE else (0, 0)
-    used, resident = memory.used, memory.read_resident_bytes()
+    used, resident = memory.used, read_resident_bytes()
     return MemoryReport(
         used=used,
         peak=memory.peak,
         resident=resident,
         resident_peak=max(resident, read_peak_resident_bytes()),
-        startup=min(used, STARTUP_BYTES),
-        idle=held - live + memory.reusable_bytes,
+        startup=0,
+        idle=held - live,
         backlog=0 if node.replication.backlog is None else node.replication.backlog.length,
         replicas=sum(estimate_client_memory(client) for client in clients if client.is_replica),
         clients=sum(estimate_client_memory(client) for client in clients if not client.is_replica),

@@ -53,7 +53,7 @@ def _is_large(value: Value) -> bool:
     """
     kind = type(value)
     if kind is Json:
-        return count_values_up_to(value.root, _LARGE_ELEMENTS) > _LARGE_ELEMENTS
+        return value.text is None and count_values_up_to(value.root, _LARGE_ELEMENTS) > _LARGE_ELEMENTS
     if kind is bytes or kind is bytearray:
         return len(value) > LONG_STRING_BYTES
     if kind is VectorSet:

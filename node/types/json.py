@@ -1,4 +1,8 @@
-"""JSON documents, stored as Python values. orjson parses and serializes them, and is imported on first use.
+"""JSON documents. orjson parses and serializes them, and is imported on first use.
+
+A document is stored as compact text, which takes a tenth of the memory of Python values. It is opened (parsed) when a
+command needs its values, and closed again after about 0.2 s without use. A document of more than `PACKED_BYTES_MAX`
+stays open, because opening or closing it would stall the node.
 
 Numbers keep their type: 3 is an integer and 3.0 is not. Integers have 64 bits, signed or unsigned; larger ones become
 floats, as in RedisJSON. Input may nest 128 levels deep, which is RedisJSON's limit
@@ -9,10 +13,12 @@ which orjson can still serialize.
 from __future__ import annotations
 
 import math
+from collections import deque
 from collections.abc import Iterator
 from functools import cache
 from types import ModuleType
 from typing import Any
+from weakref import ref
 
 from hashslot.node.text.numbers import LLONG_MAX, LLONG_MIN
 
@@ -21,6 +27,11 @@ TEXT_DEPTH_MAX = 128
 
 DOCUMENT_DEPTH_MAX = 240
 """The maximum nesting of a stored document. orjson serializes 254 levels, and a reply may add two."""
+
+PACKED_BYTES_MAX = 256 * 1024
+"""The longest text of a closed document. Opening it takes up to about 3 ms."""
+_PACKED_VALUES_MAX = 32 * 1024
+"""The most values of a document that is worth serializing to see whether it fits."""
 
 TOO_DEEP = "recursion limit exceeded"
 
@@ -55,13 +66,62 @@ class JsonError(Exception):
 
 
 class Json:
-    """The value of a JSON key. `root` is None, a bool, int, float or str, or a list or str-keyed dict of those."""
+    """The value of a JSON key.
 
-    __slots__ = ("root",)
+    Attributes:
+        text: The document as compact JSON while it is closed, and None while it is open. The native engine reads it.
+        may_close: Whether the document is open and waits in `OPEN_DOCUMENTS` to be closed.
+        is_in_use: Whether `root` has been used since `OPEN_DOCUMENTS` last checked.
+    """
 
-    def __init__(self, root: Any) -> None:
-        """Create the value of a JSON key from `root`, the parsed document, which is not copied."""
-        self.root = root
+    __slots__ = ("__weakref__", "_root", "is_in_use", "may_close", "text")
+
+    def __init__(self, root: Any = None, text: bytes | None = None) -> None:
+        """Create an open document from the parsed `root`, which is not copied, or a closed one from compact `text`."""
+        self._root, self.text = root, text
+        self.may_close = self.is_in_use = False
+        if text is None:
+            self._mark_open()
+
+    @classmethod
+    def from_parsed(cls, root: Any, size: int) -> Json:
+        """Return a document with the value `root`, which was parsed from `size` bytes. It is closed if it is small."""
+        return cls(text=_serialize_for_storage(root)) if size <= PACKED_BYTES_MAX else cls(root)
+
+    @property
+    def root(self) -> Any:
+        """The top-level value: None, a bool, int, float or str, or a list or str-keyed dict of those. Opens the document.
+
+        The caller may modify the value until the running command ends.
+        """
+        if self.text is not None:
+            self._root, self.text = _import_orjson().loads(self.text), None
+            self._mark_open()
+        self.is_in_use = True
+        return self._root
+
+    @root.setter
+    def root(self, root: Any) -> None:
+        self._root, self.text = root, None
+        self._mark_open()
+
+    def _mark_open(self) -> None:
+        """Have the document closed once it is no longer used."""
+        self.is_in_use = True
+        if not self.may_close:
+            self.may_close = True
+            OPEN_DOCUMENTS.add(self)
+
+    def close(self, values_max: int = _PACKED_VALUES_MAX) -> None:
+        """Replace the Python values with text, unless there are more than `values_max` or the text is too long."""
+        if self.text is None and count_values_up_to(self._root, values_max) <= values_max:
+            text = _serialize_for_storage(self._root)
+            if len(text) <= PACKED_BYTES_MAX:
+                self._root, self.text, self.may_close = None, text, False
+
+    def serialize(self) -> bytes:
+        """Return the document as compact JSON, without opening it."""
+        return serialize(self._root) if self.text is None else self.text
 
     def encoding(self, limits: object) -> str:
         """Return the name that OBJECT ENCODING reports, which is "raw" for every module type."""
@@ -69,11 +129,66 @@ class Json:
 
     def copy(self) -> Json:
         """Return an independent copy."""
-        return Json(deep_copy(self.root))
+        return Json(deep_copy(self._root), self.text)
 
     def count_values(self) -> int:
-        """Return the number of values in the document, including containers."""
-        return count_values(self.root)
+        """Return the number of Python values that the document holds, including containers: 1 while it is closed."""
+        return count_values(self._root)
+
+
+class OpenDocuments:
+    """The documents that are open and may be closed. A document is checked once per round, and closed if it was not used.
+
+    Documents must be closed only between commands.
+    """
+
+    __slots__ = ("_candidates", "_queue")
+
+    def __init__(self) -> None:
+        """Create an empty queue."""
+        self._queue: deque[ref[Json]] = deque()
+        self._candidates = 0
+        """How many documents at the front of the queue have yet to be checked in this round."""
+
+    def __len__(self) -> int:
+        """Return an upper bound on the number of documents: some may have been deleted or closed."""
+        return len(self._queue)
+
+    def add(self, document: Json) -> None:
+        """Queue `document`, without keeping it alive."""
+        self._queue.append(ref(document))
+
+    def begin_round(self) -> None:
+        """Make every queued document due for a check."""
+        self._candidates = len(self._queue)
+
+    @property
+    def has_candidates(self) -> bool:
+        """Whether a document is due for a check."""
+        return self._candidates > 0
+
+    def close_if_idle(self) -> bool:
+        """Check the next document that is due, and close it unless it was used. Return whether more are due."""
+        document = self._queue[0]()
+        if document is not None and document.may_close and document.is_in_use:
+            document.is_in_use = False
+            self._queue.rotate(-1)
+            self._candidates -= 1
+        else:
+            self.close_oldest()
+        return self._candidates > 0
+
+    def close_oldest(self) -> None:
+        """Close the first document in the queue, in use or not. One that is too large stays open from now on."""
+        document = self._queue.popleft()()
+        self._candidates = max(0, self._candidates - 1)
+        if document is not None and document.may_close:
+            document.may_close = False
+            document.close()
+
+
+OPEN_DOCUMENTS = OpenDocuments()
+"""The open documents of this process."""
 
 
 @cache
@@ -105,6 +220,11 @@ def serialize(value: Any) -> bytes:
     """Return `value` as compact JSON."""
     text: bytes = _import_orjson().dumps(value)
     return text
+
+
+def _serialize_for_storage(value: Any) -> bytes:
+    """Return `value` as compact JSON in an allocation of its own size. orjson's result may occupy a hundred times that."""
+    return bytes(memoryview(serialize(value)))
 
 
 def serialize_pretty(value: Any, indent: bytes, newline: bytes, space: bytes) -> bytes:

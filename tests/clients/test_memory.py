@@ -1,4 +1,4 @@
-"""Memory of a real process: INFO agrees with the operating system, and a flush returns memory to it.
+"""Memory of a real process: `used_memory` accounts for its growth, and a flush returns memory to the system.
 
 `HASHSLOT_WRITES=1000000 pytest -s tests/clients/test_memory.py` runs that many writes and deletes, and prints the
 results.
@@ -27,7 +27,7 @@ def read_resident_bytes(pid: int) -> int:
 
 
 @pytest.mark.skipif(not Path("/proc/self/statm").exists(), reason="needs /proc")
-def test_used_memory_matches_the_resident_set_size(tmp_path: Path) -> None:
+def test_used_memory_accounts_for_the_growth_of_the_process(tmp_path: Path) -> None:
     rng = random.Random(6)
     with start("hashslot", tmp_path) as server:
         client = server.client
@@ -46,7 +46,8 @@ def test_used_memory_matches_the_resident_set_size(tmp_path: Path) -> None:
             client.rpush(f"list:{number}", *range(5000))
             client.zadd(f"zset:{number}", {f"member:{place}": place for place in range(3000)})
         used, held = client.info("memory")["used_memory"], read_resident_bytes(pid)
-        assert held - fresh > 30 * MIB and abs(used - held) < held / 10, (used, held)
+        assert used > 20 * MIB and 0.9 * used < held - fresh < 1.25 * used + 10 * MIB, (used, held - fresh)
+        assert abs(client.info("memory")["used_memory_rss"] - held) < held / 10
         client.flushall()
         server.until(lambda: read_resident_bytes(pid) < fresh + 30 * MIB, "small again", 10)
         left = read_resident_bytes(pid) - fresh

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import gc
-from collections.abc import Callable
 
 import pytest
 
@@ -16,24 +15,17 @@ from tests.commands.harness import Harness, RecordingObserver
 if NATIVE:
     from hashslot.node.engine.native.core import heap_usage
 
-PROGRAM = 50 << 20
 VALUE = "v" * 1000
 HEADROOM = 100_000
 
 
-def make_resident_size_probe(redis: Harness) -> Callable[[], int]:
-    """Return a fake of the resident memory size: 50 MB for the program, plus its keys."""
-    if NATIVE:
-        return lambda: PROGRAM + heap_usage()[1]
-    return lambda: PROGRAM + sum(1100 * len(database) for database in redis.node.databases)
-
-
 def make_limited_node(policy: str, **settings: str) -> Harness:
     """Return a node that has memory for about 90 more keys with `VALUE`."""
-    redis = Harness(settings={"maxmemory-policy": policy, **{name.replace("_", "-"): one for name, one in settings.items()}})
     gc.collect()  # Garbage from other tests must not be freed in the middle of this one.
+    redis = Harness(settings={"maxmemory-policy": policy, **{name.replace("_", "-"): one for name, one in settings.items()}})
     memory = redis.node.memory
-    memory.read_resident_bytes = make_resident_size_probe(redis)
+    if NATIVE:  # The allocator also counts pytest's objects, which would swamp so small a limit.
+        memory._accounting.count_data = lambda: HEADROOM + heap_usage()[0]
     memory.measure()
     redis.run("CONFIG", "SET", "maxmemory", memory.used + HEADROOM)
     return redis
@@ -56,7 +48,7 @@ def test_noeviction_rejects_writes_until_memory_is_freed() -> None:
     assert 60 < written < 120 and redis.run("DBSIZE") == written
     assert redis.run("GET", "k0") is not None and redis.run("DEL", *names[:20]) == 20
     write(redis, "again")
-    assert not redis.node.slow_path_flags & SlowPathFlags.OUT_OF_MEMORY
+    assert redis.run("PING") == "PONG" and not redis.node.slow_path_flags & SlowPathFlags.OUT_OF_MEMORY
 
 
 @pytest.mark.parametrize("policy", ["allkeys-lru", "allkeys-lfu", "allkeys-random"])
@@ -149,10 +141,13 @@ def test_replica_does_not_evict() -> None:
 
 def test_large_values_count_as_freed_during_lazy_freeing() -> None:
     redis = make_limited_node("allkeys-random")
+    redis.run("CONFIG", "SET", "maxmemory", 0)
     redis.run("RPUSH", "list", *range(20_000))
     redis.run("SADD", "set", *(f"member:{number}" for number in range(20_000)))
-    gc.collect()  # Garbage from other tests must not be freed in the middle of this one.
     memory = redis.node.memory
+    if NATIVE:
+        del memory._accounting.count_data  # A large list consists of Python objects.
+    memory.measure()
     used = memory.used
     redis.run("CONFIG", "SET", "maxmemory", used - 1)
     assert memory.evict_if_needed()

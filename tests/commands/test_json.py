@@ -468,7 +468,7 @@ def test_notifications_use_the_module_class(redis: Harness) -> None:
 def test_generic_commands(redis: Harness) -> None:
     assert redis.run("TYPE", "d") == "ReJSON-RL"
     assert redis.run("OBJECT", "ENCODING", "d") == b"raw"
-    assert redis.run("MEMORY", "USAGE", "d") > 400
+    assert redis.run("MEMORY", "USAGE", "d") > len(redis.run("JSON.GET", "d"))
     redis.run("COPY", "d", "c")
     redis.run("JSON.SET", "c", "$.a[0]", 99)
     assert get_document(redis)["a"][0] == 1

@@ -88,7 +88,7 @@ def test_info_reports_counters(redis: Harness) -> None:
     assert re.fullmatch(r"calls=3,usec=\d+,usec_per_call=[\d.]+,rejected_calls=0,failed_calls=0", propagated["cmdstat_get"])
     assert propagated["cmdstat_incr"].endswith("rejected_calls=1,failed_calls=0")
     assert propagated["cmdstat_hset"].endswith("rejected_calls=0,failed_calls=1")
-    assert int(propagated["used_memory"]) > 1_000_000 <= int(propagated["total_system_memory"])
+    assert 0 < int(propagated["used_memory"]) < int(propagated["used_memory_rss"]) <= int(propagated["total_system_memory"])
 
 
 def test_info_average_ttl(redis: Harness) -> None:

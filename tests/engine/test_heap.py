@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import random
 
 from hashslot.node.engine.resp import encode_request
@@ -44,11 +45,11 @@ def test_defragmentation_frees_memory_and_preserves_values() -> None:
 
 def start_nearly_full_node(policy: str) -> tuple[ServedNode, SocketClient, int]:
     """Return a native node with one megabyte left before maxmemory, a client, and the limit."""
+    gc.collect()  # Garbage from other tests must not be freed in the middle of this one.
     served = ServedNode(native=True, settings={"maxmemory-policy": policy})
     wire = served.connect()
     assert isinstance(wire, SocketClient)
     memory = served.node.memory
-    memory.read_resident_bytes = lambda: (50 << 20) + core.heap_usage()[1]
     wire.execute("SET first 1")
     memory.measure()
     limit = memory.used + (1 << 20)
@@ -91,4 +92,5 @@ def test_full_node_rejects_writes_and_serves_reads() -> None:
     got = wire.take()
     assert 800 < got.count(b"+OK") < 1100 and got.endswith(b"'maxmemory'.\r\n")
     assert wire.execute("GET first", "SET a b", "DEL k0", "GET k0").count(b"-OOM") == 1
+    wire.execute("DEL " + " ".join(f"k{number}" for number in range(200)))  # The test's own objects count too.
     assert wire.execute("SET a b") == b"+OK\r\n"

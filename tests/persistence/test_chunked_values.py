@@ -73,6 +73,7 @@ CHANGES: dict[str, tuple[Callable[[], tuple[Harness, Any]], list[tuple[object, .
 @pytest.fixture(autouse=True)
 def small_pieces() -> Any:
     with (
+        patch.object(json_types, "PACKED_BYTES_MAX", 100),
         patch.object(json_types, "_CHUNK_VALUES", 7),
         patch.object(json_encoding, "_PLAIN_VALUES", 10),
         patch.object(json_encoding, "_HELD_BYTES", 500),

@@ -170,11 +170,11 @@ def json_set(ctx: Context, args: Args) -> Reply:
             return None
         if not path.is_root:
             raise CommandError(NEW_NOT_AT_ROOT)
-        ctx.set(key, Json(value))
+        ctx.set(key, Json.from_parsed(value, len(args[3])))
     elif path.is_root:
         if condition == b"NX":
             return None
-        document.root = value
+        ctx.put(key, Json.from_parsed(value, len(args[3])))
     else:
         xx_failed = condition == b"XX" and not find_matches(document, path)
         targets = [] if xx_failed else _find_write_targets(document, path, replaces=condition != b"NX")
@@ -223,7 +223,7 @@ def json_mset(ctx: Context, args: Args) -> Reply:
     """
     if (len(args) - 1) % 3:
         raise arity_error("json.mset")
-    writes: list[tuple[bytes, list[tuple[Location, bool]] | None, Any]] = []
+    writes: list[tuple[bytes, list[tuple[Location, bool]] | None, Any, int]] = []
     for index in range(1, len(args), 3):
         document, path = lookup_for_write(ctx, args[index]), parse_path_argument(args[index + 1])
         targets = None
@@ -233,13 +233,13 @@ def json_mset(ctx: Context, args: Args) -> Reply:
             targets = _find_write_targets(document, path)
         value = parse_json_argument(args[index + 2])
         _check_value_fits(targets or [], value, args[index + 2])
-        writes.append((args[index], targets, value))
-    for key, targets, value in writes:
+        writes.append((args[index], targets, value, len(args[index + 2])))
+    for key, targets, value, size in writes:
         document = lookup_for_write(ctx, key)
         if document is None:
-            ctx.set(key, Json(value))
+            ctx.set(key, Json.from_parsed(value, size))
         elif targets is None:
-            document.root = value
+            ctx.put(key, Json.from_parsed(value, size))
         elif not _write_to_targets(document, targets, value):
             continue
         ctx.modified("json.mset", key)
@@ -269,7 +269,7 @@ def json_merge(ctx: Context, args: Args) -> Reply:
     if document is None:
         if not path.is_root:
             raise CommandError(NEW_NOT_AT_ROOT)
-        ctx.set(key, Json(value))
+        ctx.set(key, Json.from_parsed(value, len(args[3])))
     else:
         targets = _ROOT_TARGET if path.is_root else _find_write_targets(document, path)
         _check_value_fits(targets, value, args[3])
@@ -435,6 +435,8 @@ def json_get(ctx: Context, args: Args) -> Reply:
     if output_format.format != b"STRING":
         return [[output_format.to_resp3(value) for value in _find_values_or_none(document, path) or ()] for path in paths]
     legacy = all(path.legacy for path in paths)
+    if len(paths) == 1 and paths[0].is_root and not any(output_format.separators.values()):
+        return _serialize_whole(document, paths[0])
     if len(paths) == 1:
         return output_format.serialize(find_first_value(document, paths[0]) if legacy else find_values(document, paths[0]))
     values_by_path = {path: _find_values_or_none(document, path) for path in paths}
@@ -446,6 +448,11 @@ def json_get(ctx: Context, args: Args) -> Reply:
     if missing is not None:
         raise missing_path_error(JsonPath(missing.original, missing.original, legacy=True))
     return output_format.serialize({path.original: values[0] for path, values in values_by_path.items() if values})
+
+
+def _serialize_whole(document: Json, path: JsonPath) -> bytes:
+    """Return the JSON text that reading `document` at the root `path` gives, without opening the document."""
+    return document.serialize() if path.legacy else b"[%b]" % document.serialize()
 
 
 def _find_values_or_none(document: Json, path: JsonPath) -> list[Any] | None:
@@ -527,6 +534,9 @@ def json_mget(ctx: Context, args: Args) -> Reply:
     replies: list[bytes | None] = []
     for key in args[1:-1]:
         document = ctx.read(key)
+        if type(document) is Json and path.is_root:
+            replies.append(_serialize_whole(document, path))
+            continue
         values = _find_values_or_none(document, path) if type(document) is Json else None
         if values is None or (path.legacy and not values):
             replies.append(None)

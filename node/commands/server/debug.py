@@ -210,9 +210,8 @@ def _debug_populate(ctx: Context, args: Args) -> Reply:
     database = ctx.database
     for number in range(count):
         key, value = b"%b:%d" % (prefix, number), b"value:%d" % number
-        keys = database.get_mapping(key)
-        if key not in keys:
-            keys[key] = value if not size else value[:size].ljust(size, b"\0")
+        if key not in database.get_mapping(key):
+            database.store(key, value if not size else value[:size].ljust(size, b"\0"), None)
     return OK
 
 

@@ -12,10 +12,11 @@ from hashslot.node.engine import errors
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import OK, Reply, Verbatim
+from hashslot.node.engine.value_size import SAMPLES
 from hashslot.node.memory.clients import get_client_memory_limit
 from hashslot.node.memory.process import trim_heap
 from hashslot.node.memory.report import MemoryReport, build_memory_report
-from hashslot.node.memory.sizes import SAMPLES, estimate_key_size
+from hashslot.node.memory.sizes import estimate_key_size
 
 if TYPE_CHECKING:
     from hashslot.node.commands.context import Context
@@ -42,7 +43,7 @@ def memory_doctor(ctx: Context, args: Args) -> Reply:
     """Handle MEMORY DOCTOR: reply with a text that describes any memory problems and suggests remedies."""
     usage = build_memory_report(ctx.node)
     problems = list(_diagnose_memory(ctx.node, usage))
-    if not problems and usage.used - usage.startup < _IDLE_GROWTH_BYTES:
+    if not problems and usage.used < _IDLE_GROWTH_BYTES:
         return Verbatim(b"This node has used very little memory since startup, so there is nothing to diagnose.\n")
     if not problems:
         return Verbatim(b"No memory problem found.\n")
@@ -57,8 +58,6 @@ def _diagnose_memory(node: Node, usage: MemoryReport) -> Iterator[str]:
             "Full: memory use exceeds maxmemory. Raise it, or choose a maxmemory-policy that can evict keys "
             f"({config.maxmemory_policy} is set)."
         )
-    if config.maxmemory and usage.startup > config.maxmemory // 2:
-        yield f"Low limit: the empty server uses {usage.startup} bytes, which count towards maxmemory. Raise maxmemory."
     if usage.peak > 1.5 * usage.used and usage.peak - usage.used > _SIGNIFICANT_BYTES:
         yield "Peak: memory use was once more than 1.5 times the current use. Leave headroom in case that recurs."
     if usage.idle > max(_SIGNIFICANT_BYTES, usage.used // 4):
@@ -136,7 +135,7 @@ def memory_stats(ctx: Context, args: Args) -> Reply:
         **databases,
         b"overhead.total": usage.overhead,
         b"keys.count": keys,
-        b"keys.bytes-per-key": (usage.used - usage.startup) // keys if keys else 0,
+        b"keys.bytes-per-key": usage.used // keys if keys else 0,
         b"dataset.bytes": usage.dataset,
         b"dataset.percentage": usage.dataset_percent,
         b"peak.percentage": usage.peak_percent,

@@ -76,11 +76,11 @@ def load(cursor: RdbCursor) -> Json:
                 cursor.read_string()
     _expect_opcode(cursor, _END)
     if version == _VERSION_BINARY:
-        return Json(cbor.decode(text))
+        return Json.from_parsed(cbor.decode(text), len(text))
     if version == _VERSION_SHARING:
-        return Json(cbor.decode_with_string_table(text, cursor.shared))
+        return Json.from_parsed(cbor.decode_with_string_table(text, cursor.shared), len(text))
     try:
-        return Json(parse(text, DOCUMENT_DEPTH_MAX))
+        return Json.from_parsed(parse(text, DOCUMENT_DEPTH_MAX), len(text))
     except JsonError as error:
         raise RdbError(f"a JSON document cannot be read: {error.text}") from error
 
@@ -94,7 +94,7 @@ def _expect_opcode(cursor: RdbCursor, expected: int) -> None:
 
 def save(value: Json, options: SaveOptions) -> tuple[bytes, bytes]:
     """Encode the JSON document `value` for an RDB file or DUMP, and return (type byte, encoded value)."""
-    return b"\x07", _HEADER + encode_string(serialize(value.root), options.compress) + b"\x00"
+    return b"\x07", _HEADER + encode_string(value.serialize(), options.compress) + b"\x00"
 
 
 def save_chunked(value: Json, options: SaveOptions) -> Iterator[bytes]:
@@ -103,7 +103,7 @@ def save_chunked(value: Json, options: SaveOptions) -> Iterator[bytes]:
     The length precedes the text, so the chunks are b"" until a large document is fully serialized. A large document is
     not compressed, because that takes longer than serializing it.
     """
-    if count_values_up_to(value.root, _PLAIN_VALUES) <= _PLAIN_VALUES:
+    if value.text is not None or count_values_up_to(value.root, _PLAIN_VALUES) <= _PLAIN_VALUES:
         return ValueChunks([b"".join(save(value, options))])
     text = _IncrementalJsonText(value.root)
     return ValueChunks(_encode_chunks(text), text.detach)

@@ -1,4 +1,5 @@
 /* The HNSW graph of a vector set. algorithms/hnsw.h documents the public functions. */
+#include <Python.h> /* a graph is allocated with PyMem_Malloc, so that it counts as used memory */
 #include <stdlib.h>
 #include <string.h>
 #include "algorithms/hnsw.h"
@@ -196,7 +197,7 @@ static int reserve_link(Graph *g, Point *p, uint32_t level) {
     Links *links = p->links[level];
     uint32_t old_capacity = links ? links->capacity : 0, capacity = old_capacity ? 2 * old_capacity : INITIAL_LINKS;
     if (links && links->count < old_capacity) return 0;
-    Links *grown = realloc(links, links_bytes(capacity));
+    Links *grown = PyMem_Realloc(links, links_bytes(capacity));
     if (!grown) return -1;
     if (!links) grown->count = 0;
     grown->capacity = capacity;
@@ -324,12 +325,12 @@ static int relink(Graph *g, Point *p, uint32_t level, const Links *around) {
 Point *graph_add_unlinked(Graph *g, uint64_t id, const char *vector, uint32_t layers) {
     if (g->count == g->capacity) {
         size_t capacity = g->capacity ? 2 * g->capacity : INITIAL_POINTS;
-        Point **points = realloc(g->points, capacity * sizeof *points);
+        Point **points = PyMem_Realloc(g->points, capacity * sizeof *points);
         if (!points) return NULL;
         g->points = points;
         g->capacity = capacity;
     }
-    Point *p = calloc(1, point_bytes(g, layers));
+    Point *p = PyMem_Calloc(1, point_bytes(g, layers));
     if (!p) return NULL;
     p->id = id;
     p->layers = layers;
@@ -367,10 +368,10 @@ Point *graph_add(Graph *g, uint64_t id, const char *vector, uint32_t layers, siz
 static void free_point(Graph *g, Point *p) {
     for (uint32_t level = 0; level < p->layers; level++) {
         if (p->links[level]) g->bytes -= links_bytes(p->links[level]->capacity);
-        free(p->links[level]);
+        PyMem_Free(p->links[level]);
     }
     g->bytes -= point_bytes(g, p->layers);
-    free(p);
+    PyMem_Free(p);
 }
 
 /* Return a point of the top layer to replace the entry point `removed`, preferably its neighbor. Return NULL if the graph
@@ -405,12 +406,12 @@ int graph_copy(const Graph *g, Graph *copy) {
     *copy = *g;
     copy->count = copy->capacity = copy->bytes = 0;
     copy->entry = NULL;
-    copy->points = malloc((g->count + 1) * sizeof *copy->points);
+    copy->points = PyMem_Malloc((g->count + 1) * sizeof *copy->points);
     if (!copy->points) return -1;
     copy->capacity = g->count + 1;
     for (size_t n = 0; n < g->count; n++) {
         size_t size = point_bytes(g, g->points[n]->layers);
-        Point *p = malloc(size);
+        Point *p = PyMem_Malloc(size);
         if (!p) return -1;
         memcpy(p, g->points[n], size);
         memset(p->links, 0, p->layers * sizeof *p->links);
@@ -421,7 +422,7 @@ int graph_copy(const Graph *g, Graph *copy) {
         for (uint32_t level = 0; level < g->points[n]->layers; level++) {
             const Links *from = g->points[n]->links[level];
             if (!from || !from->count) continue;
-            Links *links = malloc(links_bytes(from->count));
+            Links *links = PyMem_Malloc(links_bytes(from->count));
             if (!links) return -1;
             links->count = links->capacity = from->count;
             for (uint32_t i = 0; i < from->count; i++) links->to[i] = copy->points[from->to[i]->index];
@@ -438,5 +439,5 @@ void graph_free_some(Graph *g, size_t count) {
 
 void graph_free(Graph *g) {
     graph_free_some(g, SIZE_MAX);
-    free(g->points);
+    PyMem_Free(g->points);
 }

@@ -77,10 +77,16 @@ static void move_entries(TableIterator *it) {
     }
 }
 
+/* Return the bytes that are free between the blocks that are not Python's. */
+static int64_t count_wasted_bytes(void) { return heap_resident - (heap_live - heap_python_live); }
+
 int defrag_tables(int64_t max_buckets) {
+    static int64_t remaining_waste; /* in chunks that the last pass could not empty; another pass would not either */
     if (!progress.slots) {
-        int64_t wasted = heap_resident - heap_live;
-        if (wasted < DEFRAG_MIN_BYTES || wasted < heap_live / DEFRAG_MIN_DIVISOR || !heap_begin_defrag()) return 0;
+        int64_t wasted = count_wasted_bytes();
+        if (wasted < remaining_waste) remaining_waste = wasted;
+        wasted -= remaining_waste;
+        if (wasted < DEFRAG_MIN_BYTES || wasted < heap_resident / DEFRAG_MIN_DIVISOR || !heap_begin_defrag()) return 0;
         continue_pass_at(first);
     }
     if (progress.slots) {
@@ -90,6 +96,7 @@ int defrag_tables(int64_t max_buckets) {
         move_entries(&progress);
         if (progress.slot >= progress.end) continue_pass_at(progress.slots->next);
     }
-    if (!progress.slots) heap_end_defrag();
-    return progress.slots != NULL;
+    if (progress.slots) return 1;
+    remaining_waste = heap_end_defrag();
+    return 0;
 }

@@ -1,10 +1,10 @@
-/* The allocator for tables and entries. store/heap.h documents the public functions. */
+/* The allocator for tables, entries and Python's objects. store/heap.h documents the public functions. */
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
 #include "store/heap.h"
 
-int64_t heap_live, heap_resident;
+int64_t heap_live, heap_python_live, heap_resident;
 
 #ifndef MAP_ANONYMOUS
 #define MAP_ANONYMOUS MAP_ANON
@@ -52,6 +52,26 @@ static void unmap_pages(void *ptr, size_t size) {
     if (munmap(ptr, size)) madvise(ptr, size, MADV_DONTNEED); /* munmap fails at the limit on the number of mappings */
 }
 
+enum { RESERVE_SIZE = 32 << 20 };
+
+static void *reserve; /* never touched, so it takes no physical memory */
+
+int heap_spend_reserve(size_t size) {
+    if (!reserve || size > RESERVE_SIZE / 4) return 0;
+    unmap_pages(reserve, RESERVE_SIZE);
+    reserve = NULL;
+    heap_live += HEAP_EXHAUSTED;
+    heap_python_live += HEAP_EXHAUSTED;
+    return 1;
+}
+
+void heap_restore_reserve(void) {
+    if (reserve || !(reserve = map_pages(2 * RESERVE_SIZE, 0))) return;
+    unmap_pages((char *)reserve + RESERVE_SIZE, RESERVE_SIZE);
+    heap_live %= HEAP_EXHAUSTED;
+    heap_python_live %= HEAP_EXHAUSTED;
+}
+
 /* Allocate a block larger than BLOCK_MAX. Return NULL if out of memory. */
 static void *alloc_large(size_t size) {
     size_t total = mapped_size(size);
@@ -59,7 +79,7 @@ static void *alloc_large(size_t size) {
     void *ptr = map_pages(total, MAP_POPULATE);
     if (!ptr) {
         origin = ALIGNED;
-        if (posix_memalign(&ptr, PAGE, total)) return NULL;
+        if (posix_memalign(&ptr, PAGE, total)) return heap_spend_reserve(total) ? alloc_large(size) : NULL;
     }
     memcpy(ptr, &origin, sizeof origin);
     heap_live += (int64_t)total;
@@ -80,26 +100,12 @@ static void free_large(void *block, size_t size) {
 
 size_t heap_block_size(size_t size) { return size > BLOCK_MAX ? mapped_size(size) : class_size(size_class(size)); }
 
-static int64_t external_bytes;
-
-void heap_add_external(size_t size) {
-    external_bytes += (int64_t)size;
-    heap_live += (int64_t)size;
-    heap_resident += (int64_t)size;
-}
-
-void heap_reset_external(void) {
-    heap_live -= external_bytes;
-    heap_resident -= external_bytes;
-    external_bytes = 0;
-}
-
 void *heap_alloc_zeroed(size_t size) {
     void *block = heap_alloc(size);
     return block ? memset(block, 0, size) : NULL;
 }
 
-#ifdef __SANITIZE_ADDRESS__
+#if !HEAP_HAS_CHUNKS
 /* Under AddressSanitizer every block comes from malloc, so that overruns are caught, and defragmentation moves all
  * blocks. */
 
@@ -122,11 +128,19 @@ void heap_free(void *block, size_t size) {
     free(block);
 }
 
+void *heap_alloc_pinned(size_t size) { return NULL; }
+
+size_t heap_pinned_size(const void *block) { return 0; }
+
+int heap_free_pinned(void *block) { return 0; }
+
+void heap_release_idle(void) {}
+
 int heap_begin_defrag(void) { return evacuating = 1; }
 
 int heap_should_move(const void *block, size_t size) { return evacuating && size <= BLOCK_MAX; }
 
-void heap_end_defrag(void) { evacuating = 0; }
+int64_t heap_end_defrag(void) { return evacuating = 0; }
 
 #else
 
@@ -139,16 +153,17 @@ void heap_end_defrag(void) { evacuating = 0; }
 typedef struct Chunk {
     struct Chunk *next, *prev;
     void *free_list;
-    uint32_t unflushed_commands, size, live, capacity, class;
-    int is_evacuating;
+    uint32_t touched, size, live, capacity, class;
+    int is_evacuating, is_idle;
 } Chunk;
 
 enum { CHUNK_HEADER = 64, RETAIN_MAX = 65536 };
 
 typedef char chunk_header_fits[sizeof(Chunk) <= CHUNK_HEADER ? 1 : -1];
 
-static Chunk *open_chunks[CLASSES]; /* per size class, the chunks that have a free block */
-static Chunk *evacuating;           /* the chunks that defragmentation is emptying */
+/* Per size class, the chunks that have a free block. The class of a pinned chunk is its size class plus CLASSES. */
+static Chunk *open_chunks[2 * CLASSES];
+static Chunk *evacuating; /* the chunks that defragmentation is emptying */
 
 /* Return the chunk that contains a block. */
 static inline Chunk *containing_chunk(const void *block) {
@@ -188,47 +203,85 @@ static Chunk *map_chunk(void) {
     return (Chunk *)ptr;
 }
 
-/* Create an empty chunk for a size class and add it to `open_chunks`. Return NULL if out of memory. */
+/* One byte for each possible chunk, which is set if it is pinned. There is a table for each 4 GB of address space. */
+enum { REGION_SHIFT = 32, REGIONS = 1 << 16, CHUNKS_PER_REGION = (1ull << REGION_SHIFT) / CHUNK_SIZE };
+
+static unsigned char *pinned_flags[REGIONS];
+
+/* Return whether a pointer, which may come from any allocator, is in a pinned chunk. */
+static inline int is_pinned(const void *block) {
+    uint64_t address = (uintptr_t)block;
+    const unsigned char *flags = address >> REGION_SHIFT < REGIONS ? pinned_flags[address >> REGION_SHIFT] : NULL;
+    return flags && flags[address / CHUNK_SIZE % CHUNKS_PER_REGION];
+}
+
+/* Record whether a chunk is pinned. Return -1 if out of memory. */
+static int set_pinned(const Chunk *chunk, unsigned char pinned) {
+    uint64_t address = (uintptr_t)chunk;
+    unsigned char **flags = &pinned_flags[address >> REGION_SHIFT];
+    if (!*flags && !(*flags = calloc(CHUNKS_PER_REGION, 1))) return -1;
+    (*flags)[address / CHUNK_SIZE % CHUNKS_PER_REGION] = pinned;
+    return 0;
+}
+
+/* Create an empty chunk for a class and add it to `open_chunks`. Return NULL if out of memory. */
 static Chunk *new_chunk(unsigned class) {
     Chunk *chunk = map_chunk();
-    if (!chunk) return NULL;
-    uint32_t size = (uint32_t)class_size(class);
-    *chunk = (Chunk){
-        .unflushed_commands = CHUNK_HEADER, .size = size, .capacity = (CHUNK_SIZE - CHUNK_HEADER) / size, .class = class};
+    if (!chunk) return heap_spend_reserve(CHUNK_SIZE) ? new_chunk(class) : NULL;
+    if (class >= CLASSES && set_pinned(chunk, 1)) {
+        unmap_pages(chunk, CHUNK_SIZE);
+        return NULL;
+    }
+    uint32_t size = (uint32_t)class_size(class % CLASSES);
+    *chunk = (Chunk){.touched = CHUNK_HEADER, .size = size, .capacity = (CHUNK_SIZE - CHUNK_HEADER) / size, .class = class};
     chunk_list_add(&open_chunks[class], chunk);
     return chunk;
 }
 
-void *heap_alloc(size_t size) {
-    if (size > BLOCK_MAX) return alloc_large(size);
-    unsigned class = size_class(size);
+/* Take a block from a chunk of `class`. Return NULL if out of memory. */
+static inline void *take_block(unsigned class, int pinned) {
     Chunk *chunk = open_chunks[class];
     if (!chunk && !(chunk = new_chunk(class))) return NULL;
     void *block = chunk->free_list;
     if (block) memcpy(&chunk->free_list, block, sizeof block);
     else {
-        block = (char *)chunk + chunk->unflushed_commands;
-        chunk->unflushed_commands += chunk->size;
-        heap_resident += chunk->size;
+        block = (char *)chunk + chunk->touched;
+        chunk->touched += chunk->size;
+        if (!pinned) heap_resident += chunk->size;
     }
     heap_live += chunk->size;
+    if (pinned) heap_python_live += chunk->size;
     if (++chunk->live == chunk->capacity) chunk_list_remove(&open_chunks[class], chunk);
     return block;
 }
 
-/* Unmap an empty chunk. The only open chunk of a size class is retained if little of it was touched, as it will be needed
- * again. */
+/* Put a block back into its chunk. */
+static inline void return_block(Chunk *chunk, void *block) {
+    memcpy(block, &chunk->free_list, sizeof block);
+    chunk->free_list = block;
+    heap_live -= chunk->size;
+    if (chunk->live-- == chunk->capacity) chunk_list_add(&open_chunks[chunk->class], chunk);
+}
+
+/* Return whether an empty chunk is worth keeping: it is the only open chunk of its class, and little of it was touched. */
+static inline int is_worth_retaining(const Chunk *chunk) {
+    return chunk->touched <= RETAIN_MAX && !chunk->is_evacuating && !chunk->prev && !chunk->next;
+}
+
+/* Unmap an empty chunk, unless it is worth retaining. */
 static void release_chunk(Chunk *chunk) {
-    Chunk **list = chunk->is_evacuating ? &evacuating : &open_chunks[chunk->class];
-    heap_resident -= chunk->unflushed_commands - CHUNK_HEADER;
-    if (!chunk->is_evacuating && chunk->unflushed_commands <= RETAIN_MAX && *list == chunk && !chunk->next) {
+    if (chunk->class < CLASSES) heap_resident -= chunk->touched - CHUNK_HEADER;
+    if (is_worth_retaining(chunk)) {
         chunk->free_list = NULL;
-        chunk->unflushed_commands = CHUNK_HEADER;
+        chunk->touched = CHUNK_HEADER;
         return;
     }
-    chunk_list_remove(list, chunk);
+    chunk_list_remove(chunk->is_evacuating ? &evacuating : &open_chunks[chunk->class], chunk);
+    if (chunk->class >= CLASSES) set_pinned(chunk, 0);
     unmap_pages(chunk, CHUNK_SIZE);
 }
+
+void *heap_alloc(size_t size) { return size > BLOCK_MAX ? alloc_large(size) : take_block(size_class(size), 0); }
 
 void heap_free(void *block, size_t size) {
     if (!block) return;
@@ -237,11 +290,40 @@ void heap_free(void *block, size_t size) {
         return;
     }
     Chunk *chunk = containing_chunk(block);
-    memcpy(block, &chunk->free_list, sizeof block);
-    chunk->free_list = block;
-    heap_live -= chunk->size;
-    if (chunk->live-- == chunk->capacity) chunk_list_add(&open_chunks[chunk->class], chunk);
+    return_block(chunk, block);
     if (!chunk->live) release_chunk(chunk);
+}
+
+/* Pinned blocks --------------------------------------------------------------------------------------------------------- */
+
+/* Pinned chunks that have become empty since the last heap_release_idle, and may be in use again. Without them, the
+ * temporary objects of each large request would map and unmap memory. */
+enum { IDLE_MAX = 8 };
+
+static Chunk *idle_chunks[IDLE_MAX];
+static int idle_count;
+
+void *heap_alloc_pinned(size_t size) { return take_block(CLASSES + size_class(size), 1); }
+
+size_t heap_pinned_size(const void *block) { return is_pinned(block) ? containing_chunk(block)->size : 0; }
+
+int heap_free_pinned(void *block) {
+    if (!is_pinned(block)) return 0;
+    Chunk *chunk = containing_chunk(block);
+    heap_python_live -= chunk->size;
+    return_block(chunk, block);
+    if (chunk->live || chunk->is_idle || is_worth_retaining(chunk)) return 1;
+    if (idle_count == IDLE_MAX) release_chunk(chunk);
+    else (idle_chunks[idle_count++] = chunk)->is_idle = 1;
+    return 1;
+}
+
+void heap_release_idle(void) {
+    while (idle_count) {
+        Chunk *chunk = idle_chunks[--idle_count];
+        chunk->is_idle = 0;
+        if (!chunk->live) release_chunk(chunk);
+    }
 }
 
 /* Defragmentation ------------------------------------------------------------------------------------------------------- */
@@ -277,12 +359,15 @@ int heap_begin_defrag(void) {
 
 int heap_should_move(const void *block, size_t size) { return size <= BLOCK_MAX && containing_chunk(block)->is_evacuating; }
 
-void heap_end_defrag(void) {
+int64_t heap_end_defrag(void) {
+    int64_t free_bytes = 0;
     while (evacuating) {
         Chunk *chunk = evacuating;
+        free_bytes += chunk->touched - CHUNK_HEADER - chunk->live * chunk->size;
         chunk_list_remove(&evacuating, chunk);
         chunk->is_evacuating = 0;
         chunk_list_add(&open_chunks[chunk->class], chunk);
     }
+    return free_bytes;
 }
 #endif

@@ -1,8 +1,9 @@
-/* The allocator for tables and entries. It always knows exactly how much memory is in use.
+/* The allocator for tables, entries and Python's objects. It always knows exactly how much memory is in use.
  *
  * Blocks of one size class share chunks of 256 KB. A block has no header, so the caller passes its size when freeing it.
  * After many blocks have been freed, the remaining ones can be compacted (store/defrag.c), so that whole chunks return to
- * the operating system. A block larger than BLOCK_MAX gets its own mapping. Not thread-safe: callers hold the GIL. */
+ * the operating system. Python's objects cannot be moved, so they are "pinned" blocks in chunks of their own. A block
+ * larger than BLOCK_MAX gets its own mapping. Not thread-safe: callers hold the GIL. */
 #ifndef HASHSLOT_STORE_HEAP_H
 #define HASHSLOT_STORE_HEAP_H
 
@@ -12,8 +13,15 @@
 #define BLOCK_MAX 65536u
 #define CHUNK_SIZE (1u << 18)
 
-extern int64_t heap_live;     /* bytes in allocated blocks, rounded up to their size class */
-extern int64_t heap_resident; /* heap_live plus the free blocks in between: what the operating system has provided */
+#ifdef __SANITIZE_ADDRESS__
+#define HEAP_HAS_CHUNKS 0 /* every block comes from malloc, so that overruns are caught */
+#else
+#define HEAP_HAS_CHUNKS 1
+#endif
+
+extern int64_t heap_live;        /* bytes in all allocated blocks, rounded up to their size class */
+extern int64_t heap_python_live; /* the part of heap_live that Python has allocated (store/python_allocator.h) */
+extern int64_t heap_resident;    /* the rest of heap_live plus the free blocks in between */
 
 /* Allocate a 16-byte aligned block. Return NULL if out of memory. */
 void *heap_alloc(size_t size);
@@ -24,11 +32,31 @@ void *heap_alloc_zeroed(size_t size);
 /* Free a block. `size` is the size that was requested for it. Does nothing for NULL. */
 void heap_free(void *block, size_t size);
 
-/* Count `size` bytes that were allocated elsewhere for a value as heap usage, until the process is next measured. */
-void heap_add_external(size_t size);
+/* Does nothing: Python's allocations are counted by store/python_allocator.c. */
+static inline void heap_add_external(size_t size) {}
 
-/* Stop counting the bytes from heap_add_external. Called when the process's memory is measured. */
-void heap_reset_external(void);
+/* Allocate a block of at most BLOCK_MAX bytes for Python. Return NULL if out of memory. Requires HEAP_HAS_CHUNKS. */
+void *heap_alloc_pinned(size_t size);
+
+/* Return the size of a block if it is from heap_alloc_pinned, and 0 for any other pointer. */
+size_t heap_pinned_size(const void *block);
+
+/* Free a block if it is from heap_alloc_pinned. Return whether it is. */
+int heap_free_pinned(void *block);
+
+/* Return the empty chunks that were retained for Python's temporary objects to the operating system. */
+void heap_release_idle(void);
+
+/* The reserve is address space that is given up when the operating system refuses an allocation, so that the running
+ * command can finish instead of leaving half a change. Until it is restored, heap_live and heap_python_live include
+ * HEAP_EXHAUSTED. That is above any limit, so the next write finds the node full. */
+#define HEAP_EXHAUSTED ((int64_t)1 << 62)
+
+/* Give up the reserve after an allocation of `size` bytes has failed. Return false if that cannot help. */
+int heap_spend_reserve(size_t size);
+
+/* Create the reserve if there is none, provided that as much again remains available. */
+void heap_restore_reserve(void);
 
 /* Return how many bytes a block of the requested `size` really takes. */
 size_t heap_block_size(size_t size);
@@ -40,7 +68,7 @@ int heap_begin_defrag(void);
 /* Return whether a block is in a chunk that is being evacuated. */
 int heap_should_move(const void *block, size_t size);
 
-/* Make the selected chunks that are not empty yet available for allocation again. */
-void heap_end_defrag(void);
+/* Make the selected chunks that are not empty yet available for allocation again. Return their free bytes. */
+int64_t heap_end_defrag(void);
 
 #endif

@@ -29,6 +29,11 @@ hash_seed[0], hash_seed[1] = [hash(name) & 0xffffffffffffffff | 1 for name in (b
 
 KIND_HASH, KIND_SET, KIND_LIST, KIND_ZSET, KIND_STREAM = HASH, SET, LIST, ZSET, STREAM
 
+cdef extern from "store/table.h":
+    int JSON
+
+KIND_JSON = JSON
+
 cdef dict packers = {}  # class -> (entry kind, function that packs a value)
 cdef list unpackers = [None] * 16  # entry kind -> function that unpacks bytes into a value
 
@@ -82,14 +87,49 @@ cdef Entry *new_entry_like(const Entry *e, unsigned kind, size_t size, int64_t e
 
 # Tables --------------------------------------------------------------------------------------------------------------------
 
+cdef extern from "store/heap.h":
+    int64_t heap_python_live, HEAP_EXHAUSTED
+    void heap_release_idle()
+    void heap_restore_reserve()
+
+cdef extern from "store/python_allocator.h":
+    void python_allocator_install(bint only_wrap)
+    void python_allocator_pause(bint paused)
+    bint python_allocator_release_step()
+
+
+def count_python_allocations(bint only_wrap):
+    """Include Python's allocations in `allocated_bytes` from now on. See store/python_allocator.h."""
+    python_allocator_install(only_wrap)
+    heap_restore_reserve()
+
+
+def pause_counting(bint paused):
+    """Stop or resume counting Python's new allocations. Calls may nest."""
+    python_allocator_pause(paused)
+
+
+def allocated_bytes():
+    """Return the bytes allocated for all tables, entries and counted Python objects."""
+    return heap_live % HEAP_EXHAUSTED
+
+
+def is_heap_exhausted():
+    """Return whether the operating system has refused an allocation and still has no memory to spare."""
+    if heap_live >= HEAP_EXHAUSTED:
+        heap_restore_reserve()
+    return heap_live >= HEAP_EXHAUSTED
+
+
 def heap_usage():
     """Return the bytes allocated for all tables and entries, and the bytes of resident memory that this takes."""
-    return heap_live, heap_resident
+    return heap_live - heap_python_live, heap_resident
 
 
-def reset_external_usage():
-    """Stop counting values allocated outside the native heap in its usage. Call this before measuring the process."""
-    heap_reset_external()
+def release_step():
+    """Return some freed memory to the operating system. Return whether there is more to do."""
+    heap_release_idle()
+    return python_allocator_release_step()
 
 
 def defrag_step(int64_t max_buckets):
@@ -372,7 +412,6 @@ cdef class Keyspace(KeyTables):
         cdef int overflow = 0
         if type(value) is bytes and PyBytes_GET_SIZE(value) > INLINE_STRING_MAX:
             value = bytearray(value)
-            heap_add_external(PyByteArray_GET_SIZE(value))
         cdef PyObject *reference = <PyObject *>value
         cdef const char *data = <const char *>&reference
         cdef unsigned kind = OBJECT
@@ -466,6 +505,17 @@ cdef class Keyspace(KeyTables):
         """Set the clock that new and natively accessed keys get, and the LFU and LRM parameters (see SlotTables)."""
         self.slots.clock, self.slots.lfu_factor, self.slots.lfu_decay = clock & 0xffffff, lfu_factor, lfu_decay
         self.slots.touch_on_write = touch_on_write
+
+    def get_object(self, uint32_t slot, bytes key not None):
+        """Return the value of `key` in `slot` if it is stored as a Python object, otherwise None. Nothing is unpacked."""
+        cdef const char *text = PyBytes_AS_STRING(key)
+        cdef size_t size = PyBytes_GET_SIZE(key)
+        if slot >= self.slots.count:
+            raise IndexError(slot)
+        cdef uint64_t *bucket = table_find(self.slots.tables + slot, hash_bytes(text, size), text, size)
+        if bucket == NULL or entry_kind(bucket_entry(bucket[0])) != OBJECT:
+            return None
+        return entry_to_object(bucket_entry(bucket[0]))
 
     def measure_key(self, bytes key not None):
         """Return the bytes that `key` takes in the native heap, and its value if that is a Python object (else None).

@@ -276,8 +276,8 @@ uint64_t *iterator_next(TableIterator *it);
 
 /* Defragmentation ------------------------------------------------------------------------------------------------------- */
 
-#define DEFRAG_MIN_BYTES (1 << 22) /* do not defragment while fewer bytes than this are wasted */
-#define DEFRAG_MIN_DIVISOR 20      /* or while the waste is less than the live bytes divided by this */
+#define DEFRAG_MIN_BYTES (1 << 20) /* do not defragment while fewer bytes than this are wasted */
+#define DEFRAG_MIN_DIVISOR 20      /* or while the waste is less than the resident bytes divided by this */
 
 /* Run one step of defragmentation, examining about `max_buckets` buckets. Return whether there is more to do.
  *

@@ -1,0 +1,77 @@
+"""Estimate the bytes that a value's Python objects take, by sampling the elements of its containers.
+
+The estimate follows containers and the attributes of classes with `__slots__`, so a new value type needs no support
+here. It serves MEMORY USAGE, and the Python engine's memory accounting (`size_ledger.py`).
+"""
+
+from __future__ import annotations
+
+import gc
+from array import array
+from collections import deque
+from itertools import chain, islice
+from sys import getrefcount, getsizeof, maxsize
+from typing import Any
+
+SAMPLES = 16
+_NESTED_SAMPLES = 4
+"""Each sample of the outermost container may lead to this many samples of the containers within it."""
+_FLAT_TYPES = frozenset((bytes, bytearray, float, str, array))
+_FREE_TYPES = frozenset((type(None), bool, type))
+_SOLE_OWNER_REFCOUNT = 3
+"""The references to an attribute that nothing else holds: its owner, the list of attributes, and `getrefcount`'s own."""
+
+
+def round_to_block(size: int) -> int:
+    """Return the bytes that an allocation of `size` bytes takes."""
+    return (size + 15) & -16
+
+
+def estimate_value_size(value: object, samples: int = SAMPLES) -> int:
+    """Return the bytes of `value` and everything it owns, from up to `samples` elements of each container (0 for all)."""
+    return _estimate(value, samples or maxsize, samples * _NESTED_SAMPLES or maxsize << 64, set())
+
+
+def _estimate(value: Any, samples: int, budget: int, visited: set[int]) -> int:
+    """Return the estimated bytes of `value`.
+
+    The sampled elements of a container share its `budget` of samples, so that deep nesting does not multiply the cost.
+    `visited` holds the IDs of the instances that were already counted.
+    """
+    kind = type(value)
+    if kind in _FLAT_TYPES:
+        return (getsizeof(value) + 15) & -16
+    if kind is int:
+        return 0 if -5 <= value <= 256 else round_to_block(getsizeof(value))  # Python shares small integers.
+    if kind in _FREE_TYPES:
+        return 0
+    size = round_to_block(getsizeof(value))
+    if isinstance(value, (dict, list, tuple, set, frozenset, deque)):
+        count = min(len(value), samples, budget)
+        if not count:
+            return size
+        share = budget if samples == maxsize else max(1, budget // count)
+        return size + sum([_estimate(part, samples, share, visited) for part in _sample(value, count)]) * len(value) // count
+    if not hasattr(kind, "__slots__"):
+        return size
+    if id(value) in visited:
+        return 0
+    visited.add(id(value))
+    attributes = gc.get_referents(value)
+    for part, references in zip(attributes, list(map(getrefcount, attributes)), strict=True):
+        # A shared instance is counted in the container that holds it, as the consumer of a stream's pending entry is.
+        if references <= _SOLE_OWNER_REFCOUNT or not hasattr(part, "__slots__"):
+            size += _estimate(part, samples, budget, visited)
+    return size
+
+
+def _sample(container: Any, count: int) -> list[Any]:
+    """Return `count` elements of `container`. Each item of a dict gives both its key and its value."""
+    if isinstance(container, dict):
+        items = container.items()
+        return [
+            part for item in chain(islice(items, count // 2), islice(reversed(items), count - count // 2)) for part in item
+        ]
+    if isinstance(container, (list, tuple)):
+        return [container[(2 * index + 1) * len(container) // (2 * count)] for index in range(count)]
+    return list(islice(container, count))

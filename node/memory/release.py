@@ -1,0 +1,73 @@
+"""Background work that keeps the process close to `used_memory`: closing idle JSON documents, compacting the native heap,
+and returning free memory to the operating system. None of it decides what is evicted.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from hashslot.node.engine.choice import NATIVE
+from hashslot.node.memory.process import read_resident_bytes, trim_heap
+from hashslot.node.types.json import OPEN_DOCUMENTS
+
+if NATIVE:
+    from hashslot.node.engine.native.core import defrag_step, release_step
+
+if TYPE_CHECKING:
+    from hashslot.node.memory.interfaces import Node
+
+_DEFRAG_STEP_BUCKETS = 1000
+_SLICE_NS = 1_000_000
+_TRIM_EVERY_TICKS = 10
+_TRIM_MIN_BYTES = 4 << 20
+
+
+class MemoryReleaser:
+    """Releases memory in slices of about a millisecond."""
+
+    def __init__(self, node: Node, on_documents_closed: Callable[[], None]) -> None:
+        """Create the releaser. `on_documents_closed` is called after each slice that may have closed JSON documents."""
+        self._node, self._on_documents_closed = node, on_documents_closed
+        self._is_scheduled = False
+        self._ticks = 0
+        self._least_slack: int | None = None
+        """The least by which the process has exceeded `used_memory` since the C library's heap was last trimmed."""
+
+    def tick(self, used: int) -> None:
+        """Start whatever work is due. `used` is `used_memory`. Called ten times per second."""
+        OPEN_DOCUMENTS.begin_round()
+        self._run_slice()
+        self._ticks += 1
+        if self._ticks % _TRIM_EVERY_TICKS == 0:
+            self._trim_if_grown(used)
+
+    def _run_slice(self) -> None:
+        """Do a slice of each kind of work, and schedule another a millisecond later if any is left."""
+        io = self._node.io
+        if OPEN_DOCUMENTS.has_candidates:
+            until_ns = io.ticks_ns() + _SLICE_NS
+            while OPEN_DOCUMENTS.close_if_idle() and io.ticks_ns() < until_ns:
+                pass
+            self._on_documents_closed()
+        has_more = (NATIVE and release_step() | defrag_step(_DEFRAG_STEP_BUCKETS)) or OPEN_DOCUMENTS.has_candidates
+        if has_more and not self._is_scheduled:
+            self._is_scheduled = True
+            io.call_later(1, self._continue)
+
+    def _continue(self) -> None:
+        """Run the slice that was scheduled."""
+        self._is_scheduled = False
+        self._run_slice()
+
+    def _trim_if_grown(self, used: int) -> None:
+        """Have the C library return its free memory if a few more megabytes of the process are unused than before.
+
+        It would otherwise keep the space of deleted large values, which small values cannot reuse.
+        """
+        slack = read_resident_bytes() - used
+        if self._least_slack is None or slack < self._least_slack:
+            self._least_slack = slack
+        elif slack - self._least_slack > _TRIM_MIN_BYTES:
+            trim_heap()
+            self._least_slack = read_resident_bytes() - used
