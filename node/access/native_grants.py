@@ -32,7 +32,7 @@ class GrantSpec(NamedTuple):
 def build_grant_spec(selector: Selector, commands: Iterable[Command]) -> GrantSpec | None:
     """Return the part of the ACL `selector` that the native engine can check without Python, as a `GrantSpec`.
 
-    It lists the allowed commands whose keys are at fixed positions, and the key patterns that are a literal key or a
+    It lists the allowed commands whose keys their key specs describe, and the key patterns that are a literal key or a
     prefix. `commands` must be all of the server's commands, for a selector that allows every command. Returns None if
     the selector restricts databases.
     """
@@ -58,11 +58,11 @@ def _split_trailing_star(pattern: bytes) -> tuple[bytes, bool]:
 def _get_required_access(command: Command) -> int | None:
     """Return the ACL key permissions (READ and WRITE bits) that a user needs for the keys of `command`.
 
-    Returns `NO_KEYS` if the command takes no keys, and None if its keys are not a simple range that starts at the first
-    argument, so that the native engine cannot check them.
+    Returns `NO_KEYS` if the command takes no keys, and None if the native engine cannot find them all. If its keys need
+    different permissions, each must have all of them.
     """
     if not command.key_index or command.name == "spublish":
         return NO_KEYS
-    if command.find_keys is not None or len(command.keys) != 1 or command.keys[0].begin != 1:
+    if command.find_keys is not None:
         return None
-    return parse_access_flags(command.keys[0].flags) if command.key_index > 0 or command.key_slice is not None else None
+    return parse_access_flags(" ".join(spec.flags for spec in command.keys))

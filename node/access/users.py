@@ -14,7 +14,7 @@ from hashslot.node.access.selectors import AclRuleError, has_spaces
 from hashslot.node.access.user import DEFAULT_USER, User, merge_selector_args
 from hashslot.node.clients.disconnect import disconnect_client
 from hashslot.node.engine import errors
-from hashslot.node.engine.client import Client, SlowPathFlags, SubscriptionKind
+from hashslot.node.engine.client import NATIVE_SAFE_FLAGS, Client, SlowPathFlags, SubscriptionKind
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import Args, Command, CommandTable
 from hashslot.node.settings.config import Config
@@ -224,9 +224,7 @@ class Users:
         client.set_slow_path_flag(SlowPathFlags.UNAUTHENTICATED, not client.authenticated)
         client.set_slow_path_flag(SlowPathFlags.RESTRICTED, not user.allows_everything)
         client.grant = None if user.allows_everything else self._get_native_grant(user)
-        client.native_safe_flags = int(
-            SlowPathFlags.READONLY if client.grant is None else SlowPathFlags.READONLY | SlowPathFlags.RESTRICTED
-        )
+        client.native_safe_flags = NATIVE_SAFE_FLAGS | (0 if client.grant is None else int(SlowPathFlags.RESTRICTED))
 
     def enable_native_grants(self, create_grant: Callable[..., object]) -> None:
         """Let the native engine check simple ACL permissions (commands and key prefixes) without calling Python.

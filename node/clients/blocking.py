@@ -26,7 +26,10 @@ from hashslot.node.engine.gate import Deferred
 from hashslot.node.engine.keyspace import Database
 from hashslot.node.engine.registry import Args, Command, Flag
 from hashslot.node.engine.resp import Reply
+from hashslot.node.text.numbers import LLONG_MAX
+from hashslot.node.types.list import List
 from hashslot.node.types.stream import Stream
+from hashslot.node.types.zset import ZSet
 
 if TYPE_CHECKING:
     from hashslot.node.clients.interfaces import Node
@@ -34,6 +37,9 @@ if TYPE_CHECKING:
 UNBLOCKED_BY_ROLE_CHANGE = "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)"
 UNBLOCKED_BY_DELETED_STREAM = "UNBLOCKED the stream key no longer exists"
 """Redis 7.0's error for a consumer whose stream disappeared because its database was flushed or swapped."""
+
+AWAITED_TYPES = (List, ZSet, Stream, None)
+"""The `kind` of a blocked request for each `WaitKind` of the native engine."""
 
 BlockingKey = tuple[int, bytes]
 """(database number, key)"""
@@ -63,6 +69,8 @@ class BlockedRequest(Struct, eq=False):
 class BlockedClients:
     """The clients that are blocked on keys. Registered as a `KeyspaceObserver` only while there are any."""
 
+    is_notified_natively = True
+
     def __init__(self, node: Node) -> None:
         """Create the empty registry of the clients of `node` that are blocked on keys, as by BLPOP or XREAD."""
         self._node = node
@@ -73,6 +81,8 @@ class BlockedClients:
         """Keys with blocked clients that have changed since the last `serve_ready_keys`."""
         self._replaced_keys: set[BlockingKey] = set()
         """The ready keys whose database was flushed or swapped."""
+        self.next_due_ms = LLONG_MAX
+        """No request times out or is retried before this time. One timer is set for it, instead of one per request."""
 
     @property
     def key_count(self) -> int:
@@ -118,10 +128,22 @@ class BlockedClients:
             self.observed_keys.setdefault(key, {})[client] = waiter
         if self not in self._node.observers:
             self._node.observers.append(self)
-        if timeout_ms:
-            # One extra ms, because clocks count whole ms.
-            self._node.io.call_later(timeout_ms + 1, self._node.time_out_blocked_clients)
+        if waiter.deadline_ms is not None:
+            self.schedule_tick(waiter.deadline_ms)
         return waiter.deferred
+
+    def schedule_tick(self, time_ms: int) -> None:
+        """Make sure that `tick` checks the blocked requests at `time_ms`, or earlier."""
+        if time_ms < self.next_due_ms:
+            self.next_due_ms = time_ms
+            # One extra ms, because clocks count whole ms.
+            self._node.io.call_later(max(0, time_ms - self._node.now_ms) + 1, self._node.time_out_blocked_clients)
+
+    def _schedule_next_tick(self) -> None:
+        """Schedule `tick` for the earliest deadline or retry time of all blocked requests."""
+        times = [ms for waiter in self._by_client.values() for ms in (waiter.deadline_ms, waiter.retry_ms) if ms is not None]
+        self.next_due_ms = LLONG_MAX
+        self.schedule_tick(min(times, default=LLONG_MAX))
 
     def schedule_retry(self, client: Client, time_ms: int) -> None:
         """Retry the client's blocked request at `time_ms` even if no key changes. Does nothing if it is not blocked."""
@@ -129,7 +151,7 @@ class BlockedClients:
         if waiter is None or (waiter.retry_ms is not None and waiter.retry_ms <= time_ms):
             return
         waiter.retry_ms = time_ms
-        self._node.io.call_later(max(0, time_ms - self._node.now_ms) + 1, self._node.time_out_blocked_clients)
+        self.schedule_tick(time_ms)
 
     def unblock(self, client: Client, reply: Reply) -> bool:
         """Unblock `client` with `reply`. Return False if it is not blocked on keys."""
@@ -185,18 +207,22 @@ class BlockedClients:
         A request is overdue if its timeout ends at or before `now_ms`.
         """
         self.serve_ready_keys()
+        if now_ms < self.next_due_ms:
+            return
         for waiter in list(self._by_client.values()):
             if waiter.deadline_ms is not None and waiter.deadline_ms <= now_ms:
                 self.unblock(waiter.client, waiter.timeout_reply)
             elif waiter.retry_ms is not None and waiter.retry_ms <= now_ms:
                 waiter.retry_ms = None
                 self._retry(waiter)
+        self._schedule_next_tick()
 
     def shift_timeouts(self, delta_ms: int) -> None:
         """Add `delta_ms` to the deadlines of all blocked requests, because a test has moved or frozen the clock."""
         for waiter in self._by_client.values():
             if waiter.deadline_ms is not None:
                 waiter.deadline_ms += delta_ms
+        self._schedule_next_tick()
 
     def recheck_routing(self) -> None:
         """Unblock clients with an error if this node can no longer serve their request.
@@ -263,15 +289,18 @@ class BlockedClients:
     def serve_ready_keys(self) -> None:
         """Retry the requests that are blocked on changed keys (`ready_keys`), in the order in which they blocked."""
         while self.ready_keys:
-            index, key = ready_key = self.ready_keys.popleft()
+            ready_key = self.ready_keys.popleft()
             for waiter in list(self.observed_keys.get(ready_key, {}).values()):
-                if self._by_client.get(waiter.client) is not waiter:
-                    continue
-                if waiter.kind is None and ready_key in self._replaced_keys and not self._has_type(Stream, index, key):
-                    self._finish_without_retry(waiter, CommandError(UNBLOCKED_BY_DELETED_STREAM))
-                elif waiter.kind is None or self._has_type(waiter.kind, index, key):
-                    self._retry(waiter)
+                if self._by_client.get(waiter.client) is waiter:
+                    self.serve_waiter(waiter, ready_key)
             self._replaced_keys.discard(ready_key)
+
+    def serve_waiter(self, waiter: BlockedRequest, ready_key: BlockingKey) -> None:
+        """Retry the request `waiter` if `ready_key`, which has changed, now holds what it waits for."""
+        if waiter.kind is None and ready_key in self._replaced_keys and not self._has_type(Stream, *ready_key):
+            self._finish_without_retry(waiter, CommandError(UNBLOCKED_BY_DELETED_STREAM))
+        elif waiter.kind is None or self._has_type(waiter.kind, *ready_key):
+            self._retry(waiter)
 
     def _has_type(self, kind: type, index: int, key: bytes) -> bool:
         """Return whether `key` in database `index` holds an unexpired value of type `kind`."""

@@ -47,7 +47,7 @@ EVENT_CLASSES: Final = {event: letter for letter, events in _EVENTS_BY_CLASS.ite
 Events not listed here come from module types, such as "json.set".
 """
 
-_MODULE_CLASS: Final = "d"
+MODULE_CLASS: Final = "d"
 _FIELD_FORMS: Final = frozenset("STIV")
 
 
@@ -57,8 +57,8 @@ class KeyspaceNotifier:
     def __init__(self, node: Node) -> None:
         """Create the publisher of the keyspace notifications of `node`. It follows the `notify-keyspace-events` setting."""
         self._node = node
-        self._classes: frozenset[str] = frozenset()
-        self._publishes_keyspace = self._publishes_keyevent = False
+        self.classes: frozenset[str] = frozenset()
+        self.publishes_keyspace = self.publishes_keyevent = False
         self._field_forms: frozenset[str] = frozenset()
         node.config.on_change("notify-keyspace-events", self._configure)
         self._configure(node.config.notify_keyspace_events)
@@ -69,39 +69,29 @@ class KeyspaceNotifier:
         If it selects none, the notifier stops observing key changes altogether.
         """
         node = self._node
-        self._publishes_keyspace, self._publishes_keyevent = "K" in value, "E" in value
+        self.publishes_keyspace, self.publishes_keyevent = "K" in value, "E" in value
         self._field_forms = _FIELD_FORMS & set(value)
         letters = set(value.replace("A", KEYSPACE_CLASSES + "a")) - {"K", "E"} - _FIELD_FORMS
-        self._classes = frozenset(
-            letters if self._publishes_keyspace or self._publishes_keyevent or self._field_forms else ()
-        )
-        node.context.notifies_stores = not self._classes.isdisjoint("noc")
-        node.context.notifies_fields = "h" in self._classes and bool(self._field_forms)
-        node.context.notifies_misses = "m" in self._classes
+        self.classes = frozenset(letters if self.publishes_keyspace or self.publishes_keyevent or self._field_forms else ())
+        node.context.notifies_stores = not self.classes.isdisjoint("noc")
+        node.context.notifies_fields = "h" in self.classes and bool(self._field_forms)
+        node.context.notifies_misses = "m" in self.classes
         if self in node.observers:
             node.observers.remove(self)
-        if self._classes:
+        if self.classes:
             node.observers.append(self)
 
     # KeyspaceObserver -------------------------------------------------------------------------------------------------
 
-    @property
-    def observed_keys(self) -> dict[tuple[int, bytes], None] | None:
-        """Which keys' changes the node must report to this notifier: None means all keys, and an empty dict means none.
-
-        It is all keys while any client is subscribed to a channel or pattern.
-        """
-        return None if self._node.pubsub.channels or self._node.pubsub.patterns else {}
-
     def on_key_changed(self, database: Database, event: str, key: bytes) -> None:
         """Publish the keyspace and keyevent notifications of `event` on `key`, if `notify-keyspace-events` enables them."""
         pubsub = self._node.pubsub
-        if EVENT_CLASSES.get(event, _MODULE_CLASS) not in self._classes or not (pubsub.channels or pubsub.patterns):
+        if EVENT_CLASSES.get(event, MODULE_CLASS) not in self.classes or not (pubsub.channels or pubsub.patterns):
             return
         name = event.encode()
-        if self._publishes_keyspace:
+        if self.publishes_keyspace:
             pubsub.publish(b"__keyspace@%d__:%b" % (database.index, key), name)
-        if self._publishes_keyevent:
+        if self.publishes_keyevent:
             pubsub.publish(b"__keyevent@%d__:%b" % (database.index, name), key)
 
     def notify_store(self, database: Database, key: bytes, value: Value, replaces: bool) -> None:

@@ -171,17 +171,20 @@ class PubSub:
         count = 0
         for client in tuple(clients):
             count += 1
-            if client.closing:
-                continue
             if client.protocol == 3:
-                data = resp3 = resp3 or encode3(message)
+                self.send_encoded(client, resp3 := resp3 or encode3(message))
             else:
-                data = resp2 = resp2 or encode2(message)
-            if client is self.buffering_client:
-                self._buffered.append(EncodedReply(data))
-            else:
-                client.send(data)
+                self.send_encoded(client, resp2 := resp2 or encode2(message))
         return count
+
+    def send_encoded(self, client: Client, data: bytes) -> None:
+        """Send the encoded message `data` to `client`, or buffer it if the client's own request is running."""
+        if client.closing:
+            return
+        if client is self.buffering_client:
+            self._buffered.append(EncodedReply(data))
+        else:
+            client.send(data)
 
     @contextmanager
     def buffer_own_messages(self, client: Client) -> Iterator[list[EncodedReply]]:

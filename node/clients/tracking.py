@@ -1,7 +1,7 @@
 """Client-side caching (CLIENT TRACKING): send invalidation messages when keys that clients have cached change. No I/O.
 
-`ClientTracking` is a `KeyspaceObserver` only while some client has tracking enabled. The native engine keeps serving
-all other clients, and afterwards reports the keys that it changed and that may be cached (`NativeTracking`).
+`ClientTracking` is a `KeyspaceObserver` only while some client has tracking enabled. The native engine records reads and
+sends the simplest invalidations itself, and reports other changes of keys that may be cached (`on_key_written`).
 
 Invalidations caused by a client's own request follow its reply. BCAST clients get one message per prefix and event-loop
 iteration. Defined at https://redis.io/docs/latest/develop/reference/client-side-caching/ and in Redis's `tracking.c`.
@@ -33,7 +33,7 @@ _SERVER_EVENTS = frozenset(("expired", "evicted"))
 
 
 class NativeTracking(Protocol):
-    """The native engine's `NativeService`, which calls `on_native_changes` before any other Python code runs."""
+    """The native engine's `NativeService`, which reports its changes before any other Python code runs."""
 
     def adjust_tracked_count(self, key: bytes, by: int) -> None:
         """Notify the native engine that clients now cache `key` (`by` is 1) or no longer do (`by` is -1)."""
@@ -48,8 +48,7 @@ class NativeTracking(Protocol):
 class ClientTracking:
     """Records which clients cache which keys, and sends them invalidation messages."""
 
-    observed_keys: Final[dict[tuple[int, bytes], None]] = {}
-    """Always empty: the native engine may change any key itself, because it reports changes afterwards."""
+    is_notified_natively = True
 
     def __init__(self, node: Node) -> None:
         """Create the client-side caching state (CLIENT TRACKING) of `node`, with no tracking clients and no tracked keys."""
@@ -168,17 +167,9 @@ class ClientTracking:
         The client whose request made the change gets none if it uses NOLOOP, unless `event` is an expiry or an
         eviction.
         """
-        self._handle_change(key, None if event in _SERVER_EVENTS else self._node.pubsub.buffering_client)
+        self.on_key_written(key, None if event in _SERVER_EVENTS else self._node.pubsub.buffering_client)
 
-    def on_native_changes(self, keys: Iterable[bytes]) -> None:
-        """Send invalidation messages to the clients that cache any of `keys`, which the native engine has modified.
-
-        NOLOOP does not apply, because the engine makes such changes only for clients without tracking.
-        """
-        for key in keys:
-            self._handle_change(key, None)
-
-    def _handle_change(self, key: bytes, writer: Client | None) -> None:
+    def on_key_written(self, key: bytes, writer: Client | None) -> None:
         """Send an invalidation for `key` to the clients that have read it, and queue one for matching BCAST clients.
 
         `writer` is the client that changed the key, if any. It is not notified if it uses NOLOOP.
@@ -207,7 +198,8 @@ class ClientTracking:
     def invalidate_migrated_keys(self, keys: Iterable[bytes]) -> None:
         """Send invalidation messages to the clients that cache any of `keys`, which have been migrated to another node."""
         if self.clients:
-            self.on_native_changes(keys)
+            for key in keys:
+                self.on_key_written(key, None)
 
     # Sending invalidations --------------------------------------------------------------------------------------------
 

@@ -21,6 +21,8 @@ class TransactionManager:
     Registered as a `KeyspaceObserver` only while a key is watched, so it costs nothing otherwise.
     """
 
+    is_notified_natively = True
+
     def __init__(self, node: Node) -> None:
         """Create the manager of MULTI and WATCH for the clients of `node`, with no watched keys."""
         self._node = node

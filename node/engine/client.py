@@ -6,7 +6,7 @@ this object.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from enum import Enum, IntFlag
 from typing import TYPE_CHECKING
@@ -55,7 +55,8 @@ class SlowPathFlags(IntFlag):
     DEBUGGED = 33554432
 
 
-_READONLY = int(SlowPathFlags.READONLY)
+NATIVE_SAFE_FLAGS = int(SlowPathFlags.READONLY | SlowPathFlags.QUEUEING | SlowPathFlags.SUBSCRIBED | SlowPathFlags.TRACKED)
+"""The states of a client that the native engine handles by itself."""
 _WRITES = int(Flag.WRITE | Flag.MAY_REPLICATE | Flag.DENYOOM)
 _NEEDS_NO_DATA = int(Flag.STALE | Flag.LOADING)
 
@@ -115,6 +116,8 @@ class SubscriptionKind(Enum):
     CHANNEL = b""
     PATTERN = b"p"
     SHARD = b"s"
+
+    __hash__ = object.__hash__  # That of Enum is written in Python, and the members are dict keys on a hot path.
 
 
 class Subscriptions:
@@ -199,6 +202,7 @@ class Client:
         "local_address",
         "name",
         "native_safe_flags",
+        "native_transport",
         "no_evict",
         "no_touch",
         "output_bytes",
@@ -245,8 +249,10 @@ class Client:
         self.encode = resp.encode2
         self.slow_path_flags: int = 0
         """A mask of `SlowPathFlags`. A plain int, because it is tested per request and IntFlag arithmetic is slow."""
-        self.native_safe_flags: int = _READONLY
+        self.native_safe_flags: int = NATIVE_SAFE_FLAGS
         """The slow-path flags that the native engine can handle itself."""
+        self.native_transport: object = None
+        """The native engine's side of the connection, if it has one."""
         self.grant: object = None
         """What the native engine may run for a restricted user without calling Python."""
         self.reply_skip = 0
@@ -272,7 +278,7 @@ class Client:
         """SCRIPT DEBUG SYNC: a debugged script (`SlowPathFlags.DEBUGGED`) blocks the node, and its writes persist."""
         self.closing = False
         """Close the connection once pending output is sent."""
-        self.last_request: list[bytes] = []
+        self.last_request: Sequence[bytes] = ()
         """The first two arguments of the last request, which identify the command."""
         self.spent_ns = 0
         """The execution time that the client's blocked request has used so far."""

@@ -33,8 +33,8 @@ STILL_BLOCKED: Final = object()
 class KeyspaceObserver(Protocol):
     """Receives keyspace changes. Used for WATCH, blocking commands, tracking and keyspace notifications.
 
-    An observer with an `observed_keys` attribute, a dict keyed by (database number, key), needs only the changes to
-    those keys. The native engine may change all other keys without notifying it.
+    While any observer lacks a true `is_notified_natively` attribute, writes take the slow path. The native engine does
+    the work of the others itself (`native/net/dispatcher.pxi`).
     """
 
     def on_key_changed(self, database: Database, event: str, key: bytes) -> None:

@@ -8,6 +8,7 @@ its checks, in the order of Redis's `processCommand`.
 from __future__ import annotations
 
 import logging
+import sys
 from binascii import crc_hqx
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, cast
@@ -30,6 +31,8 @@ if TYPE_CHECKING:
     from hashslot.node.engine.interfaces import Node
 
 log = logging.getLogger("hashslot")
+
+_ALLOCATION_REFUSED = "OOM out of memory: the operating system refused an allocation. Free memory or set maxmemory"
 
 _SLOT_MASK = SLOT_COUNT - 1
 _BRACE = ord("{")  # Searching for an int is five times faster than searching for a one-byte string.
@@ -177,8 +180,11 @@ class Executor:
 
     def _encode_internal_error(self, client: Client, args: Args) -> bytes:
         """Log an unexpected exception from a handler and return a generic error reply. The node keeps running."""
-        log.exception("Internal error in %r", args[0][:64])
         self._context.discard_effects()
+        if isinstance(sys.exc_info()[1], MemoryError):
+            log.warning("Out of memory in %r", args[0][:64])
+            return client.encode(CommandError(_ALLOCATION_REFUSED))
+        log.exception("Internal error in %r", args[0][:64])
         return client.encode(CommandError("ERR internal error, see the log of this node"))
 
     def execute(self, client: Client, args: Args) -> Reply:
@@ -294,6 +300,24 @@ class Executor:
             node.io.clock_ms()  # The clock was frozen during the transaction, and keys may have expired since.
             node.blocking.serve_ready_keys()
         return replies
+
+    def run_for_native_exec(self, client: Client, command: Command, args: Args) -> bytes | Deferred:
+        """Run one command of a transaction that the native engine has admitted, and return its encoded reply or error.
+
+        Return a `Deferred` instead if it is a script that has been suspended.
+        """
+        slow_path_flags = client.slow_path_flags | self._node.slow_path_flags
+        try:
+            self.bind_context(client, command, args, slow_path_flags)
+            if slow_path_flags & _RECORDING_ACCESS and command.key_index:
+                self._node.key_access.record_access(client, command, args)
+            reply = self.call(command, args)
+            return reply if isinstance(reply, Deferred) else client.encode_reply(reply)
+        except CommandError as error:
+            self._node.stats.record_error(error.code)
+            return client.encode_reply(error)
+        except Exception:
+            return self._encode_internal_error(client, args)
 
     def call(self, command: Command, args: Args) -> Reply:
         """Call the command's handler, record its statistics, propagate its changes, and return its reply.

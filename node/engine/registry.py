@@ -181,6 +181,8 @@ class Command:
     """The command is fast for any data size, so consecutive calls may be timed together."""
 
     calls: int = 0
+    native_calls: int = 0
+    """The part of `calls` that the native engine has completed."""
     nsec: int = 0
     rejected: int = 0
     failed: int = 0
@@ -448,7 +450,7 @@ class CommandTable:
     def reset_stats(self) -> None:
         """Reset the call statistics of all commands."""
         for command in self.iter_with_subcommands():
-            command.calls = command.nsec = command.rejected = command.failed = 0
+            command.calls = command.native_calls = command.nsec = command.rejected = command.failed = 0
             if command.histogram is not None:
                 command.histogram.clear()
 

@@ -421,6 +421,15 @@ def _build_commandstats_section(node: Node) -> InfoFields:
     return fields
 
 
+def _build_slowpath_section(node: Node) -> InfoFields:
+    """Return the fields of INFO slowpath: for each command, how many of its calls Python has completed, if any."""
+    return {
+        f"slowpath_{command.name}": f"calls={command.calls - command.native_calls}"
+        for command in node.commands.iter_with_subcommands()
+        if command.calls > command.native_calls
+    }
+
+
 def _build_latencystats_section(node: Node) -> InfoFields:
     """Return the fields of INFO latencystats: each used command's latency percentiles. Empty if tracking is off."""
     percentiles = node.config.latency_tracking_info_percentiles
@@ -474,12 +483,13 @@ SECTIONS: dict[str, tuple[str, Callable[[Node], InfoFields]]] = {
     "commandstats": ("Commandstats", _build_commandstats_section),
     "errorstats": ("Errorstats", _build_errorstats_section),
     "latencystats": ("Latencystats", _build_latencystats_section),
+    "slowpath": ("Slowpath", _build_slowpath_section),
     "cluster": ("Cluster", _build_cluster_section),
     "keyspace": ("Keyspace", _build_keyspace_section),
 }
 """The title and builder of each section, in output order, by the name that INFO accepts."""
 
-_NOT_BY_DEFAULT = frozenset(("commandstats", "latencystats"))
+_NOT_BY_DEFAULT = frozenset(("commandstats", "latencystats", "slowpath"))
 
 
 def format_info(node: Node, sections: Iterable[str] = ()) -> str:

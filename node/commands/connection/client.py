@@ -75,7 +75,7 @@ def format_client_line(client: Client, now_ms: int, table: CommandTable) -> str:
 def _last_command_name(client: Client, table: CommandTable) -> str:
     """Return the name of the client's most recent command, or "NULL" if there was none or it was unknown."""
     try:
-        return table.resolve(client.last_request).name if client.last_request else "NULL"
+        return table.resolve(list(client.last_request)).name if client.last_request else "NULL"
     except CommandError:
         return "NULL"
 

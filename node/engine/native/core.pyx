@@ -3,16 +3,18 @@
 
 import logging
 cimport cython
+from contextlib import ExitStack
 from functools import partial
 
 from cpython.bytearray cimport PyByteArray_AS_STRING, PyByteArray_FromStringAndSize, PyByteArray_GET_SIZE, PyByteArray_Resize
 from cpython.buffer cimport PyBUF_READ
+from cpython.dict cimport PyDict_GetItem
 from cpython.memoryview cimport PyMemoryView_FromMemory
-from cpython.ref cimport Py_INCREF
+from cpython.ref cimport Py_DECREF, Py_INCREF
 from libc.errno cimport EAGAIN, EINTR, errno
 from libc.stdint cimport SIZE_MAX
-from libc.stdlib cimport malloc
-from libc.string cimport memmove, memset
+from libc.stdlib cimport malloc, strtol
+from libc.string cimport memmove, memset, strcmp, strlen, strncmp
 
 from c_counters cimport *
 from c_engine cimport *
@@ -36,8 +38,13 @@ include "net/replication.pxi"
 include "net/acl.pxi"
 include "bridge/commands.pxi"
 include "net/service.pxi"
+include "net/dispatcher.pxi"
+include "net/transactions.pxi"
+include "net/blocking.pxi"
+include "net/pubsub.pxi"
+include "net/tracking.pxi"
+include "commands/client.pxi"
 include "net/held_replies.pxi"
-include "commands/scripting.pxi"
 include "net/applier.pxi"
 include "net/link.pxi"
 include "net/read_batcher.pxi"

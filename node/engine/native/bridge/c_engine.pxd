@@ -139,6 +139,8 @@ cdef extern from "commands/handler.h":
         int resp
         bint propagates, may_block, is_retry, is_observed, has_hidden_slots
         Buffer *out
+        PyObject *client
+        void *scripting
         PyObject *chunk
         int64_t hits, misses, changes
         Slice unsaved_key
@@ -147,6 +149,8 @@ cdef extern from "commands/handler.h":
         bint skips_propagation
         Blocking blocking
     bint reply_bulk(Call *call, const char *text, size_t size)
+    bint reply_slice(Call *call, const Slice *text)
+    bint reply_ok(Call *call)
     bint reply_integer(Call *call, int64_t number)
     bint reply_raw(Call *call, const char *line, size_t size)
     bint is_keyword(const Slice *arg, const char *keyword)

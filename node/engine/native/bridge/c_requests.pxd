@@ -1,9 +1,9 @@
-"""Cython declarations for net/requests.h, net/tracking.h and net/acl.h, which document them."""
+"""Cython declarations for the headers of net/, which document them."""
 
 from cpython.ref cimport PyObject
 from libc.stdint cimport int64_t, uint64_t
 
-from c_engine cimport Buffer, Call, Command, Request, Slice, SlotTables, Table
+from c_engine cimport Buffer, Call, Command, KeyEvent, Request, Slice, SlotTables, Table
 
 cdef extern from "net/tracking.h":
     ctypedef struct TrackingFilter:
@@ -17,7 +17,11 @@ cdef extern from "net/tracking.h":
 
 cdef extern from "net/command_table.h":
     int COMMANDS_MAX, KEY_SPECS_MAX
-    int IS_CONTAINER, HAS_UNKNOWN_KEYS, IS_WRITE, IS_NOSCRIPT, IS_QUEUEABLE, IS_TRACKABLE
+    int IS_CONTAINER, HAS_UNKNOWN_KEYS, IS_NOSCRIPT, IS_QUEUEABLE, IS_TRACKABLE, IS_BLOCKING, IS_METERED_IN_PYTHON
+    int NEEDS_CONNECTION, NOT_WHILE_SUBSCRIBED, IS_MULTI, IS_EXEC, ENDS_TRANSACTION
+    ctypedef struct KeyRange:
+        int first, end, step
+    KeyRange find_key_range(const Request *request, int spec)
     Command *command_table
     int command_count
     Command *declare_command(const char *name)
@@ -39,8 +43,11 @@ cdef extern from "net/acl.h":
         int count
         KeyPattern *patterns
 
-cdef extern from "net/requests.h":
-    int OBSERVERS_MAX, REPLY_BYTES_MAX, BATCH_ARGS_MAX
+cdef extern from "algorithms/glob.h":
+    bint glob_match(const char *pattern, size_t pattern_size, const char *text, size_t text_size)
+
+cdef extern from "net/engine.h":
+    int REPLY_BYTES_MAX, BATCH_ARGS_MAX
     enum ParseStatus:
         COMPLETE, INCOMPLETE, IRREGULAR
     ctypedef struct Batch:
@@ -56,44 +63,66 @@ cdef extern from "net/requests.h":
         uint64_t *received
         uint64_t *sent
         size_t replica_count
+    ctypedef struct Engine
+    ctypedef struct EngineHooks:
+        void (*enter_python)(Engine *) noexcept
+        void (*leave_python)(Engine *) noexcept
+        int (*run_queued_in_python)(Engine *, const Request *) noexcept
+        void (*postpone_transaction)(Engine *, size_t, const Request *, int) noexcept
+        void (*end_atomic_in_python)(Engine *) noexcept
+        void (*log_nested_request)(Engine *, const Request *, uint64_t) noexcept
+        void (*count_error)(Engine *, const Command *, const char *, size_t) noexcept
+        void (*notify_observers)(Engine *, const KeyEvent *) noexcept
+        void (*record_tracked_read)(Engine *, const Request *) noexcept
+        int (*queue_request)(Engine *, const Request *) noexcept
+        int (*end_transaction)(Engine *) noexcept
     ctypedef struct Engine:
         Call call
-        PyObject *channels
-        PyObject *patterns
-        PyObject *broadcast
-        PyObject *cluster_nodes
+        EngineHooks hooks
+        void *dispatcher
         const unsigned char *served
         const unsigned char *readable
         const unsigned char *migrating
-        bint readonly, reads_allowed, writes_allowed
+        bint reads_allowed, writes_allowed, may_expire
+        void *link
         const AclRules *acl
-        PyObject **observed_keys
-        int observer_count
-        PyObject *database
-        int64_t hits, misses, changes
-        int64_t evicted, heap_max
+        int64_t database_index
+        int excluded_traits
+        bint readonly, has_transaction, is_queueing, is_tracked, receives_pushes
+        bint must_return, must_log, is_blocked, has_ready_keys
+        PyObject *deferred
+        int log_index
+        RequestCost last_cost
+        Buffer stream, atomic
+        bint has_propagated, is_atomic_in_python
+        int atomic_depth, atomic_count
+        int64_t heap_max, evict_reached
         int evict_policy, samples
         uint64_t evict_ticks
-        int64_t evict_reached
         bint lazy_eviction
-        TrackingFilter tracking
-        double ns_per_tick
-        bint tracks_latency, must_log
-        int timing_group, log_index
-        RequestCost log_threshold, last_cost
-        SlotCosts costs
+        int64_t hits, misses, changes, evicted, expired
         Command *unflushed_commands
-        Buffer stream
+        double ns_per_tick
+        bint tracks_latency
+        RequestCost log_threshold
+        int timing_group
+        SlotCosts costs
+        TrackingFilter tracking
         Batch batch
+    uint64_t ticks_now()
+
+cdef extern from "net/requests.h":
     void parse_batch(Engine *engine, const char *chunk, size_t size, size_t offset)
     ctypedef struct ReceivedChunk:
         const char *chunk
         ssize_t size
         const SlotTables *slots
     void prefetch_first_requests(Engine *engine, ReceivedChunk *chunks, int count)
+
+cdef extern from "net/execute.h":
     int execute_batch(Engine *engine, int first, const char *chunk)
-    bint execute_script_call(Engine *engine, Request *request, const Table *table)
-    void record_latency(const Engine *engine, uint64_t *histogram, uint64_t ticks, int calls)
-    bint evict_keys(Engine *engine)
+    int execute_retry(Engine *engine, Request *request)
     bint needs_slow_path(const Engine *engine, const Request *request)
-    uint64_t ticks_now()
+    bint evict_keys(Engine *engine)
+    bint prepare_transaction(Engine *engine, const Request *requests, int count)
+    int run_transaction(Engine *engine, Request *requests, int count, const char *chunk)

@@ -21,6 +21,16 @@ cdef list args_to_list(const Request *request, int first):
     return [PyBytes_FromStringAndSize(request.argv[i].data, request.argv[i].size) for i in range(first, request.argc)]
 
 
+cdef int list_to_request(list args, Request *request, Slice *argv) except -1:
+    """Make `request` borrow the bytes of `args`. `argv` must have space for them."""
+    cdef int i
+    memset(request, 0, sizeof(Request))
+    request.argc, request.argv = len(args), argv
+    for i in range(request.argc):
+        argv[i] = Slice(PyBytes_AS_STRING(args[i]), PyBytes_GET_SIZE(args[i]))
+    return 0
+
+
 cdef void free_call_buffers(Call *call) noexcept:
     """Free the buffers that handlers fill."""
     free(call.rewritten.data)
@@ -28,6 +38,17 @@ cdef void free_call_buffers(Call *call) noexcept:
     free(call.retry_args.data)
 
 
+cdef int WRITE_FLAG, READONLY_FLAG, MAY_REPLICATE_FLAG, NOSCRIPT_FLAG, BLOCKING_FLAG, UNQUEUEABLE_FLAGS
+cdef tuple STATEFUL_GROUPS = ("cluster", "connection", "pubsub", "transactions")
+# The traits that follow from a command's name. NOT_WHILE_SUBSCRIBED is inverted here, because nearly all commands have it.
+cdef dict NAMED_TRAITS = {
+    "multi": IS_MULTI | IS_METERED_IN_PYTHON,
+    "exec": IS_EXEC | ENDS_TRANSACTION | IS_METERED_IN_PYTHON,
+    "discard": ENDS_TRANSACTION,
+    "spublish": IS_QUEUEABLE | IS_METERED_IN_PYTHON,
+    **dict.fromkeys(("echo", "ping", "publish", "time", "unwatch"), IS_QUEUEABLE),
+    **dict.fromkeys(("subscribe", "unsubscribe"), NOT_WHILE_SUBSCRIBED),
+}
 cdef object loaded_commands = None  # the CommandTable whose commands the native table borrows
 
 
@@ -36,8 +57,11 @@ cdef int load_command_metadata(commands) except -1:
 
     A command that has been renamed or disabled is left to Python.
     """
-    global loaded_commands
+    global loaded_commands, WRITE_FLAG, READONLY_FLAG, MAY_REPLICATE_FLAG, NOSCRIPT_FLAG, BLOCKING_FLAG, UNQUEUEABLE_FLAGS
+    from hashslot.node.engine.registry import Flag
     cdef int i
+    WRITE_FLAG, READONLY_FLAG, MAY_REPLICATE_FLAG = Flag.WRITE, Flag.READONLY, Flag.MAY_REPLICATE
+    NOSCRIPT_FLAG, BLOCKING_FLAG, UNQUEUEABLE_FLAGS = Flag.NOSCRIPT, Flag.BLOCKING, Flag.NO_MULTI | Flag.ASKING | Flag.ADMIN
     clear_command_cache()
     for i in range(command_count):
         command_table[i].python, command_table[i].histogram = NULL, NULL
@@ -58,13 +82,15 @@ cdef int load_command(declared) except -1:
     if command == NULL:
         return 0
     if command.last_request == NULL:
-        last_request = name.split(b"|")
+        last_request = tuple(name.split(b"|"))
         Py_INCREF(last_request)
         command.last_request = <PyObject *>last_request
     command.python = <PyObject *>declared
     command.args_min, command.args_max = declared.min_args, min(declared.max_args, 1 << 30)
     command.key_index, command.is_quick = declared.key_index, declared.is_constant_time
     command.traits = find_traits(declared)
+    if command.handler == NULL:
+        command.flags = CMD_WRITE if <int>declared.flags & (WRITE_FLAG | MAY_REPLICATE_FLAG) else 0
     command.spec_count = 0
     for spec in declared.keys[:1 if command.traits & HAS_UNKNOWN_KEYS else KEY_SPECS_MAX]:
         to, keyword = &command.specs[command.spec_count], spec.keyword.encode()[:sizeof(to.keyword) - 1]
@@ -77,9 +103,22 @@ cdef int load_command(declared) except -1:
 
 cdef int find_traits(declared) except -1:
     """Return the traits (net/command_table.h) of the Python `Command` `declared`."""
-    cdef int traits = IS_CONTAINER if declared.subcommands else 0
+    cdef int flags = declared.flags, traits = NAMED_TRAITS.get(declared.name, 0) ^ NOT_WHILE_SUBSCRIBED
+    cdef bint is_script = declared.group == "scripting"
+    if declared.subcommands:
+        traits |= IS_CONTAINER
     if declared.find_keys is not None or len(declared.keys) > KEY_SPECS_MAX:
         traits |= HAS_UNKNOWN_KEYS
+    if flags & NOSCRIPT_FLAG:
+        traits |= IS_NOSCRIPT if traits & (IS_MULTI | IS_EXEC) else IS_NOSCRIPT | NEEDS_CONNECTION
+    if flags & BLOCKING_FLAG:
+        traits |= IS_BLOCKING
+    if flags & READONLY_FLAG and declared.keys and not is_script:
+        traits |= IS_TRACKABLE
+    if is_script:
+        traits |= IS_METERED_IN_PYTHON
+    if (declared.keys or flags & READONLY_FLAG) and declared.group not in STATEFUL_GROUPS and not flags & UNQUEUEABLE_FLAGS:
+        traits |= IS_QUEUEABLE
     return traits
 
 
@@ -87,3 +126,9 @@ def list_native_commands():
     """Return the names of the commands that have a native handler, such as "get" and "xgroup|create"."""
     cdef int i
     return [command_table[i].name.decode().lower() for i in range(command_count) if command_table[i].handler != NULL]
+
+
+cdef int register_handler(const char *name, Handler handler) except -1:
+    """Give the command `name` a handler that is written in Cython and changes no data."""
+    declare_command(name).handler = handler
+    return 0

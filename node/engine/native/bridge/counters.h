@@ -4,11 +4,11 @@
 #define HASHSLOT_BRIDGE_COUNTERS_H
 #include "bridge/pyclass.h"
 
-enum { CALLS, NSEC };
+enum { CALLS, NSEC, NATIVE_CALLS };
 
-static ClassLayout COMMAND = {"hashslot.node.engine.registry", "Command", {"calls", "nsec"}, NULL, {0}};
+static ClassLayout COMMAND = {"hashslot.node.engine.registry", "Command", {"calls", "nsec", "native_calls"}, NULL, {0}};
 
-enum { INPUT_BYTES, OUTPUT_BYTES, READS, WRITES, HITS, MISSES, EVICTED, ITERATIONS, ITERATIONS_NS, STATS_ATTRS };
+enum { INPUT_BYTES, OUTPUT_BYTES, READS, WRITES, HITS, MISSES, EVICTED, EXPIRED, ITERATIONS, ITERATIONS_NS, STATS_ATTRS };
 
 static ClassLayout STATS = {
     "hashslot.node.engine.stats",
@@ -21,6 +21,7 @@ static ClassLayout STATS = {
         "keyspace_hits",
         "keyspace_misses",
         "evicted_keys",
+        "expired_keys",
         "event_loop_cycles",
         "event_loop_ns",
     },

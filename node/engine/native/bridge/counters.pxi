@@ -41,8 +41,8 @@ cdef class NativeCounters:
         """Add all pending counts to their Python objects and reset them."""
         cdef int attr
         self.pending[HITS], self.pending[MISSES] = engine.hits, engine.misses
-        self.pending[EVICTED] = engine.evicted
-        engine.hits = engine.misses = engine.evicted = 0
+        self.pending[EVICTED], self.pending[EXPIRED] = engine.evicted, engine.expired
+        engine.hits = engine.misses = engine.evicted = engine.expired = 0
         for attr in range(STATS_ATTRS):
             attr_add_int(self.stats, &STATS, attr, self.pending[attr])
             self.pending[attr] = 0
@@ -57,6 +57,7 @@ cdef class NativeCounters:
     cdef int flush_command(self, Engine *engine, Command *command) except -1:
         """Add a command's pending calls and time to its Python object and reset them."""
         attr_add_int(<object>command.python, &COMMAND, CALLS, command.calls)
+        attr_add_int(<object>command.python, &COMMAND, NATIVE_CALLS, command.calls)
         attr_add_int(<object>command.python, &COMMAND, NSEC, self.ticks_to_ns(command.ticks))
         if command.histogram == NULL:  # no histogram yet: record these first calls at their average duration
             histogram = (<object>command.python).get_or_create_histogram()

@@ -24,11 +24,12 @@ cdef class NativeSettings:
     cdef Limits limits
     cdef size_t query_max  # client-query-buffer-limit: the maximum size of an incomplete request
     cdef long gather_ns  # how long to wait for more requests (net/read_batcher.pxi)
+    cdef bint import_mode
     cdef object config
 
     def __cinit__(self, config):
         self.config = config
-        for name in (*LIMIT_SETTINGS, "client_query_buffer_limit", "client_gather_us"):
+        for name in (*LIMIT_SETTINGS, "client_query_buffer_limit", "client_gather_us", "import_mode"):
             config.on_change(name.replace("_", "-"), self)
         self(None)
 
@@ -36,4 +37,5 @@ cdef class NativeSettings:
         """Reload all settings. This is the change listener; `value` is ignored."""
         load_limits(&self.limits, self.config)
         self.query_max = self.config.client_query_buffer_limit
+        self.import_mode = self.config.import_mode
         self.gather_ns = 1000 * self.config.client_gather_us

@@ -149,7 +149,7 @@ int parse_int64(const char *text, size_t size, int64_t *number) {
 int is_keyword(const Slice *arg, const char *keyword) {
     size_t pos = 0;
     for (; pos < arg->size && keyword[pos]; pos++)
-        if ((arg->data[pos] & ~32) != keyword[pos] && arg->data[pos] != keyword[pos]) return 0;
+        if (arg->data[pos] != keyword[pos] && (keyword[pos] < 'A' || (arg->data[pos] & ~32) != keyword[pos])) return 0;
     return pos == arg->size && !keyword[pos];
 }
 

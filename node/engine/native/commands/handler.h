@@ -105,6 +105,8 @@ typedef struct {
     int is_observed;      /* whether anything needs the events of key_modified */
     int has_hidden_slots; /* whether `slots` holds keys that clients must not see (`Database.hidden`) */
     Buffer *out;          /* the client's replies */
+    PyObject *client;     /* the Client whose request this is; NULL in tests */
+    void *scripting;      /* the state of the script engine */
     PyObject *chunk;      /* the bytearray that holds the request if it has a long argument, otherwise NULL */
 
     int64_t hits, misses; /* keyspace hits and misses of a read */

@@ -19,7 +19,6 @@ def run_handler(Keyspace keyspace, list args, int64_t now_ms=0, int resp=2, dict
     cdef Request *request = &engine.batch.requests[0]
     cdef Buffer out = Buffer(NULL, 0, 0)
     cdef Limits call_limits = dict(DEFAULT_LIMITS, **(limits or {}))
-    cdef int i
     if engine == NULL:
         raise MemoryError
     try:
@@ -28,9 +27,7 @@ def run_handler(Keyspace keyspace, list args, int64_t now_ms=0, int resp=2, dict
             load_command_metadata(COMMANDS)
         call.slots, call.now_ms, call.resp, call.out, call.limits = &keyspace.slots, now_ms, resp, &out, &call_limits
         call.propagates = call.is_observed = True
-        request.argc, request.argv = min(len(args), BATCH_ARGS_MAX), engine.batch.arguments
-        for i in range(request.argc):
-            request.argv[i] = Slice(PyBytes_AS_STRING(args[i]), PyBytes_GET_SIZE(args[i]))
+        list_to_request(args[:BATCH_ARGS_MAX], request, engine.batch.arguments)
         request.command = lookup_command(request.argv, request.argc)
         locate_first_key(call.slots, request)
         if not can_run_alone(call, request) or request.command.handler(call, request) == DECLINED:
@@ -45,7 +42,7 @@ def run_handler(Keyspace keyspace, list args, int64_t now_ms=0, int resp=2, dict
 cdef bint can_run_alone(Call *call, Request *request) noexcept:
     """Return whether a request has a handler that needs no client, and passes the dispatcher's checks of its arguments."""
     cdef Command *command = request.command
-    if command.handler == NULL or command.flags & CMD_SCRIPT or not command.args_min <= request.argc <= command.args_max:
+    if command.handler == NULL or command.traits & IS_NOSCRIPT or not command.args_min <= request.argc <= command.args_max:
         return False
     return not command.key_index or (request.table != NULL and has_single_slot(call.slots, request))
 

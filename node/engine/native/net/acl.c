@@ -14,7 +14,8 @@ int acl_allows(const AclRules *acl, const Request *r) {
     int access = acl->needs[r->command - command_table];
     if (access == CHECK_IN_PYTHON) return 0;
     if (access == NO_KEYS || acl->all_keys) return 1;
-    if (!r->first_key) return 0;
+    if (!r->first_key)
+        return r->command->flags & CMD_SCRIPT && r->argc > 2 && r->argv[2].size == 1 && r->argv[2].data[0] == '0';
     FOR_EACH_KEY (r, i)
         if (!allows_key(acl, &r->argv[i], access)) return 0;
     return 1;

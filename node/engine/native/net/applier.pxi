@@ -37,17 +37,16 @@ cdef class ReplicationApplier:
         cdef int64_t heap_max
         if (client.slow_path_flags | service.node.slow_path_flags) & ~self.ignored_flags:
             return start
-        service.refresh()
-        service.writes_allowed = not service.observers or service.load_observed_keys()
-        service.select_database(client.database)
+        service.select_primary(client, &self.discarded_replies)
         engine.call.now_ms = service.context.now_ms
-        engine.call.resp, engine.call.out, engine.call.propagates = 2, &self.discarded_replies, False
-        engine.acl = NULL
         engine.served = <const unsigned char *>PyBytes_AS_STRING(EVERY_SLOT)
         heap_max, engine.heap_max = engine.heap_max, NO_LIMIT  # a replica never refuses or evicts for its primary's writes
         offset = self.apply_batches(engine, PyBytes_AS_STRING(data), PyBytes_GET_SIZE(data), start)
         engine.served, engine.heap_max = served, heap_max
         service.flush_to_python()
+        if engine.has_ready_keys:
+            engine.has_ready_keys = False
+            service.node.blocking.serve_ready_keys()
         return offset
 
     cdef size_t apply_batches(self, Engine *engine, const char *chunk, size_t size, size_t start) noexcept:
@@ -63,6 +62,6 @@ cdef class ReplicationApplier:
             self.discarded_replies.size = 0
             if count:
                 offset = engine.batch.requests[count - 1].end
-            if count < engine.batch.count or not count:
+            if count < engine.batch.count or not count or engine.has_ready_keys:
                 break
         return offset

@@ -15,13 +15,13 @@ typedef struct {
 /* A command's metadata and counters. */
 struct Command {
     Handler handler;        /* NULL if it has none */
-    int flags;              /* those of its HandlerSpec */
+    int flags;              /* those of its HandlerSpec; without a handler, CMD_WRITE if it may write */
     int args_min, args_max; /* including the command name */
     int key_index;          /* the position of its only key; 0 if it has no keys; -1 if the key specs must be applied */
     int is_quick;           /* its cost is small and independent of the size of the data */
     int traits;             /* see below */
     PyObject *python;       /* its Python Command, borrowed from the command table; NULL if renamed or disabled */
-    PyObject *last_request; /* the list [name], recorded as a client's last request; owned */
+    PyObject *last_request; /* the tuple (name,), recorded as a client's last request; owned */
     int64_t calls, ticks;   /* not flushed to Python yet */
     uint64_t *histogram;    /* latency buckets (node/engine/histogram.py); NULL until Python has created them */
     Command *next;          /* the next command with unflushed counters */
@@ -34,10 +34,16 @@ struct Command {
 enum {
     IS_CONTAINER = 1,     /* argv[1] names a subcommand */
     HAS_UNKNOWN_KEYS = 2, /* only Python can find all its keys; a handler must decline if there are several */
-    IS_WRITE = 4,
-    IS_NOSCRIPT = 8,
-    IS_QUEUEABLE = 16, /* inside MULTI it is queued, and a native EXEC can run it, in Python if necessary */
-    IS_TRACKABLE = 32, /* CLIENT TRACKING records the keys that it reads */
+    IS_NOSCRIPT = 4,
+    IS_QUEUEABLE = 8,  /* inside MULTI it is queued, and a native EXEC can run it, in Python if necessary */
+    IS_TRACKABLE = 16, /* CLIENT TRACKING records the keys that it reads */
+    IS_BLOCKING = 32,
+    IS_METERED_IN_PYTHON = 64,  /* only Python can add it to CLUSTER SLOT-STATS */
+    NEEDS_CONNECTION = 128,     /* its handler changes the client's state or runs a script */
+    NOT_WHILE_SUBSCRIBED = 256, /* a subscribed RESP2 client may not send it, or gets a different reply */
+    IS_MULTI = 512,
+    IS_EXEC = 1024,
+    ENDS_TRANSACTION = 2048, /* EXEC and DISCARD */
 };
 
 /* Stands for a name that only Python can resolve or reject. */

@@ -13,7 +13,9 @@ cdef class NativeTransport:
     cdef object client  # the node's Client object
     cdef object database  # this and `resp` are copied from the client after each slow-path request
     cdef int resp
-    cdef bint readonly  # whether the client has sent READONLY
+    cdef int64_t flags  # the client's SlowPathFlags
+    cdef bint has_transaction  # whether the client is in MULTI or watches keys
+    cdef object blocked_on  # the Deferred of a request that was blocked natively, until anything else happens to the client
     cdef FastPathAcl acl  # the user's permissions; None if unrestricted
     cdef Command *last_command  # the command recorded as the client's last; NULL if Python recorded it
     cdef size_t stream_end  # where this client's writes end in the pending replication stream; 0 if there are none
@@ -38,6 +40,7 @@ cdef class NativeTransport:
         self.service = service
         self.connection = self.protocol = connection
         self.client = connection.client
+        self.client.native_transport = self
         self.reading = True
         self.high_water = HIGH_WATER
 
@@ -73,8 +76,8 @@ cdef class NativeTransport:
         self.fast_path_allowed = fast_path_allowed and self.reading
         self.last_command = NULL
         self.database, self.resp = self.client.database, self.client.resp
-        self.readonly = self.client.slow_path_flags & self.service.readonly_flag
-        self.acl = self.client.grant
+        self.flags, self.has_transaction = self.client.slow_path_flags, self.client.transaction is not None
+        self.acl, self.blocked_on = self.client.grant, None
         return 0
 
     cdef int serve(self, const char *data, size_t size) except -1:
@@ -196,7 +199,7 @@ cdef class NativeTransport:
 
     def reconsider(self):
         """Send the client's next request to the slow path, because another client may have changed its state."""
-        self.fast_path_allowed = False
+        self.fast_path_allowed, self.blocked_on = False, None
 
     # The asyncio transport interface ---------------------------------------------------------------------------------------
 

@@ -22,10 +22,10 @@ cdef class NativeService:
     cdef NativeCounters counters
     cdef ReplicationFeed feed
     cdef NativeSettings settings
+    cdef Dispatcher dispatcher
     cdef object node, context, observers, loop, guard, send_stream
     cdef object aof_tail  # the end of the AOF; says whether replies must wait for the disk
     cdef object database  # the database that `engine` points to; None if it must be selected again
-    cdef object broadcast  # sends a pub/sub message to the other cluster nodes
     cdef object database_index  # the index of `database`, as a Python int
     cdef object now  # the time of this iteration in Unix ms, as a Python int
     cdef object served, readable, migrating  # memoryviews that keep the per-slot tables from being reallocated
@@ -35,7 +35,7 @@ cdef class NativeService:
     cdef public int64_t time_slice_factor  # multiplies each client's time slice: 1, except in tests (0 gives the minimum)
     cdef int clock  # ID of the system clock that the guard uses
     cdef bint fast_path_allowed  # whether the node's state allows the fast path at all
-    cdef int64_t readonly_flag  # SlowPathFlags.READONLY
+    cdef int64_t readonly_flag, queueing_flag, subscribed_flag, tracked_flag  # members of SlowPathFlags
     cdef int64_t ignored_flags  # SlowPathFlags.RECORDING_ACCESS: native handlers record key accesses themselves
     cdef bint writes_allowed  # whether write commands may take the fast path
     cdef int64_t read_only_flags  # SlowPathFlags.REPLICA and OUT_OF_MEMORY: reads still take the fast path
@@ -52,7 +52,6 @@ cdef class NativeService:
     cdef int64_t ended_ns  # when all requests of this iteration had been executed
     cdef uint64_t start_ticks  # when this iteration began
     cdef uint64_t slice_ticks  # how long one client may be served in an iteration
-    cdef ScriptFastPath scripting
     cdef list pending_links  # links with output to send at the end of the iteration
     cdef HeldReplies held_replies  # links whose output waits for write confirmation
     cdef Buffer[SPARE_BUFFERS_MAX] spare_buffers
@@ -79,21 +78,16 @@ cdef class NativeService:
         self.engine.ns_per_tick = self.counters.ns_per_tick
         self.settings = NativeSettings(node.config)
         self.engine.call.limits = &self.settings.limits
-        self.engine.channels = <PyObject *>node.pubsub.channels  # the node owns both dicts for its lifetime
-        self.engine.patterns = <PyObject *>node.pubsub.patterns
-        if node.cluster is not None:
-            self.broadcast = node.broadcast_message
-            self.engine.broadcast = <PyObject *>self.broadcast
-            self.engine.cluster_nodes = <PyObject *>node.cluster.gossip.members.all_members
+        self.dispatcher = Dispatcher(self, node)
         from hashslot.node.engine.client import SlowPathFlags
-        self.readonly_flag = int(SlowPathFlags.READONLY)
+        self.readonly_flag, self.queueing_flag = int(SlowPathFlags.READONLY), int(SlowPathFlags.QUEUEING)
+        self.subscribed_flag, self.tracked_flag = int(SlowPathFlags.SUBSCRIBED), int(SlowPathFlags.TRACKED)
         self.ignored_flags = int(SlowPathFlags.RECORDING_ACCESS)
         self.read_only_flags = int(SlowPathFlags.REPLICA | SlowPathFlags.OUT_OF_MEMORY)
         self.measured_flag, self.exporting_flag = int(SlowPathFlags.MEASURED), int(SlowPathFlags.EXPORTING)
         self.migrating = memoryview(node.migrations.slow_path_slots)
         self.engine.heap_max = self.check_after_bytes = NO_LIMIT
         self.pending_links, self.held_replies = [], HeldReplies(self)
-        self.scripting = ScriptFastPath(self, node)
         self.time_slice_factor = 1
         load_command_metadata(node.commands)
         node.memory.native = node.tracking.native = self
@@ -107,6 +101,7 @@ cdef class NativeService:
         if self.engine != NULL:
             free_call_buffers(&self.engine.call)
             free(self.engine.stream.data)
+            free(self.engine.atomic.data)
             tracking_clear_keys(&self.engine.tracking)
             free(self.engine.tracking.prefixes.data)
             free(self.engine.tracking.changed.data)
@@ -160,9 +155,10 @@ cdef class NativeService:
         self.fast_path_allowed = not flags & ~self.read_only_flags
         self.feed.refresh()
         self.engine.call.propagates = self.feed.propagates
-        self.engine.reads_allowed = not self.context.notifies_misses
-        self.engine.observer_count = 0
-        self.writes_allowed = not flags and (not self.observers or self.load_observed_keys())
+        self.engine.reads_allowed = self.fast_path_allowed and not self.context.notifies_misses
+        self.engine.call.is_observed = len(self.observers) > 0
+        self.writes_allowed = not flags and (not self.observers or self.dispatcher.can_notify_observers())
+        self.engine.may_expire = self.writes_allowed and self.engine.migrating == NULL and not self.settings.import_mode
         if self.guard is not None:
             until_ns = attr_get_time_ns(self.guard, &GUARD, LEASE_END)
             if until_ns != self.lease_end_ns:
@@ -180,22 +176,6 @@ cdef class NativeService:
         costs.received = <uint64_t *><size_t>received.buffer_info()[0]
         costs.sent = <uint64_t *><size_t>sent.buffer_info()[0]
         costs.replica_count = self.node.replication.replica_count
-        return True
-
-    cdef bint load_observed_keys(self) except -1:
-        """Give the engine the keys that observers watch.
-
-        Return False if one observes all keys, or if there are too many observers.
-        """
-        cdef int count = 0
-        for observer in self.observers:
-            keys = getattr(observer, "observed_keys", None)
-            if keys is None or count == OBSERVERS_MAX:
-                return False
-            if keys:
-                self.engine.observed_keys[count] = <PyObject *>keys  # borrowed: no Python code runs while it is used
-                count += 1
-        self.engine.observer_count = count
         return True
 
     cdef int update_lease(self, int64_t until_ns) except -1:
@@ -362,14 +342,14 @@ cdef class NativeService:
         self.flush_to_python()
         self.refresh()
         self.select_database(database)
-        if self.observers and not self.load_observed_keys():
+        if not self.dispatcher.can_notify_observers():
             return False
         self.feed.database = database
         engine.evict_ticks = min(ticks, <uint64_t>(ns / self.counters.ns_per_tick))
         if to_limit:
             engine.evict_reached = 0
         succeeded = evict_keys(engine) != 0
-        engine.evict_ticks = ticks
+        engine.evict_ticks, engine.has_propagated = ticks, False
         self.flush_to_python()
         self.database = None
         return succeeded
@@ -428,21 +408,21 @@ cdef class NativeService:
         tracking.active = tracking.key_count > 0 or tracking.prefixes.size > 0
 
     cdef int flush_invalidations(self) except -1:
-        """Pass the natively changed keys that clients may have cached to Python, which sends the invalidation messages."""
+        """Send the invalidation messages for the natively changed keys that clients may have cached."""
         cdef Buffer *changed = &self.engine.tracking.changed
         cdef size_t pos = 0
         cdef uint32_t size
-        cdef list keys = []
+        cdef Slice key
         cdef Py_ssize_t earlier_count = len(self.pending_links)
         while pos < changed.size:
             memcpy(&size, changed.data + pos, sizeof(size))
-            keys.append(PyBytes_FromStringAndSize(changed.data + pos + sizeof(size), size))
+            key = Slice(changed.data + pos + sizeof(size), size)
             pos += sizeof(size) + size
+            try:
+                self.dispatcher.tracking.invalidate(&key)
+            except Exception:
+                log.exception("Internal error while sending invalidation messages")
         changed.size = 0
-        try:
-            self.node.tracking.on_native_changes(keys)
-        except Exception:
-            log.exception("Internal error while sending invalidation messages")
         self.prioritize_invalidations(earlier_count)
         return 0
 
@@ -464,22 +444,84 @@ cdef class NativeService:
         self.feed.flush_to_python(self.engine)  # the pending stream holds commands for one database only
         call.slots, call.has_hidden_slots = database_tables(database), bool(database.hidden)
         self.database, self.database_index = database, database.index
-        self.engine.database = <PyObject *>self.database_index
+        self.engine.database_index = self.database_index
         # A snapshot without a bucket bit must see new keys too, so all writes take the slow path.
         self.engine.writes_allowed = self.writes_allowed and not call.slots.snapshot_bits & BUCKET_ADDRESS
+        self.engine.may_expire = self.engine.may_expire and self.engine.writes_allowed
         self.engine.evict_policy = self.evict_policy if self.only_database == database.index else 0
         return 0
 
     cdef int select_client(self, NativeTransport link) except -1:
-        """Point the engine at the database, reply buffer, protocol and permissions of a client."""
+        """Point the engine at the database, reply buffer, protocol, permissions and state of a client."""
+        cdef Engine *engine = self.engine
         if link.database is not self.database:
             self.select_database(link.database)
-        self.engine.call.resp, self.engine.call.out, self.engine.readonly = link.resp, &link.out, link.readonly
-        self.engine.acl = NULL if link.acl is None else &link.acl.rules
+        engine.link, engine.call.client = <void *>link, <PyObject *>link.client
+        engine.call.resp, engine.call.out, engine.has_transaction = link.resp, &link.out, link.has_transaction
+        engine.acl = NULL if link.acl is None else &link.acl.rules
+        self.load_client_flags(link.flags)
+        self.provide_output_buffer(link)
+        return 0
+
+    cdef int select_primary(self, client, Buffer *replies) except -1:
+        """Point the engine at the client through which this node applies its primary's stream or the AOF."""
+        cdef Engine *engine = self.engine
+        self.refresh()
+        self.writes_allowed = self.dispatcher.can_notify_observers()
+        self.select_database(client.database)
+        engine.link, engine.call.client, engine.acl = NULL, <PyObject *>client, NULL
+        engine.call.resp, engine.call.out, engine.call.propagates = 2, replies, False
+        engine.has_transaction = engine.may_expire = False
+        engine.reads_allowed = not self.context.notifies_misses
+        self.load_client_flags(0)
+        engine.excluded_traits |= NEEDS_CONNECTION
+        return 0
+
+    cdef inline void load_client_flags(self, int64_t flags) noexcept:
+        """Give the engine what follows from the SlowPathFlags of the current client."""
+        cdef Engine *engine = self.engine
+        engine.readonly, engine.is_queueing = flags & self.readonly_flag != 0, flags & self.queueing_flag != 0
+        engine.is_tracked = flags & self.tracked_flag != 0
+        engine.receives_pushes = flags & (self.tracked_flag | self.subscribed_flag) != 0
+        engine.excluded_traits = IS_METERED_IN_PYTHON if engine.costs.ns != NULL else 0
+        if engine.receives_pushes:
+            engine.excluded_traits |= IS_BLOCKING
+            if flags & self.subscribed_flag and engine.call.resp == 2:
+                engine.excluded_traits |= NOT_WHILE_SUBSCRIBED
+
+    cdef int set_client_flag(self, NativeTransport link, int64_t flag, bint enabled) except -1:
+        """Set or clear one of the SlowPathFlags of the current client."""
+        link.flags = link.flags | flag if enabled else link.flags & ~flag
+        attr_set_int(link.client, &CLIENT, SLOW_PATH_FLAGS, link.flags)
+        self.load_client_flags(link.flags)
+        self.engine.has_transaction = link.has_transaction
+        return 0
+
+    cdef inline void provide_output_buffer(self, NativeTransport link) noexcept:
+        """Give a link without a reply buffer a spare one, if there is one."""
         if link.out.data == NULL and self.spare_count:
             self.spare_count -= 1
             link.out = self.spare_buffers[self.spare_count]
-        return 0
+
+    cdef inline void release_empty_output(self, NativeTransport link) noexcept:
+        """Take back the reply buffer of a link that has nothing to send."""
+        if not link.out.size:
+            self.recycle_buffer(&link.out)
+
+    cdef bint push(self, NativeTransport link, const char *data, size_t size) except -1:
+        """Append a push message to the output of a link on the fast path.
+
+        Return False if Python must send it, because the output buffer limits may apply.
+        """
+        if link.closing or link.out.size - link.sent + size > link.high_water:
+            return False
+        self.provide_output_buffer(link)
+        if buffer_append(&link.out, data, size):
+            return False
+        self.counters.pending[OUTPUT_BYTES] += size
+        self.counters.pending[WRITES] += not link.is_queued
+        self.schedule_send(link)
+        return True
 
     cdef void recycle_buffer(self, Buffer *buffer) noexcept:
         """Retain a fully sent reply buffer for reuse, or free it. Leaves `buffer` empty."""
@@ -504,6 +546,8 @@ cdef class NativeService:
         link.missing = 0
         Py_INCREF(self.now)
         attr_set(link.client, &CLIENT, LAST_SEEN, self.now)
+        if not link.fast_path_allowed and link.connection is not None:  # it may have been woken or released since
+            link.refresh_client(link.connection.can_use_fast_path)
         while consumed < size and not link.closing and not self.out_of_time:
             if not (has_lease and self.fast_path_allowed and link.fast_path_allowed):
                 return consumed + self.pass_bytes_to_python(link, chunk + consumed, size - consumed)
@@ -524,37 +568,50 @@ cdef class NativeService:
         Stops early if a request takes the client or the node off the fast path.
         """
         cdef Engine *engine = self.engine
-        cdef size_t reply_start, stream_start
         cdef Table *tables
         cdef int index = 0, first
         while index < engine.batch.count and self.fast_path_allowed and link.fast_path_allowed:
-            first, reply_start, stream_start = index, link.out.size, engine.stream.size
-            index = execute_batch(engine, index, chunk)
-            if index > first:
-                link.total_requests += index - first
-                if engine.stream.size > stream_start:
-                    self.feed.record_writer(engine, link)
-                self.record_replies(link, reply_start, engine.batch.requests[index - 1].command)
-                if engine.must_log:
-                    self.log_request(link, &engine.batch.requests[engine.log_index], engine.last_cost)
-                    self.select_client(link)
-                    continue
-            if index < engine.batch.count:
-                if engine.call.unsaved_key.data != NULL and self.save_key_for_snapshots():
-                    self.select_client(link)
-                    continue
-                if engine.batch.requests[index].argv[0].size == 7 and self.scripting.try_evalsha(
-                    link, &engine.batch.requests[index]
-                ):
-                    index += 1
-                    self.select_client(link)
-                    continue
-                tables = engine.call.slots.tables
+            first, tables = index, engine.call.slots.tables
+            index = self.execute_requests(link, index, chunk)
+            if index > first and engine.must_return:
+                self.dispatcher.finish_request(link, &engine.batch.requests[index - 1])
+            elif index == engine.batch.count:
+                break
+            elif engine.call.unsaved_key.data == NULL or not self.save_key_for_snapshots():
                 index = self.pass_requests_to_python(link, index)
-                self.select_client(link)
-                if engine.call.slots.tables != tables:
-                    break  # SELECT or FLUSHALL changed the tables, so the rest must be parsed again
+            self.select_client(link)
+            if engine.call.slots.tables != tables:
+                break  # SELECT or FLUSHALL changed the tables, so the rest must be parsed again
+        self.release_empty_output(link)
         return engine.batch.requests[index - 1].end
+
+    cdef int execute_requests(self, NativeTransport link, int first, const char *chunk) except -1:
+        """Call `execute_batch`, account for the requests that it has executed, and return its result."""
+        cdef Engine *engine = self.engine
+        cdef size_t reply_start = link.out.size
+        cdef bint is_buffering = engine.receives_pushes
+        if is_buffering:
+            self.dispatcher.pubsub.begin_buffering(link)
+        cdef int index = execute_batch(engine, first, chunk)
+        cdef Command *last = engine.batch.requests[index - 1].command if index > first else NULL
+        if is_buffering:
+            self.dispatcher.pubsub.end_buffering(link, last)
+        self.record_writes()
+        link.total_requests += index - first
+        if link.out.size > reply_start:
+            self.record_replies(link, reply_start)
+        if last != NULL and link.last_command != last:
+            link.last_command = last
+            Py_INCREF(<object>last.last_request)
+            attr_set(link.client, &CLIENT, LAST_REQUEST, <object>last.last_request)
+        return index
+
+    cdef inline int record_writes(self) except -1:
+        """Attribute what has been added to the pending replication stream to the current client."""
+        if self.engine.has_propagated:
+            self.engine.has_propagated = False
+            self.feed.record_writer(self.engine, <NativeTransport>self.engine.link)
+        return 0
 
     cdef bint save_key_for_snapshots(self) except -1:
         """Let Python save the key that a request is about to change for running snapshots.
@@ -576,11 +633,8 @@ cdef class NativeService:
         )
         return bucket == NULL or not is_snapshot_pending(slots, bucket[0])
 
-    cdef int record_replies(self, NativeTransport link, size_t reply_start, Command *last) except -1:
-        """Account for the native replies from offset `reply_start` of the link's buffer, and schedule them for sending.
-
-        `last` is the last command that was executed.
-        """
+    cdef int record_replies(self, NativeTransport link, size_t reply_start) except -1:
+        """Account for the native replies from offset `reply_start` of the link's buffer, and schedule them for sending."""
         if not link.has_new_replies:
             link.has_new_replies = True
             link.new_replies_start = reply_start
@@ -588,10 +642,6 @@ cdef class NativeService:
         link.needs_confirmation = link.needs_confirmation or self.feed.has_unsent
         self.counters.pending[OUTPUT_BYTES] += link.out.size - reply_start
         self.check_after_bytes -= link.out.size - reply_start
-        if link.last_command != last:
-            link.last_command = last
-            Py_INCREF(<object>last.last_request)
-            attr_set(link.client, &CLIENT, LAST_REQUEST, <object>last.last_request)
         return self.schedule_send(link)
 
     cdef int pass_requests_to_python(self, NativeTransport link, int index) except -1:
@@ -604,7 +654,7 @@ cdef class NativeService:
         cdef list requests = [request_to_list(&engine.batch.requests[index])]
         self.needs_event_loop = True
         index += 1
-        while index < engine.batch.count and needs_slow_path(engine, &engine.batch.requests[index]):
+        while index < engine.batch.count and not engine.is_queueing and needs_slow_path(engine, &engine.batch.requests[index]):
             requests.append(request_to_list(&engine.batch.requests[index]))
             index += 1
         self.flush_to_python()

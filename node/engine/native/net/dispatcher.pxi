@@ -1,0 +1,238 @@
+# Connects the dispatcher in C (net/execute.h) to the state that Python objects hold.
+#
+# Transactions, blocked clients, subscriptions and tracked keys exist only once, in the objects of node/clients/. The fast
+# path reads and changes those objects directly, without running Python code, so either side can continue what the other
+# has begun.
+
+
+@cython.final
+cdef class Dispatcher:
+    """Implements `EngineHooks`, and finishes the requests after which `execute_batch` has returned early."""
+
+    cdef NativeService service
+    cdef Engine *engine
+    cdef object node, context
+    cdef list observers
+    cdef NativeTransactions transactions
+    cdef NativeBlocking blocking
+    cdef NativePubSub pubsub
+    cdef NativeTracking tracking
+    cdef object atomic  # the ExitStack that holds `Node.propagate_atomically` open, or None
+    cdef bytes reply_so_far  # the start of the reply to a suspended EXEC
+    cdef list postponed  # its remaining requests, as (Command, arguments)
+
+    def __cinit__(self, NativeService service, node):
+        cdef EngineHooks *hooks = &service.engine.hooks
+        self.service, self.engine, self.node, self.context = service, service.engine, node, node.context
+        self.observers = node.observers
+        self.transactions, self.blocking = NativeTransactions(self, node), NativeBlocking(self, node)
+        self.pubsub, self.tracking = NativePubSub(self, node), NativeTracking(self, node)
+        self.reply_so_far, self.postponed = b"", []
+        self.engine.dispatcher = <void *>self
+        hooks.enter_python, hooks.leave_python = enter_python_hook, leave_python_hook
+        hooks.run_queued_in_python, hooks.postpone_transaction = run_queued_in_python, postpone_transaction
+        hooks.end_atomic_in_python, hooks.log_nested_request = end_atomic_in_python, log_nested_request
+        hooks.count_error, hooks.notify_observers, hooks.record_tracked_read = count_error, notify_observers, record_read
+        hooks.queue_request, hooks.end_transaction = queue_request, end_transaction
+
+    # Observers -------------------------------------------------------------------------------------------------------------
+
+    cdef bint can_notify_observers(self) except -1:
+        """Return whether the fast path can report everything that the node's observers need to know about writes."""
+        for observer in self.observers:
+            if observer is self.pubsub.notifier:
+                if self.pubsub.has_subscribers() and self.pubsub.needs_python_for_events():
+                    return False
+            elif not getattr(observer, "is_notified_natively", False):
+                return False
+        return True
+
+    cdef int set_observing(self, observer, bint enabled) except -1:
+        """Add `observer` to the node's observers, or remove it."""
+        if enabled:
+            if observer not in self.observers:
+                self.observers.append(observer)
+        elif observer in self.observers:
+            self.observers.remove(observer)
+        self.engine.call.is_observed = len(self.observers) > 0
+        return 0
+
+    # Running Python code in the middle of a request ------------------------------------------------------------------------
+
+    cdef int enter_python(self) except -1:
+        """Make Python's state complete, and let it continue the running transaction or script."""
+        cdef Engine *engine = self.engine
+        client, context = <object>engine.call.client, self.context
+        self.service.needs_event_loop = True
+        context.client, context.may_block = client, False
+        self.service.record_writes()
+        self.service.flush_to_python()
+        if not (engine.atomic_depth and self.service.feed.propagates):
+            return 0
+        if not engine.is_atomic_in_python:
+            self.atomic = ExitStack()
+            self.atomic.enter_context(self.node.propagate_atomically())
+            engine.is_atomic_in_python = True
+        return self.move_atomic_to_python()
+
+    cdef int move_atomic_to_python(self) except -1:
+        """Append the commands that the running transaction has propagated natively to those that Python has collected."""
+        cdef Engine *engine = self.engine
+        if engine.atomic_count:
+            self.node._atomic_batch += [(engine.database_index, args) for args in decode_commands(&engine.atomic)]
+            engine.atomic.size = engine.atomic_count = 0
+        return 0
+
+    cdef int leave_python(self) except -1:
+        """Reload the state that Python code may have changed. The reply buffer and protocol version stay as they are."""
+        cdef Engine *engine = self.engine
+        cdef Buffer *out = engine.call.out
+        cdef int resp = engine.call.resp
+        client = <object>engine.call.client
+        self.context.may_block = True
+        if engine.link == NULL:
+            self.service.select_primary(client, out)
+        else:
+            (<NativeTransport>engine.link).database = client.database
+            self.service.refresh()
+            self.service.select_client(<NativeTransport>engine.link)
+        engine.call.out, engine.call.resp = out, resp
+        if self.node.suppress_propagation:
+            engine.call.propagates = False
+        if self.blocking.ready_keys:
+            engine.has_ready_keys = engine.must_return = True
+        return 0
+
+    cdef int defer_reply(self, NativeTransport link) except -1:
+        """Hand the request whose script has been suspended to Python, which completes it."""
+        from hashslot.node.engine.suspended_request import SuspendedRequest
+        script_reply = <object>self.engine.deferred
+        Py_DECREF(script_reply)
+        self.engine.deferred, self.engine.has_ready_keys = NULL, False
+        request = SuspendedRequest(self.node, link.client, self.atomic or ExitStack(), self.reply_so_far, self.postponed)
+        self.atomic, self.reply_so_far, self.postponed = None, b"", []
+        request.wait_for(script_reply)
+        link.connection._defer(request.reply, [])
+        link.fast_path_allowed = False
+        return 0
+
+    cdef int finish_request(self, NativeTransport link, const Request *request) except -1:
+        """Do what is left after `request`, with which `execute_batch` has returned early."""
+        cdef Engine *engine = self.engine
+        if engine.must_log:
+            self.service.log_request(link, &engine.batch.requests[engine.log_index], engine.last_cost)
+        if engine.is_blocked:
+            self.blocking.block(link, request)
+        if engine.deferred != NULL:
+            self.defer_reply(link)
+        if engine.has_ready_keys:
+            self.blocking.serve_ready_keys()
+        return 0
+
+
+cdef inline Dispatcher get_dispatcher(Call *call):
+    """Return the dispatcher of the engine that `call` belongs to."""
+    return <Dispatcher>(<Engine *>call).dispatcher
+
+
+cdef inline NativeTransport get_link(Call *call):
+    """Return the link of the client whose request is running. Only for commands with the trait NEEDS_CONNECTION."""
+    return <NativeTransport>(<Engine *>call).link
+
+
+cdef list decode_commands(const Buffer *encoded):
+    """Return the commands that the fast path has encoded for propagation, each as a list of bytes."""
+    cdef char *ptr = encoded.data
+    cdef long count, size
+    cdef list commands = [], args
+    while ptr < encoded.data + encoded.size:
+        count, args = strtol(ptr + 1, &ptr, 10), []
+        for _ in range(count):
+            size = strtol(ptr + 3, &ptr, 10)
+            args.append(ptr[2 : 2 + size])
+            ptr += 2 + size
+        ptr += 2
+        commands.append(args)
+    return commands
+
+
+# EngineHooks ---------------------------------------------------------------------------------------------------------------
+
+cdef void enter_python_hook(Engine *engine) noexcept:
+    (<Dispatcher>engine.dispatcher).enter_python()
+
+
+cdef void leave_python_hook(Engine *engine) noexcept:
+    (<Dispatcher>engine.dispatcher).leave_python()
+
+
+cdef int run_queued_in_python(Engine *engine, const Request *request) noexcept:
+    """Run one command of a transaction in Python and append its reply. Return DONE, SUSPENDED, or 0 if out of memory."""
+    cdef Dispatcher self = <Dispatcher>engine.dispatcher
+    cdef bytes data
+    self.enter_python()
+    try:
+        reply = self.node.executor.run_for_native_exec(
+            <object>engine.call.client, <object>request.command.python, request_to_list(request)
+        )
+    finally:
+        self.leave_python()
+    if isinstance(reply, bytes):
+        return reply_raw(&engine.call, PyBytes_AS_STRING(reply), PyBytes_GET_SIZE(reply))
+    Py_INCREF(reply)
+    engine.deferred, engine.must_return = <PyObject *>reply, True
+    return SUSPENDED
+
+
+cdef void postpone_transaction(Engine *engine, size_t reply_start, const Request *rest, int count) noexcept:
+    """Set aside the reply of a suspended EXEC, from offset `reply_start` of the output, and its `count` remaining requests."""
+    cdef Dispatcher self = <Dispatcher>engine.dispatcher
+    cdef int i
+    self.reply_so_far = engine.call.out.data[reply_start : engine.call.out.size]
+    engine.call.out.size = reply_start
+    self.postponed = [(<object>rest[i].command.python, request_to_list(&rest[i])) for i in range(count)]
+
+
+cdef void end_atomic_in_python(Engine *engine) noexcept:
+    """Propagate a transaction whose commands Python has collected. That of a suspended script stays open."""
+    cdef Dispatcher self = <Dispatcher>engine.dispatcher
+    engine.is_atomic_in_python = False
+    self.move_atomic_to_python()
+    if engine.deferred == NULL:
+        atomic, self.atomic = self.atomic, None
+        self.enter_python()
+        try:
+            atomic.close()
+        finally:
+            self.leave_python()
+
+
+cdef void log_nested_request(Engine *engine, const Request *request, uint64_t ticks) noexcept:
+    """Report a slow command of a transaction or script, or a slow retry, to the command log."""
+    cdef Dispatcher self = <Dispatcher>engine.dispatcher
+    self.node.command_log.record(
+        <object>engine.call.client,
+        <object>request.command.python,
+        request_to_list(request),
+        self.service.counters.ticks_to_ns(ticks),
+    )
+
+
+cdef void count_error(Engine *engine, const Command *command, const char *text, size_t size) noexcept:
+    """Count the encoded error reply `text` of `command` in INFO."""
+    (<object>command.python).failed += 1
+    code = text[1 : size - 2].partition(b" ")[0].decode("utf-8", "surrogateescape")
+    (<Dispatcher>engine.dispatcher).node.stats.record_error(code)
+
+
+cdef void notify_observers(Engine *engine, const KeyEvent *event) noexcept:
+    """Report a change to WATCH, blocked clients and keyspace notifications."""
+    cdef Dispatcher self = <Dispatcher>engine.dispatcher
+    if self.transactions.watchers or self.blocking.waiters:
+        key = (self.service.database_index, event.key.data[: event.key.size])
+        if self.transactions.watchers:
+            self.transactions.on_key_changed(key, &event.key)
+        if self.blocking.waiters and event.name != NULL:
+            self.blocking.on_key_changed(key, event.name)
+    if event.name != NULL and self.pubsub.has_subscribers():
+        self.pubsub.on_key_changed(event)

@@ -1,0 +1,290 @@
+/* Executing requests, and the commands of scripts. net/execute.h and net/dispatch.h document the public functions. */
+#include "bridge/pyvalue.h"
+#include "net/dispatch.h"
+#include "net/execute.h"
+#include "store/heap.h"
+
+/* Statistics ------------------------------------------------------------------------------------------------------------ */
+
+/* Add `calls` calls of `ticks` each to a command's latency histogram. */
+static void record_latency(const Engine *engine, uint64_t *histogram, uint64_t ticks, int calls) {
+    enum { FINE = 64, STEP_BITS = 5, LONGEST_BITS = 36 }; /* must match node/engine/histogram.py */
+
+    if (!histogram || !engine->tracks_latency) return;
+    uint64_t ns = (uint64_t)((double)ticks * engine->ns_per_tick);
+    if (ns >> LONGEST_BITS) ns = (1ull << LONGEST_BITS) - 1;
+    int shift = 58 - __builtin_clzll(ns | (FINE - 1));
+    histogram[((uint64_t)shift << STEP_BITS) + (ns >> shift)] += (uint64_t)calls;
+}
+
+void count_calls(Engine *engine, Command *command, int calls, uint64_t ticks) {
+    if (!command->calls) {
+        command->next = engine->unflushed_commands;
+        engine->unflushed_commands = command;
+    }
+    command->calls += calls;
+    command->ticks += (int64_t)ticks;
+    record_latency(engine, command->histogram, calls == 1 ? ticks : ticks / (unsigned)calls, calls);
+}
+
+/* Add a request's cost to the statistics of its slot. `propagated` is the number of bytes that it added to the
+ * replication stream. */
+static void count_slot_cost(Engine *engine, const Request *r, RequestCost cost, size_t propagated) {
+    SlotCosts *costs = &engine->costs;
+    size_t slot = (size_t)(r->table - engine->call.slots->tables);
+    costs->ns[slot] += (uint64_t)((double)cost.ticks * engine->ns_per_tick);
+    costs->received[slot] += cost.request;
+    costs->sent[slot] += cost.reply + propagated * costs->replica_count;
+}
+
+/* One request ----------------------------------------------------------------------------------------------------------- */
+
+static inline int check_admission(const Engine *engine, const Request *r) {
+    const Command *command = r->command;
+    int writes = command->flags & CMD_WRITE_BIT;
+    if (!(writes ? engine->writes_allowed : engine->reads_allowed) || command->traits & engine->excluded_traits) return 0;
+    if (r->argc < command->args_min || r->argc > command->args_max) return 0;
+    if (engine->acl && !acl_allows(engine->acl, r)) return 0;
+    if (engine->call.is_observed && (command->flags & CMD_WRITE) == CMD_WRITE_BIT) return 0;
+    if (!r->table) return !command->key_index || command->flags & CMD_SCRIPT;
+    ptrdiff_t slot = r->table - engine->call.slots->tables;
+    if (!engine->served[slot] && (!engine->readonly || writes || !engine->readable[slot])) return 0;
+    if (engine->migrating && engine->migrating[slot]) return 0;
+    return command->key_index > 0 || has_single_slot(engine->call.slots, r);
+}
+
+int is_admitted(const Engine *engine, const Request *r) { return check_admission(engine, r); }
+
+/* Reset the fields that a handler sets. */
+static inline void clear_effects(Call *call) {
+    call->hits = call->misses = call->changes = 0;
+    call->expired_key.data = call->adopted.data = NULL;
+    call->rewritten.size = call->events.size = 0;
+    call->rewritten_count = call->skips_propagation = call->failed = 0;
+}
+
+/* Call the handler of a script command. */
+static int run_script(Engine *engine, Request *r) {
+    Call *call = &engine->call;
+    int may_block = call->may_block;
+    call->may_block = 0;
+    begin_atomic(engine);
+    int status = r->command->handler(call, r);
+    end_atomic(engine);
+    call->may_block = may_block;
+    return status;
+}
+
+/* Execute an admitted request, propagate it and report its changes. Return the handler's result. */
+static inline __attribute__((always_inline)) int execute_request(Engine *engine, Request *r, const char *chunk) {
+    Call *call = &engine->call;
+    size_t reply_start = call->out->size;
+    int status;
+    do {
+        call->out->size = reply_start;
+        clear_effects(call);
+        status = r->command->flags & CMD_SCRIPT ? run_script(engine, r) : r->command->handler(call, r);
+    } while (status == DECLINED && call->expired_key.data && delete_expired_key(engine, r));
+    if (status == DECLINED || status == BLOCKED) call->out->size = reply_start;
+    if (status == DECLINED) return DECLINED;
+    if (call->propagates && (call->changes || call->rewritten_count)) propagate_request(engine, r, chunk);
+    for (size_t pos = 0; pos < call->events.size; pos += sizeof(KeyEvent))
+        deliver_event(engine, (const KeyEvent *)(call->events.data + pos));
+    if (engine->is_tracked && r->command->traits & IS_TRACKABLE) engine->hooks.record_tracked_read(engine, r);
+    if (call->adopted.data) trim_adopted_chunk(call); /* last, because the arguments are in that chunk */
+    if (call->failed)
+        engine->hooks.count_error(engine, r->command, call->out->data + reply_start, call->out->size - reply_start);
+    engine->hits += call->hits;
+    engine->misses += call->misses;
+    engine->changes += call->changes;
+    return status;
+}
+
+int execute_nested(Engine *engine, Request *r, const char *chunk) {
+    uint64_t start_ticks = ticks_now();
+    int status = execute_request(engine, r, chunk);
+    clear_effects(&engine->call); /* they must not count again for the enclosing request */
+    engine->call.unsaved_key.data = NULL;
+    if (status == DECLINED || status == BLOCKED) return status;
+    uint64_t ticks = ticks_now() - start_ticks;
+    count_calls(engine, r->command, 1, ticks);
+    if (ticks >= engine->log_threshold.ticks) engine->hooks.log_nested_request(engine, r, ticks);
+    return status;
+}
+
+int execute_retry(Engine *engine, Request *r) {
+    Call *call = &engine->call;
+    r->command = lookup_command(r->argv, r->argc);
+    locate_first_key(call->slots, r);
+    if (needs_slow_path(engine, r) || engine->costs.ns) return DECLINED;
+    call->may_block = call->is_retry = 1;
+    begin_atomic(engine);
+    int status = execute_nested(engine, r, NULL);
+    end_atomic(engine);
+    call->is_retry = 0;
+    return status;
+}
+
+void relocate_keys(const Engine *engine, const Table **tables, Request *requests, int count) {
+    if (engine->call.slots->tables == *tables) return;
+    *tables = engine->call.slots->tables;
+    for (int i = 0; i < count; i++) locate_first_key(engine->call.slots, &requests[i]);
+}
+
+/* Batches --------------------------------------------------------------------------------------------------------------- */
+
+/* Execute a client's request, evicting first if needed. Return the handler's result. */
+static inline int execute_top_level(Engine *engine, Request *r, const char *chunk) {
+    if (!r->command->handler || !check_admission(engine, r)) return DECLINED;
+    if (r->command->flags & CMD_WRITE_BIT) {
+        if (heap_live > engine->heap_max && !make_room_for_write(engine)) return DECLINED;
+        /* If the memory for a large request is refused, Python can still report that. */
+        if (engine->call.propagates && !buffer_reserve(&engine->stream, r->end - r->start + 64)) return DECLINED;
+    }
+    return execute_request(engine, r, chunk);
+}
+
+/* Execute a few consecutive requests of the same quick command, starting at index `from`, and time them together. A large
+ * request ends the group. Return the index of the next request.
+ *
+ * Reading the clock costs a thirtieth of a short request, so sharing a reading pays off. */
+static int execute_timing_group(Engine *engine, int from, const char *chunk, uint64_t *start_ticks) {
+    Batch *batch = &engine->batch;
+    Command *command = batch->requests[from].command;
+    int index = from, last = from + (command->is_quick && !engine->costs.ns ? engine->timing_group : 1);
+    size_t largest = 0, stream_start = engine->stream.size;
+    do {
+        Request *r = &batch->requests[index];
+        size_t reply_start = engine->call.out->size;
+        int status = execute_top_level(engine, r, chunk);
+        if (status == DECLINED) break;
+        if (status == BLOCKED) { /* it counts as a call when it completes */
+            engine->is_blocked = engine->must_return = 1;
+            break;
+        }
+        RequestCost cost = {0, r->end - r->start, engine->call.out->size - reply_start};
+        int is_large = cost.request >= engine->log_threshold.request || cost.reply >= engine->log_threshold.reply;
+        if (is_large || cost.request + cost.reply > largest) { /* in a group, the largest request is the one logged */
+            largest = cost.request + cost.reply;
+            engine->last_cost = cost;
+            engine->log_index = index;
+            if (is_large) engine->must_log = engine->must_return = 1;
+        }
+        if (engine->call.out->size > REPLY_BYTES_MAX) batch->count = index + 1;
+        index++;
+    } while (index < batch->count && index < last && batch->requests[index].command == command && !engine->must_return);
+    if (index == from) return index + engine->is_blocked;
+    uint64_t end_ticks = ticks_now();
+    engine->last_cost.ticks = end_ticks - *start_ticks;
+    if (engine->last_cost.ticks >= engine->log_threshold.ticks) engine->must_log = engine->must_return = 1;
+    count_calls(engine, command, index - from, engine->last_cost.ticks);
+    if (engine->costs.ns && batch->requests[from].table)
+        count_slot_cost(engine, &batch->requests[from], engine->last_cost, engine->stream.size - stream_start);
+    *start_ticks = end_ticks;
+    return index + engine->is_blocked;
+}
+
+/* Execute or queue the request at index `from`, perhaps with some that follow. Return the index of the next request. */
+static inline int execute_step(Engine *engine, int from, const char *chunk, uint64_t *start_ticks) {
+    const Request *r = &engine->batch.requests[from];
+    if (engine->is_queueing && !(r->command->traits & ENDS_TRANSACTION)) {
+        int may_queue = can_queue(engine, r) && (!(r->command->flags & CMD_WRITE_BIT) || make_room_for_write(engine));
+        return from + (may_queue && engine->hooks.queue_request(engine, r));
+    }
+    if (r->command->traits & IS_MULTI) {
+        int index = execute_whole_transaction(engine, from, chunk);
+        *start_ticks = ticks_now();
+        if (index > from) return index;
+    }
+    return execute_timing_group(engine, from, chunk, start_ticks);
+}
+
+int execute_batch(Engine *engine, int from, const char *chunk) {
+    Batch *batch = &engine->batch;
+    const Table *tables = engine->call.slots->tables;
+    uint64_t start_ticks = ticks_now();
+    engine->must_log = engine->is_blocked = 0;
+    engine->must_return = engine->receives_pushes; /* its push messages follow each reply */
+    engine->call.may_block = engine->link != NULL;
+    engine->call.unsaved_key.data = NULL;
+    engine->call.retry_args.size = 0;
+    while (from < batch->count) {
+        int index = execute_step(engine, from, chunk, &start_ticks);
+        if (index == from) break;
+        from = index;
+        if (engine->call.slots->tables != tables)
+            relocate_keys(engine, &tables, batch->requests + from, batch->count - from);
+        if (engine->must_return) break;
+        engine->call.retry_args.size = 0;
+    }
+    return from;
+}
+
+/* Scripts --------------------------------------------------------------------------------------------------------------- */
+
+PyObject *enter_python(Call *call) {
+    Engine *engine = (Engine *)call;
+    engine->hooks.enter_python(engine);
+    return call->client;
+}
+
+void leave_python(Call *call) {
+    Engine *engine = (Engine *)call;
+    engine->hooks.leave_python(engine);
+}
+
+int suspend_script(Call *call, PyObject *deferred) {
+    Engine *engine = (Engine *)call;
+    engine->deferred = deferred;
+    engine->must_return = 1;
+    leave_python(call);
+    return SUSPENDED;
+}
+
+/* Return whether a script's command may be tried natively. */
+static int may_call_natively(const Engine *engine, const ScriptState *script, const Request *r) {
+    if (r->command->traits & IS_NOSCRIPT || (script->read_only && r->command->flags & CMD_WRITE_BIT)) return 0;
+    return (!r->table || r->table - engine->call.slots->tables == script->slot) && !needs_slow_path(engine, r);
+}
+
+/* Run a script's command with its `python_call`, and append the reply to `out`. Return -1 on failure. */
+static int call_in_python(Call *call, const ScriptState *script, int argc, const Slice *argv, Buffer *out) {
+    PyObject *args = PyList_New(argc), *reply = NULL;
+    for (int i = 0; args && i < argc; i++) {
+        PyObject *arg = PyBytes_FromStringAndSize(argv[i].data, (Py_ssize_t)argv[i].size);
+        if (arg) PyList_SET_ITEM(args, i, arg);
+        else Py_CLEAR(args);
+    }
+    if (args) {
+        enter_python(call);
+        reply = PyObject_CallOneArg(script->python_call, args);
+        if (!reply) PyErr_WriteUnraisable(script->python_call);
+        leave_python(call);
+    }
+    PyErr_Clear();
+    int failed =
+        !reply || !PyBytes_Check(reply) || buffer_append(out, PyBytes_AS_STRING(reply), (size_t)PyBytes_GET_SIZE(reply));
+    Py_XDECREF(args);
+    Py_XDECREF(reply);
+    return -failed;
+}
+
+int dispatch_script_call(Call *call, ScriptState *script, int argc, Slice *argv, Buffer *out) {
+    Engine *engine = (Engine *)call;
+    Request r = {.argc = argc, .argv = argv, .command = argc ? lookup_command(argv, argc) : &UNKNOWN_COMMAND};
+    locate_first_key(call->slots, &r);
+    if (may_call_natively(engine, script, &r)) {
+        Buffer *client_out = call->out;
+        int client_resp = call->resp;
+        call->out = out;
+        call->resp = script->resp;
+        int status = execute_nested(engine, &r, NULL);
+        call->out = client_out;
+        call->resp = client_resp;
+        if (status != DECLINED) {
+            script->has_written |= r.command->flags & CMD_WRITE_BIT;
+            return 0;
+        }
+    }
+    return call_in_python(call, script, argc, argv, out);
+}

@@ -1,0 +1,76 @@
+/* Executing parsed requests: admission checks, the handler call, propagation, keyspace events and statistics.
+ * node/engine/executor.py defines the behaviour.
+ *
+ * Every command goes through execute_request, whether a client sent it, EXEC runs it, a script calls it, or a blocked client
+ * retries it. */
+#ifndef HASHSLOT_NET_EXECUTE_H
+#define HASHSLOT_NET_EXECUTE_H
+#include "net/engine.h"
+
+/* Batches (net/execute.c) ----------------------------------------------------------------------------------------------- */
+
+/* Execute the batch, which was parsed from `chunk`, starting at index `from`. Return the index of the first request that
+ * must go to Python, or the batch's `count`. Also returns early, with `must_return` set, after a request that needs more
+ * work from the caller. */
+int execute_batch(Engine *engine, int from, const char *chunk);
+
+/* Return whether the state of the node and the client lets a request be executed or queued without Python's checks. */
+int is_admitted(const Engine *engine, const Request *request);
+
+/* Return whether a request must go to Python without trying its native handler. */
+static inline int needs_slow_path(const Engine *engine, const Request *request) {
+    return !request->command->handler || !is_admitted(engine, request);
+}
+
+/* Execute a request that is part of another: a queued command or a script's. It must have a handler and be admitted. Return
+ * the handler's result. `chunk` holds the request's bytes if it is canonical. */
+int execute_nested(Engine *engine, Request *request, const char *chunk);
+
+/* Execute the request of a blocked client again. Return DONE, BLOCKED or DECLINED. */
+int execute_retry(Engine *engine, Request *request);
+
+/* Find the tables of `count` requests again if the database's tables are no longer *tables, and update that. */
+void relocate_keys(const Engine *engine, const Table **tables, Request *requests, int count);
+
+/* Add `calls` calls that took `ticks` in total to a command's statistics. */
+void count_calls(Engine *engine, Command *command, int calls, uint64_t ticks);
+
+/* Effects (net/effects.c) ----------------------------------------------------------------------------------------------- */
+
+/* Propagate a request that has been executed, or its rewritten form. */
+void propagate_request(Engine *engine, const Request *request, const char *chunk);
+
+/* Collect all propagated commands until the matching end_atomic, which wraps them in MULTI and EXEC if there are several. */
+static inline void begin_atomic(Engine *engine) { engine->atomic_depth++; }
+
+void end_atomic(Engine *engine);
+
+/* Report a change of a key to WATCH, blocked clients, keyspace notifications and tracking. */
+void deliver_event(Engine *engine, const KeyEvent *event);
+
+/* Delete `call.expired_key`, which a handler found while executing `request`. Return false if Python must do that. */
+int delete_expired_key(Engine *engine, const Request *request);
+
+/* Evict keys until the heap is within its limit or the time budget is used up. Return false if Python must evict instead. */
+int evict_keys(Engine *engine);
+
+/* Evict before a write if necessary. Return false if Python must do that. */
+int make_room_for_write(Engine *engine);
+
+/* Transactions (net/transactions.c) ------------------------------------------------------------------------------------- */
+
+/* Return whether a request may be queued for EXEC natively. */
+int can_queue(const Engine *engine, const Request *request);
+
+/* Check that EXEC may run `count` queued requests natively, and evict if they write. */
+int prepare_transaction(Engine *engine, const Request *requests, int count);
+
+/* Run EXEC, after prepare_transaction: end the client's transaction state, and execute the requests unless a watched key
+ * has changed. Return DONE or SUSPENDED. */
+int run_transaction(Engine *engine, Request *requests, int count, const char *chunk);
+
+/* Execute the MULTI at index `from` of the batch, its commands and its EXEC in one step, which needs no queue. Return the
+ * index after EXEC, or `from` if the batch does not hold a whole transaction that can run natively. */
+int execute_whole_transaction(Engine *engine, int from, const char *chunk);
+
+#endif

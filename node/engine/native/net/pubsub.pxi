@@ -1,0 +1,234 @@
+# Fast paths for PUBLISH, SPUBLISH, SUBSCRIBE, UNSUBSCRIBE and keyspace notifications. node/clients/pubsub.py and
+# node/clients/notifications.py define the behaviour and the state.
+
+
+@cython.final
+cdef class NativePubSub:
+    """The native counterpart of `PubSub` and `KeyspaceNotifier`, which works on the same objects."""
+
+    cdef Dispatcher dispatcher
+    cdef object registry, notifier, subscriptions_class, channel_kind, pattern_kind, shard_kind
+    cdef dict channels, patterns, shard_channels, event_classes
+    cdef str module_class
+    cdef object spare  # empty Subscriptions for the next client that subscribes, or None
+    cdef list cluster_nodes  # None outside cluster mode
+    cdef Buffer message  # the encoded message that is being delivered
+    cdef Buffer channel  # the channel of the notification that is being published
+    cdef object buffering_client  # the client whose own messages `end_buffering` will send, or None
+
+    def __cinit__(self, Dispatcher dispatcher, node):
+        from hashslot.node.clients.notifications import EVENT_CLASSES, MODULE_CLASS
+        from hashslot.node.engine.client import SubscriptionKind, Subscriptions
+        self.dispatcher, self.registry, self.notifier = dispatcher, node.pubsub, node.notifications
+        self.subscriptions_class, self.event_classes, self.module_class = Subscriptions, EVENT_CLASSES, MODULE_CLASS
+        self.channel_kind, self.pattern_kind, self.shard_kind = SubscriptionKind
+        self.channels, self.patterns = node.pubsub.channels, node.pubsub.patterns
+        self.shard_channels = node.pubsub.shard_channels
+        self.cluster_nodes = None if node.cluster is None else node.cluster.gossip.members.all_members
+
+    def __dealloc__(self):
+        free(self.message.data)
+        free(self.channel.data)
+
+    cdef inline bint has_subscribers(self) noexcept:
+        """Return whether any client is subscribed to a channel or pattern."""
+        return len(self.channels) > 0 or len(self.patterns) > 0
+
+    cdef bint needs_python_for_events(self) except -1:
+        """Return whether notifications are enabled that only the Python handlers report."""
+        return self.dispatcher.context.notifies_stores or self.dispatcher.context.notifies_fields
+
+    # Delivering messages ---------------------------------------------------------------------------------------------------
+
+    cdef int64_t publish(self, const Slice *channel, const Slice *text, bint sharded) except -1:
+        """Deliver a message to this node's subscribers, like `PubSub.publish`. Return the number of deliveries."""
+        cdef dict table = self.shard_channels if sharded else self.channels, subscribers
+        cdef int64_t count = 0
+        cdef bytes pattern
+        cdef Slice pattern_text
+        subscribers = table.get(channel.data[: channel.size]) if table else None
+        if subscribers is not None:
+            self.encode(b"*3\r\n$8\r\nsmessage\r\n" if sharded else b"*3\r\n$7\r\nmessage\r\n", NULL, channel, text)
+            count += self.send(subscribers)
+        if sharded or not self.patterns:
+            return count
+        for pattern, subscribers in self.patterns.items():
+            pattern_text = Slice(PyBytes_AS_STRING(pattern), PyBytes_GET_SIZE(pattern))
+            if glob_match(pattern_text.data, pattern_text.size, channel.data, channel.size):
+                self.encode(b"*4\r\n$8\r\npmessage\r\n", &pattern_text, channel, text)
+                count += self.send(subscribers)
+        return count
+
+    cdef int encode(self, const char *head, const Slice *pattern, const Slice *channel, const Slice *text) except -1:
+        """Encode a message in `message`. Only its first byte depends on the protocol version."""
+        cdef Call to
+        to.out, self.message.size = &self.message, 0
+        if not reply_raw(&to, head, strlen(head)) or (pattern != NULL and not reply_slice(&to, pattern)):
+            raise MemoryError
+        if not reply_slice(&to, channel) or not reply_slice(&to, text):
+            raise MemoryError
+        return 0
+
+    cdef int64_t send(self, dict subscribers) except -1:
+        """Send `message` to each of `subscribers`, and return their number."""
+        cdef NativeService service = self.dispatcher.service
+        cdef Buffer *message = &self.message
+        cdef NativeTransport link
+        buffering_client = self.registry.buffering_client
+        for client in subscribers:
+            link = client.native_transport
+            if link is not None and link.fast_path_allowed and client is not buffering_client:
+                message.data[0] = c">" if link.resp == 3 else c"*"
+                if service.push(link, message.data, message.size):
+                    continue
+            message.data[0] = c">" if client.protocol == 3 else c"*"
+            service.needs_event_loop = True
+            self.registry.send_encoded(client, message.data[: message.size])
+        if message.capacity > SPARE_BUFFER_SIZE_MAX:
+            free(message.data)
+            message[0] = Buffer(NULL, 0, 0)
+        return len(subscribers)
+
+    cdef int on_key_changed(self, const KeyEvent *event) except -1:
+        """Publish the keyspace and keyevent notifications of `event`, like `KeyspaceNotifier.on_key_changed`."""
+        notifier = self.notifier
+        cdef frozenset classes = notifier.classes
+        if not classes or self.event_classes.get(event.name.decode(), self.module_class) not in classes:
+            return 0
+        cdef Slice name = Slice(event.name, strlen(event.name))
+        if notifier.publishes_keyspace:
+            self.publish_notification(b"__keyspace@", &event.key, &name)
+        if notifier.publishes_keyevent:
+            self.publish_notification(b"__keyevent@", &name, &event.key)
+        return 0
+
+    cdef int publish_notification(self, const char *prefix, const Slice *subject, const Slice *text) except -1:
+        """Publish `text` on the channel made of the 11 bytes of `prefix`, the database's number, "__:" and `subject`."""
+        cdef char *to = buffer_reserve(&self.channel, subject.size + 40)
+        if to == NULL:
+            raise MemoryError
+        memcpy(to, prefix, 11)
+        cdef size_t size = 11 + format_int64(to + 11, self.dispatcher.engine.database_index)
+        memcpy(to + size, b"__:", 3)
+        memcpy(to + size + 3, subject.data, subject.size)
+        cdef Slice channel = Slice(to, size + 3 + subject.size)
+        self.publish(&channel, text, False)
+        return 0
+
+    # A client's own messages -----------------------------------------------------------------------------------------------
+
+    cdef int begin_buffering(self, NativeTransport link) except -1:
+        """Hold back the push messages for a client while its request runs, like `PubSub.buffer_own_messages`."""
+        if self.dispatcher.engine.tracking.changed.size:
+            self.dispatcher.service.flush_invalidations()  # other clients' writes come before this request
+        self.registry.buffering_client = self.buffering_client = link.client
+        return 0
+
+    cdef int end_buffering(self, NativeTransport link, const Command *command) except -1:
+        """Append the held messages to the client's output, after `command` has run. That is NULL if it was declined."""
+        cdef list messages = self.registry._buffered
+        try:
+            if command != NULL and self.dispatcher.engine.is_tracked:
+                self.dispatcher.tracking.end_request(link, command)
+        finally:
+            self.registry.buffering_client = self.buffering_client = None
+        for data in messages:
+            if buffer_append(&link.out, PyBytes_AS_STRING(data), PyBytes_GET_SIZE(data)):
+                raise MemoryError
+        del messages[:]
+        return 0
+
+    # Subscriptions ---------------------------------------------------------------------------------------------------------
+
+    cdef int subscribe(self, NativeTransport link, const Request *r) except -1:
+        """Subscribe a client to the channels of a SUBSCRIBE request and confirm each, like `PubSub.subscribe`."""
+        cdef int i
+        client = link.client
+        if client.subscriptions is None:
+            client.subscriptions, self.spare = self.subscriptions_class() if self.spare is None else self.spare, None
+        cdef dict by_kind = client.subscriptions.names, names = by_kind[self.channel_kind]
+        for i in range(1, r.argc):
+            name = r.argv[i].data[: r.argv[i].size]
+            names[name] = None
+            (<dict>self.channels.setdefault(name, {}))[client] = None
+            self.confirm(b"$9\r\nsubscribe\r\n", &r.argv[i], len(names) + len(<dict>by_kind[self.pattern_kind]))
+        return self.dispatcher.service.set_client_flag(link, self.dispatcher.service.subscribed_flag, True)
+
+    cdef int unsubscribe(self, NativeTransport link, const Request *r) except -1:
+        """Unsubscribe a client from the channels that an UNSUBSCRIBE request names, like `PubSub.unsubscribe`."""
+        cdef int i
+        cdef dict subscribers
+        client = link.client
+        cdef dict by_kind = client.subscriptions.names, names = by_kind[self.channel_kind]
+        for i in range(1, r.argc):
+            name = r.argv[i].data[: r.argv[i].size]
+            if name in names:
+                subscribers = self.channels[name]
+                del names[name], subscribers[client]
+                if not subscribers:
+                    del self.channels[name]
+            self.confirm(b"$11\r\nunsubscribe\r\n", &r.argv[i], len(names) + len(<dict>by_kind[self.pattern_kind]))
+        if names or by_kind[self.pattern_kind] or by_kind[self.shard_kind]:
+            return 0
+        self.spare, client.subscriptions = client.subscriptions, None
+        return self.dispatcher.service.set_client_flag(link, self.dispatcher.service.subscribed_flag, False)
+
+    cdef int confirm(self, const char *kind, const Slice *name, int64_t count) except -1:
+        """Reply with the confirmation of one subscription or its end. `kind` is its encoded first element."""
+        cdef Call *call = &self.dispatcher.engine.call
+        if not reply_raw(call, b">3\r\n" if call.resp == 3 else b"*3\r\n", 4) or not reply_raw(call, kind, strlen(kind)):
+            raise MemoryError
+        if not reply_slice(call, name) or not reply_integer(call, count):
+            raise MemoryError
+        return 0
+
+
+# Handlers ------------------------------------------------------------------------------------------------------------------
+
+cdef int publish_generic(Call *call, Request *r, bint sharded) noexcept:
+    """Fast path for PUBLISH and SPUBLISH. Python forwards the message to the other nodes of a cluster."""
+    if (<Engine *>call).dispatcher == NULL or buffer_reserve(call.out, 24) == NULL:
+        return DECLINED
+    cdef Dispatcher dispatcher = get_dispatcher(call)
+    cdef int64_t count = dispatcher.pubsub.publish(&r.argv[1], &r.argv[2], sharded)
+    if dispatcher.pubsub.cluster_nodes is None:
+        call.rewritten_count = 1
+    elif len(dispatcher.pubsub.cluster_nodes) > 1:
+        dispatcher.service.needs_event_loop = True
+        try:
+            dispatcher.node.broadcast_message(r.argv[1].data[: r.argv[1].size], r.argv[2].data[: r.argv[2].size], sharded)
+        except Exception:
+            log.exception("Internal error while forwarding a pub/sub message")
+    return reply_integer(call, count)
+
+
+cdef int publish_command(Call *call, Request *r) noexcept:
+    return publish_generic(call, r, False)
+
+
+cdef int spublish_command(Call *call, Request *r) noexcept:
+    return publish_generic(call, r, True)
+
+
+cdef int subscribe_command(Call *call, Request *r) noexcept:
+    """Fast path for SUBSCRIBE. Declines if a subscriber takes writes off the fast path."""
+    cdef NativePubSub pubsub = get_dispatcher(call).pubsub
+    if pubsub.needs_python_for_events():
+        return DECLINED
+    pubsub.subscribe(get_link(call), r)
+    (<Engine *>call).must_return = True  # from now on its requests need `begin_buffering`
+    return DONE
+
+
+cdef int unsubscribe_command(Call *call, Request *r) noexcept:
+    """Fast path for UNSUBSCRIBE of named channels by a subscribed client."""
+    if r.argc == 1 or (<object>call.client).subscriptions is None:
+        return DECLINED
+    get_dispatcher(call).pubsub.unsubscribe(get_link(call), r)
+    return DONE
+
+
+register_handler(b"PUBLISH", publish_command)
+register_handler(b"SPUBLISH", spublish_command)
+register_handler(b"SUBSCRIBE", subscribe_command)
+register_handler(b"UNSUBSCRIBE", unsubscribe_command)

@@ -1,0 +1,76 @@
+/* Running the commands of a transaction. node/commands/transactions/commands.py defines the behaviour, net/execute.h
+ * documents the public functions, and net/transactions.pxi keeps the state between requests.
+ *
+ * Whatever would make a transaction fail as a whole, such as a wrong arity or keys in different slots, is left to Python. */
+#include "net/execute.h"
+
+int can_queue(const Engine *engine, const Request *r) {
+    int traits = r->command->traits;
+    if (!(traits & IS_QUEUEABLE) || (traits & HAS_UNKNOWN_KEYS && engine->call.slots->count > 1)) return 0;
+    /* Python checks a command without a handler from the primary against what this node's own replicas support. */
+    if (!engine->link && !r->command->handler) return 0;
+    return r->end - r->start < engine->log_threshold.request && is_admitted(engine, r);
+}
+
+int prepare_transaction(Engine *engine, const Request *requests, int count) {
+    const Table *table = NULL;
+    int flags = 0;
+    for (const Request *r = requests; r < requests + count; r++) {
+        if (!can_queue(engine, r) || (table && r->table && r->table != table)) return 0;
+        if (r->table) table = r->table;
+        flags |= r->command->flags;
+    }
+    return !(flags & CMD_WRITE_BIT) || make_room_for_write(engine);
+}
+
+/* Abort unless a part of EXEC's reply has been written. A transaction cannot be undone or continued without it. */
+static void require_reply(int written) {
+    if (!written) Py_FatalError("out of memory while replying to a transaction");
+}
+
+int run_transaction(Engine *engine, Request *requests, int count, const char *chunk) {
+    Call *call = &engine->call;
+    const Table *tables = call->slots->tables;
+    size_t reply_start = call->out->size;
+    int status = DONE, may_block = call->may_block;
+    if (engine->has_transaction && engine->hooks.end_transaction(engine)) {
+        require_reply(reply_null_array(call));
+        return DONE;
+    }
+    require_reply(reply_array(call, count));
+    call->may_block = 0;
+    begin_atomic(engine);
+    for (int i = 0; i < count && status != SUSPENDED; i++) {
+        Request *r = &requests[i];
+        status = needs_slow_path(engine, r) ? DECLINED : execute_nested(engine, r, chunk);
+        if (status == DECLINED) require_reply(status = engine->hooks.run_queued_in_python(engine, r));
+        if (status == SUSPENDED) engine->hooks.postpone_transaction(engine, reply_start, r + 1, count - i - 1);
+        relocate_keys(engine, &tables, r + 1, count - i - 1);
+    }
+    end_atomic(engine);
+    call->may_block = may_block;
+    return status;
+}
+
+int execute_whole_transaction(Engine *engine, int from, const char *chunk) {
+    Call *call = &engine->call;
+    Batch *batch = &engine->batch;
+    Request *multi = &batch->requests[from], *exec = multi + 1, *end = batch->requests + batch->count;
+    while (exec < end && exec->command->traits & IS_QUEUEABLE) exec++;
+    int count = (int)(exec - multi) - 1;
+    if (exec == end || !(exec->command->traits & IS_EXEC) || engine->timing_group == 1) return from;
+    if (!is_admitted(engine, multi) || !is_admitted(engine, exec) || !prepare_transaction(engine, multi + 1, count))
+        return from;
+    if (!buffer_reserve(call->out, 32 + 9 * (size_t)count)) return from;
+    uint64_t start_ticks = ticks_now();
+    reply_ok(call);
+    for (int i = 0; i < count; i++) reply_raw(call, "+QUEUED\r\n", 9);
+    count_calls(engine, multi->command, 1, 0);
+    run_transaction(engine, multi + 1, count, chunk);
+    engine->last_cost = (RequestCost){ticks_now() - start_ticks, 0, 0};
+    engine->log_index = from + count + 1;
+    count_calls(engine, exec->command, 1, engine->last_cost.ticks);
+    if (engine->last_cost.ticks >= engine->log_threshold.ticks) engine->must_log = engine->must_return = 1;
+    if (call->out->size > REPLY_BYTES_MAX) batch->count = from + count + 2;
+    return from + count + 2;
+}

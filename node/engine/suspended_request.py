@@ -1,0 +1,62 @@
+"""Complete a request that the native engine has begun, and whose script has exceeded `busy-reply-threshold`. No I/O."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterable
+from contextlib import ExitStack
+from typing import TYPE_CHECKING, Protocol
+
+from hashslot.node.engine import interfaces
+from hashslot.node.engine.client import Client
+from hashslot.node.engine.gate import Deferred
+from hashslot.node.engine.registry import Args, Command
+from hashslot.node.engine.resp import EncodedReply
+
+if TYPE_CHECKING:
+    from hashslot.node.engine.executor import Executor
+
+
+class Node(interfaces.Node, Protocol):
+    """The node as seen by a suspended request."""
+
+    executor: Executor
+
+
+class SuspendedRequest:
+    """A script, or an EXEC with a script, that waits for that script to end. `reply` is the reply to the whole request."""
+
+    def __init__(
+        self, node: Node, client: Client, atomic: ExitStack, reply_so_far: bytes, rest: Iterable[tuple[Command, Args]]
+    ) -> None:
+        """Take over a request of `client`.
+
+        Args:
+            atomic: Closing it propagates all writes of the request as one transaction.
+            reply_so_far: For EXEC, the encoded reply up to that of the script.
+            rest: For EXEC, the commands after the script.
+        """
+        self._node, self._client, self._atomic = node, client, atomic
+        self._parts = [reply_so_far]
+        self._rest = deque(rest)
+        self.reply = Deferred(blocks_client=True)
+
+    def wait_for(self, script_reply: Deferred) -> None:
+        """Continue when the script has ended with `script_reply`."""
+        script_reply.when_ready(lambda: self._continue(self._client.encode_reply(script_reply.value)))
+
+    def _continue(self, script_reply: bytes) -> None:
+        """Run the remaining commands, up to the next script that is suspended. After the last one, end the request."""
+        node, client = self._node, self._client
+        self._parts.append(script_reply)
+        node.context.client, node.context.may_block = client, False
+        while self._rest:
+            reply = node.executor.run_for_native_exec(client, *self._rest.popleft())
+            if isinstance(reply, Deferred):
+                self.wait_for(reply)
+                return
+            self._parts.append(reply)
+        node.context.may_block = True
+        self._atomic.close()
+        node.blocking.serve_ready_keys()
+        self.reply.resolve(EncodedReply(b"".join(self._parts)))
