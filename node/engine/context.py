@@ -221,7 +221,7 @@ class Context:
             self.expires.pop(key, None)
         if self.notifies_stores:
             self.node.notifications.notify_store(self.database, key, value, replaces=True)
-        self.keys[key] = value
+        self._store(key, value)
 
     def put(self, key: bytes, value: Value, *, replaces: bool = False) -> None:
         """Store `value` at `key`, keeping the key's expiry time.
@@ -233,7 +233,15 @@ class Context:
             self._notify_snapshots(key)
         if self.notifies_stores:
             self.node.notifications.notify_store(self.database, key, value, replaces)
+        self._store(key, value)
+
+    def _store(self, key: bytes, value: Value) -> None:
+        """Store `value` at `key`. A large value that it replaces is freed incrementally."""
+        old = self.database.data.get_object(self.slot, key)
         self.keys[key] = value
+        if old is not None and old is not value and is_slow_to_free(old):
+            self.node.io.free_later([old])
+            self.node.stats.lazyfreed_objects += 1
 
     def delete(self, key: bytes) -> bool:
         """Delete `key` and its expiry time. Return False if it did not exist or had expired."""

@@ -12,6 +12,7 @@ KIND_SET: int
 KIND_LIST: int
 KIND_ZSET: int
 KIND_STREAM: int
+KIND_JSON: int
 
 def register_packed_type(
     kind: int, cls: type, pack: Callable[[Any, Any], bytes | None], unpack: Callable[[bytes], Any]
@@ -54,8 +55,20 @@ def run_handler(keyspace: Any, args: list[bytes], *more: Any, **options: Any) ->
 def heap_usage() -> tuple[int, int]:
     """Return the bytes allocated for all tables and entries, and the bytes of resident memory that this takes."""
 
-def reset_external_usage() -> None:
-    """Stop counting values allocated outside the native heap in its usage. Call this before measuring the process."""
+def count_python_allocations(only_wrap: bool) -> None:
+    """Include Python's allocations in `allocated_bytes` from now on."""
+
+def pause_counting(paused: bool) -> None:
+    """Stop or resume counting Python's new allocations. Calls may nest."""
+
+def allocated_bytes() -> int:
+    """Return the bytes allocated for all tables, entries and counted Python objects."""
+
+def is_heap_exhausted() -> bool:
+    """Return whether the operating system has refused an allocation and still has no memory to spare."""
+
+def release_step() -> bool:
+    """Return some freed memory to the operating system. Return whether there is more to do."""
 
 def defrag_step(max_buckets: int) -> bool:
     """Run one defragmentation step over about `max_buckets` buckets. Return whether there is more to do."""
@@ -87,6 +100,8 @@ class Keyspace:
         """Set the access clock of `key`, if the key exists."""
     def configure_access_clock(self, clock: int, lfu_factor: int, lfu_decay: int, touch_on_write: bool) -> None:
         """Set the clock that new and natively accessed keys get, and the LFU and LRM parameters (see SlotTables)."""
+    def get_object(self, slot: int, key: bytes) -> Any:
+        """Return the value of `key` in `slot` if it is stored as a Python object, otherwise None."""
     def measure_key(self, key: bytes) -> tuple[int, Any]:
         """Return the bytes that `key` takes in the native heap, and its value if that is a Python object (else None)."""
     def choose_eviction_candidate(self, policy: int, samples: int, served: bytes | None) -> tuple[int, bytes] | None:

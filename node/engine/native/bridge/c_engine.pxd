@@ -74,8 +74,6 @@ cdef extern from "store/eviction.h":
 
 cdef extern from "store/heap.h" nogil:
     int64_t heap_live, heap_resident
-    void heap_add_external(size_t size)
-    void heap_reset_external()
     size_t heap_block_size(size_t size)
 
 cdef extern from "commands/handler.h":
