@@ -32,6 +32,7 @@ from hashslot.node.engine import resp
 from hashslot.node.engine.native import core
 from hashslot.node.persistence import payload
 from hashslot.node.runtime.node import COMMANDS, Node
+from hashslot.node.scripts.interpreter import Interpreter
 from hashslot.node.types import field_tables, get_encoding
 from hashslot.node.types.stream import Stream
 from tests.engine.random_scripts import Script
@@ -40,6 +41,7 @@ from tests.oracle.oracle import value_to_python
 
 _NOT_COMPARED = ("total_writes_processed", "event_loop_cycles", "event_loop_ns")
 """The numbers of writes and of event-loop iterations legitimately differ between the engines."""
+_ALL_COMMANDS = [one for command in COMMANDS.by_name.values() for one in (command, *command.subcommands.values())]
 _TRACE = 1500
 _MALLINFO = "arena ordblks smblks hblks hblkhd usmblks fsmblks uordblks fordblks keepcost"
 
@@ -53,12 +55,18 @@ class ScriptPlayer:
 
     def __init__(self) -> None:
         CLOCK.now_ms = START_MS
+        self.stage: SocketlessServer = None  # type: ignore[assignment]  # The first step sets it.
         self.clients: dict[object, ClientTransport] = {}
-        for command in COMMANDS.by_name.values():  # The commands are shared by all nodes that this process creates.
+        for command in _ALL_COMMANDS:  # The commands are shared by all nodes that this process creates.
             command.calls = command.rejected = command.failed = 0
 
     def run(self, step: str, number: int, data: list[bytes]) -> object:
         return getattr(self, step)(number, data)
+
+    def close(self) -> None:
+        """Let the node be freed, so that the leak checks see only real leaks."""
+        if self.stage is not None:
+            self.stage.node.script_runner.busy._worker = None
 
     def standalone(self, number: int, data: list[bytes]) -> None:
         """Start a standalone node. `number` is the native engine's time slice factor."""
@@ -83,6 +91,12 @@ class ScriptPlayer:
             self._get_client(number).protocol.data_received(chunk)
         return self._collect_output()
 
+    def disconnect(self, number: int, data: list[bytes]) -> object:
+        """Drop the connection of client `number`, whatever it is doing."""
+        if number in self.clients:
+            self.clients[number].close()
+        return self._collect_output()
+
     def advance(self, number: int, data: list[bytes]) -> object:
         """Advance the clock by `number` ms, running the node's periodic tasks a few times."""
         for _ in range(min(number // 100, 5)):
@@ -95,13 +109,16 @@ class ScriptPlayer:
         return self._collect_sorted_output()
 
     def scan(self, number: int, data: list[bytes]) -> object:
-        """Return all key names, from SCAN. Order and cursors differ between the engines, so the traffic is not counted."""
+        """Return the key names from SCAN with the options `data`.
+
+        Order and cursors differ between the engines, so the traffic is not counted.
+        """
         stats = self.stage.node.stats
         counted = stats.net_input_bytes, stats.net_output_bytes, stats.total_reads_processed
         found: set[bytes] = set()
         cursor = b"0"
         while True:
-            self._send("scanner", [b"SCAN", cursor, b"COUNT", b"20"])
+            self._send("scanner", [b"SCAN", cursor, b"COUNT", b"20", *data])
             reader = hiredis.Reader()
             reader.feed(self.clients["scanner"].take())
             reply = reader.gets()
@@ -126,7 +143,8 @@ class ScriptPlayer:
 
     def memory(self, number: int, data: list[bytes]) -> object:
         """Return the blocks allocated by Python and the bytes allocated by the C library, after a collection."""
-        gc.collect()
+        while gc.collect():
+            pass
         library = ctypes.CDLL(None)
         if not hasattr(library, "mallinfo2"):
             return sys.getallocatedblocks(), 0
@@ -177,11 +195,11 @@ class ScriptPlayer:
         names = [name for name in stats.__slots__ if isinstance(getattr(stats, name), int) and name not in _NOT_COMPARED]
         counted: dict[str, Any] = {name: getattr(stats, name) for name in names}
         counted |= {"errors": stats.errors, "dirty": node.dirty, "offset": node.replication.offset}
-        for name, command in node.commands.by_name.items():
-            if name == b"scan":  # The number of calls needed to see all keys depends on their order.
+        for command in _ALL_COMMANDS:
+            if command.name == "scan":  # The number of calls needed to see all keys depends on their order.
                 continue
             if command.calls or command.rejected or command.failed:
-                counted[name.decode()] = command.calls, command.rejected, command.failed
+                counted[command.name] = command.calls, command.rejected, command.failed
         return counted
 
 
@@ -219,11 +237,33 @@ class ErrorCollector(logging.Handler):
             self.texts.append("".join(traceback.format_exception(*record.exc_info))[-_TRACE:])
 
 
+def _detach_lua_from_nodes() -> list[Callable[..., object]]:
+    """Make Lua call Python through the list that is returned.
+
+    The garbage collector cannot see cycles that pass through Lua, so a node that has run a script is freed only after
+    the list is cleared.
+    """
+    functions: list[Callable[..., object]] = []
+    create = Interpreter.__init__
+
+    def forward(function: Callable[..., object]) -> Callable[..., object]:
+        index = len(functions)
+        functions.append(function)
+        return lambda *args: functions[index](*args)
+
+    def create_detached(self: Interpreter, host: dict[str, Any], *args: Any) -> None:
+        create(self, {name: forward(value) if callable(value) else value for name, value in host.items()}, *args)
+
+    Interpreter.__init__ = create_detached  # type: ignore[assignment, method-assign]
+    return functions
+
+
 def main() -> None:
     errors = ErrorCollector()
     logging.getLogger("hashslot").addHandler(errors)
     logging.getLogger("hashslot").propagate = False
     field_tables.set_table_class(core.FieldTable)
+    lua_callbacks = _detach_lua_from_nodes()
     gc.freeze()
     while True:
         try:
@@ -241,6 +281,8 @@ def main() -> None:
         pickle.dump((outputs, errors.texts), sys.stdout.buffer)
         sys.stdout.buffer.flush()
         errors.texts.clear()
+        lua_callbacks.clear()
+        player.close()
 
 
 if __name__ == "__main__":

@@ -1,0 +1,154 @@
+"""The Lua of the differential test: scripts that run other requests, and that decode valid and corrupt data."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import struct
+from random import Random
+
+from tests.engine.request_templates import GENERATORS, Args
+
+_HELPERS = """
+local function describe(value, depth)
+    if type(value) == 'number' then return value == value and string.format('%.17g', value) or 'nan' end
+    if type(value) == 'userdata' then return 'null' end
+    if type(value) ~= 'table' then return type(value) .. ' ' .. tostring(value) end
+    if (depth or 0) > 8 then return 'deep' end
+    local parts = {}
+    for key, item in pairs(value) do
+        parts[#parts + 1] = describe(key, (depth or 0) + 1) .. '=' .. describe(item, (depth or 0) + 1)
+    end
+    table.sort(parts)
+    return '{' .. table.concat(parts, ',') .. '}'
+end
+local function run_all(args, call)
+    local replies, at = {}, 1
+    for _ = 1, #args do
+        if at > #args then break end
+        local count = tonumber(args[at])
+        replies[#replies + 1] = call(unpack(args, at + 1, at + count))
+        at = at + count + 1
+    end
+    return replies
+end
+"""
+"""`describe` shows a value with its types. `run_all` runs the requests in `args`, each of which follows its length."""
+
+_RUNNERS = (
+    "return run_all(ARGV, redis.call)",
+    "return run_all(ARGV, redis.pcall)",
+    "return run_all(ARGV, redis.pcall)[1]",
+    "return describe(run_all(ARGV, redis.pcall))",
+    "redis.setresp(3) return describe(run_all(ARGV, redis.pcall))",
+    "redis.setresp(3) return run_all(ARGV, redis.pcall)[1]",
+    "return describe(run_all(ARGV, function(...) return {pcall(redis.call, ...)} end))",
+    "run_all(ARGV, redis.pcall) error('after the calls')",
+    "return cmsgpack.unpack(cmsgpack.pack(run_all(ARGV, redis.pcall)))",
+    "return run_all(ARGV, function(...) return coroutine.wrap(function(...) return redis.pcall(...) end)(...) end)",
+    """return run_all(ARGV, function(...)
+        local args = {...}
+        for at = 3, #args do
+            if #args[at] < 19 and string.find(args[at], '^%-?[0-9.]+$') then args[at] = tonumber(args[at]) or args[at] end
+        end
+        return redis.pcall(unpack(args))
+    end)""",
+)
+_DECODERS = {
+    "json": "local value = cjson.decode(ARGV[1]) return {describe(value), describe(cjson.decode(cjson.encode(value)))}",
+    "msgpack": "local values = {cmsgpack.unpack(ARGV[1])} return {describe(values), #cmsgpack.pack(unpack(values))}",
+    "msgpack_limit": "return describe({cmsgpack.unpack_limit(ARGV[1], 2, tonumber(ARGV[2]))})",
+    "struct": "local all = {struct.unpack(ARGV[1], ARGV[2])} return {describe(all), struct.pack(ARGV[1], unpack(all))}",
+    "bit": "return describe(bit[ARGV[1]](tonumber(ARGV[2]), tonumber(ARGV[3])))",
+}
+_BODIES = (*_RUNNERS, *_DECODERS.values())
+_SCRIPTS = [(_HELPERS + body).encode() for body in _BODIES]
+_SHAS = [hashlib.sha1(script).hexdigest().encode() for script in _SCRIPTS]
+_SHEBANGS = (b"", b"", b"#!lua\n", b"#!lua flags=no-writes\n", b"#!lua flags=allow-oom,allow-cross-slot-keys\n")
+_LIBRARY = "\n".join(
+    [
+        f"#!lua name=generated{_HELPERS}",
+        *[f"local function f{number}(KEYS, ARGV) {body} end" for number, body in enumerate(_BODIES)],
+        *[f"redis.register_function('f{number}', f{number})" for number in range(len(_BODIES))],
+        *[
+            f"redis.register_function{{function_name='ro{number}', callback=f{number}, flags={{'no-writes'}}}}"
+            for number in range(len(_BODIES))
+        ],
+    ]
+)
+LOAD_REQUESTS = [[b"FUNCTION", b"LOAD", _LIBRARY.encode()], *[[b"SCRIPT", b"LOAD", script] for script in _SCRIPTS]]
+"""These make every script available to EVALSHA and FCALL."""
+
+_BIT_FUNCTIONS = b"tobit tohex bnot band bor bxor lshift rshift arshift rol ror bswap".split()
+_STRUCT_OPTIONS = b"< > ! !4 b B h H i I i3 I7 l L T f d s c0 c3 x i0 I99 q".split()
+_JSON_TOKENS = rb'{ } [ ] " : , \ \u \ud83d \ude00 \u0000 - 0x1 1e999 . e nan inf null true'.split() + [b"\0", b"\xff", b" "]
+_MSGPACK_TOKENS = [bytes([first]) for first in (*range(0xC0, 0xE0), 0, 0x7F, 0x81, 0x8F, 0x91, 0x9F, 0xA1, 0xBF, 0xFF)]
+
+
+def _invoke(random: Random, number: int, keys: Args, args: Args) -> Args:
+    """Return a request that runs body `number` in one of the ways in which Lua can be run."""
+    if random.random() < 0.2:
+        start = [b"EVAL_RO" if random.random() < 0.2 else b"EVAL", random.choice(_SHEBANGS) + _SCRIPTS[number]]
+    else:
+        starts = [[b"EVALSHA", _SHAS[number]], [b"FCALL", b"f%d" % number]] * 4
+        start = random.choice([*starts, [b"EVALSHA_RO", _SHAS[number]], [b"FCALL_RO", b"ro%d" % number]])
+    return [*start, b"%d" % len(keys), *keys, *args]
+
+
+def wrap_in_script(random: Random, keys: Args, requests: list[Args]) -> Args:
+    """Return a request for a script that declares `keys` and runs `requests`."""
+    args = [arg for request in requests for arg in (b"%d" % len(request), *request)]
+    return _invoke(random, random.randrange(len(_RUNNERS)), keys, args)
+
+
+def _random_value(random: Random, depth: int = 0) -> object:
+    kind = random.randrange(7 if depth < 3 else 5)
+    if kind == 5:
+        return [_random_value(random, depth + 1) for _ in range(random.choice((0, 1, 3, 3, 17)))]
+    if kind == 6:
+        return {f"k{number}": _random_value(random, depth + 1) for number in range(random.randrange(4))}
+    text = random.choice(("", "text", 'a"\\/\b\n\x7f', "é€😀", "x" * 40, "y" * 300))
+    number = random.choice((1, -1)) * ((1 << random.randrange(63)) - random.randrange(2))
+    return (random.choice((None, True, False)), text, number, random.randrange(200), random.uniform(-9, 9) ** 9)[kind]
+
+
+def _pack(value: object) -> bytes:
+    """Encode `value` in MessagePack."""
+    if value is None or isinstance(value, bool):
+        return {None: b"\xc0", False: b"\xc2", True: b"\xc3"}[value]
+    if isinstance(value, int | float):
+        return struct.pack(">Bq", 0xD3, value) if isinstance(value, int) else struct.pack(">Bd", 0xCB, value)
+    if isinstance(value, str):
+        short, limit, long, count, body = 0xA0, 32, 0xDA, len(value.encode()), value.encode()
+    elif isinstance(value, list):
+        short, limit, long, count, body = 0x90, 16, 0xDC, len(value), b"".join(map(_pack, value))
+    else:
+        assert isinstance(value, dict)
+        short, limit, long, count = 0x80, 3, 0xDE, len(value)
+        body = b"".join(_pack(key) + _pack(item) for key, item in value.items())
+    return (bytes([short + count]) if count < limit else struct.pack(">BH", long, count)) + body
+
+
+def _corrupt(random: Random, data: bytes, tokens: list[bytes]) -> bytes:
+    """Return `data`, often with parts cut off or replaced by `tokens`."""
+    for _ in range(random.choice((0, 0, 1, 1, 2, 6))):
+        at = random.randrange(len(data) + 1)
+        inserted = random.choice(tokens) * random.choice((0, 1, 1, 1, 1, 1, 2, 30))
+        data = data[:at] + inserted + data[at + random.choice((0, 0, 1, 1, 4, len(data))) :]
+    return data
+
+
+def generate_decoder_request(random: Random) -> Args:
+    """Return a request for a script that passes generated input to cjson, cmsgpack, struct or bit."""
+    name = random.choice([*_DECODERS, "json", "json", "msgpack"])
+    if name == "json":
+        text = json.dumps(_random_value(random), ensure_ascii=random.random() < 0.5)
+        args = [_corrupt(random, text.encode(), _JSON_TOKENS)]
+    elif name == "struct":
+        args = [b"".join(random.choices(_STRUCT_OPTIONS, k=random.randint(1, 5))), random.randbytes(random.randrange(40))]
+    elif name == "bit":
+        args = [random.choice(_BIT_FUNCTIONS), *GENERATORS["int"](random), *GENERATORS["rank"](random)]
+    else:
+        data = b"".join(_pack(_random_value(random)) for _ in range(random.randint(1, 3)))
+        args = [_corrupt(random, data, _MSGPACK_TOKENS), *GENERATORS["count"](random)]
+    return _invoke(random, _BODIES.index(_DECODERS[name]), [], args)
