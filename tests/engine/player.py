@@ -21,6 +21,7 @@ import inspect
 import logging
 import pickle
 import traceback
+from collections import Counter
 from collections.abc import Callable
 from hashlib import blake2b
 from typing import Any, cast
@@ -41,7 +42,10 @@ from tests.oracle.oracle import value_to_python
 
 _NOT_COMPARED = ("total_writes_processed", "event_loop_cycles", "event_loop_ns")
 """The numbers of writes and of event-loop iterations legitimately differ between the engines."""
-_ALL_COMMANDS = [one for command in COMMANDS.by_name.values() for one in (command, *command.subcommands.values())]
+_ALL_COMMANDS = list(COMMANDS.iter_with_subcommands())
+_CALLS: Counter[str] = Counter()
+_NATIVE_CALLS: Counter[str] = Counter()
+"""The calls of each command in all scripts so far, and those that the native engine completed."""
 _TRACE = 1500
 _MALLINFO = "arena ordblks smblks hblks hblkhd usmblks fsmblks uordblks fordblks keepcost"
 
@@ -58,13 +62,17 @@ class ScriptPlayer:
         self.stage: SocketlessServer = None  # type: ignore[assignment]  # The first step sets it.
         self.clients: dict[object, ClientTransport] = {}
         for command in _ALL_COMMANDS:  # The commands are shared by all nodes that this process creates.
-            command.calls = command.rejected = command.failed = 0
+            command.calls = command.native_calls = command.rejected = command.failed = 0
 
     def run(self, step: str, number: int, data: list[bytes]) -> object:
         return getattr(self, step)(number, data)
 
     def close(self) -> None:
-        """Let the node be freed, so that the leak checks see only real leaks."""
+        """Add up the calls, and let the node be freed, so that the leak checks see only real leaks."""
+        for command in _ALL_COMMANDS:
+            if command.calls:
+                _CALLS[command.name] += command.calls
+                _NATIVE_CALLS[command.name] += command.native_calls
         if self.stage is not None:
             self.stage.node.script_runner.busy._worker = None
 
@@ -141,15 +149,19 @@ class ScriptPlayer:
         options = build_save_options(node)
         return counted, _dump_keyspace(node, lambda value: (get_encoding(value, node.config), payload.dump(value, options)))
 
+    def calls(self, number: int, data: list[bytes]) -> object:
+        """Return the calls of each command in earlier scripts: all of them, and those that were completed natively."""
+        return dict(_CALLS), dict(_NATIVE_CALLS)
+
     def memory(self, number: int, data: list[bytes]) -> object:
-        """Return the blocks allocated by Python and the bytes allocated by the C library, after a collection."""
+        """Return the blocks allocated by Python and the bytes from the C library and the native heap, after a collection."""
         while gc.collect():
             pass
         library = ctypes.CDLL(None)
         if not hasattr(library, "mallinfo2"):
-            return sys.getallocatedblocks(), 0
+            return sys.getallocatedblocks(), core.allocated_bytes()
         library.mallinfo2.restype = _MallInfo
-        return sys.getallocatedblocks(), library.mallinfo2().uordblks
+        return sys.getallocatedblocks(), library.mallinfo2().uordblks + core.allocated_bytes()
 
     def leaks(self, number: int, data: list[bytes]) -> object:
         """Return what earlier scripts have leaked.
@@ -262,6 +274,7 @@ def main() -> None:
     errors = ErrorCollector()
     logging.getLogger("hashslot").addHandler(errors)
     logging.getLogger("hashslot").propagate = False
+    sys.unraisablehook = lambda event: errors.texts.append(f"ignored in {event.object}: {event.exc_value!r}")
     field_tables.set_table_class(core.FieldTable)
     lua_callbacks = _detach_lua_from_nodes()
     gc.freeze()

@@ -5,7 +5,8 @@ HASHSLOT_ENGINE_REQUESTS the minimum number of requests, and HASHSLOT_ENGINE_MIN
 
     HASHSLOT_ENGINE_REQUESTS=10000000 python -m pytest tests/engine/test_engine_equivalence.py --timeout 0
 
-If the engines differ, the test reports the shortest script on which they do.
+The test goes on until every native handler has completed a request. If the engines differ, it reports the shortest script on
+which they do.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from tests.engine.engine_pair import EnginePair, engine_pair
 from tests.engine.random_scripts import Script, generate_script
 from tests.seeds import FUZZ_SEED
 
-pytest.importorskip("hashslot.node.engine.native.core", reason="the native engine is not compiled here")
+core = pytest.importorskip("hashslot.node.engine.native.core", reason="the native engine is not compiled here")
 
 BLOCKS_MAX = 500
 """How many more blocks than the Python engine the native engine may retain after ten scripts of a thousand requests.
@@ -31,6 +32,9 @@ Python itself retains a few thousand on either.
 BYTES_MAX = 200_000
 REQUESTS = int(os.environ.get("HASHSLOT_ENGINE_REQUESTS", "30000"))
 MINUTES = float(os.environ.get("HASHSLOT_ENGINE_MINUTES", "0"))
+COVERAGE_REQUESTS_MAX = 400_000
+"""Each native handler must have completed one of this many requests. Usually a tenth of them is enough."""
+SCRIPTS_PER_CHECK = 10
 OBJECTS_MAX = 200
 """How many more objects than the Python engine the native engine may retain, however much it has served:
 a few per command.
@@ -38,19 +42,26 @@ a few per command.
 
 
 def test_both_engines_give_the_same_bytes() -> None:
-    served = number = 0
+    number = 0
     ends = time.monotonic() + 60 * MINUTES
     with engine_pair() as engines:
-        while served < REQUESTS or time.monotonic() < ends:
-            script = generate_script(f"{FUZZ_SEED} {number}")
-            if engines.is_failing(script):
-                pytest.fail(
-                    f"HASHSLOT_FUZZ_SEED={FUZZ_SEED}, script {number}:\n{engines.describe_failure(script)}", pytrace=False
-                )
-            served += sum(len(data) for _, _, data in script)
-            number += 1
+        while True:
+            for _ in range(SCRIPTS_PER_CHECK):
+                script = generate_script(f"{FUZZ_SEED} {number}")
+                if engines.is_failing(script):
+                    story = f"HASHSLOT_FUZZ_SEED={FUZZ_SEED}, script {number}"
+                    pytest.fail(f"{story}:\n{engines.describe_failure(script)}", pytrace=False)
+                number += 1
+            calls, native_calls = literal_eval(engines.play([("calls", 0, [])], verbose=True)[1][0][0])
+            executed = sum(calls.values())
+            untested = [name for name in core.list_native_commands() if not native_calls.get(name)]
+            if executed >= REQUESTS and time.monotonic() >= ends and (not untested or executed > COVERAGE_REQUESTS_MAX):
+                break
         plain, native = _measure_leaks(engines)
-    print(f"HASHSLOT_FUZZ_SEED={FUZZ_SEED}: {served} requests in {number} scripts; left: {plain}, natively {native}")
+    print(f"HASHSLOT_FUZZ_SEED={FUZZ_SEED}: {executed} commands in {number} scripts, {sum(native_calls.values())} native")
+    print(f"left: {plain}, natively {native}")
+    assert not [name for name in untested if name not in calls], "never generated: add them to request_templates.py"
+    assert not untested, "their native handlers always declined"
     assert not plain["leaks"] and not native["leaks"]
     assert native["bytes"] == 0 and native["objects"] <= plain["objects"] + OBJECTS_MAX
 
