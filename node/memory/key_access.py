@@ -18,7 +18,7 @@ probability, and drops by one every `lfu-decay-time` minutes.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import TYPE_CHECKING, Any
 
 from hashslot.node.engine.choice import NATIVE
 from hashslot.node.engine.client import Client, SlowPathFlags
@@ -143,8 +143,7 @@ def is_lrm_policy(policy: str) -> bool:
 class KeyAccessTracker:
     """Records the last use and access frequency of the node's keys. Times are Unix time in ms."""
 
-    observed_keys: ClassVar[dict[tuple[int, bytes], object]] = {}
-    """Always empty: the native engine records its own changes, so this observer needs none of them."""
+    is_notified_natively = True
 
     def __init__(self, node: Node) -> None:
         """Create the tracker of when and how often the node's keys are used, for eviction and OBJECT IDLETIME and FREQ.
