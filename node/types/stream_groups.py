@@ -36,6 +36,16 @@ class Delivery:
         self.count = min(count, DELIVERIES_MAX)
 
     @property
+    def consumer_name(self) -> bytes:
+        """The name of the entry's consumer."""
+        return self.consumer.name
+
+    @property
+    def deliveries(self) -> int:
+        """The delivery count."""
+        return self.count
+
+    @property
     def is_nacked(self) -> bool:
         """Whether the entry was released with XNACK and has no owner."""
         return self.time_ms < 0
@@ -185,6 +195,10 @@ class ConsumerGroup:
             clone.assign(entry_id, consumer, delivery.time_ms, delivery.count)
         clone._nack_count = self._nack_count
         return clone
+
+    def get_delivery(self, entry_id: int) -> Delivery:
+        """Return the delivery of `entry_id`, which must be pending."""
+        return self.pending.entries[entry_id]
 
     def nack(self, entry_id: int, count: int) -> Delivery:
         """Release the pending entry `entry_id` from its consumer (XNACK), and return the entry's updated `Delivery` record.
