@@ -199,12 +199,8 @@ def set_(ctx: Context, args: Args) -> Reply:
         return _set_with_options(ctx, args)
     key = args[1]
     value: StringValue = args[2] if args[2] > ABOVE_DIGITS else compact(args[2])
-    if ctx.observers or ctx.database.walkers or key in ctx.expires:
-        ctx.set(key, value)
-        ctx.modified("set", key)
-    else:  # Fast path: no observer, snapshot or expiry time to consider.
-        ctx.keys[key] = value
-        ctx.dirty += 1
+    ctx.set(key, value)
+    ctx.modified("set", key)
     return OK
 
 
@@ -330,15 +326,9 @@ def mset(ctx: Context, args: Args) -> Reply:
 
 def _set_pairs(ctx: Context, args: Args) -> None:
     """Store the key-value pairs of an MSET or MSETNX request."""
-    if ctx.observers or ctx.database.walkers or ctx.expires:
-        for key, text in zip(args[1::2], args[2::2], strict=True):
-            ctx.set(key, compact(text))
-            ctx.modified("set", key)
-    else:  # Fast path: no observer, snapshot or expiry time to consider.
-        keys = ctx.keys
-        for key, text in zip(args[1::2], args[2::2], strict=True):
-            keys[key] = text if text > ABOVE_DIGITS else compact(text)
-        ctx.dirty += len(args) // 2
+    for key, text in zip(args[1::2], args[2::2], strict=True):
+        ctx.set(key, compact(text))
+        ctx.modified("set", key)
 
 
 @group.command(

@@ -22,8 +22,9 @@ static int exists_command(Call *call, Request *r) {
 /* Fast path for TYPE. Declines for values that are Python objects, other than strings. */
 static int type_command(Call *call, Request *r) {
     static const char *const LINES[] = {
-        [STRING] = "+string\r\n", [INTEGER] = "+string\r\n", [HASH] = "+hash\r\n", [SET] = "+set\r\n",
-        [INTSET] = "+set\r\n",    [LIST] = "+list\r\n",      [ZSET] = "+zset\r\n", [STREAM] = "+stream\r\n",
+        [STRING] = "+string\r\n", [INTEGER] = "+string\r\n", [HASH] = "+hash\r\n",
+        [SET] = "+set\r\n",       [INTSET] = "+set\r\n",     [LIST] = "+list\r\n",
+        [ZSET] = "+zset\r\n",     [STREAM] = "+stream\r\n",  [JSON] = "+ReJSON-RL\r\n",
     };
     uint64_t *bucket;
     if (r->argc != 2 || !find_for_peek(call, r, &bucket)) return DECLINED;
