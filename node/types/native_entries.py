@@ -11,7 +11,7 @@ from array import array
 from struct import Struct
 
 from hashslot.node.engine.native import core
-from hashslot.node.types import field_tables, murmur, vector_set
+from hashslot.node.types import field_tables, murmur, native_tables, vector_set
 from hashslot.node.types.hash import Hash, HashLimits
 from hashslot.node.types.list import List
 from hashslot.node.types.list_blocks import ListLimits
@@ -165,6 +165,7 @@ def register() -> None:
     engine's C versions of hash tables, MurmurHash and vector search.
     """
     field_tables.set_table_class(core.FieldTable)
+    native_tables.register()
     murmur.set_implementations(core.murmur64, core.murmur32)
     vector_set.set_implementations(core.NativeVectorGraph, core.encode_vector, core.project_vector)
     core.register_packed_type(core.KIND_HASH, Hash, pack_hash, unpack_hash)
