@@ -13,6 +13,7 @@ from struct import Struct
 from hashslot.node.engine.native import core
 from hashslot.node.types import field_tables, murmur, native_tables, vector_set
 from hashslot.node.types.hash import Hash, HashLimits
+from hashslot.node.types.json import Json
 from hashslot.node.types.list import List
 from hashslot.node.types.list_blocks import ListLimits
 from hashslot.node.types.set import Set, SetLimits
@@ -31,6 +32,7 @@ _STREAM_HEAD = Struct("=9Q6I")
 """The `PackedStream` struct of `node/engine/native/store/packed_stream.h`: four IDs, entry counts and sizes."""
 _STREAM_MAX = 8192
 """The maximum size of an inline stream, because every append copies it."""
+_JSON_VALUES_MAX = 256
 
 
 def pack_hash(value: Hash, limits: HashLimits) -> bytes | None:
@@ -158,6 +160,20 @@ def unpack_stream(data: bytes) -> Stream:
     return value
 
 
+def pack_json(value: Json, limits: object) -> bytes | None:
+    """Return the text of a JSON document, which the native engine stores directly in its key table.
+
+    Return None if the document is open and is not tiny. It may still be in use, and reopening it would be expensive.
+    """
+    value.close(_JSON_VALUES_MAX)
+    return value.text
+
+
+def unpack_json(data: bytes) -> Json:
+    """Return a closed `Json` with the text `data`."""
+    return Json(text=data)
+
+
 def register() -> None:
     """Connect the Python value types to the native engine.
 
@@ -172,4 +188,5 @@ def register() -> None:
     core.register_packed_type(core.KIND_SET, Set, pack_set, unpack_set)
     core.register_packed_type(core.KIND_LIST, List, pack_list, unpack_list)
     core.register_packed_type(core.KIND_ZSET, ZSet, pack_zset, unpack_zset)
+    core.register_packed_type(core.KIND_JSON, Json, pack_json, unpack_json)
     core.register_packed_type(core.KIND_STREAM, Stream, pack_stream, unpack_stream)
