@@ -24,6 +24,7 @@ from hashslot.node.commands.lists import blocking as list_blocking
 from hashslot.node.commands.lists import commands as list_commands
 from hashslot.node.commands.probabilistic import bloom, count_min, cuckoo, tdigest, top_k
 from hashslot.node.commands.pubsub import commands as pubsub_commands
+from hashslot.node.commands.repeat_checks import add_repeat_checks
 from hashslot.node.commands.scripting import functions, scripts
 from hashslot.node.commands.server import (
     acl,
@@ -125,6 +126,7 @@ GROUPS = [
     trimslots.group,
     scan.group,
 ]
+add_repeat_checks(GROUPS)
 
 TEST_ONLY_GROUPS = [rehearse.group]
 """Command groups that are registered only when `enable-rehearse-command` is set."""

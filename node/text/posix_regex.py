@@ -23,6 +23,7 @@ _GROUP_FLAGS = re.compile(rb"\?([inrU]*)(-?)([inrU]*)([:)])")
 _HEXADECIMAL = re.compile(rb"\{([0-9a-fA-F]*)\}|([0-9a-fA-F]{0,2})")
 _BOUND = re.compile(rb"(\d*)(,?)(\d*) *([^}]*)(\}?)")
 _REPEATS_MAX = 255
+_DEPTH_MAX = 200
 _REPETITIONS = b"*+?{"
 
 
@@ -148,6 +149,8 @@ class _RegexTranslator:
 
         Raises: RegexError if it is malformed or not closed.
         """
+        if depth >= _DEPTH_MAX:
+            raise RegexError(f"Groups nest more than {_DEPTH_MAX} deep")
         head = b"("
         if self._pattern.startswith(b"?#", self._position):
             end = self._pattern.find(b")", self._position)

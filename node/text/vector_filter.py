@@ -21,6 +21,14 @@ Attributes = dict[str, Any]
 Term = Callable[[Attributes], Scalar]
 
 
+OPERATORS_MAX = 768
+"""The most operators and parentheses in an expression. Evaluating each operator takes a level of recursion."""
+
+
+class FilterTooLong(ValueError):
+    """The expression has more than `OPERATORS_MAX` operators and parentheses."""
+
+
 class FilterError(ValueError):
     """The filter expression is invalid. `near` is the text from the error onwards, or the whole expression."""
 
@@ -130,6 +138,7 @@ class _FilterParser:
         self._text = text
         self._position = 0
         self._terms: list[Term] = []
+        self._operator_count = 0
         self._operators: list[str] = []
 
     def parse(self) -> Term:
@@ -238,6 +247,9 @@ class _FilterParser:
 
         Raises: FilterError if something else comes next.
         """
+        self._operator_count += 1
+        if self._operator_count > OPERATORS_MAX:
+            raise FilterTooLong
         match = _OPERATOR.match(self._text, self._position)
         if match is None:
             raise self._make_error()

@@ -96,6 +96,11 @@ class PathEvaluation:
         if self._visits_left < 0:
             raise PathError(f"the path visits more than {VISITS_MAX} values")
 
+    def check_visits(self, visits: int) -> None:
+        """Raise PathError if `visits` more would exceed the limit, before a step does the work that it will count."""
+        if visits > self._visits_left:
+            self.count_visits(visits)
+
     def find_matches(self, steps: tuple[Step, ...], value: Any) -> list[JsonMatch]:
         """Apply the JSONPath segments `steps` in order, starting at `value`, and return the values found with their
         locations.
@@ -259,6 +264,7 @@ def make_keys_step(keys: tuple[str | int, ...]) -> Step:
         """Return the children of each of `matches` whose member name or array index is in the enclosing
         function's `keys`.
         """
+        evaluation.check_visits(len(matches) * len(keys))
         results = []
         for match in matches:
             value = match.value
@@ -293,6 +299,7 @@ def make_slice_step(start: int | None, stop: int | None, stride: int) -> Step:
                 count = len(value)
                 first = 0 if start is None else _clamp_index(start, count)
                 last = count if stop is None else _clamp_index(stop, count)
+                evaluation.check_visits(len(results) + len(range(first, last, stride)))
                 results += [JsonMatch(value[index], index, match) for index in range(first, last, stride)]
         return results
 

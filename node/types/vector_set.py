@@ -72,8 +72,14 @@ def build_projection_matrix(rows: int, columns: int) -> bytes:
     server.
     """
     scale = 1 / math.sqrt(columns)
-    signs = (-1 if (row & column).bit_count() & 1 else 1 for row in range(rows) for column in range(columns))
-    return array("f", [sign * scale for sign in signs]).tobytes()
+    matrix = []
+    for row in range(rows):
+        # An element is negative if its row and column numbers share an odd number of bits, so each bit doubles the row.
+        cells, negated = array("f", [scale]).tobytes(), array("f", [-scale]).tobytes()
+        for bit in range((columns - 1).bit_length()):
+            cells, negated = (cells + negated, negated + cells) if row >> bit & 1 else (cells * 2, negated * 2)
+        matrix.append(cells[: 4 * columns])
+    return b"".join(matrix)
 
 
 class VectorElement:

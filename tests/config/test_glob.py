@@ -9,7 +9,7 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from hashslot.node.text.glob import compile_glob, match
+from hashslot.node.text.glob import _LongPattern, compile_glob, match
 from tests.config.conftest import Client
 
 ALPHABET = b"ab-]^[\\*?Z"
@@ -92,6 +92,19 @@ def test_nocase_ignores_case_in_pattern_and_text(pattern: bytes, text: bytes) ->
 )
 def test_nocase_matching_in_brackets(pattern: bytes, text: bytes, expected: bool) -> None:
     assert match(pattern, text, True) is expected
+
+
+@settings(deadline=None, max_examples=500)
+@given(
+    st.lists(PATTERNS, min_size=1, max_size=3).map(b"*".join), st.lists(st.sampled_from(TEXTS), max_size=20), st.booleans()
+)
+def test_matcher_for_long_patterns_agrees_with_the_regular_expression(
+    pattern: bytes, parts: list[bytes], nocase: bool
+) -> None:
+    if pattern.strip(b"*"):
+        matches = _LongPattern(pattern, nocase).matches
+        for text in (*parts, *map(bytes.__add__, parts, parts[1:]), pattern):
+            assert matches(text) == match(pattern, text, nocase), text
 
 
 def test_many_stars_take_no_exponential_time() -> None:

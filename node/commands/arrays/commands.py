@@ -11,6 +11,7 @@ from hashslot.node.commands.arguments import SPACES, parse_unsigned
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import SYNTAX, CommandError, arity_error
 from hashslot.node.engine.registry import KEY_DELETE, KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag
+from hashslot.node.engine.repeats import check_repeats
 from hashslot.node.engine.resp import BigNumber, Reply
 from hashslot.node.text.numbers import LLONG_MAX, parse_int
 from hashslot.node.types.array import INDEX_MAX, SLICE_BITS, Array
@@ -154,7 +155,10 @@ def armget(ctx: Context, args: Args) -> Reply:
     """Handle ARMGET: reply with the value at each of the given array indexes, with nil for the empty ones."""
     array = ctx.read_as(args[1], Array)
     indexes = [parse_array_index(text) for text in args[2:]]
-    return [None if array is None else array.get(index) for index in indexes]
+    if array is None:
+        return [None] * len(indexes)
+    check_repeats(indexes, lambda index: len(array.get(index) or b""))
+    return [array.get(index) for index in indexes]
 
 
 @group.command(

@@ -14,6 +14,7 @@ from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import SYNTAX, WRONG_TYPE, CommandError
 from hashslot.node.engine.registry import Args, CommandGroup, Flag, KeySpec
+from hashslot.node.engine.repeats import FREE_USES, RepeatCounter, check_repeated_bytes
 from hashslot.node.engine.resp import Reply
 from hashslot.node.text.numbers import parse_double
 from hashslot.node.types.hash import Hash
@@ -26,6 +27,8 @@ group = CommandGroup("generic")
 
 _SPACES = b" \t\n\v\f\r"
 _SMALLEST_NORMAL = 2.2250738585072014e-308
+_RESULT_BYTES = 32
+"""What any result of GET counts toward the limit on repeated data, so that short ones need not be counted one by one."""
 _NOT_NUMBERS = "ERR One or more scores can't be converted into double"
 _OPTION_ARITY = {b"LIMIT": 2, b"GET": 1, b"BY": 1}
 
@@ -125,11 +128,12 @@ def _find_pattern_slot(pattern: bytes) -> int | None:
 # Lookups --------------------------------------------------------------------------------------------------------------
 
 
-def _build_pattern_lookup(ctx: Context, pattern: bytes) -> Callable[[bytes], bytes | None]:
+def _build_pattern_lookup(ctx: Context, pattern: bytes, repeats: RepeatCounter) -> Callable[[bytes], bytes | None]:
     """Return a function that takes an element being sorted and returns the value that SORT's BY or GET `pattern` names.
 
     The element replaces the `*` in `pattern` to form a key. The function returns that key's string, or a field of its
     hash if the pattern ends in `->field`, or None if there is no such value. The pattern `#` gives the element itself.
+    It raises CommandError when `repeats` has counted too many uses of the same values.
     """
     text = pattern.partition(b"\0")[0]
     if text == b"#":
@@ -147,10 +151,16 @@ def _build_pattern_lookup(ctx: Context, pattern: bytes) -> Callable[[bytes], byt
 
     def find(element: bytes) -> bytes | None:
         """Return the string or hash field that the BY or GET pattern names when `element` replaces its `*`, or None."""
-        value = ctx.read(prefix + element + suffix)
+        key = prefix + element + suffix
+        value = ctx.read(key)
+        found: bytes | None
         if field is not None:
-            return value.get(field) if type(value) is Hash else None
-        return to_bytes(value) if value is not None and type(value) in STRING_TYPES else None
+            found = value.get(field) if type(value) is Hash else None
+        else:
+            found = to_bytes(value) if value is not None and type(value) in STRING_TYPES else None
+        if found is not None and len(found) > _RESULT_BYTES:
+            repeats.add((key, field), len(found))
+        return found
 
     return find
 
@@ -197,13 +207,13 @@ def _sort_elements(
     The values are compared as bytes if `alpha` is true, otherwise as numbers. `options` gives the direction.
     """
     if not alpha:
-        weights = elements if by is None else list(map(_build_pattern_lookup(ctx, by), elements))
+        weights = elements if by is None else list(map(_build_pattern_lookup(ctx, by, RepeatCounter()), elements))
         numbers = [0.0 if weight is None else _parse_weight(weight) for weight in weights]
         pairs = sorted(zip(numbers, elements, strict=True), reverse=options.descending)
         return [element for _, element in pairs]
     if by is None:
         return sorted(elements, reverse=options.descending)
-    find = _build_pattern_lookup(ctx, by)
+    find = _build_pattern_lookup(ctx, by, RepeatCounter())
     # Elements without a weight sort first. An empty string counts as a weight.
     alpha_weights = [find(element) for element in elements]
     keyed = sorted(
@@ -233,7 +243,10 @@ def _run_sort(ctx: Context, args: Args, options: _SortOptions) -> Sequence[bytes
     elements = elements[options.get_limit_slice(len(elements))]
     if not options.gets:
         return elements
-    finders = [_build_pattern_lookup(ctx, pattern) for pattern in options.gets]
+    if len(options.gets) > FREE_USES:
+        check_repeated_bytes((len(options.gets) - FREE_USES) * (sum(map(len, elements)) + _RESULT_BYTES * len(elements)))
+    repeats = RepeatCounter()
+    finders = [_build_pattern_lookup(ctx, pattern, repeats) for pattern in options.gets]
     return [find(element) for element in elements for find in finders]
 
 

@@ -13,6 +13,7 @@ from hashslot.node.commands.json.common import (
     ACL,
     KEY_CHANGED,
     NEW_NOT_AT_ROOT,
+    check_repeated_values,
     check_size,
     compile_path,
     find_first_value,
@@ -44,7 +45,7 @@ from hashslot.node.types.json import (
     serialize_pretty,
 )
 from hashslot.node.types.json_floats import TYPES, narrow_floats
-from hashslot.node.types.json_path import ROOT, JsonMatch, JsonPath, MissingLibrary, PathError
+from hashslot.node.types.json_path import ROOT, VISITS_MAX, JsonMatch, JsonPath, MissingLibrary, PathError
 
 group = CommandGroup("module")
 
@@ -433,13 +434,13 @@ def json_get(ctx: Context, args: Args) -> Reply:
     if document is None:
         return None
     if output_format.format != b"STRING":
-        return [[output_format.to_resp3(value) for value in _find_values_or_none(document, path) or ()] for path in paths]
+        return [[output_format.to_resp3(value) for value in values or ()] for values in _find_for_each(document, paths)]
     legacy = all(path.legacy for path in paths)
     if len(paths) == 1 and paths[0].is_root and not any(output_format.separators.values()):
         return _serialize_whole(document, paths[0])
     if len(paths) == 1:
         return output_format.serialize(find_first_value(document, paths[0]) if legacy else find_values(document, paths[0]))
-    values_by_path = {path: _find_values_or_none(document, path) for path in paths}
+    values_by_path = dict(zip(paths, _find_for_each(document, paths), strict=True))
     if not legacy:
         return output_format.serialize(
             {path.original: values for path, values in values_by_path.items() if values is not None}
@@ -453,6 +454,22 @@ def json_get(ctx: Context, args: Args) -> Reply:
 def _serialize_whole(document: Json, path: JsonPath) -> bytes:
     """Return the JSON text that reading `document` at the root `path` gives, without opening the document."""
     return document.serialize() if path.legacy else b"[%b]" % document.serialize()
+
+
+def _find_for_each(document: Json, paths: list[JsonPath]) -> list[list[Any] | None]:
+    """Return the result of `_find_values_or_none` for each of `paths`.
+
+    Raises: CommandError if together they match too many values, or the same values too often.
+    """
+    results: list[list[Any] | None] = []
+    everything: list[Any] = []
+    for path in paths:
+        results.append(_find_values_or_none(document, path))
+        everything += results[-1] or ()
+        if len(everything) > VISITS_MAX:
+            raise CommandError(f"ERR the paths match more than {VISITS_MAX} values")
+    check_repeated_values(everything)
+    return results
 
 
 def _find_values_or_none(document: Json, path: JsonPath) -> list[Any] | None:
@@ -537,7 +554,7 @@ def json_mget(ctx: Context, args: Args) -> Reply:
         if type(document) is Json and path.is_root:
             replies.append(_serialize_whole(document, path))
             continue
-        values = _find_values_or_none(document, path) if type(document) is Json else None
+        values = _find_for_each(document, [path])[0] if type(document) is Json else None
         if values is None or (path.legacy and not values):
             replies.append(None)
         else:

@@ -16,10 +16,20 @@ from typing import Any
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import STRING_TOO_LONG, CommandError
 from hashslot.node.engine.registry import KeySpec
+from hashslot.node.engine.repeats import FREE_USES, check_repeats
 from hashslot.node.engine.resp import Reply
 from hashslot.node.text.numbers import LLONG_MAX, LLONG_MIN, parse_int
 from hashslot.node.types import json_path
-from hashslot.node.types.json import DOCUMENT_DEPTH_MAX, TOO_DEEP, Json, JsonError, get_type_name, measure_depth, parse
+from hashslot.node.types.json import (
+    DOCUMENT_DEPTH_MAX,
+    TOO_DEEP,
+    Json,
+    JsonError,
+    get_type_name,
+    measure_depth,
+    parse,
+    serialize,
+)
 from hashslot.node.types.json_path import CompiledPath, JsonMatch, JsonPath, PathError
 
 ACL = ("json",)
@@ -124,7 +134,16 @@ def find_matches(document: Json, path: JsonPath) -> list[JsonMatch]:
 
 def find_values(document: Json, path: JsonPath) -> list[Any]:
     """Return all values that `path` matches in `document`. Raises like `find_matches`."""
-    return [match.value for match in find_matches(document, path)]
+    values = [match.value for match in find_matches(document, path)]
+    check_repeated_values(values)
+    return values
+
+
+def check_repeated_values(values: list[Any]) -> None:
+    """Raise CommandError if `values` holds the same parts of a document too often, as `$[0,0,0]` and `$..*..*` can."""
+    if len(values) > FREE_USES:
+        by_id = dict(zip(map(id, values), values, strict=True))
+        check_repeats(list(map(id, values)), lambda value_id: len(serialize(by_id[value_id])))
 
 
 def find_first_value(document: Json, path: JsonPath) -> Any:

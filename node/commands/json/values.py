@@ -7,6 +7,7 @@ from typing import Any
 from hashslot.node.commands.json.common import (
     ACL,
     KEY_CHANGED,
+    check_size,
     find_first_value,
     find_matches,
     find_values,
@@ -188,6 +189,7 @@ def json_strappend(ctx: Context, args: Args) -> Reply:
     if type(addition) is not str:
         argument = text.decode("utf-8", "surrogateescape")
         raise CommandError(f"WRONGTYPE wrong type of path value - expected string but found {argument}")
+    check_size(len(targets), len(text))
 
     def append(match: JsonMatch) -> int:
         """Append the request's text to the matched string, and return its new length in UTF-8 bytes."""

@@ -17,6 +17,9 @@ T = TypeVar("T")
 NOT_FOUND = "ERR not found"
 EXISTS = "ERR item exists"
 
+SKETCH_DEPTH_MAX = 2048
+"""The most rows of a new sketch. Every update hashes its item once per row. The smallest probability needs 1,074."""
+
 
 def require_for_read(ctx: Context, key: bytes, kind: type[T], missing: str) -> T:
     """Return the value of type `kind` at `key`, for reading.

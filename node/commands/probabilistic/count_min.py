@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from hashslot.node.commands.probabilistic.common import (
+    SKETCH_DEPTH_MAX,
     parse_fraction_or_raise,
     parse_int_or_raise,
     record_changes,
@@ -31,6 +32,8 @@ def _store_new_sketch(ctx: Context, key: bytes, width: int, depth: int) -> Reply
 
     Raises: CommandError if the sketch would be too large.
     """
+    if depth > SKETCH_DEPTH_MAX:
+        raise CommandError(_TOO_LARGE)
     try:
         ctx.set(key, CountMin(width, depth))
     except CountMinTooLarge:

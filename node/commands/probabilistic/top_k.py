@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from hashslot.node.commands.probabilistic.common import (
+    SKETCH_DEPTH_MAX,
     parse_double_or_raise,
     parse_int_or_raise,
     record_changes,
@@ -55,7 +56,7 @@ def topk_reserve(ctx: Context, args: Args) -> Reply:
     width, depth, decay = DEFAULT_WIDTH, DEFAULT_DEPTH, DEFAULT_DECAY
     if len(args) == 6:
         width = parse_int_or_raise(args[3], "TopK: invalid width", 1)
-        depth = parse_int_or_raise(args[4], "TopK: invalid depth", 1)
+        depth = parse_int_or_raise(args[4], "TopK: invalid depth", 1, SKETCH_DEPTH_MAX)
         decay = parse_double_or_raise(args[5], _BAD_DECAY)
         if not 0 < decay <= 1:
             raise CommandError(_BAD_DECAY)

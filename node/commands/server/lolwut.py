@@ -12,6 +12,7 @@ from hashslot.gossip.ids import RandomSource
 
 _DOTS = ((0x01, 0x08), (0x02, 0x10), (0x04, 0x20), (0x40, 0x80))
 """The braille bit of each dot, indexed by row and column."""
+_DOTS_MAX = 4_000_000
 
 
 class Canvas:
@@ -53,10 +54,12 @@ def draw_schotter(columns: int, per_row: int, rows: int, random: RandomSource) -
     """Return Georg Nees's "Schotter" as braille text: a grid of squares that grows more disordered towards the bottom.
 
     It has `rows` rows of `per_row` squares, and is `columns` characters wide. The first two rows are undisturbed.
+    Rows that would make it larger than `_DOTS_MAX` are left out.
     """
     width = columns * 2
     padding = 2 if width > 4 else 0
     side = (width - padding * 2) / per_row
+    rows = min(rows, max(1, int(_DOTS_MAX / (width * side))))
     canvas = Canvas(width, int(side * rows + padding * 2))
     for row in range(rows):
         for column in range(per_row):

@@ -15,7 +15,7 @@ from hashslot.node.engine.errors import CommandError, arity_error
 from hashslot.node.engine.registry import KEY_DELETE, KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag
 from hashslot.node.engine.resp import NULL_ARRAY, Reply
 from hashslot.node.text.numbers import parse_double
-from hashslot.node.text.vector_filter import FilterError, compile_filter
+from hashslot.node.text.vector_filter import OPERATORS_MAX, FilterError, FilterTooLong, compile_filter
 from hashslot.node.types.vector_graph import BITS, BYTES, FLOATS, read_int8_range
 from hashslot.node.types.vector_set import (
     DEFAULT_EFFORT,
@@ -35,6 +35,8 @@ _READ = Flag.READONLY
 _FAST_READ = Flag.READONLY | Flag.FAST
 
 _EF_MAX = 1_000_000
+_PROJECTION_CELLS_MAX = 1 << 24
+_RANDOM_ELEMENTS_MAX = 1 << 23
 _DEFAULT_SEARCH_EF = 100
 _FILTER_EF_PER_RESULT = 100
 """The default FILTER-EF: how many candidates are tested against the filter for each requested result."""
@@ -112,9 +114,15 @@ class _VaddRequest:
         """Return an empty vector set with the dimensions, quantization and HNSW link count (M) that this VADD asks for.
 
         With REDUCE, the set also gets a matrix that projects its vectors to fewer dimensions.
+
+        Raises: CommandError if that matrix would be too large.
         """
         if not self.reduced_dimensions:
             return VectorSet(self.quantization, self.dimensions, self.max_links)
+        if self.reduced_dimensions * self.dimensions > _PROJECTION_CELLS_MAX:
+            raise CommandError(
+                f"ERR REDUCE times the vector's dimensions exceeds {_PROJECTION_CELLS_MAX}. Use fewer dimensions"
+            )
         return VectorSet(
             self.quantization,
             self.reduced_dimensions,
@@ -272,6 +280,8 @@ class _VsimOptions:
         elif option == b"FILTER":
             try:
                 self.attribute_filter = compile_filter(value.decode("utf-8", "surrogateescape"))
+            except FilterTooLong:
+                raise CommandError(f"ERR the FILTER expression has more than {OPERATORS_MAX} operators. Use `in`") from None
             except FilterError as error:
                 raise CommandError(f"ERR syntax error in FILTER expression near: {error.near}") from None
         else:
@@ -523,6 +533,11 @@ def vrandmember(ctx: Context, args: Args) -> Reply:
         return None if len(args) == 2 else []
     if len(args) == 2:
         return vector_set.sample_name(random)
+    if count < -_RANDOM_ELEMENTS_MAX:
+        raise CommandError("ERR value is out of range")
+    if count < -len(vector_set):
+        names = list(vector_set.by_name)
+        return [names[random.randrange(len(names))] for _ in range(-count)]
     if count < 0:
         return [vector_set.sample_name(random) for _ in range(-count)]
     if count * 2 >= len(vector_set):

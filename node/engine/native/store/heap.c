@@ -52,7 +52,7 @@ static void unmap_pages(void *ptr, size_t size) {
     if (munmap(ptr, size)) madvise(ptr, size, MADV_DONTNEED); /* munmap fails at the limit on the number of mappings */
 }
 
-enum { RESERVE_SIZE = 32 << 20 };
+enum { RESERVE_SIZE = 32 << 20, RESERVE_MARGIN = 4 << 20 };
 
 static void *reserve; /* never touched, so it takes no physical memory */
 
@@ -66,8 +66,8 @@ int heap_spend_reserve(size_t size) {
 }
 
 void heap_restore_reserve(void) {
-    if (reserve || !(reserve = map_pages(2 * RESERVE_SIZE, 0))) return;
-    unmap_pages((char *)reserve + RESERVE_SIZE, RESERVE_SIZE);
+    if (reserve || !(reserve = map_pages(RESERVE_SIZE + RESERVE_MARGIN, 0))) return;
+    unmap_pages((char *)reserve + RESERVE_SIZE, RESERVE_MARGIN);
     heap_live %= HEAP_EXHAUSTED;
     heap_python_live %= HEAP_EXHAUSTED;
 }

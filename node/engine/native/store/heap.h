@@ -55,7 +55,7 @@ void heap_release_idle(void);
 /* Give up the reserve after an allocation of `size` bytes has failed. Return false if that cannot help. */
 int heap_spend_reserve(size_t size);
 
-/* Create the reserve if there is none, provided that as much again remains available. */
+/* Create the reserve if there is none, provided that a few megabytes remain available. */
 void heap_restore_reserve(void);
 
 /* Return how many bytes a block of the requested `size` really takes. */

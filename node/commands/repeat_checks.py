@@ -1,0 +1,105 @@
+"""The commands whose arguments can repeat a value, and how each is checked against the limit of `engine/repeats.py`.
+
+The checks run before the handlers, so a request is refused before it has allocated or changed anything.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable
+from functools import wraps
+from typing import Any
+
+from hashslot.node.commands.context import Context
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.registry import Args, Command, CommandGroup
+from hashslot.node.engine.repeats import FREE_USES, REPEATED_BYTES_MAX, check_repeats
+from hashslot.node.engine.resp import Reply
+from hashslot.node.memory.sizes import estimate_key_size
+from hashslot.node.text.numbers import parse_int
+from hashslot.node.types.hash import Hash
+from hashslot.node.types.set import Set
+from hashslot.node.types.vector_set import VectorSet
+from hashslot.node.types.zset import ZSet
+
+_COMMAND_ENTRY_BYTES = 8192
+"""About the longest description of a command."""
+_NUMBER_PADDING = re.compile(rb"(?<![0-9])[\s+]*0*")
+
+Check = Callable[[Context, Command, Args], None]
+
+
+def _check_keys(ctx: Context, command: Command, args: Args) -> None:
+    """Check a command that reads the whole of each key that it names."""
+    if len(args) > FREE_USES:
+        check_repeats(command.get_keys(args), lambda key: estimate_key_size(ctx.database, key, 0))
+
+
+def _check_fields(ctx: Context, command: Command, args: Args) -> None:
+    """Check a command that replies with the value of each hash field that it names."""
+    if len(args) > FREE_USES and type(value := ctx.keys.get(args[1])) is Hash:
+        check_repeats(args[2:], lambda field: len(value.get(field) or b""))
+
+
+def _check_entry_ids(ctx: Context, command: Command, args: Args) -> None:
+    """Check XCLAIM, which replies with each entry that it names. An entry is assumed to be as large as its stream."""
+    if len(args) > FREE_USES:
+        ids = [_NUMBER_PADDING.sub(b"", arg).removesuffix(b"-") for arg in args[5:]]
+        check_repeats(ids, lambda _: estimate_key_size(ctx.database, args[1]))
+
+
+def _check_command_names(ctx: Context, command: Command, args: Args) -> None:
+    """Check a command that describes each command that it names."""
+    check_repeats([name.lower() for name in args[2:]], lambda _: _COMMAND_ENTRY_BYTES)
+
+
+def _check_random_count(ctx: Context, command: Command, args: Args) -> None:
+    """Check SRANDMEMBER and related commands, for which a negative count picks each element many times."""
+    count = -(parse_int(args[2]) or 0) if len(args) > 2 else 0
+    value = ctx.keys.get(args[1]) if count > FREE_USES else None
+    if type(value) is not _SAMPLED_TYPES[command.name] or count > _COUNT_CHECKED_MAX:
+        return
+    elements = value.by_name if type(value) is VectorSet else value.as_mapping()
+    if count > FREE_USES * len(elements) > 0:
+        size = sum(map(len, elements)) + (sum(map(len, elements.values())) if type(value) is Hash and len(args) > 3 else 0)
+        if size * (count - FREE_USES * len(elements)) // len(elements) > REPEATED_BYTES_MAX:
+            raise CommandError("ERR value is out of range")  # As for a count that is too high in itself.
+
+
+_SAMPLED_TYPES: dict[str, Any] = {"hrandfield": Hash, "srandmember": Set, "vrandmember": VectorSet, "zrandmember": ZSet}
+_COUNT_CHECKED_MAX = 1 << 23
+"""The handlers refuse higher counts themselves."""
+_READING_WHOLE_KEYS = """
+    mget json.mget xread xreadgroup bitop pfcount pfmerge cms.merge tdigest.merge
+    sdiff sdiffstore sinter sintercard sinterstore sunion sunionstore
+    zdiff zdiffstore zinter zintercard zinterstore zunion zunionstore
+"""
+_CHECKS: dict[str, Check] = {
+    **dict.fromkeys(_READING_WHOLE_KEYS.split(), _check_keys),
+    **dict.fromkeys(("hmget", "hgetex"), _check_fields),
+    **dict.fromkeys(("command|docs", "command|info"), _check_command_names),
+    **dict.fromkeys(_SAMPLED_TYPES, _check_random_count),
+    "xclaim": _check_entry_ids,
+}
+
+
+def add_repeat_checks(groups: Iterable[CommandGroup]) -> None:
+    """Put its check in front of the handler of each command in `groups` that has one."""
+    for group in groups:
+        for parent in group.commands:
+            for command in (parent, *parent.subcommands.values()):
+                if command.name in _CHECKS:
+                    _add_check(command, _CHECKS[command.name])
+
+
+def _add_check(command: Command, check: Check) -> None:
+    """Make `command` run `check` first, unless the request comes from this node's primary, which has accepted it."""
+    handler = command.handler
+
+    @wraps(handler)
+    def check_and_handle(ctx: Context, args: Args) -> Reply:
+        if not ctx.client.is_primary:
+            check(ctx, command, args)
+        return handler(ctx, args)
+
+    command.handler = check_and_handle
