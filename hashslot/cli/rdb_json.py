@@ -66,14 +66,15 @@ def _format_stream_id(entry_id: int) -> str:
 
 def _group_to_json(name: bytes, group: ConsumerGroup) -> dict[str, Any]:
     """Return a stream consumer group, with its consumers and pending entries, as a JSON object."""
+    deliveries = {entry_id: group.get_delivery(entry_id) for entry_id in group.pending.iter_ids_from(0)}
     pending = [
         {
             "id": _format_stream_id(entry_id),
-            "consumer": bytes_to_json(delivery.consumer.name),
+            "consumer": bytes_to_json(delivery.consumer_name),
             "delivered_ms": delivery.reported_ms,
-            "deliveries": delivery.count,
+            "deliveries": delivery.deliveries,
         }
-        for entry_id, delivery in sorted(group.pending.entries.items())
+        for entry_id, delivery in deliveries.items()
     ]
     consumers = list(map(bytes_to_json, group.consumers))
     return {
