@@ -65,7 +65,7 @@ class NativeClients:
         node.replication.native_apply = core.ReplicationApplier(self._service)
         self.owns_sockets = sys.platform == "linux"
         if self.owns_sockets:
-            self._poller = core.SocketPoller(self._service)
+            self._poller = core.SocketPoller(self._service, True)
             server.loop.add_reader(self._poller.fileno(), self._poller.poll)
 
     def listen(self, sock: socket.socket, backlog: int) -> SocketAcceptor:

@@ -89,7 +89,7 @@ cdef extern from "net/engine.h":
         int64_t database_index
         int excluded_traits
         bint readonly, has_transaction, is_queueing, is_tracked, receives_pushes
-        bint must_return, must_log, is_blocked, has_ready_keys
+        bint must_return, must_log, is_blocked, has_ready_keys, has_lost_reply
         PyObject *deferred
         int log_index
         RequestCost last_cost

@@ -15,6 +15,8 @@ cdef extern from "net/system.h" nogil:
     ssize_t recv(int fd, void *to, size_t size, int flags)
     ssize_t send(int fd, const void *data, size_t size, int flags)
     int close(int fd)
+    int create_timer(int epoll)
+    int set_timer(int timer, long ns)
     bint is_send_queue_empty(int fd)
     int MSG_NOSIGNAL, CLOCK_MONOTONIC, CLOCK_REALTIME
     void sleep_ns(long ns)

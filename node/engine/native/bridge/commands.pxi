@@ -21,13 +21,14 @@ cdef list args_to_list(const Request *request, int first):
     return [PyBytes_FromStringAndSize(request.argv[i].data, request.argv[i].size) for i in range(first, request.argc)]
 
 
-cdef int list_to_request(list args, Request *request, Slice *argv) except -1:
-    """Make `request` borrow the bytes of `args`. `argv` must have space for them."""
+cdef int list_to_request(args, Request *request, Slice *argv) except -1:
+    """Make `request` borrow the bytes of the list `args`. `argv` must have space for them."""
     cdef int i
     memset(request, 0, sizeof(Request))
     request.argc, request.argv = len(args), argv
     for i in range(request.argc):
-        argv[i] = Slice(PyBytes_AS_STRING(args[i]), PyBytes_GET_SIZE(args[i]))
+        arg = (<list>args)[i]
+        argv[i] = Slice(PyBytes_AS_STRING(arg), PyBytes_GET_SIZE(arg))
     return 0
 
 

@@ -1,10 +1,14 @@
 /* Helpers for handlers: key lookup, replies, integers and propagation. commands/handler.h documents the public functions. */
 #include "commands/doubles.h"
+#include "commands/reply_bound.h"
 #include "rdb/rdb.h"
 
 /* Buffers --------------------------------------------------------------------------------------------------------------- */
 
+ReplyBound reply_bound;
+
 char *buffer_grow(Buffer *buffer, size_t size) {
+    if (buffer == reply_bound.out && buffer->size - reply_bound.start > NATIVE_REPLY_MAX) return NULL;
     size_t capacity = buffer->capacity ? buffer->capacity : 1024;
     while (capacity - buffer->size < size) capacity *= 2;
     char *ptr = realloc(buffer->data, capacity);
@@ -63,8 +67,11 @@ char *store_value(Call *call, Table *table, uint64_t hash, const Slice *key, uin
     if (old_entry) *old_entry = NULL;
     if (bucket) {
         Entry *old = bucket_entry(*bucket);
-        if (!old_entry && entry_kind(old) == kind && entry_value_size(old) == size && entry_expiry(old) == expire_at)
+        if (!old_entry && entry_kind(old) == kind && entry_value_size(old) == size
+            && !(old->meta & HAS_EXPIRY) == (expire_at < 0)) {
+            if (expire_at >= 0) memcpy(entry_expiry_ptr(old), &expire_at, sizeof expire_at);
             return entry_value(old);
+        }
         Entry *new_entry = entry_new(key->data, key->size, kind, size, expire_at);
         if (!new_entry) return NULL;
         new_entry->meta |= old->meta >> CLOCK_SHIFT << CLOCK_SHIFT;

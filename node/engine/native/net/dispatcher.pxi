@@ -125,6 +125,9 @@ cdef class Dispatcher:
             self.blocking.block(link, request)
         if engine.deferred != NULL:
             self.defer_reply(link)
+        if engine.has_lost_reply:
+            log.warning("Closing client %s: out of memory for the reply to its transaction", link.client.address)
+            link.connection.abort()
         if engine.has_ready_keys:
             self.blocking.serve_ready_keys()
         return 0

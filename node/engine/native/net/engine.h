@@ -83,6 +83,7 @@ struct Engine {
     int must_log;       /* whether the request at `log_index`, which cost `last_cost`, must be reported */
     int is_blocked;     /* whether it returned BLOCKED */
     int has_ready_keys; /* whether blocked clients must be served */
+    int has_lost_reply; /* whether there was no memory for the reply to EXEC, so that the client must be disconnected */
     PyObject *deferred; /* if it returned SUSPENDED: the Deferred for its reply; owned */
     int log_index;
     RequestCost last_cost;

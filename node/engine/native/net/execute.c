@@ -1,5 +1,6 @@
 /* Executing requests, and the commands of scripts. net/execute.h and net/dispatch.h document the public functions. */
 #include "bridge/pyvalue.h"
+#include "commands/reply_bound.h"
 #include "net/dispatch.h"
 #include "net/execute.h"
 #include "store/heap.h"
@@ -68,6 +69,7 @@ static int run_script(Engine *engine, Request *r) {
     Call *call = &engine->call;
     int may_block = call->may_block;
     call->may_block = 0;
+    reply_bound.out = NULL; /* a script cannot decline once it has run */
     begin_atomic(engine);
     int status = r->command->handler(call, r);
     end_atomic(engine);
@@ -83,7 +85,9 @@ static inline __attribute__((always_inline)) int execute_request(Engine *engine,
     do {
         call->out->size = reply_start;
         clear_effects(call);
+        reply_bound = (ReplyBound){call->out, reply_start};
         status = r->command->flags & CMD_SCRIPT ? run_script(engine, r) : r->command->handler(call, r);
+        reply_bound.out = NULL;
     } while (status == DECLINED && call->expired_key.data && delete_expired_key(engine, r));
     if (status == DECLINED || status == BLOCKED) call->out->size = reply_start;
     if (status == DECLINED) return DECLINED;
@@ -203,7 +207,7 @@ int execute_batch(Engine *engine, int from, const char *chunk) {
     Batch *batch = &engine->batch;
     const Table *tables = engine->call.slots->tables;
     uint64_t start_ticks = ticks_now();
-    engine->must_log = engine->is_blocked = 0;
+    engine->must_log = engine->is_blocked = engine->has_lost_reply = 0;
     engine->must_return = engine->receives_pushes; /* its push messages follow each reply */
     engine->call.may_block = engine->link != NULL;
     engine->call.unsaved_key.data = NULL;

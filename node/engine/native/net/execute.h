@@ -66,7 +66,7 @@ int can_queue(const Engine *engine, const Request *request);
 int prepare_transaction(Engine *engine, const Request *requests, int count);
 
 /* Run EXEC, after prepare_transaction: end the client's transaction state, and execute the requests unless a watched key
- * has changed. Return DONE or SUSPENDED. */
+ * has changed. Return DONE or SUSPENDED, or DECLINED if there is no memory to begin. */
 int run_transaction(Engine *engine, Request *requests, int count, const char *chunk);
 
 /* Execute the MULTI at index `from` of the batch, its commands and its EXEC in one step, which needs no queue. Return the

@@ -1,6 +1,9 @@
 # Fast paths for PUBLISH, SPUBLISH, SUBSCRIBE, UNSUBSCRIBE and keyspace notifications. node/clients/pubsub.py and
 # node/clients/notifications.py define the behaviour and the state.
 
+cdef enum:
+    NATIVE_PATTERN_MAX = 256  # `glob_match` can take quadratic time, so Python matches longer patterns
+
 
 @cython.final
 cdef class NativePubSub:
@@ -54,10 +57,16 @@ cdef class NativePubSub:
             return count
         for pattern, subscribers in self.patterns.items():
             pattern_text = Slice(PyBytes_AS_STRING(pattern), PyBytes_GET_SIZE(pattern))
-            if glob_match(pattern_text.data, pattern_text.size, channel.data, channel.size):
+            if self.matches(pattern, channel):
                 self.encode(b"*4\r\n$8\r\npmessage\r\n", &pattern_text, channel, text)
                 count += self.send(subscribers)
         return count
+
+    cdef bint matches(self, bytes pattern, const Slice *channel) except -1:
+        """Return whether `channel` matches the subscribed `pattern`."""
+        if len(pattern) > NATIVE_PATTERN_MAX:
+            return self.registry._matchers[pattern](channel.data[: channel.size])
+        return glob_match(pattern, len(pattern), channel.data, channel.size)
 
     cdef int encode(self, const char *head, const Slice *pattern, const Slice *channel, const Slice *text) except -1:
         """Encode a message in `message`. Only its first byte depends on the protocol version."""
@@ -84,7 +93,7 @@ cdef class NativePubSub:
             message.data[0] = c">" if client.protocol == 3 else c"*"
             service.needs_event_loop = True
             self.registry.send_encoded(client, message.data[: message.size])
-        if message.capacity > SPARE_BUFFER_SIZE_MAX:
+        if message.capacity > HIGH_WATER:
             free(message.data)
             message[0] = Buffer(NULL, 0, 0)
         return len(subscribers)

@@ -44,3 +44,28 @@ cdef class ReadBatcher:
         """Record that `arrived` clients became ready during a wait. If none did, detection starts over."""
         if arrived <= 0:
             self.steady_since = self.reads
+
+
+cdef enum:
+    PACE_STEADY = 8  # the credit from which requests count as steady
+    PACE_CREDIT_MAX = 32
+    PACE_LONG_GAP = 4  # the credit that a long gap costs; a short one earns 1
+
+
+@cython.final
+cdef class RequestPace:
+    """Detects whether requests follow each other within a millisecond.
+
+    The poller then waits for the next one itself, for up to 2 ms. This saves a trip through the event loop and a system
+    call per request, but costs a needless wake-up whenever none comes.
+    """
+
+    cdef int credit
+
+    cpdef void record_gap(self, bint is_short) noexcept:
+        """Record the time without requests that has just ended."""
+        self.credit = min(self.credit + 1, PACE_CREDIT_MAX) if is_short else max(self.credit - PACE_LONG_GAP, 0)
+
+    cpdef bint is_steady(self) noexcept:
+        """Return whether the next gap is likely to be short."""
+        return self.credit >= PACE_STEADY

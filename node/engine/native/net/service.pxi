@@ -2,7 +2,8 @@
 
 cdef enum:
     SPARE_BUFFERS_MAX = 64  # reply buffers retained for reuse
-    SPARE_BUFFER_SIZE_MAX = 1 << 16
+    SPARE_BYTES_MAX = 1 << 22  # their total size. A new large buffer costs more in page faults than filling it
+    EARLY_SEND_BYTES = 1 << 17  # this much output is sent before the next client is served
 
 cdef int64_t NO_LIMIT = 0x7fffffffffffffff
 cdef int64_t ITERATION_NS = 4000000  # time that all clients with long pipelines share in one iteration
@@ -56,6 +57,9 @@ cdef class NativeService:
     cdef HeldReplies held_replies  # links whose output waits for write confirmation
     cdef Buffer[SPARE_BUFFERS_MAX] spare_buffers
     cdef int spare_count
+    cdef size_t spare_bytes
+    cdef size_t new_output_bytes  # the size of the native replies since `begin_iteration`
+    cdef int adapter_count  # the number of clients whose sockets the event loop owns
 
     def __cinit__(self, node, loop, guard, send_stream, served, readable, int clock):
         """Attach the native engine to `node`.
@@ -124,26 +128,39 @@ cdef class NativeService:
             max(SLICE_MIN_NS, min(SLICE_MAX_NS, ITERATION_NS // max(clients, 1))) * self.time_slice_factor
         )
         self.slice_ticks = <uint64_t>(slice_ns / self.counters.ns_per_tick)
-        if not self.in_iteration:
+        self.new_output_bytes = 0
+        cdef bint must_refresh = not self.in_iteration  # otherwise no Python code has run since the last refresh
+        if must_refresh:
             self.in_iteration, self.needs_event_loop, self.start_ticks = True, False, ticks_now()
         elif now_ms == self.engine.call.now_ms:
-            return 0  # the same iteration continues, and nothing can have changed
+            return 0
         self.engine.call.now_ms = now_ms
         self.now = now_ms
         Py_INCREF(self.now)
         attr_set(self.context, &CONTEXT, NOW, self.now)
         if now_ms >= <int64_t>self.node.next_field_expiry_ms:
+            must_refresh = True
+            self.flush_to_python()
             try:
                 self.node.expire_fields()
             except Exception:
                 log.exception("Internal error while expiring hash fields")
         self.lease_end_ns = -1
-        return self.refresh()
+        return self.refresh() if must_refresh else self.refresh_lease()
+
+    cdef int send_early(self, int clients) except -1:
+        """Send large replies now, while they are in the CPU's cache, so that the next of `clients` can reuse their buffers."""
+        if self.new_output_bytes < EARLY_SEND_BYTES or self.check_after_bytes < 0:
+            return 0
+        cdef bint needs_event_loop = not self.end_iteration(True)
+        self.begin_iteration(clients)
+        self.needs_event_loop = needs_event_loop
+        return 0
 
     cdef int refresh(self) except -1:
         """Reload the node state that the fast path depends on. Call this after Python code has run."""
         self.database = None
-        cdef int64_t flags = self.node.slow_path_flags, until_ns
+        cdef int64_t flags = self.node.slow_path_flags
         flags &= ~self.ignored_flags
         self.engine.costs.ns = NULL
         if flags & self.measured_flag and self.attach_slot_stats():
@@ -159,6 +176,11 @@ cdef class NativeService:
         self.engine.call.is_observed = len(self.observers) > 0
         self.writes_allowed = not flags and (not self.observers or self.dispatcher.can_notify_observers())
         self.engine.may_expire = self.writes_allowed and self.engine.migrating == NULL and not self.settings.import_mode
+        return self.refresh_lease()
+
+    cdef int refresh_lease(self) except -1:
+        """Reload the end of the lease."""
+        cdef int64_t until_ns
         if self.guard is not None:
             until_ns = attr_get_time_ns(self.guard, &GUARD, LEASE_END)
             if until_ns != self.lease_end_ns:
@@ -502,6 +524,7 @@ cdef class NativeService:
         if link.out.data == NULL and self.spare_count:
             self.spare_count -= 1
             link.out = self.spare_buffers[self.spare_count]
+            self.spare_bytes -= link.out.capacity
 
     cdef inline void release_empty_output(self, NativeTransport link) noexcept:
         """Take back the reply buffer of a link that has nothing to send."""
@@ -525,7 +548,8 @@ cdef class NativeService:
 
     cdef void recycle_buffer(self, Buffer *buffer) noexcept:
         """Retain a fully sent reply buffer for reuse, or free it. Leaves `buffer` empty."""
-        if self.spare_count < SPARE_BUFFERS_MAX and buffer.capacity <= SPARE_BUFFER_SIZE_MAX and buffer.data != NULL:
+        if self.spare_count < SPARE_BUFFERS_MAX and 0 < buffer.capacity <= SPARE_BYTES_MAX - self.spare_bytes:
+            self.spare_bytes += buffer.capacity
             self.spare_buffers[self.spare_count] = buffer[0]
             self.spare_buffers[self.spare_count].size = 0
             self.spare_count += 1
@@ -642,6 +666,7 @@ cdef class NativeService:
         link.needs_confirmation = link.needs_confirmation or self.feed.has_unsent
         self.counters.pending[OUTPUT_BYTES] += link.out.size - reply_start
         self.check_after_bytes -= link.out.size - reply_start
+        self.new_output_bytes += link.out.size - reply_start
         return self.schedule_send(link)
 
     cdef int pass_requests_to_python(self, NativeTransport link, int index) except -1:

@@ -1,12 +1,16 @@
 # Client sockets on Linux. They are in the engine's own epoll instance, which the event loop watches as one descriptor.
 
 cdef enum:
-    READ_SIZE = 1 << 16  # bytes received from a client per call
+    READ_SIZE = 1 << 18  # bytes received from a client per call
+    CARRY_MAX = 1 << 16  # a shorter partial request is moved to the shared buffer for the next read
     EVENTS_MAX = 128
     READ_AHEAD_CLIENTS = 16  # up to this many clients are read before the first of them is served
     READ_AHEAD_BYTES = 1 << 12  # reading ahead stops after a client that sent this much
     POLL_MAX_NS = 1000000  # return to the event loop after this long, even if clients are still ready
+    LINGER_MAX_MS = 20  # bounds a wait for the next request, should its timer have expired unnoticed
     RESERVE_MAX = 1 << 20  # reserve more than this for an argument only after the client has sent as much
+
+cdef list NO_LINKS = []
 
 
 cdef class SocketTransport(NativeTransport):
@@ -124,11 +128,13 @@ cdef class SocketTransport(NativeTransport):
     cdef int receive(self) except -1:
         """Read from the socket once and execute the requests.
 
-        Reads into the input buffer if that holds a partial request.
+        Reads into the input buffer if that holds a long partial request.
         """
         cdef size_t capacity = READ_SIZE
         cdef char *to = self.poller.chunk
         cdef ssize_t size
+        if 0 < self.input.size <= CARRY_MAX and self.missing <= READ_SIZE and not self.has_long_input:
+            return self.receive_after_partial_request()
         if self.input.size:
             capacity = min(self.missing, max(RESERVE_MAX, self.input.size))
             if not (self.has_long_input and self.missing):  # bytes after a long argument would force a copy
@@ -139,6 +145,17 @@ cdef class SocketTransport(NativeTransport):
             self.count_read(size)
             return self.serve_buffered(size) if self.input.size else self.serve(to, size)
         return self.on_empty_read(size, errno)
+
+    cdef int receive_after_partial_request(self) except -1:
+        """Read into the shared buffer, after a copy of the input buffer. That spares each client a large buffer of its own."""
+        cdef size_t carried = self.input.size
+        cdef ssize_t size = recv(self.fd, self.poller.chunk + carried, READ_SIZE, 0)
+        if size <= 0:
+            return self.on_empty_read(size, errno)
+        self.count_read(size)
+        memcpy(self.poller.chunk, self.input.data, carried)
+        self.clear_input()
+        return self.serve(self.poller.chunk, carried + size)
 
     cdef int on_empty_read(self, ssize_t size, int error) except -1:
         """Handle a read that returned no data: close at EOF, and disconnect on a real error."""
@@ -207,23 +224,30 @@ cdef class SocketPoller:
     cdef set sockets
     cdef list deferred  # links that used up their time slice and have buffered requests
     cdef ReadBatcher batcher
-    cdef char *chunk
+    cdef RequestPace pace
+    cdef int timer  # ends a wait in `linger`; -1 if the poller never lingers
+    cdef uint64_t served_ticks  # when clients were last served
+    cdef char *chunk  # space for one read after a partial request, and then for all reads ahead
     cdef epoll_event[EVENTS_MAX] events
     cdef ReceivedChunk[READ_AHEAD_CLIENTS] received
     cdef int[READ_AHEAD_CLIENTS] errors
 
-    def __cinit__(self, NativeService service):
-        self.service = service
+    def __cinit__(self, NativeService service, bint may_linger=False):
+        self.service, self.timer, self.pace = service, -1, RequestPace()
         self.sockets, self.deferred, self.batcher = set(), [], ReadBatcher()
-        self.chunk = <char *>malloc(READ_AHEAD_CLIENTS * READ_SIZE)  # untouched pages take no memory
+        self.chunk = <char *>malloc(CARRY_MAX + READ_AHEAD_CLIENTS * READ_AHEAD_BYTES + 2 * READ_SIZE)
         self.epoll = epoll_create1(EPOLL_CLOEXEC)
         if self.chunk == NULL or self.epoll < 0:
             raise OSError(errno, "epoll_create1")
+        if may_linger:
+            self.timer = create_timer(self.epoll)
 
     def __dealloc__(self):
         free(self.chunk)
         if self.epoll >= 0:
             close(self.epoll)
+        if self.timer >= 0:
+            close(self.timer)
 
     def fileno(self):
         return self.epoll
@@ -254,46 +278,84 @@ cdef class SocketPoller:
 
     def poll(self):
         """Serve the ready clients, and keep polling for up to POLL_MAX_NS unless the event loop has work to do."""
-        cdef uint64_t until = ticks_now() + <uint64_t>(POLL_MAX_NS / self.service.counters.ns_per_tick)
-        while self.serve_ready(until):
-            pass
+        cdef uint64_t now = ticks_now(), ticks = <uint64_t>(POLL_MAX_NS / self.service.counters.ns_per_tick)
+        cdef bint lingers = False
+        self.pace.record_gap(now - self.served_ticks < ticks)
+        while self.serve_ready(now + ticks, lingers):
+            # One timer for all waits, because a short timeout would reprogram the hardware timer for each of them.
+            lingers = lingers or (self.should_linger() and set_timer(self.timer, 2 * POLL_MAX_NS) == 0)
 
-    cdef bint serve_ready(self, uint64_t until) except -1:
-        """Serve all ready and deferred clients.
+    cdef bint should_linger(self) noexcept:
+        """Return whether to wait for the next request here rather than in the event loop (net/read_batcher.pxi)."""
+        cdef NativeService service = self.service
+        # Requests from the primary and from clients of the event loop would have to wait.
+        if not (self.timer >= 0 and service.settings.gather_ns and service.writes_allowed) or service.adapter_count:
+            return False
+        return self.pace.is_steady()
+
+    cdef bint serve_ready(self, uint64_t until, bint lingers) except -1:
+        """Serve all ready and deferred clients, waiting for the first if `lingers`.
 
         Return whether to poll again, which is never the case after the tick count `until`.
         """
-        cdef int i = 0, count = self.find_ready()
+        cdef int i = 0, count = self.find_ready(lingers)
         cdef SocketTransport link
         cdef list deferred = self.deferred
         if count == 0 and not deferred:
             return self.service.in_iteration and self.service.end_iteration()
-        self.deferred = []
+        if deferred:
+            self.deferred = []
+        else:
+            deferred = NO_LINKS
         self.service.begin_iteration(count + len(deferred))
         while i < count and self.service.check_after_bytes >= 0:  # else the rest waits for the memory check
             i += self.serve_group(i, min(count - i, READ_AHEAD_CLIENTS))
         for link in deferred:
             link.is_deferred = False
             self.handle_events(link, 0)
-        return self.service.end_iteration(not self.deferred and ticks_now() < until)
+        self.served_ticks = ticks_now()
+        cdef bint expects_more = count > 1 or self.pace.is_steady()
+        return self.service.end_iteration(expects_more and not self.deferred and self.served_ticks < until)
 
-    cdef int find_ready(self) noexcept:
-        """Fill `events` and return their number.
+    cdef int find_ready(self, bint lingers) noexcept:
+        """Fill `events` and return their number, waiting for the first if `lingers`.
 
         If few clients are ready in mid-iteration, this may sleep briefly to batch more.
         """
-        cdef int new_count, count = epoll_wait(self.epoll, self.events, EVENTS_MAX, 0)
+        cdef int new_count, count = self.wait_for_events(lingers)
         cdef long wait_ns = self.service.settings.gather_ns
         cdef uint64_t start_ticks
+        if lingers and not count:
+            return 0
         if not (self.batcher.should_wait(count, self.service.engine.call.now_ms) and wait_ns and self.service.in_iteration):
             return count
         start_ticks = ticks_now()
         with nogil:
             sleep_ns(wait_ns)
         self.service.start_ticks += ticks_now() - start_ticks  # the sleep does not count as busy time in INFO
-        new_count = epoll_wait(self.epoll, self.events, EVENTS_MAX, 0)
+        new_count = self.wait_for_events(False)
         self.batcher.record_wait(new_count - count)
         return new_count
+
+    cdef int wait_for_events(self, bint lingers) noexcept:
+        """Fill `events` with those of ready clients and return their number. If `lingers`, wait for one or for the timer."""
+        cdef uint64_t start_ticks
+        cdef int i, count
+        if lingers:
+            start_ticks = ticks_now()
+            with nogil:
+                count = epoll_wait(self.epoll, self.events, EVENTS_MAX, LINGER_MAX_MS)
+            self.service.start_ticks += ticks_now() - start_ticks  # the wait does not count as busy time in INFO
+        else:
+            count = epoll_wait(self.epoll, self.events, EVENTS_MAX, 0)
+        for i in range(count):
+            if self.events[i].data.ptr == NULL:
+                count -= 1
+                self.events[i] = self.events[count]
+                break
+        if lingers and count > 0:
+            self.pace.record_gap(True)
+        return max(count, 0)
 
     cdef int serve_group(self, int first, int max_count) except -1:
         """Serve up to `max_count` ready clients, starting at event `first`. Return how many were served.
@@ -303,6 +365,7 @@ cdef class SocketPoller:
         """
         cdef int i, count = 0
         cdef ssize_t size = 0
+        cdef char *to = self.chunk + CARRY_MAX + READ_SIZE
         cdef ReceivedChunk *received
         cdef SocketTransport link
         cdef object database = None
@@ -313,8 +376,9 @@ cdef class SocketPoller:
             if self.events[first + count].events == EPOLLIN and link.can_read_ahead():
                 if link.database is not database:
                     database, slots = link.database, database_tables(link.database)
-                received.chunk, received.slots = self.chunk + count * READ_SIZE, slots
-                size = received.size = recv(link.fd, self.chunk + count * READ_SIZE, READ_SIZE, 0)
+                received.chunk, received.slots = to, slots
+                size = received.size = recv(link.fd, to, READ_SIZE, 0)
+                to += max(size, 0)
                 if size < 0:
                     self.errors[count] = errno
             else:
@@ -324,6 +388,7 @@ cdef class SocketPoller:
             prefetch_first_requests(self.service.engine, self.received, count)
         for i in range(count):
             link = <SocketTransport>self.events[first + i].data.ptr
+            self.service.send_early(count)
             if self.received[i].chunk == NULL:
                 self.handle_events(link, self.events[first + i].events)
                 continue

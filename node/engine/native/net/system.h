@@ -12,6 +12,21 @@
 #ifdef __linux__
 #include <sys/epoll.h>
 #include <sys/ioctl.h>
+#include <sys/timerfd.h>
+
+/* Return a timer that reports each expiry to `epoll` as one event whose `data.ptr` is NULL, or -1. */
+static inline int create_timer(int epoll) {
+    int timer = timerfd_create(CLOCK_MONOTONIC, TFD_CLOEXEC | TFD_NONBLOCK);
+    if (timer < 0 || !epoll_ctl(epoll, EPOLL_CTL_ADD, timer, &(struct epoll_event){EPOLLIN | EPOLLET, {NULL}})) return timer;
+    close(timer);
+    return -1;
+}
+
+/* Make a timer expire in `ns` nanoseconds, which must be less than a second, instead of when it was set to. Return 0 or -1.
+ */
+static inline int set_timer(int timer, long ns) {
+    return timerfd_settime(timer, 0, &(struct itimerspec){{0, 0}, {0, ns}}, NULL);
+}
 
 /* Return whether the kernel has transmitted everything written to a socket, so that it arrives even if this process is
  * killed. */
@@ -34,6 +49,17 @@ enum { EPOLLIN = 1, EPOLLOUT = 4, EPOLL_CTL_ADD = 1, EPOLL_CTL_DEL, EPOLL_CTL_MO
 static inline int is_send_queue_empty(int fd) {
     (void)fd;
     return 1;
+}
+
+static inline int create_timer(int epoll) {
+    (void)epoll;
+    return -1;
+}
+
+static inline int set_timer(int timer, long ns) {
+    (void)timer;
+    (void)ns;
+    return -1;
 }
 
 static inline int epoll_create1(int flags) {

@@ -2,6 +2,7 @@
  * documents the public functions, and net/transactions.pxi keeps the state between requests.
  *
  * Whatever would make a transaction fail as a whole, such as a wrong arity or keys in different slots, is left to Python. */
+#include "commands/reply_bound.h"
 #include "net/execute.h"
 
 int can_queue(const Engine *engine, const Request *r) {
@@ -23,33 +24,29 @@ int prepare_transaction(Engine *engine, const Request *requests, int count) {
     return !(flags & CMD_WRITE_BIT) || make_room_for_write(engine);
 }
 
-/* Abort unless a part of EXEC's reply has been written. A transaction cannot be undone or continued without it. */
-static void require_reply(int written) {
-    if (!written) Py_FatalError("out of memory while replying to a transaction");
-}
-
 int run_transaction(Engine *engine, Request *requests, int count, const char *chunk) {
     Call *call = &engine->call;
     const Table *tables = call->slots->tables;
     size_t reply_start = call->out->size;
     int status = DONE, may_block = call->may_block;
-    if (engine->has_transaction && engine->hooks.end_transaction(engine)) {
-        require_reply(reply_null_array(call));
-        return DONE;
-    }
-    require_reply(reply_array(call, count));
+    reply_bound.out = NULL; /* a transaction cannot decline once it has begun */
+    if (!buffer_reserve(call->out, 24)) return DECLINED;
+    if (engine->has_transaction && engine->hooks.end_transaction(engine)) return reply_null_array(call);
+    reply_array(call, count);
     call->may_block = 0;
     begin_atomic(engine);
     for (int i = 0; i < count && status != SUSPENDED; i++) {
         Request *r = &requests[i];
         status = needs_slow_path(engine, r) ? DECLINED : execute_nested(engine, r, chunk);
-        if (status == DECLINED) require_reply(status = engine->hooks.run_queued_in_python(engine, r));
+        if (status == DECLINED) status = engine->hooks.run_queued_in_python(engine, r);
+        if (status == DECLINED) engine->has_lost_reply = engine->must_return = 1;
+        if (engine->has_lost_reply) call->out->size = reply_start;
         if (status == SUSPENDED) engine->hooks.postpone_transaction(engine, reply_start, r + 1, count - i - 1);
         relocate_keys(engine, &tables, r + 1, count - i - 1);
     }
     end_atomic(engine);
     call->may_block = may_block;
-    return status;
+    return status == SUSPENDED ? SUSPENDED : DONE;
 }
 
 int execute_whole_transaction(Engine *engine, int from, const char *chunk) {

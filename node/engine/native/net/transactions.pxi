@@ -146,7 +146,7 @@ cdef int exec_command(Call *call, Request *r) noexcept:
     cdef Engine *engine = <Engine *>call
     if not engine.is_queueing or (<object>call.client).transaction.aborted:
         return DECLINED
-    cdef list queued = (<object>call.client).transaction.queued, args
+    cdef list queued = (<object>call.client).transaction.queued
     cdef Py_ssize_t i, count = len(queued), arg_count = 0
     for _, args in queued:
         arg_count += len(args)

@@ -9,10 +9,12 @@ cdef class TransportAdapter(NativeTransport):
 
     def connection_made(self, transport):
         self.transport = transport
+        self.service.adapter_count += 1
         self.connection.connection_made(self)
         self.refresh_client(self.connection.can_use_fast_path)
 
     def connection_lost(self, error):
+        self.service.adapter_count -= 1
         self.ended = self.closing = True
         self.fast_path_allowed = self.reading = False
         self.protocol.connection_lost(error)
