@@ -35,6 +35,7 @@ from hashslot.node.persistence import payload
 from hashslot.node.runtime.node import COMMANDS, Node
 from hashslot.node.scripts.interpreter import Interpreter
 from hashslot.node.types import field_tables, get_encoding
+from hashslot.node.types.json import Json
 from hashslot.node.types.stream import Stream
 from tests.engine.random_scripts import Script
 from tests.engine.socketless import ClientTransport, ReplicaTransport, SocketlessServer, two_node_cluster
@@ -221,7 +222,7 @@ def _visible_value(value: Any) -> object:
     A stream's node layout depends on each node's settings, and a replica need not know of consumers that have only
     polled.
     """
-    visible = value_to_python(value)
+    visible = value.serialize() if isinstance(value, Json) else value_to_python(value)
     return {**visible, "nodes": [], "groups": list(visible["groups"])} if isinstance(value, Stream) else visible
 
 

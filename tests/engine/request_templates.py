@@ -11,6 +11,7 @@ from collections.abc import Callable
 from random import Random
 
 from tests.engine.fake_time import START_MS
+from tests.engine.random_documents import generate_json
 
 Args = list[bytes]
 ArgGenerator = Callable[[Random], Args]
@@ -110,14 +111,15 @@ PFADD {p} {int}|PFADD {p} {member} {int}|PFADD {p} {numbers}|PFADD {p}|PFCOUNT {
 PFMERGE {p} {p} {p}|PFMERGE {p}|STRLEN {p}|GETRANGE {p} 0 99|DEL {p}|SETBIT {p} {offset} {bit}
 """
 
-BY_KEY_KIND = {
-    kind: parse_templates(table)
-    for kind, table in zip(
-        "shltzxgp", (_STRINGS, _HASHES, _LISTS, _SETS, _SORTED_SETS, _STREAMS, _GEO, _HYPERLOGLOGS), strict=True
-    )
-}
+_DOCUMENTS = """
+JSON.SET {j} {root} {json} {exists}|JSON.SET {j} {root} {json}|JSON.SET {j} $.k1 {json}|JSON.GET {j}|JSON.GET {j} {root}
+JSON.GET {j} $..k0|JSON.DEL {j} $.k0|JSON.TYPE {j}|JSON.ARRAPPEND {j} $ {int}|JSON.MGET {j} {j} $
+"""
+
+_TABLES = (_STRINGS, _HASHES, _LISTS, _SETS, _SORTED_SETS, _STREAMS, _GEO, _HYPERLOGLOGS, _DOCUMENTS)
+BY_KEY_KIND = {kind: parse_templates(table) for kind, table in zip("shltzxgpj", _TABLES, strict=True)}
 KEY_KINDS = "".join(BY_KEY_KIND)
-"""The first letters of keys: string, hash, list, set, sorted set, stream, geospatial index and HyperLogLog."""
+"""The first letters of keys: string, hash, list, set, sorted set, stream, geospatial index, HyperLogLog and JSON."""
 
 GENERIC = parse_templates("""
 EXISTS {k}|EXISTS {k} {k} {k}|TYPE {k}|TTL {k}|PTTL {k}|DEL {k}|DEL {k} {k}|UNLINK {k}|EXPIRE {k} {ttl}|PERSIST {k}
@@ -256,7 +258,7 @@ _CHOICES = {
     "approx": "/=/~", "trim": "MAXLEN {approx} {small}/MINID {approx} {id}/MAXLEN ~ {count} LIMIT {small}",
     "next_id": f"{_STREAM_MS}-*", "start": f"-/-/0/{{id}}/({_STREAM_MS}-1", "stop": f"+/+/{{id}}/({_STREAM_MS}-9",
     "after": "0/0-0/$/+/{id}", "group": "g1/g1/g1/g1/g1/g1/g2", "noack": "///NOACK", "idle": "0/0/1/500",
-    "justid": "/JUSTID",
+    "justid": "/JUSTID", "root": "$/.",
     "claimopt": "//JUSTID/FORCE/RETRYCOUNT 4/IDLE 70/TIME {at_ms}/LASTID {id}", "refs": "/KEEPREF/DELREF/ACKED",
     "nack": "SILENT/FAIL/FATAL", "far": "0/1/3/10/900/20000", "length": "m/km/km/ft/mi", "order": "/ASC/DESC",
     "shape": "BYRADIUS {far} {length}/BYBOX {far} {far} {length}",
@@ -272,6 +274,7 @@ GENERATORS: dict[str, ArgGenerator] = {
     "text": _random_text,
     "int": _random_int,
     "id": _random_id,
+    "json": lambda random: [generate_json(random)],
     "point": _random_point,
     "fields": _random_fields,
     "member": lambda random: [random.choice(_MEMBERS)],
