@@ -20,6 +20,7 @@ from hashslot.node.aof.writer import AofWriter, IncrementFile
 from hashslot.node.engine import resp
 from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.reply_tracker import UNLIMITED, ReplyPolicy
 from hashslot.node.runtime.logs import NOTICE
 
 if TYPE_CHECKING:
@@ -49,6 +50,7 @@ class AppendOnlyFile:
         self._node = node
         self.directory = AofDirectory(node.config)
         self.writer = AofWriter(node.io, self._on_writer_changed, lambda event, ms: node.latency.record(event, ms))
+        self.writer.on_progress = self._report_progress
         self.is_enabled = False
         """Whether the stream is being appended, or will be as soon as an incremental file exists."""
         self._is_recording = False
@@ -100,6 +102,16 @@ class AppendOnlyFile:
         self._next_position = replication.id, offset
         tail.append(data, offset)
         tail.flush()
+        self._report_progress()
+
+    def _report_progress(self) -> None:
+        """Hold the replies that reveal data which is not safely in the AOF, and release the others.
+
+        A disk error may last long and makes the node refuse new writes, so clients then wait only for their own writes.
+        """
+        offset, held = self.writer.safe_offset, self._node.replication.held_replies
+        held.tracker.spares_readers = bool(self.writer.error)
+        held.set_limit(ReplyPolicy.ON_DISK, UNLIMITED if offset is None else offset)
 
     @property
     def has_unflushed_data(self) -> bool:
@@ -126,6 +138,7 @@ class AppendOnlyFile:
         """Close the open AOF files, drop the data not yet written, and stop making client replies wait for the disk."""
         self.writer.gates_replies = False
         self.writer.discard()
+        self._report_progress()
 
     @property
     def is_full(self) -> bool:
@@ -247,7 +260,7 @@ class AppendOnlyFile:
         else:
             write_base_blocking(self._node, self.directory)
             self.writer.gates_replies = False
-            self.writer.release_waiters()
+            self._report_progress()
 
     # Settings and writer status ---------------------------------------------------------------------------------------
 
@@ -261,7 +274,7 @@ class AppendOnlyFile:
         self.writer.policy = "no" if config.no_appendfsync_on_rewrite and busy else config.appendfsync
         # After a change to `always`, replies wait for data that the previous policy left unsynced: sync it now.
         self.writer.flush()
-        self.writer.release_waiters()
+        self._report_progress()
         return None
 
     def _on_writer_changed(self) -> None:
@@ -271,6 +284,7 @@ class AppendOnlyFile:
         node.set_slow_path_flag(SlowPathFlags.AOF_FAILED, bool(error))
         if self._is_complete:
             node.reply_gate.on_fsync(self.writer.synced_offset)
+        self._report_progress()
 
     # Rewriting ----------------------------------------------------------------------------------------------------
 
@@ -372,7 +386,7 @@ class AppendOnlyFile:
         if not self.is_enabled:
             if self.writer.gates_replies and self.writer.error:
                 self._abandon_writer()  # The final write or fsync failed, and with the AOF disabled it is not retried.
-            self.writer.release_waiters()
+            self._report_progress()
             return
         self._update_fsync_policy()
         self.writer.tick(monotonic_ms)

@@ -2,7 +2,7 @@
 
 What an event-loop iteration appended is written at its end, on the loop, because a write only copies to the page cache.
 Operations that may be slow run in a thread: fsync, and writes during an fsync. Replies that depend on data that is not
-yet safe are held (`is_holding_replies`, `call_when_safe`).
+yet safe are held: `safe_offset` is the limit of the policy "on disk" (`engine/reply_tracker.py`).
 
 With `appendfsync always`, data is safe once it is fsynced, so a power loss takes no acknowledged write. Otherwise it is
 safe once it is written, so a process crash takes none. With `everysec` the disk is at most two seconds behind: if an
@@ -23,7 +23,6 @@ from typing import TYPE_CHECKING
 from hashslot.node.runtime.logs import NOTICE
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.client import Client
     from hashslot.node.engine.interfaces import NodeIO
 
 log = logging.getLogger("hashslot")
@@ -166,7 +165,8 @@ class AofWriter:
         self._shutting_down = False
         self._base_is_missing = False
         self._safe_before_reset = 0, 0
-        self._waiters: deque[tuple[int, Callable[[], None]]] = deque()
+        self.on_progress: Callable[[], None] = lambda: None
+        """Called when `safe_offset` may have changed."""
 
     # Holding replies --------------------------------------------------------------------------------------------------
 
@@ -192,28 +192,13 @@ class AofWriter:
         return self._safe_point()[0]
 
     def is_holding_replies(self) -> bool:
-        """Return whether replies must wait until appended data is written or fsynced, as `appendfsync` requires.
-
-        `must_hold_client` says which clients this applies to.
-        """
+        """Return whether replies must wait until appended data is written or fsynced, as `appendfsync` requires."""
         return self.gates_replies and self.safe_position < self.appended
 
-    def must_hold_client(self, client: Client) -> bool:
-        """Return whether `client` is among the clients whose replies wait while AOF data is not yet written or fsynced.
-
-        Normally all clients wait, so that none sees data that could be lost. After a disk error, which may last long
-        and makes the node refuse new writes, only clients whose own last write has not reached the AOF wait.
-        """
-        return not self.error or client.write_offset > self._safe_point()[1]
-
-    def call_when_safe(self, action: Callable[[], None]) -> None:
-        """Call `action` once everything appended so far has been written or fsynced, as `appendfsync` requires."""
-        self._waiters.append((self.appended, action))
-
-    def release_waiters(self) -> None:
-        """Run the `call_when_safe` callbacks whose data has now been written or fsynced, as `appendfsync` requires."""
-        while self._waiters and (not self.gates_replies or self._waiters[0][0] <= self.safe_position):
-            self._waiters.popleft()[1]()
+    @property
+    def safe_offset(self) -> int | None:
+        """The replication offset up to which the data is as durable as `appendfsync` requires. None if all of it is."""
+        return self._safe_point()[1] if self.is_holding_replies() else None
 
     @property
     def queued(self) -> int:
@@ -258,7 +243,7 @@ class AofWriter:
         self._base_is_missing = self.needs_new_base = False
         self._clear_error()
         self.flush()
-        self.release_waiters()
+        self.on_progress()
 
     def discard(self) -> None:
         """Close the files and drop queued data. Nothing more is written until `start_without_base`."""
@@ -356,7 +341,7 @@ class AofWriter:
         self._write_job = None
         self._record_write(job.data or b"", job.bytes_written, job.error)
         self.flush()
-        self.release_waiters()
+        self.on_progress()
 
     def _record_write(self, data: bytes, written: int, error: OSError | None) -> None:
         """Record the result of writing `data` to the AOF: `written` bytes reached the file, and `error` is None on success.
@@ -413,7 +398,7 @@ class AofWriter:
             self.start_sync()
         if not self._base_is_missing:
             self._on_change()
-        self.release_waiters()
+        self.on_progress()
 
     def tick(self, now_ms: int) -> None:
         """Start the once-a-second fsync if it is due, and retry a failed AOF write. Called ten times a second.
@@ -439,7 +424,7 @@ class AofWriter:
             self._sync_is_late, self._late_until, self._late_offset = True, self.appended, self._written_offset
             self.delayed_fsyncs += 1
             log.log(NOTICE, "AOF fsync is taking too long (disk is busy?); holding replies until it completes.")
-        self.release_waiters()
+        self.on_progress()
 
     def flush_blocking(self) -> None:
         """Write and fsync everything, blocking until done. Used at shutdown.
@@ -451,7 +436,7 @@ class AofWriter:
             self._write_and_sync_all()
         finally:
             self._shutting_down = False
-        self.release_waiters()
+        self.on_progress()
 
     def _write_and_sync_all(self) -> None:
         """Block until all buffered commands are written to the AOF and fsynced.

@@ -6,7 +6,7 @@ it.
 
 `LeaseGuard` is consulted before and after a cluster node runs requests. Once the node's lease (`cluster/lease.py`) has
 expired, no request runs and no reply is sent until the node knows whether it has been replaced. Replies to writes also
-wait while write confirmation (`cluster/write_confirmation.py`) is overdue.
+wait while write confirmation (`cluster/write_confirmation.py`) is overdue. `held_replies.py` queues those replies.
 """
 
 from __future__ import annotations
@@ -176,8 +176,6 @@ class ReplyGate:
 
 FOREVER_NS = 1 << 63
 RECHECK_INTERVAL_S = 0.005
-UNSENT_STREAM_WAIT_MAX_NS = 500_000_000
-"""The longest time that replies wait for a replica that is not reading the replication stream."""
 
 
 class GuardVerdict(Enum):
@@ -189,13 +187,13 @@ class GuardVerdict(Enum):
 
 
 class HeldConnection(Protocol):
-    """A client connection that is waiting on the guard."""
+    """A client connection that is waiting on the guard, or in the queue of held replies."""
 
     def on_released(self, kept: bool) -> None:
-        """Resume a client connection that was waiting for the lease to be renewed or its writes to be confirmed.
+        """Resume a client connection whose requests or replies were held.
 
-        `kept` is False if this node stopped serving or lost slots in the meantime. The writes may then be lost, so
-        withheld replies must not be sent.
+        `kept` is False if the writes that its replies reveal may be lost, for example because this node stopped serving
+        or lost slots in the meantime. Those replies must not be sent.
         """
 
 
@@ -213,22 +211,21 @@ class LeaseGuard:
 
     Attributes:
         lease_end_ns: Until when the node may serve.
-        reply_until_ns: Until when replies to writes may be sent. Never later than `lease_end_ns`, and 0 while the
-            replication stream for those writes has not left this host.
+        reply_until_ns: Until when replies to writes may be sent. Never later than `lease_end_ns`.
         report_writes_at_ns: Writes after this time must be reported to the state machine before their replies are sent.
     """
 
     __slots__ = (
         "_call_later",
         "_check_lease",
-        "_clock_ns",
         "_cluster",
         "_epoch_ns",
+        "_needs_recheck",
         "_recheck_scheduled",
         "_slots_at_wait_start",
-        "_unsent_since_ns",
         "_waiting_for_confirmation",
         "_waiting_for_lease",
+        "clock_ns",
         "lease_end_ns",
         "reply_until_ns",
         "report_writes_at_ns",
@@ -251,7 +248,7 @@ class LeaseGuard:
         self.reply_until_ns = FOREVER_NS
         self.report_writes_at_ns = FOREVER_NS
         self._cluster = cluster
-        self._clock_ns = clock_ns
+        self.clock_ns = clock_ns
         self._check_lease = check
         self._call_later = later
         self._epoch_ns = epoch_ns
@@ -261,8 +258,7 @@ class LeaseGuard:
         """Connections waiting for their writes to be confirmed."""
         self._slots_at_wait_start = 0
         self._recheck_scheduled = False
-        self._unsent_since_ns = 0
-        """Since when part of the replication stream has been unsent; 0 if all of it is sent."""
+        self._needs_recheck: Callable[[], bool] = bool
 
     @property
     def has_waiters(self) -> bool:
@@ -277,28 +273,18 @@ class LeaseGuard:
         """
         self.lease_end_ns = self._to_clock_ns(self._cluster.serves_until_ms)
         self.reply_until_ns = min(self.lease_end_ns, self._to_clock_ns(self._cluster.reply_deadline_ms))
-        if self._unsent_since_ns and self._clock_ns() - self._unsent_since_ns < UNSENT_STREAM_WAIT_MAX_NS:
-            self.reply_until_ns = 0
         self.report_writes_at_ns = self._to_clock_ns(self._cluster.next_confirmation_request_ms)
-        if self._waiting_for_lease and self._clock_ns() < self.lease_end_ns:
+        if self._waiting_for_lease and self.clock_ns() < self.lease_end_ns:
             held, self._waiting_for_lease = self._waiting_for_lease, {}
             self._release(held, self._has_kept_slots())
-        if self._waiting_for_confirmation and self._clock_ns() < self.reply_until_ns:
+        if self._waiting_for_confirmation and self.clock_ns() < self.reply_until_ns:
             held, self._waiting_for_confirmation = self._waiting_for_confirmation, {}
-            self._release(held, self._is_serving_primary())
+            self._release(held, self.is_serving_primary())
 
-    def set_stream_sent(self, *, sent: bool) -> None:
-        """Hold back replies to writes while part of the replication stream is unsent (`sent` is False), or release them.
-
-        Replies wait because data that has not left the replicas' sockets is lost if the process is killed. The wait is
-        bounded, so that a stalled replica cannot stop its primary.
-        """
-        if sent and self._unsent_since_ns:
-            self._unsent_since_ns = 0
-            self.refresh()
-        elif not sent and not self._unsent_since_ns:
-            self._unsent_since_ns = self._clock_ns()
-            self.refresh()
+    def recheck_while(self, condition: Callable[[], bool]) -> None:
+        """Have the cluster state checked every few milliseconds for as long as `condition()` holds."""
+        self._needs_recheck = condition
+        self._schedule_recheck()
 
     def _to_clock_ns(self, time_ms: int | None) -> int:
         """Convert `time_ms` from the cluster state machine's clock to monotonic ns. None (never) becomes `FOREVER_NS`."""
@@ -311,12 +297,12 @@ class LeaseGuard:
         `executed` is True if the requests have already run and their replies are ready to send. After WAIT,
         `connection.on_released` is called when the wait ends.
         """
-        if executed and self._clock_ns() < self.lease_end_ns:
+        if executed and self.clock_ns() < self.lease_end_ns:
             return self._decide_unconfirmed_write(connection)
         if not self._waiting_for_lease:
             self._slots_at_wait_start = self._get_own_slots()
             self._check_lease()
-            if self._clock_ns() < self.lease_end_ns:
+            if self.clock_ns() < self.lease_end_ns:
                 # Down without a majority: new requests get an error, but writes run after the lease ended may be lost.
                 return GuardVerdict.DROP if executed and not self._has_kept_slots() else GuardVerdict.PROCEED
         self._waiting_for_lease[connection] = None
@@ -331,8 +317,8 @@ class LeaseGuard:
         """
         if not self._waiting_for_confirmation:
             self._check_lease()
-            if self._clock_ns() < self.reply_until_ns:
-                return GuardVerdict.PROCEED if self._is_serving_primary() else GuardVerdict.DROP
+            if self.clock_ns() < self.reply_until_ns:
+                return GuardVerdict.PROCEED if self.is_serving_primary() else GuardVerdict.DROP
         self._waiting_for_confirmation[connection] = None
         self._schedule_recheck()
         return GuardVerdict.WAIT
@@ -358,16 +344,16 @@ class LeaseGuard:
         confirmation.
         """
         self._recheck_scheduled = False
-        if self._waiting_for_lease or self._waiting_for_confirmation:
+        if self.has_waiters or self._needs_recheck():
             self._check_lease()
-        if self._waiting_for_lease or self._waiting_for_confirmation:
+        if self.has_waiters or self._needs_recheck():
             self._schedule_recheck()
 
     def _get_own_slots(self) -> int:
         """Return the bitmap of the slots that this node owns."""
         return self._cluster.slotmap.bits(self._cluster.myself.id)
 
-    def _is_serving_primary(self) -> bool:
+    def is_serving_primary(self) -> bool:
         """Return whether this node is a primary and the cluster state is ok."""
         return self._cluster.ok and self._cluster.myself.is_primary
 
@@ -376,7 +362,7 @@ class LeaseGuard:
 
         It must also still be a primary, with the cluster state ok.
         """
-        return self._is_serving_primary() and not self._slots_at_wait_start & ~self._get_own_slots()
+        return self.is_serving_primary() and not self._slots_at_wait_start & ~self._get_own_slots()
 
     def _release(self, connections: dict[HeldConnection, None], kept: bool) -> None:
         """Resume `connections`, which were waiting for lease renewal or write confirmation, through `on_released`.

@@ -10,7 +10,6 @@ import asyncio
 import logging
 from collections import deque
 from collections.abc import Callable
-from functools import partial
 from itertools import islice
 from operator import length_hint
 from time import time_ns
@@ -20,13 +19,13 @@ from hashslot.node.engine.client import Client, SlowPathFlags
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.executor import Postponed
 from hashslot.node.engine.gate import Deferred, GuardVerdict
+from hashslot.node.engine.held_replies import replace_with_uncommitted
 from hashslot.node.engine.protocol import RequestParser
-from hashslot.node.engine.registry import Args
+from hashslot.node.engine.registry import Args, Flag
 from hashslot.node.net.clock import ticks_ns
 from hashslot.node.net.sockets import get_native_input_bytes, init_client_socket, set_nagle, shut_down_socket
 
 if TYPE_CHECKING:
-    from hashslot.node.aof.writer import AofWriter
     from hashslot.node.net.server import NodeServer
     from hashslot.node.runtime.node import Node
 
@@ -34,6 +33,7 @@ log = logging.getLogger("hashslot")
 
 _SUBSCRIBED = int(SlowPathFlags.SUBSCRIBED)
 _READONLY = int(SlowPathFlags.READONLY)
+_USES_DATA = int(Flag.WRITE | Flag.READONLY | Flag.MAY_REPLICATE)
 _CONGESTED_BYTES = 64 * 1024
 _REQUESTS_PER_ITERATION = 256
 """The most requests of one client that run in one event-loop iteration: about a millisecond of work."""
@@ -51,12 +51,14 @@ class Connection(asyncio.Protocol):
         "_delay_natively",
         "_delayed_output",
         "_guard",
+        "_held_output",
         "_held_replies",
         "_node",
+        "_ordered_replies",
         "_parser",
         "_pending_bytes",
         "_pending_requests",
-        "_replies_withheld",
+        "_reveals_writes",
         "_run",
         "_server",
         "client",
@@ -72,22 +74,25 @@ class Connection(asyncio.Protocol):
         self._server = server
         self._node = node
         self._run = node.executor.run
-        self._held_replies: deque[bytes | Deferred] = deque()
-        """Replies that cannot be sent yet, in order: deferred or withheld replies, and everything after them."""
+        self._ordered_replies: deque[bytes | Deferred] = deque()
+        """Deferred replies, and all replies after them, in order."""
         self._pending_requests: deque[Args] = deque()
         """Requests queued after one that is postponed or blocked."""
         self._pending_bytes = 0
         """The approximate size of the queued requests."""
         self._blocked_on: Deferred | None = None
         self._guard = server.guard
-        self._replies_withheld = False
-        """Whether replies are withheld until the lease is renewed, the writes are confirmed, or the AOF is fsynced."""
+        self._held_replies = node.replication.held_replies
+        self._held_output: bytes | None = None
+        """The output with which this connection waits in `_held_replies`. None if it does not wait."""
+        self._reveals_writes = False
+        """Whether `_delayed_output` may depend on writes that are not safe yet."""
         self._delayed_output: list[bytes] | None = None
         """Output to send at the end of this event-loop iteration, after the replication stream.
 
         None if output is not delayed.
         """
-        self._delay_natively: Callable[[], None] | None = None
+        self._delay_natively: Callable[[bool], None] | None = None
         """The native transport's replacement for delaying output.
 
         The native engine sends everything at the end of the iteration.
@@ -132,11 +137,12 @@ class Connection(asyncio.Protocol):
             self._node.reply_gate.cancel(self._blocked_on)
         if self._guard is not None:
             self._guard.remove_waiter(self)
+        self._held_replies.remove(self)
         self._node.replication.on_client_closed(self.client)
         self._node.remove_client(self.client)
         self.client.send = _discard_output
         self._pending_requests.clear()
-        self._held_replies.clear()
+        self._ordered_replies.clear()
         self._delayed_output = self._delayed_output and []
 
     def pause_writing(self) -> None:
@@ -186,13 +192,7 @@ class Connection(asyncio.Protocol):
         needs Python.
         """
         client, parser = self.client, self._parser
-        has_backlog = (
-            self._held_replies
-            or self._pending_requests
-            or self._blocked_on
-            or self._replies_withheld
-            or self._delayed_output is not None
-        )
+        has_backlog = self._ordered_replies or self._pending_requests or self._blocked_on or self._delayed_output is not None
         parser_is_busy = parser.limited or parser.pending_bytes or parser.error is not None
         return not (
             client.slow_path_flags & ~client.native_safe_flags
@@ -210,13 +210,19 @@ class Connection(asyncio.Protocol):
         self._serve(requests, ticks_ns())
         return self.can_use_fast_path
 
-    def withhold_native_replies(self, data: bytes) -> bool:
-        """Hold back `data`, replies from the native engine, if an expired lease or unconfirmed writes forbid sending them.
+    def replace_dropped_output(self, output: bytes) -> bytes:
+        """Return what to send instead of the held `output`, which reveals writes that may be lost.
 
-        Return False if the engine may send them. Return True if this connection now holds them for later, or was closed
-        because the writes may be lost.
+        In synchronous mode, each reply becomes an UNCOMMITTED error. Otherwise the connection is closed, as is that of a
+        client whose output does not consist of replies.
         """
-        return self._withhold_replies(data, first=True)
+        client = self.client
+        is_listener = client.is_monitor or (client.slow_path_flags & _SUBSCRIBED and client.resp == 2)
+        if self._held_replies.is_synchronous and not is_listener:
+            return replace_with_uncommitted(output)
+        log.warning("Closing client %s without replying: its writes may have been lost in a failover", client.address)
+        self.abort()
+        return b""
 
     # Requests -----------------------------------------------------------------------------------------------------
 
@@ -258,22 +264,31 @@ class Connection(asyncio.Protocol):
         if requests or client.postponed:
             client.last_request = (self._pending_requests[0] if client.postponed else requests[-1])[:2]
             client.commands += len(requests)
-        node = self._node
-        ended_ns = ticks_ns()
-        if node.replication.is_feeding and node.replication.has_unflushed_data:
-            self._delay_until_stream_sent()
-        if out:
-            data = out[0] if len(out) == 1 else b"".join(out)
-            if len(data) >= node.command_log.reply_bytes:
-                node.command_log.record_large_replies(client, requests, out)
-            if guard is not None and ended_ns >= guard.lease_end_ns and self._withhold_replies(data):
-                pass
-            elif self._held_replies:
-                self._held_replies.append(data)
-            elif data:
-                self._send(data)
+        self._send_replies(requests, out)
         if client.closing:
             self._close_after_replies()
+
+    def _send_replies(self, requests: list[Args], replies: list[bytes]) -> None:
+        """Send the encoded `replies` to `requests` in one write, as soon as the data that they reveal is safe."""
+        node = self._node
+        data = replies[0] if len(replies) == 1 else b"".join(replies)
+        if len(data) >= node.command_log.reply_bytes:
+            node.command_log.record_large_replies(self.client, requests, replies)
+        is_first_output = self._delayed_output is None and not self._ordered_replies
+        if data and self._held_replies.is_synchronous and is_first_output and not any(map(self._may_use_data, requests)):
+            self._write(data, reveals_data=False)
+        else:
+            self._delay_output_if_needed()
+            self._write_in_order(data)
+
+    def _may_use_data(self, request: Args) -> bool:
+        """Return whether the reply to `request` may depend on the keyspace. INFO, CLUSTER NODES and the like do not."""
+        command = self._node.commands.by_name.get(request[0].lower()) if request else None
+        if command is None:
+            return False
+        if command.subcommands and len(request) > 1:
+            command = command.subcommands.get(request[1].lower(), command)
+        return bool(command.flags & _USES_DATA or command.key_index or command.name == "exec")
 
     def _serve_slow_path(self, requests: list[Args]) -> None:
         """Run `requests`, or queue them if an earlier request of this client is still waiting.
@@ -314,55 +329,22 @@ class Connection(asyncio.Protocol):
         self.transport.pause_reading()
         return True
 
-    def _withhold_replies(self, data: bytes, *, first: bool = False) -> bool:
-        """Hold back the encoded replies `data` if an expired lease or unconfirmed writes forbid sending them.
-
-        Return False if the caller may send them. Return True if they are now held, or if the connection was closed
-        because the writes may be lost. With `first`, they go before all replies already held.
-        """
-        guard = self._guard
-        assert guard is not None
-        verdict = GuardVerdict.PROCEED if self.client.is_replica else guard.decide(self, executed=True)
-        if verdict is GuardVerdict.WAIT:
-            if first:
-                self._held_replies.appendleft(data)
-            else:
-                self._held_replies.append(data)
-            self._replies_withheld = True
-            self.client.send = self._held_replies.append  # Hold push messages too, to keep their order.
-            self.transport.pause_reading()
-        elif verdict is GuardVerdict.DROP:
-            self.abort()
-        return verdict is not GuardVerdict.PROCEED
-
     def on_released(self, kept: bool) -> None:
-        """Send the held replies and resume reading, after a wait for the lease, write confirmation or an AOF fsync.
+        """Continue after this connection's requests or output were held. Implements `HeldConnection`.
 
-        `kept` is False if this node stopped serving or lost slots during the wait. If replies were held, the writes
-        that they acknowledge may then be lost, so the connection is closed instead. Implements `HeldConnection`.
+        Held output is sent if `kept`, and otherwise replaced (`replace_dropped_output`).
         """
-        was_withholding, self._replies_withheld = self._replies_withheld, False
-        self.client.send = self._send
-        if was_withholding and not kept:
-            log.warning(
-                "Closing client %s without replying: its writes may have been lost in a failover", self.client.address
-            )
-            self.abort()
-            return
-        if was_withholding:
-            self.flush_delayed_output()
-            self._flush_ready_replies()
-        if not self.client.closing and not self._replies_withheld:
+        output, self._held_output = self._held_output, None
+        if output is not None:
+            self._write(output if kept else self.replace_dropped_output(output))
+            if self._delayed_output:
+                self._server.flush_after_stream(self)
+            else:
+                self._delayed_output = None
+                self.flush_delayed_output()
+        if not self.client.closing:
             self.transport.resume_reading()
             self._server.loop.call_soon(self.resume)
-
-    def withhold_until_fsync(self) -> None:
-        """Hold this client's replies and stop reading its requests, because its writes are not safely in the AOF yet.
-
-        The caller must call `on_released` once they are.
-        """
-        self._replies_withheld = True
-        self.transport.pause_reading()
 
     def _requeue(self, requests: list[Args], not_run: list[Args]) -> list[Args]:
         """Put `not_run`, the unexecuted tail of `requests`, at the front of this client's request queue.
@@ -382,7 +364,7 @@ class Connection(asyncio.Protocol):
 
         Does nothing if the connection is closing or its replies are being held back.
         """
-        if not self.client.closing and not self._replies_withheld:
+        if not self.client.closing and self._held_output is None:
             self.transport.resume_reading()
             self.resume()
 
@@ -402,7 +384,7 @@ class Connection(asyncio.Protocol):
 
         Does nothing if the client is still blocked, is closing, or has replies held back.
         """
-        if self._blocked_on is not None or self.client.closing or self._replies_withheld:
+        if self._blocked_on is not None or self.client.closing or self._held_output is not None:
             return
         self.client.postponed = False
         requests = list(self._pending_requests)
@@ -417,25 +399,36 @@ class Connection(asyncio.Protocol):
         """Send a reply, or queue it if earlier replies are still held."""
         if not data:
             return
-        if self._held_replies:
-            self._held_replies.append(data)
+        if self._ordered_replies:
+            self._ordered_replies.append(data)
             return
         self._send(data)
 
     def _send(self, data: bytes) -> None:
         """Write `data` to the client's socket, ahead of any replies that are queued behind a blocked command.
 
-        If this event-loop iteration's writes must be sent to the replicas first, `data` is buffered until then. Push
-        messages and the replication stream call this directly.
+        If it may depend on writes that are not safe yet, `data` is buffered until they are. Push messages and the
+        replication stream call this directly.
         """
+        if self._held_replies.is_synchronous and not self.client.is_replica:
+            self._delay_until_stream_sent()
         if self._delayed_output is not None:
             self._delayed_output.append(data)
+        else:
+            self._write(data)
+
+    def _write(self, data: bytes, *, reveals_data: bool = True) -> None:
+        """Pass `data` to the transport. Unless it `reveals_data`, the native transport does not hold it for a commit."""
+        if not data:
             return
         stats = self._node.stats
         stats.net_output_bytes += len(data)
         self.client.sent += len(data)
         stats.total_writes_processed += 1
-        self.transport.write(data)
+        if reveals_data or self._delay_natively is None:
+            self.transport.write(data)
+        else:
+            cast(Any, self.transport).write_without_data(data)
         if self._congested:
             self.enforce_output_limit()
 
@@ -444,32 +437,46 @@ class Connection(asyncio.Protocol):
         self.transport.set_write_buffer_limits(high=0)  # Otherwise uvloop buffers writes until the end of the iteration.
         return self.transport
 
-    def _delay_until_stream_sent(self) -> None:
+    def _delay_output_if_needed(self) -> None:
+        """Buffer this client's output until the end of the iteration if there are unsent writes, or the lease has ended."""
+        replication, guard = self._node.replication, self._guard
+        if replication.is_feeding and replication.has_unflushed_data:
+            self._delay_until_stream_sent()
+        elif guard is not None and ticks_ns() >= guard.lease_end_ns:
+            self._delay_until_stream_sent(reveals_writes=False)
+
+    def _delay_until_stream_sent(self, *, reveals_writes: bool = True) -> None:
         """Buffer this client's output until the replicas have been sent the writes of this event-loop iteration.
 
         That way, a crash cannot leave a write acknowledged to the client but never sent to a replica.
         """
         if self._delay_natively is not None:
-            self._delay_natively()
-        elif self._delayed_output is None:
+            self._delay_natively(reveals_writes)
+            return
+        self._reveals_writes |= reveals_writes
+        if self._delayed_output is None:
             self._delayed_output = []
             self._server.flush_after_stream(self)
 
     def flush_delayed_output(self) -> None:
-        """Send this client's replies that were buffered so that the writes would be sent to the replicas first.
+        """Send the output that was buffered during this event-loop iteration, unless it must be held for longer.
 
-        If the lease has expired or write confirmation is overdue, the replies are held for longer, or the connection is
-        closed.
+        Call this after the iteration's writes have been sent to the replicas.
         """
+        if self._held_output is not None:
+            return
         delayed, self._delayed_output = self._delayed_output, None
+        reveals_writes, self._reveals_writes = self._reveals_writes, False
         if delayed:
-            data, guard, now_ns = b"".join(delayed), self._guard, ticks_ns()
-            # Since these replies were produced, the node may have been partitioned or suspended (SIGSTOP).
-            is_past_limit = guard is not None and now_ns >= guard.reply_until_ns
-            if is_past_limit and self._withhold_replies(data, first=True):
+            output, held, client = b"".join(delayed), self._held_replies, self.client
+            offset = held.get_revealed_offset(self._node.replication.offset, client.write_offset) if reveals_writes else 0
+            verdict = GuardVerdict.PROCEED if client.is_replica else held.decide(self, offset)
+            if verdict is GuardVerdict.WAIT:
+                self._held_output, self._delayed_output = output, []
+                self.transport.pause_reading()
                 return
-            self._send(data)
-        if self.client.closing and not self._held_replies:
+            self._write(output if verdict is GuardVerdict.PROCEED else self.replace_dropped_output(output))
+        if self.client.closing and not self._ordered_replies and not self.transport.is_closing():
             self.transport.close()
 
     def _defer(self, deferred: Deferred, out: list[bytes]) -> None:
@@ -479,13 +486,10 @@ class Connection(asyncio.Protocol):
         wait for `deferred`, so that the order is kept.
         """
         if out:
-            if self._node.replication.is_feeding and self._node.replication.has_unflushed_data:
-                self._delay_until_stream_sent()
-            data, guard, now_ns = b"".join(out), self._guard, ticks_ns()
-            if guard is None or now_ns < guard.lease_end_ns or not self._withhold_replies(data):
-                self._write_in_order(data)
+            self._delay_output_if_needed()
+            self._write_in_order(b"".join(out))
             out.clear()
-        self._held_replies.append(deferred)
+        self._ordered_replies.append(deferred)
         if deferred.blocks_client:
             self._blocked_on = self.client.blocked_on = deferred
         deferred.when_ready(self._flush_ready_replies)
@@ -495,11 +499,8 @@ class Connection(asyncio.Protocol):
 
         Once all are sent, schedule the client's queued requests to run, or close the connection if it is closing.
         """
-        held = self._held_replies
-        if self._replies_withheld:
-            return
-        if self._node.replication.is_feeding and self._node.replication.has_unflushed_data:
-            self._delay_until_stream_sent()  # A blocked client was served by another client's write.
+        held = self._ordered_replies
+        self._delay_output_if_needed()  # A blocked client may have been served by another client's write.
         while held:
             first = held[0]
             if isinstance(first, Deferred):
@@ -516,11 +517,15 @@ class Connection(asyncio.Protocol):
         elif self._pending_requests or self._parser.has_more or self._parser.error is not None:
             self._server.loop.call_soon(self.resume)
 
+    def _count_unsent_bytes(self) -> int:
+        """Return the size of the output that is in the transport's buffer or is being held."""
+        held_bytes = 0 if self._held_output is None else len(self._held_output) + sum(map(len, self._delayed_output or ()))
+        return self.transport.get_write_buffer_size() + held_bytes
+
     def enforce_output_limit(self) -> None:
         """Close the connection if its unsent output exceeds the hard limit, or the soft limit for too long."""
         client = self.client
-        size = self.transport.get_write_buffer_size()
-        client.output_bytes = size
+        size = client.output_bytes = self._count_unsent_bytes()
         limit = self._server.get_output_limit(client)
         over_soft = bool(limit.soft) and size > limit.soft
         if not over_soft:
@@ -540,8 +545,8 @@ class Connection(asyncio.Protocol):
         """
         client = self.client
         client.query_bytes = self._parser.pending_bytes + self._pending_bytes + get_native_input_bytes(self.transport)
-        client.output_bytes = self.transport.get_write_buffer_size()
-        if self._congested:
+        client.output_bytes = self._count_unsent_bytes()
+        if self._congested or self._held_output is not None:
             self.enforce_output_limit()
         if client.is_replica and not client.unix:
             set_nagle(self.transport.get_extra_info("socket"), self._node.config.repl_disable_tcp_nodelay)
@@ -557,7 +562,7 @@ class Connection(asyncio.Protocol):
     def _close_after_replies(self) -> None:
         """Stop reading, and close the connection once all pending replies are sent."""
         self.client.closing = True
-        if self._held_replies or self._delayed_output is not None:
+        if self._ordered_replies or self._delayed_output is not None:
             self.transport.pause_reading()  # `_flush_ready_replies` or `flush_delayed_output` closes it later.
         else:
             self.transport.close()
@@ -577,21 +582,6 @@ class Connection(asyncio.Protocol):
         self.client.closing = True
         self.flush_delayed_output()
         self.transport.close()
-
-
-def flush_delayed_replies(connections: list[Connection], aof_writer: AofWriter) -> None:
-    """Send the replies that `connections` buffered during this event-loop iteration.
-
-    Call this after the iteration's writes have been sent to the replicas. If `aof_writer` has yet to persist a client's
-    writes, that client's replies are held until it has.
-    """
-    is_holding = aof_writer.is_holding_replies()
-    for connection in connections:
-        if is_holding and aof_writer.must_hold_client(connection.client):
-            connection.withhold_until_fsync()
-            aof_writer.call_when_safe(partial(connection.on_released, True))
-        else:
-            connection.flush_delayed_output()
 
 
 def _authenticate_tls_client(node: Node, client: Client, transport: Any) -> bool:

@@ -33,7 +33,7 @@ from hashslot.node.memory.process import trim_heap
 from hashslot.node.migration.key_migration import MigrateBatch
 from hashslot.node.net.bus import ClusterBus
 from hashslot.node.net.clock import EPOCH_NS, monotonic_ms, ticks_ns
-from hashslot.node.net.connection import Connection, flush_delayed_replies
+from hashslot.node.net.connection import Connection
 from hashslot.node.net.debug_sessions import DebugSessions
 from hashslot.node.net.listeners import ClientListeners
 from hashslot.node.net.migrate_pool import MigrateConnectionPool
@@ -89,6 +89,7 @@ class NodeServer:
         self.guard: LeaseGuard | None = None
         if cluster is not None:
             self.guard = LeaseGuard(cluster, ticks_ns, self._check_lease, loop.call_later, EPOCH_NS)
+            self.node.replication.held_replies.guard = self.guard
             self.bus = ClusterBus(self.node, transports, nodes_conf or Path("nodes.conf"), self.guard)
         self._migrate_pool = MigrateConnectionPool(self.node, transports)
         self._migration_links = MigrationLinks(self.node, transports, self.connections)
@@ -508,7 +509,8 @@ class NodeServer:
         """Send the write commands of this event-loop iteration to the replicas, then the buffered replies to the clients."""
         self.send_stream()
         connections, self._delayed_connections = self._delayed_connections, []
-        flush_delayed_replies(connections, self.node.aof.writer)
+        for connection in connections:
+            connection.flush_delayed_output()
 
     def send_stream(self) -> None:
         """Send the write commands buffered during this event-loop iteration to the replicas.
@@ -522,9 +524,9 @@ class NodeServer:
         self._update_stream_sent()
 
     def _update_stream_sent(self) -> None:
-        """Report to the `LeaseGuard` whether the whole replication stream has left the sockets that lead to the replicas.
+        """Record whether the whole replication stream has left the sockets that lead to the replicas.
 
-        Until it has, the guard holds replies to writes, because unsent data would be lost if this process died.
+        Until it has, replies to writes are held, because unsent data would be lost if this process died.
         """
         if self.guard is not None:
             links = [
@@ -532,7 +534,8 @@ class NodeServer:
                 for peer in self.node.replication.primary_side.online_replicas
                 if peer.streaming
             ]
-            self.guard.set_stream_sent(sent=all(link is None or is_output_sent(link.transport) for link in links))
+            sent = all(link is None or is_output_sent(link.transport) for link in links)
+            self.node.replication.held_replies.set_stream_sent(sent=sent)
 
     def _run_expire_cycle(self) -> None:
         """Run one time slice of active expiry, and schedule another soon if many keys are expiring."""

@@ -14,6 +14,7 @@ from hashslot.gossip.ids import random_id
 from hashslot.node.clients.redirects import update_all_redirect_flags
 from hashslot.node.engine import resp
 from hashslot.node.engine.client import SlowPathFlags
+from hashslot.node.engine.held_replies import HeldReplies
 from hashslot.node.replication.backlog import Backlog
 from hashslot.node.replication.compatibility import (
     CommandGroup,
@@ -84,6 +85,8 @@ class Replication:
         """
         self.recorder: StreamRecorder | None = None
         """The AOF, while it is enabled."""
+        self.held_replies = HeldReplies()
+        """The replies that wait until the stream has reached the replicas or the disk."""
         self.primary_side = PrimarySide(node, self)
         """Manages this node's replicas."""
         self.failover = StandaloneFailover(node, self)

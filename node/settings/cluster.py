@@ -81,3 +81,6 @@ class ReplicationSettings:
     replica_full_sync_buffer_limit = MemorySize(0)
     min_replicas_to_write = Int(0, "min-slaves-to-write")
     min_replicas_max_lag = Int(10, "min-slaves-max-lag")
+    sync_eligible = Bool(False)
+    target_sync_replicas = Int(-1, low=-1)
+    min_sync_replicas = Int(0)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -71,8 +72,20 @@ def tick(server: WorldNode) -> None:
 def write(server: WorldNode, *args: object) -> bool:
     """Run a request, and return whether its reply may be sent without waiting for the disk."""
     server.run(*args)
-    tail = server.node.aof.writer
-    return not (tail.is_holding_replies() and tail.must_hold_client(server.client))
+    return not must_wait(server, server.client)
+
+
+def must_wait(server: WorldNode, client: Any) -> bool:
+    """Return whether a reply to `client` would now be held."""
+    replication = server.node.replication
+    held = replication.held_replies
+    return held.get_revealed_offset(replication.offset, client.write_offset) > held.tracker.offset
+
+
+def call_when_safe(server: WorldNode, action: Callable[[], object]) -> None:
+    """Call `action` when a reply that reveals all writes so far may be sent."""
+    replication = server.node.replication
+    replication.held_replies.call_when_released(replication.offset, lambda kept: kept and action())
 
 
 def rewrite(server: WorldNode) -> None:

@@ -11,7 +11,7 @@ import pytest
 
 from hashslot.node.engine import resp
 from hashslot.node.engine.errors import CommandError
-from tests.aof.nodes import StartupFailed, close_all_nodes, dataset, start, tick
+from tests.aof.nodes import StartupFailed, call_when_safe, close_all_nodes, dataset, start, tick
 from tests.persistence.faults import FaultCase, FaultyDisk, every_fault
 from tests.replication.world import WorldNode
 
@@ -54,7 +54,7 @@ def write_step(disk: FaultyDisk, server: WorldNode, progress: AofProgress, step:
     else:
         raise AssertionError("the disk is well, and writes are refused")
     if tail.is_holding_replies():
-        tail.call_when_safe(lambda: progress.acknowledge(step))
+        call_when_safe(server, lambda: progress.acknowledge(step))
     else:
         progress.acknowledge(step)
     for _ in range(200):

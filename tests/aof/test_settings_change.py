@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.aof.nodes import dataset, list_aof_directory, rewrite, start, tick, write
+from tests.aof.nodes import call_when_safe, dataset, list_aof_directory, rewrite, start, tick, write
 from tests.persistence.faults import FaultyDisk
 from tests.replication.world import WorldNode
 
@@ -15,7 +15,7 @@ from tests.replication.world import WorldNode
 def watch_reply_release(server: WorldNode) -> list[str]:
     """Return a list that receives "OK" when the replies held so far are released."""
     found: list[str] = []
-    server.node.aof.writer.call_when_safe(lambda: found.append("OK"))
+    call_when_safe(server, lambda: found.append("OK"))
     return found
 
 

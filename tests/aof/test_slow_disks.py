@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from tests.aof.nodes import start, tick, write
+from tests.aof.nodes import call_when_safe, start, tick, write
 from tests.forked import fork
 from tests.persistence.faults import FaultyDisk
 from tests.replication.world import World
@@ -48,7 +48,7 @@ def test_everysec_is_at_most_two_seconds_behind(sync_ms: int, tmp_path: Path, mo
             server.run("SET", "k", now)
             waits = tail.is_holding_replies()
             if waits:
-                tail.call_when_safe(lambda position=tail.appended: release(position))  # type: ignore[misc]
+                call_when_safe(server, lambda position=tail.appended: release(position))  # type: ignore[misc]
             else:
                 answered.append((world.now_ms, tail.appended))
         answered = [one for one in answered if one[1] > tail.synced]

@@ -8,7 +8,19 @@ from pathlib import Path
 import pytest
 
 from hashslot.node.engine.resp import OK
-from tests.aof.nodes import Content, StartupFailed, close_all_nodes, dataset, list_aof_directory, rewrite, start, tick, write
+from tests.aof.nodes import (
+    Content,
+    StartupFailed,
+    call_when_safe,
+    close_all_nodes,
+    dataset,
+    list_aof_directory,
+    must_wait,
+    rewrite,
+    start,
+    tick,
+    write,
+)
 from tests.persistence.faults import FaultyDisk
 from tests.replication.world import World, WorldNode
 
@@ -135,11 +147,10 @@ def test_replies_wait_for_fsync_only_with_appendfsync_always(tmp_path: Path) -> 
     """With `always`, one fsync releases all earlier replies. Otherwise replies do not wait while fsyncs are quick."""
     server = start(tmp_path, appendfsync="always")
     left: list[int] = []
-    tail = server.node.aof.writer
     server.world.advance(3)
     for number in range(3):
         assert not write(server, "SET", "k", number)
-        tail.call_when_safe(lambda number=number: left.append(number))
+        call_when_safe(server, lambda number=number: left.append(number))
     assert left == []
     server.world.step()
     assert left == [0], "the first fsync covered only the first write"
@@ -231,12 +242,12 @@ def test_full_disk_refuses_writes_but_serves_reads(tmp_path: Path) -> None:
         assert write(server, "SET", "k", 1)
         disk.at, disk.kind, disk.persistent = len(disk.calls), "full", True
         assert not write(server, "SET", "k", 2), "a write that is not stored must not be acknowledged"
-        tail.call_when_safe(lambda: answered.append("OK"))
+        call_when_safe(server, lambda: answered.append("OK"))
         other = server.node.new_client()
         for _ in range(30):
             assert server.error("SET", "k", 3) == "MISCONF Errors writing to the AOF file: No space left on device"
-            assert server.run("GET", "k", client=other) == b"2" and not tail.must_hold_client(other)
-            assert tail.is_holding_replies() and tail.must_hold_client(server.client)
+            assert server.run("GET", "k", client=other) == b"2" and not must_wait(server, other)
+            assert tail.is_holding_replies() and must_wait(server, server.client)
             tick(server)
         assert answered == []
         disk.heal()

@@ -24,7 +24,7 @@ from hashslot.node.engine.errors import ProtocolError
 from hashslot.node.engine.gate import LeaseGuard
 from hashslot.node.engine.resp import encode_request
 from hashslot.node.net.clock import CLOCK
-from hashslot.node.net.connection import Connection, flush_delayed_replies
+from hashslot.node.net.connection import Connection
 from hashslot.node.settings.compound_types import BufferLimit
 from tests.commands.harness import START_MS, Harness
 from tests.protocol.fakes import FakeTransport
@@ -58,7 +58,7 @@ class ServedNode:
         self.node = self.harness.node
         self.now_ms = START_MS
         self.loop = ManualLoop()
-        self.guard = guard
+        self.guard = self.node.replication.held_replies.guard = guard
         self.connections: dict[int, Connection] = {}
         self.limit = BufferLimit(0, 0, 0)
         self.exporting_bitmap: list[Connection] = []
@@ -112,7 +112,8 @@ class ServedNode:
                 action(*args)
         self.node.replication.flush()
         leaving, self.exporting_bitmap = self.exporting_bitmap, []
-        flush_delayed_replies(leaving, self.node.aof.writer)
+        for connection in leaving:
+            connection.flush_delayed_output()
 
     def connect(self) -> ClientConnection:
         """Connect a new client."""

@@ -274,7 +274,7 @@ def test_replies_wait_for_a_replica_that_does_not_read() -> None:
         assert rounds < 1000
     assert wire.execute("GET none") == b"", "a held client is not read from"
     assert isinstance(replica, SocketClient) and len(replica.read_at_least(rounds * 50_000)) > rounds * 50_000
-    lease.guard.set_stream_sent(sent=True)
+    served.node.replication.held_replies.set_stream_sent(sent=True)
     served.run_pending()
     assert wire.take() == b"+OK\r\n" * (10 - answers) + b"$-1\r\n"
 

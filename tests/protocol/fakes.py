@@ -12,6 +12,7 @@ from hashslot.node.engine.client import Client
 from hashslot.node.engine.errors import CommandError, ProtocolError
 from hashslot.node.engine.executor import Executor, Postponed
 from hashslot.node.engine.gate import FOREVER_NS, Deferred, LeaseGuard, ReplyGate
+from hashslot.node.engine.held_replies import HeldReplies
 from hashslot.node.engine.keyspace import Database
 from hashslot.node.engine.resp import NO_REPLY, encode_request
 from hashslot.node.engine.stats import Stats
@@ -108,7 +109,9 @@ class FakeNode:
             tls_auth_clients_user="off",
         )
         self.reply_gate = ReplyGate()
-        self.replication = SimpleNamespace(is_feeding=False, has_unflushed_data=False, on_client_closed=self.gone)
+        self.replication = SimpleNamespace(
+            is_feeding=False, has_unflushed_data=False, on_client_closed=self.gone, offset=1, held_replies=HeldReplies()
+        )
         self.memory = SimpleNamespace(next_check_at_bytes=1 << 62)
         self.command_log = SimpleNamespace(request_bytes=1 << 62, reply_bytes=1 << 62)
         self.executor = FakeExecutor(self)
@@ -171,13 +174,14 @@ class FakeNode:
 class FakeServer:
     """The parts of `NodeServer` that a `Connection` uses. `refuses` is the error for new connections, if any."""
 
-    def __init__(self) -> None:
+    def __init__(self, guard: LeaseGuard | None = None) -> None:
         self.node = FakeNode()
         self.loop = FakeLoop()
         self.connections: dict[int, Connection] = {}
         self.refuses = ""
         self.limit = SimpleNamespace(hard=0, soft=0, soft_seconds=0)
-        self.guard: LeaseGuard | None = None
+        self.held_replies = self.node.replication.held_replies
+        self.guard = self.held_replies.guard = guard
         self.delayed: list[Connection] = []
 
     def flush_after_stream(self, connection: Connection) -> None:

@@ -6,7 +6,7 @@ import socket
 
 import pytest
 
-from hashslot.node.engine import gate
+from hashslot.node.engine import held_replies
 from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.resp import encode_request
@@ -68,19 +68,19 @@ def test_half_a_request_is_not_answered(wire: ClientHarness) -> None:
 @pytest.mark.parametrize("end", ["it has left", "it takes too long"])
 def test_write_replies_wait_until_the_stream_is_sent(end: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """If a replica is not reading, unsent data would die with this process, so it must not be acknowledged."""
-    lease, server = FakeLeaseCluster(), FakeServer()
-    server.guard = lease.guard
+    lease = FakeLeaseCluster()
+    server = FakeServer(lease.guard)
     wire = ClientHarness(server)
     wire.node.replication.is_feeding = wire.node.replication.has_unflushed_data = True
     wire.send("ECHO a")
-    lease.guard.set_stream_sent(sent=False)
+    server.held_replies.set_stream_sent(sent=False)
     server.end_iteration()
     assert wire.take_output() == b""
     if end == "it has left":
-        lease.guard.set_stream_sent(sent=True)
+        server.held_replies.set_stream_sent(sent=True)
     else:
-        monkeypatch.setattr(gate, "UNSENT_STREAM_WAIT_MAX_NS", 0)
-        lease.guard.refresh()
+        monkeypatch.setattr(held_replies, "UNSENT_STREAM_WAIT_MAX_NS", 0)
+        server.held_replies.set_stream_sent(sent=False)
     server.end_iteration()
     assert wire.take_output() == encode_bulks("a")
 
@@ -88,8 +88,8 @@ def test_write_replies_wait_until_the_stream_is_sent(end: str, monkeypatch: pyte
 @pytest.mark.parametrize("replaced", [False, True])
 def test_delayed_replies_are_withheld_after_a_suspension(replaced: bool) -> None:
     """After SIGSTOP between a write and the end of its iteration, the write may be lost."""
-    lease, server = FakeLeaseCluster(), FakeServer()
-    server.guard = lease.guard
+    lease = FakeLeaseCluster()
+    server = FakeServer(lease.guard)
     wire = ClientHarness(server)
     wire.node.replication.is_feeding = wire.node.replication.has_unflushed_data = True
     wire.send("ECHO a", "LATER x", "ECHO b")
@@ -107,8 +107,8 @@ def test_delayed_replies_are_withheld_after_a_suspension(replaced: bool) -> None
 
 @pytest.mark.parametrize("replaced", [False, True])
 def test_replies_to_unconfirmed_writes_wait_in_order(replaced: bool) -> None:
-    lease, server = FakeLeaseCluster(), FakeServer()
-    server.guard = lease.guard
+    lease = FakeLeaseCluster()
+    server = FakeServer(lease.guard)
     wire, reader = ClientHarness(server), ClientHarness(server)
     lease.lose_confirmation()
     reader.send("ECHO r")
@@ -140,8 +140,8 @@ def test_replies_to_unconfirmed_writes_wait_in_order(replaced: bool) -> None:
 
 def test_lease_check_can_confirm_writes_or_drop_the_connection() -> None:
     for ok in (True, False):
-        lease, server = FakeLeaseCluster(), FakeServer()
-        server.guard = lease.guard
+        lease = FakeLeaseCluster()
+        server = FakeServer(lease.guard)
         wire = ClientHarness(server)
         lease.lose_confirmation()
         lease.reply_deadline_ms, lease.ok = None, ok
@@ -153,8 +153,8 @@ def test_lease_check_can_confirm_writes_or_drop_the_connection() -> None:
 
 
 def test_replica_receives_the_stream_while_writes_are_unconfirmed() -> None:
-    lease, server = FakeLeaseCluster(), FakeServer()
-    server.guard = lease.guard
+    lease = FakeLeaseCluster()
+    server = FakeServer(lease.guard)
     replica = ClientHarness(server)
     replica.connection.client.is_replica = True
     lease.lose_confirmation()

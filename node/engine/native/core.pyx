@@ -4,7 +4,6 @@
 import logging
 cimport cython
 from contextlib import ExitStack
-from functools import partial
 
 from cpython.bytearray cimport PyByteArray_AS_STRING, PyByteArray_FromStringAndSize, PyByteArray_GET_SIZE, PyByteArray_Resize
 from cpython.buffer cimport PyBUF_READ

@@ -9,7 +9,7 @@ cdef extern from "bridge/counters.h":
     int CALLS, NSEC, NATIVE_CALLS
     int INPUT_BYTES, OUTPUT_BYTES, READS, WRITES, HITS, MISSES, EVICTED, EXPIRED, ITERATIONS, ITERATIONS_NS, STATS_ATTRS
     int LAST_SEEN, LAST_REQUEST, WRITE_OFFSET, SLOW_PATH_FLAGS, CLIENT_DATABASE, RESP, SENT
-    int LEASE_END, WRITE_REPLIES_UNTIL, REPORT_WRITES_AT, UNSENT_SINCE
+    int LEASE_END, WRITE_REPLIES_UNTIL, REPORT_WRITES_AT
     int NOW
     int resolve_counter_classes() except -1
     int attr_set_int(object owner, const ClassLayout *layout, int attr, int64_t number) except -1

@@ -44,13 +44,10 @@ enum { RING, RING_POSITION, RING_END, RING_LENGTH, RING_SIZE };
 static ClassLayout BACKLOG = {
     "hashslot.node.replication.backlog", "Backlog", {"_ring", "_write_index", "end_offset", "length", "size"}, NULL, {0}};
 
-enum { LEASE_END, WRITE_REPLIES_UNTIL, REPORT_WRITES_AT, UNSENT_SINCE };
+enum { LEASE_END, WRITE_REPLIES_UNTIL, REPORT_WRITES_AT };
 
-static ClassLayout GUARD = {"hashslot.node.engine.gate",
-                            "LeaseGuard",
-                            {"lease_end_ns", "reply_until_ns", "report_writes_at_ns", "_unsent_since_ns"},
-                            NULL,
-                            {0}};
+static ClassLayout GUARD = {
+    "hashslot.node.engine.gate", "LeaseGuard", {"lease_end_ns", "reply_until_ns", "report_writes_at_ns"}, NULL, {0}};
 
 enum { NOW };
 

@@ -228,7 +228,6 @@ cdef class ScriptFastPath:
         link.total_requests += 1
         if not link.has_new_replies:
             link.has_new_replies = True
-            link.new_replies_start = reply_start
             counters.pending[WRITES] += 1
         link.needs_confirmation = link.needs_confirmation or self.service.feed.has_unsent
         counters.pending[OUTPUT_BYTES] += link.out.size - reply_start

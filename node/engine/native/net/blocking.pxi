@@ -64,7 +64,7 @@ cdef class NativeBlocking:
         connection, deferred = link.connection, self.deferred_class.__new__(self.deferred_class)
         deferred.blocks_client, deferred.ready, deferred.value = True, False, None
         deferred._listener = connection._flush_ready_replies
-        connection._held_replies.append(deferred)
+        connection._ordered_replies.append(deferred)
         connection._blocked_on = link.client.blocked_on = link.blocked_on = deferred
         link.fast_path_allowed = False
         return deferred
@@ -134,7 +134,7 @@ cdef class NativeBlocking:
             and link.reading
             and not link.closing
             and len(<list>waiter.args) <= RETRY_ARGS_MAX
-            and len(link.connection._held_replies) == 1
+            and len(link.connection._ordered_replies) == 1
         )
 
     cdef int unblock(self, NativeTransport link, waiter) except -1:
@@ -148,7 +148,7 @@ cdef class NativeBlocking:
             del waiting[client]
             if not waiting:
                 del self.waiters[key]
-        connection._held_replies.clear()
+        connection._ordered_replies.clear()
         connection._blocked_on = client.blocked_on = link.blocked_on = None
         link.fast_path_allowed = True
         return 0 if self.by_client else self.dispatcher.set_observing(self.registry, False)

@@ -1,59 +1,123 @@
-# Write replies that cannot be sent yet: their writes have not left this host, or no other node has confirmed this one since.
+# The end of an iteration's output: it is sent at once, or waits in the node's queue (node/engine/held_replies.py).
 
 
-cdef class HeldReplies:
-    """The links whose replies wait for write confirmation.
+cdef class HeldLinks:
+    """Links whose output reveals the same offset. They wait as one entry, so that no Python code runs per link."""
 
-    The guard sees them as a single connection, so no Python code runs per link. Whatever they send meanwhile stays in
-    their sockets.
-    """
-
-    cdef NativeService service
+    cdef ReplySender sender
     cdef list links
-    cdef object proceed_verdict, wait_verdict
 
-    def __cinit__(self, NativeService service):
-        from hashslot.node.engine.gate import GuardVerdict
-        self.service, self.links = service, []
-        self.proceed_verdict, self.wait_verdict = GuardVerdict.PROCEED, GuardVerdict.WAIT
+    def __cinit__(self, ReplySender sender, list links):
+        self.sender, self.links = sender, links
 
-    cdef list hold_unconfirmed(self, list links):
-        """Hold the links with unconfirmed write replies, unless the guard lets them proceed.
-
-        Return the links that may send.
-        """
+    def on_released(self, bint kept):
+        """Send the held output if `kept`. Otherwise the writes that it reveals may be lost, and no client may see it."""
         cdef NativeTransport link
-        cdef list unconfirmed = [], others = []
-        for link in links:
-            must_wait = (
-                link.has_new_replies and link.needs_confirmation and link.connection is not None and not link.unbuffered
-            )
-            (unconfirmed if must_wait else others).append(link)
-        if not unconfirmed:
-            return links
-        verdict = self.service.guard.decide(self, executed=True)
-        if verdict is self.proceed_verdict:
-            self.service.read_guard()
-            return links
-        for link in unconfirmed:
-            link.is_held = True
-        self.links += unconfirmed
-        if verdict is not self.wait_verdict:
-            self.on_released(False)
-        return others
-
-    def on_released(self, bint still_owner):
-        """Send the held replies if `still_owner`. Otherwise this node has lost slots, and no client may see them."""
-        cdef NativeTransport link
-        cdef list links
-        links, self.links = self.links, []
-        if still_owner:
-            self.service.send_if_confirmed(links)
-            return
-        for link in links:
-            link.is_queued = link.is_held = False
+        for link in self.links:
             try:
-                link.connection.withhold_until_fsync()
-                link.connection.on_released(False)
+                self.sender.release(link, kept)
             except Exception:
                 link.handle_internal_error()
+
+
+cdef class ReplySender:
+    """Sends or holds the output of links."""
+
+    cdef NativeService service
+    cdef object replication, queue, tracker
+    cdef object proceed_verdict, wait_verdict, disk_policy
+
+    def __cinit__(self, NativeService service, replication):
+        from hashslot.node.engine.gate import GuardVerdict
+        from hashslot.node.engine.reply_tracker import ReplyPolicy
+        self.service, self.replication = service, replication
+        self.queue, self.tracker = replication.held_replies, replication.held_replies.tracker
+        self.proceed_verdict, self.wait_verdict = GuardVerdict.PROCEED, GuardVerdict.WAIT
+        self.disk_policy = ReplyPolicy.ON_DISK
+
+    cdef int send_or_hold(self, list links) except -1:
+        """Send the output of `links`, except what must wait. The replication stream must have been sent."""
+        cdef NativeTransport link
+        guard = self.service.guard
+        cdef int64_t now_ns = 0 if guard is None else clock_ns(self.service.clock)
+        cdef int64_t limit = self.tracker.offset
+        if guard is not None and now_ns >= attr_get_time_ns(guard, &GUARD, WRITE_REPLIES_UNTIL):
+            self.service.needs_event_loop = True  # the guard steps the cluster state machine
+            return self.sort_and_hold(links, now_ns)
+        if limit != NO_LIMIT and limit < <int64_t>self.replication.offset:
+            return self.sort_and_hold(links, now_ns)
+        for link in links:
+            self.send(link)
+        return 0
+
+    cdef int sort_and_hold(self, list links, int64_t now_ns) except -1:
+        """Group `links` by the offset that their output reveals, and let the queue decide on each group."""
+        cdef NativeTransport link
+        cdef list revealing = [], others = []
+        guard, offset = self.service.guard, self.replication.offset
+        cdef bint is_synchronous = self.queue.is_synchronous
+        cdef bint disk_is_behind = self.service.feed.propagates and self.tracker.is_limited_by(self.disk_policy, offset)
+        cdef bint has_lease = guard is None or now_ns < attr_get_time_ns(guard, &GUARD, LEASE_END)
+        for link in links:
+            if link.unbuffered or link.connection is None:  # the replication stream is never held
+                self.send(link)
+            elif not link.reveals_no_data if is_synchronous else disk_is_behind or link.needs_confirmation:
+                revealing.append(link)
+            elif link.has_new_replies and not has_lease:
+                others.append(link)
+            else:
+                self.send(link)
+        if self.tracker.spares_readers:
+            for link in revealing:
+                self.decide([link], self.queue.get_revealed_offset(offset, link.client.write_offset))
+        elif revealing:
+            self.decide(revealing, offset)
+        return self.decide(others, 0) if others else 0
+
+    cdef int decide(self, list links, offset) except -1:
+        """Hold the output of `links`, which reveals the data at `offset`, unless the queue decides on it at once."""
+        cdef NativeTransport link
+        cdef HeldLinks entry = HeldLinks(self, links)
+        for link in links:
+            link.is_held, link.held_end = True, link.out.size
+            link.has_new_replies = link.needs_confirmation = False
+        verdict = self.queue.decide(entry, offset)
+        if verdict is not self.wait_verdict:
+            entry.on_released(verdict is self.proceed_verdict)
+        return 0
+
+    cdef int send(self, NativeTransport link) except -1:
+        """Send all output of a link that is not held."""
+        link.is_queued = link.has_new_replies = link.needs_confirmation = False
+        try:
+            link.send_output()
+        except Exception:
+            link.handle_internal_error()
+        return 0
+
+    cdef int release(self, NativeTransport link, bint kept) except -1:
+        """End the wait of `link`: send its held output if `kept`, or else what replaces it. Newer output is queued again."""
+        cdef bytes newer = None, replacement
+        cdef bint closing = link.closing
+        link.is_queued = link.is_held = False
+        if link.ended:
+            return 0
+        if link.out.size > link.held_end:
+            newer = PyBytes_FromStringAndSize(link.out.data + link.held_end, link.out.size - link.held_end)
+            link.out.size, link.closing = link.held_end, False
+        if not kept and link.connection is not None:
+            replacement = link.connection.replace_dropped_output(
+                PyBytes_FromStringAndSize(link.out.data + link.released_end, link.out.size - link.released_end)
+            )
+            if link.ended:
+                return 0
+            link.out.size = link.released_end
+            if buffer_append(&link.out, PyBytes_AS_STRING(replacement), PyBytes_GET_SIZE(replacement)):
+                raise MemoryError
+        link.send_output()
+        if newer is not None and not link.ended:
+            link.closing = closing
+            if buffer_append(&link.out, PyBytes_AS_STRING(newer), PyBytes_GET_SIZE(newer)):
+                raise MemoryError
+            self.service.schedule_send(link)
+        return link.resume_after_hold()

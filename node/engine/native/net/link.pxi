@@ -22,13 +22,14 @@ cdef class NativeTransport:
     cdef bint fast_path_allowed  # whether the client's state allows the fast path and no reply is pending in Python
     cdef bint closing, ended, reading
     cdef bint is_queued  # whether it is in the service's `pending_links`
-    cdef bint has_new_replies  # whether the replies from `new_replies_start` on have yet to pass the guard
+    cdef bint has_new_replies  # whether it has replies that have yet to pass the guard
     cdef bint needs_confirmation  # whether those replies depend on writes that had not been sent to replicas
     cdef bint writing_paused  # whether `pause_writing` has been called on the protocol
-    cdef bint is_held  # its output waits for the disk or for confirmation, and its input waits too
-    cdef bint has_newer_output  # output was added while it was held, and may have to wait longer
+    cdef bint is_held  # its output up to `held_end` waits in the queue of held replies, and its input waits too
+    cdef bint reveals_no_data  # its new output consists of replies to commands such as INFO, which wait for no commit
     cdef bint unbuffered  # writes are sent at once instead of at the end of the iteration
-    cdef size_t new_replies_start, sent, high_water
+    cdef size_t sent, released_end, held_end  # invariant: `sent` <= `released_end`, the end of what may be sent
+    cdef size_t high_water
     cdef int64_t total_received, total_sent, total_requests  # bytes, bytes and fast-path requests
     cdef Buffer out
     cdef Buffer input  # received bytes that have not been executed yet
@@ -121,30 +122,12 @@ cdef class NativeTransport:
     # Sending ---------------------------------------------------------------------------------------------------------------
 
     cdef int send_output(self) except -1:
-        """Send the output at the end of an iteration, unless the guard withholds it."""
-        cdef int64_t until_ns = self.service.write_replies_until_ns if self.needs_confirmation else self.service.lease_end_ns
-        if self.has_new_replies and self.service.guard is not None and self.service.ended_ns >= until_ns:
-            self.withhold_replies()
-        self.has_new_replies = self.needs_confirmation = False
+        """Send all output, which has passed the queue of held replies."""
+        self.released_end = self.out.size
         if self.out.size > self.sent:
             self.flush()
         elif self.closing:
             self.disconnect(None)
-        return 0
-
-    cdef int withhold_replies(self) except -1:
-        """Offer the new replies to the connection because the time to send them has passed.
-
-        It may take them out of the buffer.
-        """
-        self.new_replies_start = max(self.new_replies_start, self.sent)  # unbuffered output has been sent already
-        data = PyBytes_FromStringAndSize(self.out.data + self.new_replies_start, self.out.size - self.new_replies_start)
-        closing, self.closing = self.closing, False
-        if self.connection is None or not self.connection.withhold_native_replies(data):
-            self.closing = closing
-        elif not self.ended:
-            self.out.size = self.new_replies_start
-            self.fast_path_allowed = False
         return 0
 
     cdef int flush(self) except -1:
@@ -168,10 +151,11 @@ cdef class NativeTransport:
         unsent = self.out.size - self.sent
         if unsent == 0:
             self.service.recycle_buffer(&self.out)
-            self.sent = self.new_replies_start = 0
+            self.sent = self.released_end = self.held_end = 0
         elif self.sent > unsent:
             memmove(self.out.data, self.out.data + self.sent, unsent)
-            self.new_replies_start -= min(self.new_replies_start, self.sent)
+            self.released_end -= min(self.released_end, self.sent)
+            self.held_end -= min(self.held_end, self.sent)
             self.out.size, self.sent = unsent, 0
         return self.check_water_marks()
 
@@ -190,12 +174,17 @@ cdef class NativeTransport:
             self.protocol.resume_writing()
         return 0
 
-    def follow_stream(self):
-        """Mark the output from here on as depending on unsent writes, so that it is sent after the replication stream."""
-        if not self.has_new_replies:
-            self.has_new_replies, self.new_replies_start = True, self.out.size
-        self.needs_confirmation = True
+    def follow_stream(self, bint reveals_writes):
+        """Make the new output pass the guard and, if it `reveals_writes`, wait until those are safe."""
+        self.has_new_replies = True
+        self.needs_confirmation = self.needs_confirmation or reveals_writes
         self.service.schedule_send(self)
+
+    def write_without_data(self, data):
+        """Write replies that do not depend on the keyspace. They wait for a commit only behind other output."""
+        cdef bint is_first = not self.is_queued or self.reveals_no_data
+        self.write(data)
+        self.reveals_no_data = is_first
 
     def reconsider(self):
         """Send the client's next request to the slow path, because another client may have changed its state."""

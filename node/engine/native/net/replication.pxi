@@ -4,14 +4,14 @@
 cdef class ReplicationFeed:
     """The native end of the replication stream."""
 
-    cdef object replication
+    cdef object replication, held_replies
     cdef object database  # the database of the pending commands
     cdef list writers  # the links that wrote them
     cdef bint propagates  # whether writes are propagated, as of the last refresh
     cdef bint has_unsent  # whether part of the stream is unsent, so that replies must be sent after it
 
     def __cinit__(self, replication):
-        self.replication = replication
+        self.replication, self.held_replies = replication, replication.held_replies
         self.writers = []
 
     cdef int refresh(self) except -1:
@@ -101,7 +101,7 @@ cdef class ReplicationFeed:
                 link.handle_internal_error()
             transmitted = transmitted and (link.ended or (link.is_drained() and is_send_queue_empty(link.fd)))
         pending.size = 0
-        if guard is not None and (not transmitted or attr_get_time_ns(guard, &GUARD, UNSENT_SINCE)):
-            guard.set_stream_sent(sent=transmitted)
+        if guard is not None and (not transmitted or self.held_replies.unsent_since_ns):
+            self.held_replies.set_stream_sent(sent=transmitted)
         self.has_unsent = False
         return True

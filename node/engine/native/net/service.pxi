@@ -25,7 +25,6 @@ cdef class NativeService:
     cdef NativeSettings settings
     cdef Dispatcher dispatcher
     cdef object node, context, observers, loop, guard, send_stream
-    cdef object aof_tail  # the end of the AOF; says whether replies must wait for the disk
     cdef object database  # the database that `engine` points to; None if it must be selected again
     cdef object database_index  # the index of `database`, as a Python int
     cdef object now  # the time of this iteration in Unix ms, as a Python int
@@ -48,13 +47,12 @@ cdef class NativeService:
     cdef bint in_iteration, send_scheduled
     cdef bint needs_event_loop  # whether Python code has run or been scheduled in this iteration
     cdef bint out_of_time  # whether `serve` stopped because the client used up its time slice
-    cdef int64_t lease_end_ns, write_replies_until_ns  # copied from the guard
+    cdef int64_t lease_end_ns  # copied from the guard
     cdef uint64_t lease_end_ticks  # `lease_end_ns` in ticks
-    cdef int64_t ended_ns  # when all requests of this iteration had been executed
     cdef uint64_t start_ticks  # when this iteration began
     cdef uint64_t slice_ticks  # how long one client may be served in an iteration
     cdef list pending_links  # links with output to send at the end of the iteration
-    cdef HeldReplies held_replies  # links whose output waits for write confirmation
+    cdef ReplySender sender
     cdef Buffer[SPARE_BUFFERS_MAX] spare_buffers
     cdef int spare_count
     cdef size_t spare_bytes
@@ -73,7 +71,6 @@ cdef class NativeService:
         if self.engine == NULL:
             raise MemoryError
         self.node, self.loop, self.guard, self.send_stream, self.clock = node, loop, guard, send_stream, clock
-        self.aof_tail = node.aof.writer
         self.context, self.observers = node.context, node.observers
         self.served, self.readable = memoryview(served), memoryview(readable)
         self.engine.served = <const unsigned char *>PyByteArray_AS_STRING(served)
@@ -91,7 +88,7 @@ cdef class NativeService:
         self.measured_flag, self.exporting_flag = int(SlowPathFlags.MEASURED), int(SlowPathFlags.EXPORTING)
         self.migrating = memoryview(node.migrations.slow_path_slots)
         self.engine.heap_max = self.check_after_bytes = NO_LIMIT
-        self.pending_links, self.held_replies = [], HeldReplies(self)
+        self.pending_links, self.sender = [], ReplySender(self, node.replication)
         self.time_slice_factor = 1
         load_command_metadata(node.commands)
         node.memory.native = node.tracking.native = self
@@ -224,7 +221,7 @@ cdef class NativeService:
         cdef Py_ssize_t earlier_count = len(self.pending_links)
         cdef bint stream_sent = self.engine.stream.size and self.feed.send_directly(self)
         if may_continue and (stream_sent or self.feed.is_flushed()) and self.can_defer_flush():
-            self.send_to(self.take_pending_links())
+            self.sender.send_or_hold(self.take_pending_links())
             if not self.needs_event_loop:
                 return True
         self.flush_to_python()
@@ -241,17 +238,9 @@ cdef class NativeService:
         return may_continue and not self.needs_event_loop
 
     cdef bint can_defer_flush(self) except -1:
-        """Return whether the iteration has nothing for Python except counters, and replies may be sent.
-
-        Updates `ended_ns`.
-        """
+        """Return whether the iteration has nothing for Python except counters."""
         cdef TrackingFilter *tracking = &self.engine.tracking
-        if self.needs_event_loop or self.check_after_bytes < 0 or tracking.changed.size or tracking.prefixes.size:
-            return False
-        if self.guard is None:
-            return True
-        self.read_guard()
-        return self.ended_ns < self.write_replies_until_ns and self.ended_ns < self.lease_end_ns
+        return not (self.needs_event_loop or self.check_after_bytes < 0 or tracking.changed.size or tracking.prefixes.size)
 
     cdef list take_pending_links(self):
         """Return the links with output to send, and clear the list."""
@@ -265,8 +254,6 @@ cdef class NativeService:
         With this order, a node that stops in between has acknowledged no write that only it knows. `stream_sent` means
         that the stream has been sent already and there is no AOF.
         """
-        cdef NativeTransport link
-        cdef list links
         if not stream_sent:
             self.feed.refresh()
         if self.feed.has_unsent:
@@ -274,57 +261,7 @@ cdef class NativeService:
                 self.send_stream()
             except Exception:
                 log.exception("Internal error while sending the replication stream")
-        links = self.take_pending_links()
-        if not stream_sent and self.feed.propagates and self.aof_tail.is_holding_replies():
-            links = self.hold_for_aof(links)
-        return self.send_if_confirmed(links)
-
-    cdef list hold_for_aof(self, list links):
-        """Hold the links whose replies depend on writes that are not on disk yet. Return the other links."""
-        cdef NativeTransport link
-        cdef list held = [link for link in links if not link.unbuffered]  # the replication stream is never held
-        if self.aof_tail.error:
-            held = [link for link in held if self.aof_tail.must_hold_client(link.client)]
-        for link in held:
-            link.is_held = True
-        if held:
-            self.aof_tail.call_when_safe(partial(self._on_aof_synced, held))
-        return [link for link in links if not link.is_held]
-
-    def _on_aof_synced(self, links):
-        """Send replies whose writes have reached the disk."""
-        self.send_if_confirmed(links)
-
-    cdef int send_if_confirmed(self, list links) except -1:
-        """Send the output of `links`, except for write replies that must wait for confirmation."""
-        if self.guard is not None:
-            self.read_guard()
-            if self.write_replies_until_ns <= self.ended_ns < self.lease_end_ns:
-                links = self.held_replies.hold_unconfirmed(links)
-        return self.send_to(links)
-
-    cdef int send_to(self, list links) except -1:
-        """Send the output of `links`. A link that got more output while it was held is queued again instead."""
-        cdef NativeTransport link
-        for link in links:
-            link.is_queued = link.is_held = False
-            try:
-                if link.has_newer_output:
-                    link.has_newer_output = False
-                    self.schedule_send(link)
-                else:
-                    link.send_output()
-                link.resume_after_hold()
-            except Exception:
-                link.handle_internal_error()
-        return 0
-
-    cdef int read_guard(self) except -1:
-        """Read the current time, and the times until which the guard lets replies be sent."""
-        self.ended_ns = clock_ns(self.clock)
-        self.lease_end_ns = attr_get_time_ns(self.guard, &GUARD, LEASE_END)
-        self.write_replies_until_ns = attr_get_time_ns(self.guard, &GUARD, WRITE_REPLIES_UNTIL)
-        return 0
+        return self.sender.send_or_hold(self.take_pending_links())
 
     def _send_scheduled(self):
         """Send output that was written outside a native iteration."""
@@ -333,7 +270,7 @@ cdef class NativeService:
 
     cdef int schedule_send(self, NativeTransport link) except -1:
         """Queue a link's output to be sent at the end of the iteration."""
-        link.has_newer_output = link.is_held
+        link.reveals_no_data = False
         if not link.is_queued:
             link.is_queued = True
             self.pending_links.append(link)
@@ -661,7 +598,6 @@ cdef class NativeService:
         """Account for the native replies from offset `reply_start` of the link's buffer, and schedule them for sending."""
         if not link.has_new_replies:
             link.has_new_replies = True
-            link.new_replies_start = reply_start
             self.counters.pending[WRITES] += 1
         link.needs_confirmation = link.needs_confirmation or self.feed.has_unsent
         self.counters.pending[OUTPUT_BYTES] += link.out.size - reply_start

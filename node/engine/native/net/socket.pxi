@@ -68,7 +68,7 @@ cdef class SocketTransport(NativeTransport):
         cdef ssize_t size
         if self.ended:
             return 0
-        if self.out.size == self.sent:  # the connection has withheld the replies
+        if self.out.size == self.sent:
             return self.update_epoll()
         size = send(self.fd, self.out.data + self.sent, self.out.size - self.sent, MSG_NOSIGNAL)
         if size < 0:
@@ -404,7 +404,7 @@ cdef class SocketPoller:
             if link.is_held:
                 link.polling_suspended = True
                 return link.update_epoll()
-            if events & EPOLLOUT:
+            if events & EPOLLOUT and not link.is_queued:  # newer output may have to be held
                 link.flush()
             if not link.reading or link.is_deferred:
                 return 0

@@ -62,7 +62,7 @@ cdef class TransportAdapter(NativeTransport):
             self.total_sent += self.out.size - self.sent
             self.transport.write(PyBytes_FromStringAndSize(self.out.data + self.sent, self.out.size - self.sent))
             self.service.recycle_buffer(&self.out)
-            self.sent = self.new_replies_start = 0
+            self.sent = self.released_end = self.held_end = 0
         if self.closing:
             self.transport.close()
         return 0

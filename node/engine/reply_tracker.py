@@ -1,0 +1,46 @@
+"""Decide up to which replication offset replies may be sent. No I/O.
+
+A reply reveals the data at some offset of the replication stream. Each policy that is in force limits that offset, and
+the lowest limit applies. `held_replies.py` queues the replies beyond it.
+"""
+
+from __future__ import annotations
+
+from enum import Enum
+
+UNLIMITED = (1 << 63) - 1
+"""The limit of a policy that holds no reply."""
+
+
+class ReplyPolicy(Enum):
+    """What must have happened to a write before a reply may reveal it."""
+
+    SENT = "handed to the replicas' sockets"
+    ON_DISK = "on disk"
+    COMMITTED = "acknowledged by the in-sync set"
+
+
+class ReplyTracker:
+    """The limit of each policy, and the lowest of them."""
+
+    __slots__ = ("limits", "offset", "spares_readers")
+
+    def __init__(self) -> None:
+        """Create a tracker that holds no reply."""
+        self.limits = dict.fromkeys(ReplyPolicy, UNLIMITED)
+        self.offset = UNLIMITED
+        """The offset up to which replies may be sent. Invariant: it is the lowest of `limits`."""
+        self.spares_readers = False
+        """The disk may stay behind for long, so a client waits only for its own writes. Synchronous mode ignores this."""
+
+    def set_limit(self, policy: ReplyPolicy, offset: int) -> bool:
+        """Let `policy` allow replies up to `offset`. Return whether more replies may be sent than before."""
+        if self.limits[policy] == offset:
+            return False
+        self.limits[policy] = offset
+        previous, self.offset = self.offset, min(self.limits.values())
+        return self.offset > previous
+
+    def is_limited_by(self, policy: ReplyPolicy, offset: int) -> bool:
+        """Return whether `policy` forbids a reply that reveals the data at `offset`."""
+        return self.limits[policy] < offset
