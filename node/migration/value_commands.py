@@ -48,7 +48,7 @@ def count_elements(value: Value) -> int:
         return len(value)
     if kind is Hash:  # A packed hash is small, and counting its fields would need a scan.
         return 1 if isinstance(value.store, bytes) else len(value.store)
-    return count_values_up_to(value.root, LARGE_VALUE_ELEMENTS) if kind is Json else 1
+    return count_values_up_to(value.root, LARGE_VALUE_ELEMENTS) if kind is Json and value.text is None else 1
 
 
 def encode_as_commands(key: bytes, value: Value, expire_ms: int | None, options: SaveOptions) -> Iterator[bytes]:

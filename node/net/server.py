@@ -27,7 +27,6 @@ from hashslot.node.engine.choice import NATIVE
 from hashslot.node.engine.client import Client, SlowPathFlags
 from hashslot.node.engine.errors import CommandError, ProtocolError, UnexpectedTlsError
 from hashslot.node.engine.gate import LeaseGuard
-from hashslot.node.engine.lazy_free import LazyFreeQueue
 from hashslot.node.memory.clients import evict_clients
 from hashslot.node.memory.process import trim_heap
 from hashslot.node.migration.key_migration import MigrateBatch
@@ -102,7 +101,7 @@ class NodeServer:
         self._native = NativeClients(self) if NATIVE else None
         self._delayed_connections: list[Connection] = []
         self._link: ReplicaLink | None = None
-        self._lazy_free = LazyFreeQueue()
+        self._lazy_free = self.node.memory.lazy_free
         self._threads = ThreadPoolExecutor(_THREADS, "disk")
         self._expire_cycle_scheduled = False
         """Whether another active expiry slice is already scheduled."""

@@ -26,6 +26,8 @@ from hashslot.gossip.ids import random_id
 from hashslot.node.access.file import AclFileError
 from hashslot.node.access.users import validate_user_directive
 from hashslot.node.engine.choice import ENGINE
+from hashslot.node.memory.accounting import exclude_imports
+from hashslot.node.memory.collector import CollectorPolicy
 from hashslot.node.net.bus import build_cluster_settings
 from hashslot.node.net.bus_protection import validate_bus_protection
 from hashslot.node.net.clock import monotonic_ms
@@ -101,6 +103,7 @@ def run_node(config: Config, arguments: Sequence[str] = (), parent_alive: int | 
     except OSError as error:
         print(f"Can't open the log file: {error.strerror}", file=sys.stderr)
         return 1
+    exclude_imports()
     try:
         server, _nodes_conf_lock = _create_server(config, arguments)
         if config.aclfile:
@@ -297,11 +300,8 @@ async def _serve(server: NodeServer, parent_alive: int | None) -> None:
     """
     exits_on_stdin_eof = bool(os.environ.get(EXIT_ON_STDIN_EOF_VARIABLE))
     server.install_signal_handlers(("SIGTERM",) if parent_alive is not None or exits_on_stdin_eof else ("SIGTERM", "SIGINT"))
+    CollectorPolicy().install()
     await server.start()
-    # Requests create no reference cycles, so a collection finds little but traverses all the data. Collect rarely, and
-    # exclude everything that was loaded at startup.
-    gc.freeze()
-    gc.set_threshold(50_000, 20, 100)
     if parent_alive is not None:
         server.loop.add_reader(parent_alive, _on_launcher_exit, server, parent_alive)
     if exits_on_stdin_eof:
