@@ -109,6 +109,7 @@ class FakeNode:
             tls_auth_clients_user="off",
         )
         self.reply_gate = ReplyGate()
+        self.fault_injection = SimpleNamespace(clock=SimpleNamespace(state=SimpleNamespace(read=lambda ms: ms)))
         self.replication = SimpleNamespace(
             is_feeding=False, has_unflushed_data=False, on_client_closed=self.gone, offset=1, held_replies=HeldReplies()
         )
