@@ -149,7 +149,8 @@ def _encode_consumer_group(key: bytes, name: bytes, group: ConsumerGroup) -> Ite
     yield encode_request([b"XGROUP", b"CREATE", key, name, format_id(group.last_id), b"ENTRIESREAD", read])
     for consumer in group.consumers.values():
         yield encode_request([b"XGROUP", b"CREATECONSUMER", key, name, consumer.name])
-        for entry_id, delivery in consumer.pending.entries.items():
+        for entry_id in consumer.pending.iter_ids_from(0):
+            delivery = group.get_delivery(entry_id)
             yield encode_request(
                 [
                     b"XCLAIM",
@@ -161,7 +162,7 @@ def _encode_consumer_group(key: bytes, name: bytes, group: ConsumerGroup) -> Ite
                     b"TIME",
                     b"%d" % delivery.time_ms,
                     b"RETRYCOUNT",
-                    b"%d" % delivery.count,
+                    b"%d" % delivery.deliveries,
                     b"JUSTID",
                     b"FORCE",
                 ]
@@ -178,7 +179,7 @@ def _encode_consumer_group(key: bytes, name: bytes, group: ConsumerGroup) -> Ite
                 b"TIME",
                 b"0",
                 b"RETRYCOUNT",
-                b"%d" % group.pending.entries[entry_id].count,
+                b"%d" % group.get_delivery(entry_id).deliveries,
                 b"JUSTID",
                 b"FORCE",
             ]
