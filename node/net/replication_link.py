@@ -58,6 +58,7 @@ class ReplicaLink:
 
     def _connect(self) -> None:
         """Start a connection attempt in the background."""
+        self._timer = None
         self._task = self.loop.create_task(self._try_connect())
 
     async def _try_connect(self) -> None:
@@ -86,7 +87,7 @@ class ReplicaLink:
         if self.transport is not None:
             if self.node.fault_injection.is_partitioned_from(self._host, self._port):
                 self.transport.abort()
-        elif self._timer is not None and self._timer.when() > self.loop.time():
+        elif self._timer is not None:
             self._timer.cancel()
             self._connect()
 
