@@ -46,7 +46,10 @@ def list_commands(groups):
 def list_pytest_options():
     """Yield the command-line options and ini keys that the pytest plugin adds."""
     parser = pytest.Parser(_ispytest=True)
-    importlib.import_module("hashslot.plugin").pytest_addoption(parser)
+    plugin = importlib.import_module("hashslot.plugin")
+    plugin.pytest_addoption(parser)
+    if hasattr(plugin, "add_released_options"):  # It runs after the project's conftest.py, which may define the same names.
+        plugin.add_released_options(parser, None)
     for group in parser._groups:
         for option in group.options:
             yield from option.names()
