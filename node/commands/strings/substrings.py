@@ -15,6 +15,9 @@ group = CommandGroup("string")
 
 _WRITE = Flag.WRITE | Flag.DENYOOM
 
+_LCS_BYTES_MAX = 4 << 20
+"""Tracing the subsequence takes a step per byte, however short the other string is."""
+
 _RANGE_COMPLEXITY = "O(N) for a substring of N bytes, effectively O(1) for a short one."
 
 
@@ -106,8 +109,8 @@ def setrange(ctx: Context, args: Args) -> Reply:
     end = offset + len(text)
     _check_size(ctx, end)
     buffer = bytearray() if value is None else to_buffer(value)
-    if offset > len(buffer):
-        buffer.extend(bytes(offset - len(buffer)))
+    if end > len(buffer):  # In one step, so that a failed allocation changes nothing.
+        buffer.extend(bytes(end - len(buffer)))
     before_overwrite(buffer, offset, end)
     buffer[offset:end] = text
     if value is None:
@@ -215,6 +218,8 @@ def lcs(ctx: Context, args: Args) -> Reply:
         raise CommandError("ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len")
     if options.len:
         return subsequence.compute_length(first, second)
+    if len(first) + len(second) > _LCS_BYTES_MAX:
+        raise CommandError("ERR the strings are longer than 4 MB together. Use LEN, or compare shorter strings")
     common, matches = subsequence.find_subsequence(first, second)
     if not options.idx:
         return common
