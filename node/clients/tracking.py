@@ -260,6 +260,10 @@ class ClientTracking:
             return
         if client is not receiver is self._node.context.client and receiver is not pubsub.buffering_client:
             # The receiver's own request may be running, and its reply must go first.
-            self._node.io.call_soon(partial(receiver.push, message))
+            self._node.io.call_soon(partial(self._send_unless_closing, receiver, message))
         else:
             pubsub.send([receiver], message)
+
+    def _send_unless_closing(self, receiver: Client, message: Push) -> None:
+        """Send the push `message` to `receiver`, unless its connection is being closed."""
+        self._node.pubsub.send([receiver], message)

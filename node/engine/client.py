@@ -301,6 +301,14 @@ class Client:
         them.
         """
 
+    def detach(self) -> None:
+        """Drop all references to the connection, which has ended, so that it is freed without the cyclic collector."""
+        totals = self.get_native_totals()
+        self.send, self.get_native_totals, self.native_transport = _discard_output, lambda: totals, None
+        self.close = self.recheck_fast_path = self.disable_write_buffering = _do_nothing
+        if self.blocked_on is not None:
+            self.blocked_on.when_ready(_do_nothing)
+
     @property
     def is_local(self) -> bool:
         """Whether the client is on this machine: it uses a Unix socket or a loopback address."""

@@ -93,11 +93,11 @@ class SocketAcceptor:
     """Accepts connections on a listening socket, and passes each to a callback."""
 
     def __init__(
-        self, loop: asyncio.AbstractEventLoop, sock: socket.socket, on_connected: Callable[[socket.socket], None]
+        self, loop: asyncio.AbstractEventLoop, sock: socket.socket, on_connected: Callable[[socket.SocketType], None]
     ) -> None:
         """Start accepting connections on the listening socket `sock`, passing each new socket to `on_connected`."""
         self._loop = loop
-        self._socket = sock
+        self._socket, self._family = sock, sock.family
         self._on_connected = on_connected
         self._open = True
         self._start_accepting()
@@ -111,7 +111,7 @@ class SocketAcceptor:
         """Accept pending connections. If file descriptors or memory run out, pause accepting for a second."""
         for _ in range(_ACCEPTS_PER_ITERATION):
             try:
-                client, _address = self._socket.accept()
+                descriptor, _address = self._socket._accept()  # type: ignore[attr-defined]
             except (BlockingIOError, InterruptedError, ConnectionAbortedError):
                 return
             except OSError as error:
@@ -121,6 +121,8 @@ class SocketAcceptor:
                 self._loop.remove_reader(self._socket.fileno())
                 self._loop.call_later(_ACCEPT_RETRY_S, self._start_accepting)
                 return
+            # `socket.socket` and its `accept` would spend more time in Python than the system call takes.
+            client = socket.SocketType(self._family, socket.SOCK_STREAM, 0, descriptor)
             client.setblocking(False)
             self._on_connected(client)
 

@@ -50,3 +50,13 @@ def test_stops_waiting_when_the_clients_have_left() -> None:
     assert batcher.should_wait(1, NOW)
     batcher.record_wait(0)
     assert not batcher.should_wait(1, NOW)
+
+
+@pytest.mark.parametrize(("burst", "is_steady"), [(1, False), (3, False), (20, True)])
+def test_poller_waits_for_the_next_request_only_if_most_gaps_are_short(burst: int, is_steady: bool) -> None:
+    from hashslot.node.engine.native.core import RequestPace
+
+    pace = RequestPace()
+    for gap in range(30 * burst):
+        pace.record_gap(gap % burst != 0)
+    assert pace.is_steady() == is_steady

@@ -102,15 +102,14 @@ def test_blocked_client_gets_the_pushed_element(served: ServedNode) -> None:
     assert wire.take() == b"*2\r\n$1\r\nl\r\n$1\r\na\r\n$1\r\n1\r\n"
 
 
-def test_unobserved_keys_stay_on_the_fast_path() -> None:
+def test_observed_and_unobserved_keys_stay_on_the_fast_path() -> None:
     served, wire = native()
     other = served.connect()
     other.execute("WATCH w", "BLPOP l 0")
     with patch.object(Connection, "serve", autospec=True, side_effect=Connection.serve) as in_python:
         assert wire.execute("SET k 1", "MSET a 1 b 2", "RPUSH m x", "DEL a b") == b"+OK\r\n+OK\r\n:1\r\n:2\r\n"
-        assert not in_python.called
         assert wire.execute("MSET a 1 w 2", "DEL a") == b"+OK\r\n:1\r\n"
-        assert in_python.call_count == 1
+        assert not in_python.called
 
 
 def test_keyspace_notifications_are_published(served: ServedNode) -> None:

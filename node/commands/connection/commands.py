@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from hashslot.node.commands.arguments import parse_int32
 from hashslot.node.commands.common import get_database
 from hashslot.node.engine import errors
-from hashslot.node.engine.client import SlowPathFlags
+from hashslot.node.engine.client import Client, SlowPathFlags
 from hashslot.node.engine.errors import CommandError, arity_error
 from hashslot.node.engine.registry import Args, CommandGroup, Flag
 from hashslot.node.engine.resp import OK, Reply
@@ -17,6 +17,7 @@ from hashslot.node.text.numbers import parse_int
 
 if TYPE_CHECKING:
     from hashslot.node.commands.context import Context
+    from hashslot.node.commands.interfaces import Node
 
 group = CommandGroup("connection")
 
@@ -82,6 +83,11 @@ def hello(ctx: Context, args: Args) -> Reply:
         client.name = name
     if version:
         client.set_protocol(version)
+    return describe_server(node, client)
+
+
+def describe_server(node: Node, client: Client) -> Reply:
+    """Return the reply to HELLO for `client`."""
     return {
         b"server": b"redis",
         b"version": REDIS_VERSION.encode(),

@@ -182,7 +182,7 @@ class ZsetTableSnapshot:
     """A point-in-time view of a `ZsetTable`, ascending if `step` is 1 and descending if it is -1."""
 
     def __init__(self, source: ZsetTable, step: int) -> None: ...
-    def take(self, payloads: bool) -> list[tuple[bytes, Any]] | None: ...
+    def take(self, payloads: bool, count: int = ...) -> list[tuple[bytes, Any]] | None: ...
 
 class FieldTableSnapshot:
     """A point-in-time view of a large hash or set that is read incrementally while the collection changes."""
@@ -232,7 +232,7 @@ class SocketPoller:
     def fileno(self) -> int: ...
     def poll(self) -> None:
         """Serve the ready clients, and keep polling for up to POLL_MAX_NS unless the event loop has work to do."""
-    def add(self, sock: socket.socket, connection: asyncio.Protocol) -> None:
+    def add(self, sock: socket.SocketType, connection: asyncio.Protocol) -> None:
         """Start serving a new client on the non-blocking socket `sock`."""
     def add_tls(self, sock: socket.socket, connection: asyncio.Protocol, tls: Any, received: bytes, unsent: bytes) -> None:
         """Start serving a client that has completed the TLS handshake."""

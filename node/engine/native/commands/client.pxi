@@ -1,5 +1,4 @@
-# Fast paths for the CLIENT subcommands that libraries send on every new connection. node/commands/connection/client.py
-# defines them.
+# Fast paths for the commands that libraries send on every new connection. node/commands/connection/ defines them.
 
 
 cdef object to_client_name(const Slice *text):
@@ -21,4 +20,36 @@ cdef int client_setinfo_command(Call *call, Request *r) noexcept:
     return DONE
 
 
+cdef int client_maint_notifications_command(Call *call, Request *r) noexcept:
+    """Fast path for CLIENT MAINT_NOTIFICATIONS ON MOVING-ENDPOINT-TYPE. Python registers the client."""
+    if r.argc != 5 or call.resp != 3 or not is_keyword(&r.argv[2], b"ON") or not is_keyword(&r.argv[3], b"MOVING-ENDPOINT-TYPE"):
+        return DECLINED
+    cdef Dispatcher dispatcher = get_dispatcher(call)
+    endpoint_type = r.argv[4].data[: r.argv[4].size].decode("latin-1")
+    if endpoint_type not in dispatcher.endpoint_types or not reply_ok(call):
+        return DECLINED
+    dispatcher.service.needs_event_loop = True  # it may schedule a message
+    dispatcher.node.maint_notifications.enable(<object>call.client, endpoint_type)
+    return DONE
+
+
+cdef int hello_command(Call *call, Request *r) noexcept:
+    """Fast path for HELLO with only a protocol version. Apart from the client's ID, its reply is cached."""
+    cdef Engine *engine = <Engine *>call
+    if r.argc != 2 or r.argv[1].size != 1 or r.argv[1].data[0] not in b"23" or engine.receives_pushes:
+        return DECLINED
+    cdef Dispatcher dispatcher = get_dispatcher(call)
+    client = <object>call.client
+    call.resp = get_link(call).resp = r.argv[1].data[0] - c"0"
+    client.set_protocol(call.resp)
+    variant, id_field = (call.resp, dispatcher.node.slow_path_flags), b"$2\r\nid\r\n:%d" % client.id
+    if variant not in dispatcher.hello_replies:
+        from hashslot.node.commands.connection.commands import describe_server
+        dispatcher.hello_replies[variant] = client.encode_reply(describe_server(dispatcher.node, client)).split(id_field)
+    cdef bytes reply = id_field.join(dispatcher.hello_replies[variant])
+    return reply_raw(call, reply, len(reply))
+
+
+register_handler(b"HELLO", hello_command)
+register_handler(b"CLIENT|MAINT_NOTIFICATIONS", client_maint_notifications_command)
 register_handler(b"CLIENT|SETINFO", client_setinfo_command)

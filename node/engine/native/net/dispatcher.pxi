@@ -17,14 +17,17 @@ cdef class Dispatcher:
     cdef NativeBlocking blocking
     cdef NativePubSub pubsub
     cdef NativeTracking tracking
+    cdef tuple endpoint_types  # those of CLIENT MAINT_NOTIFICATIONS
+    cdef dict hello_replies  # by protocol version and node state: the reply to HELLO before and after the client's ID
     cdef object atomic  # the ExitStack that holds `Node.propagate_atomically` open, or None
     cdef bytes reply_so_far  # the start of the reply to a suspended EXEC
     cdef list postponed  # its remaining requests, as (Command, arguments)
 
     def __cinit__(self, NativeService service, node):
+        from hashslot.node.clients.maint_notifications import ENDPOINT_TYPES
         cdef EngineHooks *hooks = &service.engine.hooks
         self.service, self.engine, self.node, self.context = service, service.engine, node, node.context
-        self.observers = node.observers
+        self.observers, self.endpoint_types, self.hello_replies = node.observers, ENDPOINT_TYPES, {}
         self.transactions, self.blocking = NativeTransactions(self, node), NativeBlocking(self, node)
         self.pubsub, self.tracking = NativePubSub(self, node), NativeTracking(self, node)
         self.reply_so_far, self.postponed = b"", []

@@ -72,6 +72,13 @@ cdef class NativeTransport:
         self.long_input, self.has_long_input = None, False
         self.input.data, self.input.size, self.input.capacity = NULL, 0, 0
 
+    cdef int on_connection_lost(self, error) except -1:
+        """Notify the protocol that the connection has ended, and drop the references that would form a cycle with it."""
+        self.protocol.connection_lost(error)
+        self.client.detach()
+        self.connection = self.protocol = self.blocked_on = None
+        return 0
+
     cdef int refresh_client(self, bint fast_path_allowed) except -1:
         """Reload the client's state after Python has executed its requests."""
         self.fast_path_allowed = fast_path_allowed and self.reading

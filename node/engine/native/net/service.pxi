@@ -480,6 +480,9 @@ cdef class NativeService:
             return False
         self.counters.pending[OUTPUT_BYTES] += size
         self.counters.pending[WRITES] += not link.is_queued
+        link.has_new_replies = True
+        if self.feed.has_unsent or self.engine.has_propagated or self.engine.atomic_count:
+            link.needs_confirmation = True
         self.schedule_send(link)
         return True
 

@@ -180,8 +180,8 @@ cdef class SocketTransport(NativeTransport):
         """Close the socket, notify the protocol and free the buffers."""
         self.sock.close()
         self.poller.sockets.discard(self)
-        self.protocol.connection_lost(error)
-        free(self.out.data)  # this object is in a reference cycle with its connection, so it may live on for a while
+        self.on_connection_lost(error)
+        free(self.out.data)  # the queue of held replies may still refer to this object
         self.out.data, self.out.size, self.out.capacity, self.sent = NULL, 0, 0, 0
         self.clear_input()
 

@@ -17,7 +17,7 @@ cdef class TransportAdapter(NativeTransport):
         self.service.adapter_count -= 1
         self.ended = self.closing = True
         self.fast_path_allowed = self.reading = False
-        self.protocol.connection_lost(error)
+        self.on_connection_lost(error)
 
     def eof_received(self):
         return None
