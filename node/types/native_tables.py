@@ -30,7 +30,7 @@ class NativeScoreTable(ZsetTable, Mapping[bytes, float]):
         self.load_batch(scores)
 
     def __getitem__(self, member: bytes) -> float:
-        score = self.get(member)
+        score: float | None = self.get(member)
         if score is None:
             raise KeyError(member)
         return score
@@ -40,6 +40,9 @@ class NativeScoreTable(ZsetTable, Mapping[bytes, float]):
 
     def __iter__(self) -> Iterator[bytes]:
         return (member for member, _ in self.items())
+
+    def __reduce__(self) -> tuple[type[NativeScoreTable], tuple[dict[bytes, float]]]:
+        return NativeScoreTable, (dict(self.items()),)
 
     def items(self) -> ItemsView[bytes, float]:
         return _ScoreItems(self)
@@ -93,8 +96,8 @@ class _NativeScoreSnapshot:
         self._snapshot = ZsetTableSnapshot(table, -1)
         self.retained = table
 
-    def take(self) -> list[tuple[bytes, float]] | None:
-        return self._snapshot.take(False)
+    def take(self, count: int) -> list[tuple[bytes, float]] | None:
+        return self._snapshot.take(False, count)
 
     def detach(self) -> None:
         """Do nothing: the table saves each unread member before it changes."""
@@ -107,6 +110,13 @@ class NativePendingEntries(ZsetTable):
     """
 
     __slots__ = ()
+
+    def __reduce__(self) -> tuple[type[NativePendingEntries], tuple[()], list[tuple[int, Delivery | None]]]:
+        return NativePendingEntries, (), list(self.snapshot())
+
+    def __setstate__(self, state: list[tuple[int, Delivery | None]]) -> None:
+        for entry_id, delivery in state:
+            self.add(entry_id, delivery)
 
     def find(self, entry_id: int) -> Delivery | None:
         return _decode_delivery(self.get_payload(entry_id.to_bytes(_ID_BYTES)))
@@ -144,7 +154,7 @@ def _decode_delivery(payload: bytes | None) -> Delivery | None:
 
 def _read_deliveries(snapshot: ZsetTableSnapshot) -> Iterator[tuple[int, Delivery | None]]:
     """Yield the (ID, delivery) pairs of a snapshot of a pending entries list."""
-    while (batch := snapshot.take(True)) is not None:
+    while (batch := snapshot.take(True, ID_BATCH)) is not None:
         for member, payload in batch:
             yield int.from_bytes(member), _decode_delivery(payload)
 

@@ -13,7 +13,6 @@ from hashslot.gossip.ids import RandomSource
 from hashslot.node.types.sorted_index import SortedIndex, SortedIndexBuilder
 
 INDEXED_ABOVE = 1024
-_SNAPSHOT_BATCH = 512
 
 
 class ScoreSnapshot(Protocol):
@@ -23,8 +22,8 @@ class ScoreSnapshot(Protocol):
     def retained(self) -> object:
         """Data that the snapshot keeps alive after `detach`, which its reader must free incrementally, or None."""
 
-    def take(self) -> Iterable[tuple[bytes, float]] | None:
-        """Return the next (member, score) pairs, or None at the end. Members that have changed may be out of order."""
+    def take(self, count: int) -> Iterable[tuple[bytes, float]] | None:
+        """Return about `count` more (member, score) pairs, or None at the end. Changed members may be out of order."""
 
     def detach(self) -> None:
         """Make the snapshot independent of the table. Call this before the table changes."""
@@ -178,9 +177,9 @@ class _IndexSnapshot:
         self._count = index.size
         self._blocks: list[tuple[list[bytes], array[float]]] = []
 
-    def take(self) -> Iterable[tuple[bytes, float]] | None:
+    def take(self, count: int) -> Iterable[tuple[bytes, float]] | None:
         if self._index is not None:
-            stop, self._count = self._count, max(0, self._count - _SNAPSHOT_BATCH)
+            stop, self._count = self._count, max(0, self._count - count)
             return _pair_descending(*self._index.slice(self._count, stop)) if stop else None
         return _pair_descending(*self._blocks.pop()) if self._blocks else None
 

@@ -211,9 +211,12 @@ class SortedIndex:
     def count_below_member(self, member: bytes, or_equal: bool) -> int:
         """Return the number of members that sort bytewise before `member`, or also equal to it if `or_equal`.
 
-        The result is only meaningful if all scores are equal.
+        The result is only meaningful if all scores are equal. Otherwise it is that of a binary search by rank, which does
+        not depend on the blocks, so both engines agree.
         """
-        bisect: Bisect = bisect_right if or_equal else bisect_left
+        bisect = bisect_right if or_equal else bisect_left
+        if self.size and self._scores[0][0] != self._last_scores[-1]:
+            return bisect(range(self.size), member, key=lambda rank: self.members(rank, rank + 1)[0])
         return self._count_below(bisect, self._last_members, self._members, member)
 
     def _count_below(self, bisect: Bisect, lasts: Any, blocks: list[Any], bound: Any) -> int:

@@ -3,6 +3,8 @@
 Operations at either end take amortized O(1), and seeking to an ID takes O(log N). A deleted entry stays in its node as
 a tombstone, and the node is removed with its last live entry. `length`, `entries_added`, `max_deleted_id`, `first_id`
 and `last_id` are what XINFO reports, and a group's lag is computed from them.
+
+A snapshot shares the nodes instead of copying them. The stream copies a shared node before it modifies it.
 """
 
 from __future__ import annotations
@@ -32,6 +34,8 @@ _COUNTERS_MAX = 40
 _first = attrgetter("first")
 _REMOVED_NODE = StreamNode(0, [])
 _CACHED_NODES_MAX = 2
+_RADIX_TRACKED_FROM = 256
+"""A stream with this many nodes keeps its radix tree count up to date, so that XINFO never visits many nodes."""
 
 
 class StreamLimits(Protocol):
@@ -62,6 +66,7 @@ class Stream:
 
     __slots__ = (
         "_cached_nodes",
+        "_generation",
         "_id_cache",
         "_nodes",
         "_radix",
@@ -81,7 +86,9 @@ class Stream:
         self._start = 0
         """The nodes before this index have been removed."""
         self._radix: RadixNodeCounter | None = None
-        """Created when XINFO first needs it."""
+        """None until the stream has `_RADIX_TRACKED_FROM` nodes."""
+        self._generation = 0
+        """The number of times that the nodes have been shared with a snapshot."""
         self._id_cache = _NO_ID_CACHE
         """The last millisecond in which an ID was generated, its first ID, and the text prefix of its IDs."""
         self._cached_nodes: list[StreamNode] = []
@@ -102,7 +109,8 @@ class Stream:
     def copy(self) -> Stream:
         """Return an independent copy."""
         clone = Stream()
-        clone._nodes = [node.copy() for node in self.nodes()]
+        for node in self.nodes():
+            clone._append_node(node.copy())
         clone.length, clone.last_id, clone.first_id = self.length, self.last_id, self.first_id
         clone.max_deleted_id, clone.entries_added = self.max_deleted_id, self.entries_added
         clone.groups = {name: group.copy() for name, group in self.groups.items()}
@@ -123,6 +131,19 @@ class Stream:
         """Return a new list of the stream's nodes (listpacks of consecutive entries), from oldest to newest."""
         return self._nodes[self._start :]
 
+    def share_nodes(self) -> list[StreamNode]:
+        """Return the stream's nodes like `nodes`, and never modify those objects again."""
+        self._generation += 1
+        return self.nodes()
+
+    def _get_writable_node(self, node_index: int) -> StreamNode:
+        """Return the node at `node_index` for modification, first replacing it with a copy if it may be shared."""
+        node = self._nodes[node_index]
+        if node.generation != self._generation:
+            node = self._nodes[node_index] = node.copy()
+            node.generation = self._generation
+        return node
+
     def node_count(self) -> int:
         """Return the number of nodes (listpacks of consecutive entries) that the stream is stored in."""
         return len(self._nodes) - self._start
@@ -132,8 +153,7 @@ class Stream:
 
         The caller must update the stream's `length`, IDs and other counters.
         """
-        self._radix = None
-        self._nodes.append(node)
+        self._append_node(node)
 
     def _remove_front(self, count: int) -> None:
         """Remove the stream's `count` oldest nodes (listpacks of entries), without updating its length.
@@ -141,11 +161,10 @@ class Stream:
         The list of nodes is compacted once half of it is unused, so this takes amortized O(count).
         """
         start = self._start
-        if self._radix is not None:
-            first_ids = self._get_first_ids(start - 1, start + count + 2)
-            self._radix.replace_keys(first_ids, [None, *first_ids[-2:]])
+        self._start += count
+        self._update_radix(start, len(self._nodes))
         self._nodes[start : start + count] = [_REMOVED_NODE] * count
-        self._start = start = start + count
+        start = self._start
         if start * 2 >= len(self._nodes):
             del self._nodes[:start]
             self._start = 0
@@ -156,28 +175,37 @@ class Stream:
             self._remove_front(1)
             return
         if self._radix is not None:
-            first_ids = self._get_first_ids(node_index - 2, node_index + 3)
+            first_ids = self._get_first_ids(node_index - 2, node_index + 3, self._start)
             self._radix.replace_keys(first_ids, [*first_ids[:2], *first_ids[3:]])
         del self._nodes[node_index]
 
-    def _get_first_ids(self, begin: int, end: int) -> list[int | None]:
+    def _get_first_ids(self, begin: int, end: int, start: int) -> list[int | None]:
         """Return the first entry ID of each of the stream's nodes (listpacks) whose index is in `range(begin, end)`.
 
-        The result has None for an index at which there is no node.
+        The result has None for an index that is below `start` or after the last node.
         """
         nodes = self._nodes
-        return [
-            nodes[node_index].first if self._start <= node_index < len(nodes) else None for node_index in range(begin, end)
-        ]
+        return [nodes[node_index].first if start <= node_index < len(nodes) else None for node_index in range(begin, end)]
 
-    def count_radix_nodes(self) -> int:
-        """Return how many nodes Redis's radix tree would have for this stream (`radix-tree-nodes` in XINFO STREAM).
+    def _update_radix(self, start: int, end: int) -> None:
+        """Update the radix tree count after one node was appended, the oldest nodes were removed, or both.
 
-        Takes O(1) after the first call.
+        The nodes used to be those from index `start` up to `end`, and the removed ones must still be in the list.
         """
         if self._radix is None:
-            self._radix = RadixNodeCounter([node.first for node in self.nodes()])
-        return len(self._radix)
+            if self.node_count() >= _RADIX_TRACKED_FROM:
+                self._radix = RadixNodeCounter([node.first for node in self.nodes()])
+            return
+        if end < len(self._nodes):
+            first_ids = self._get_first_ids(end - 2, end + 2, start)
+            self._radix.replace_keys([*first_ids[:2], None], first_ids)
+        if start < self._start:
+            first_ids = self._get_first_ids(start - 1, self._start + 2, start)
+            self._radix.replace_keys(first_ids, [None, *first_ids[-2:]])
+
+    def count_radix_nodes(self) -> int:
+        """Return how many nodes Redis's radix tree would have for this stream (`radix-tree-nodes` in XINFO STREAM)."""
+        return len(self._radix or RadixNodeCounter([node.first for node in self.nodes()]))
 
     # Adding -------------------------------------------------------------------------------------------------------
 
@@ -217,6 +245,8 @@ class Stream:
                 node = self._append_node(
                     StreamNode(entry_id, node.fields, node.head) if node.fields == fields else StreamNode(entry_id, fields)
                 )
+            elif node.generation != self._generation:
+                node = self._get_writable_node(-1)
         else:
             node = self._append_node(StreamNode(entry_id, fields))
         node.append(entry_id, fields, values)
@@ -230,10 +260,9 @@ class Stream:
         """Append `node`, a new listpack for entries, to the stream and return it. XINFO's radix tree
         node count is updated.
         """
+        node.generation = self._generation
         self._nodes.append(node)
-        if self._radix is not None:
-            first_ids = self._get_first_ids(len(self._nodes) - 3, len(self._nodes) + 1)
-            self._radix.replace_keys([*first_ids[:2], None], first_ids)
+        self._update_radix(self._start, len(self._nodes) - 1)
         return node
 
     # Removing -----------------------------------------------------------------------------------------------------
@@ -261,7 +290,7 @@ class Stream:
         if node.count == 1:
             self._remove_node(node_index)
         else:
-            node.mark_deleted(index)
+            self._get_writable_node(node_index).mark_deleted(index)
         self.length -= 1
         self.max_deleted_id = max(self.max_deleted_id, entry_id)
         if entry_id == self.first_id:
@@ -290,7 +319,7 @@ class Stream:
                 break
             if self.length - removed - node.count < max_length:
                 if not whole_nodes:
-                    removed += self._delete_first_entries(node, self.length - removed - max_length)
+                    removed += self._delete_first_entries(nodes, self.length - removed - max_length)
                 break
             removed += node.count
             nodes += 1
@@ -309,7 +338,7 @@ class Stream:
             if node.get_id(-1) >= min_id:
                 if not whole_nodes:
                     stop = node.find_first_at_or_after(min_id)
-                    removed += self._delete_first_entries(node, sum(not node.is_deleted(index) for index in range(stop)))
+                    removed += self._delete_first_entries(nodes, sum(not node.is_deleted(index) for index in range(stop)))
                 break
             removed += node.count
             nodes += 1
@@ -341,16 +370,16 @@ class Stream:
 
         Takes O(number of groups).
         """
-        return any(entry_id > group.last_id or entry_id in group.pending.entries for group in self.groups.values())
+        return any(entry_id > group.last_id or group.pending.find(entry_id) is not None for group in self.groups.values())
 
     def _iter_nodes(self) -> Iterator[StreamNode]:
         """Yield the stream's nodes (listpacks of consecutive entries) from oldest to newest, without copying the list."""
         for node_index in range(self._start, len(self._nodes)):
             yield self._nodes[node_index]
 
-    @staticmethod
-    def _delete_first_entries(node: StreamNode, count: int) -> int:
-        """Mark the `count` oldest entries of `node` that are not deleted yet as deleted, and return `count`."""
+    def _delete_first_entries(self, position: int, count: int) -> int:
+        """Mark the `count` oldest live entries of the node at `position` (0: the oldest) as deleted, and return `count`."""
+        node = self._get_writable_node(self._start + position)
         for _ in range(count):
             node.mark_deleted(node.start)
         return count

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from bisect import bisect_left
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from heapq import heapify, heappop, heappush
+
+from hashslot.node.types.pending_entries import Delivery, create_pending_entries
 
 NEVER = -1
 """The `active_ms` of a consumer that has never received an entry."""
@@ -14,132 +15,8 @@ UNKNOWN = -1
 DELIVERIES_MAX = (1 << 63) - 1
 """The maximum delivery count. An entry that a consumer rejects as fatal is given this count at once."""
 
-_CHUNK = 128
+_STALE_HEAP_ITEMS = 128
 _NACKED_BASE_MS = -(1 << 62)
-
-
-class Delivery:
-    """A pending entry: its consumer, its last delivery time in Unix milliseconds, and its delivery count.
-
-    An entry released with XNACK has no owner and is the first to be claimed by idle time. Its `time_ms` is negative,
-    and increases with the order of release.
-    """
-
-    __slots__ = ("consumer", "count", "time_ms")
-
-    def __init__(self, consumer: Consumer, time_ms: int, count: int) -> None:
-        """Record that a stream entry is pending for `consumer`: delivered `count` times, most recently at the Unix time
-        `time_ms`.
-        """
-        self.consumer = consumer
-        self.time_ms = time_ms
-        self.count = min(count, DELIVERIES_MAX)
-
-    @property
-    def consumer_name(self) -> bytes:
-        """The name of the entry's consumer."""
-        return self.consumer.name
-
-    @property
-    def deliveries(self) -> int:
-        """The delivery count."""
-        return self.count
-
-    @property
-    def is_nacked(self) -> bool:
-        """Whether the entry was released with XNACK and has no owner."""
-        return self.time_ms < 0
-
-    @property
-    def reported_ms(self) -> int:
-        """The delivery time as it appears in replies and RDB files, which is 0 for an entry released with XNACK."""
-        return max(0, self.time_ms)
-
-
-class PendingEntries:
-    """A pending entries list: deliveries keyed and ordered by entry ID.
-
-    Appending, lookup and removal take O(1), and seeking takes O(log N). Removed IDs stay in the sorted list until they
-    make up half of it.
-    """
-
-    __slots__ = ("_sorted_ids", "_start", "entries")
-
-    def __init__(self) -> None:
-        """Create an empty pending entries list (PEL): the entries delivered to a group or consumer but not yet
-        acknowledged.
-        """
-        self.entries: dict[int, Delivery] = {}
-        self._sorted_ids: list[int] = []
-        self._start = 0
-        """All IDs before this index have been removed."""
-
-    def __len__(self) -> int:
-        return len(self.entries)
-
-    def get(self, entry_id: int) -> Delivery | None:
-        """Return the record of a pending entry (its consumer, delivery time and count), or None if `entry_id` is not
-        pending.
-        """
-        return self.entries.get(entry_id)
-
-    def add(self, entry_id: int, delivery: Delivery) -> None:
-        """Make `entry_id` pending with `delivery` (its consumer, delivery time and count), replacing any earlier record."""
-        sorted_ids = self._sorted_ids
-        if not sorted_ids or entry_id > sorted_ids[-1]:
-            sorted_ids.append(entry_id)
-        elif entry_id not in self.entries:
-            index = bisect_left(sorted_ids, entry_id)
-            if sorted_ids[index] != entry_id:
-                sorted_ids.insert(index, entry_id)
-            self._start = min(self._start, index)
-        self.entries[entry_id] = delivery
-
-    def remove(self, entry_id: int) -> None:
-        """Remove `entry_id` from this pending entries list.
-
-        Raises: KeyError if it is not pending.
-        """
-        del self.entries[entry_id]
-        sorted_ids, entries = self._sorted_ids, self.entries
-        start = self._start
-        if sorted_ids[start] == entry_id:
-            while start < len(sorted_ids) and sorted_ids[start] not in entries:
-                start += 1
-            self._start = start
-        if len(sorted_ids) > 32 and len(sorted_ids) > 2 * len(entries):
-            self._sorted_ids = [pending_id for pending_id in sorted_ids if pending_id in entries]
-            self._start = 0
-
-    def iter_ids_from(self, start: int) -> Iterator[int]:
-        """Yield the pending IDs from `start` onwards, in order. The caller may remove the IDs that have been yielded."""
-        while True:
-            sorted_ids, entries = self._sorted_ids, self.entries
-            index = bisect_left(sorted_ids, start, self._start)
-            chunk = sorted_ids[index : index + _CHUNK]
-            for entry_id in chunk:
-                if entry_id in entries:
-                    yield entry_id
-            if len(chunk) < _CHUNK:
-                return
-            start = chunk[-1] + 1
-
-    def first_id(self) -> int:
-        """Return the lowest pending ID.
-
-        Raises: StopIteration if there is none.
-        """
-        return next(self.iter_ids_from(0))
-
-    def last_id(self) -> int:
-        """Return the highest pending ID.
-
-        Raises: IndexError if there is none.
-        """
-        sorted_ids, entries = self._sorted_ids, self.entries
-        while sorted_ids[-1] not in entries:
-            sorted_ids.pop()
-        return sorted_ids[-1]
 
 
 class Consumer:
@@ -155,7 +32,7 @@ class Consumer:
         self.name = name
         self.seen_ms = seen_ms
         self.active_ms = active_ms
-        self.pending = PendingEntries()
+        self.pending = create_pending_entries()
 
 
 class ConsumerGroup:
@@ -177,7 +54,7 @@ class ConsumerGroup:
         """
         self.last_id = last_id
         self.entries_read = entries_read
-        self.pending = PendingEntries()
+        self.pending = create_pending_entries()
         self.consumers: dict[bytes, Consumer] = {}
         self.nack_consumer = Consumer(b"", 0)
         self._nack_count = 0
@@ -190,15 +67,20 @@ class ConsumerGroup:
         for name, consumer in self.consumers.items():
             clone.consumers[name] = Consumer(name, consumer.seen_ms, consumer.active_ms)
         for entry_id in self.pending.iter_ids_from(0):
-            delivery = self.pending.entries[entry_id]
-            consumer = clone.nack_consumer if delivery.is_nacked else clone.consumers[delivery.consumer.name]
-            clone.assign(entry_id, consumer, delivery.time_ms, delivery.count)
+            delivery = self.get_delivery(entry_id)
+            clone.assign(entry_id, clone._get_owner(delivery), delivery.time_ms, delivery.deliveries)
         clone._nack_count = self._nack_count
         return clone
 
     def get_delivery(self, entry_id: int) -> Delivery:
         """Return the delivery of `entry_id`, which must be pending."""
-        return self.pending.entries[entry_id]
+        delivery = self.pending.find(entry_id)
+        assert delivery is not None
+        return delivery
+
+    def _get_owner(self, delivery: Delivery) -> Consumer:
+        """Return the consumer whose pending entries include the one with this `delivery`."""
+        return self.nack_consumer if delivery.is_nacked else self.consumers[delivery.consumer_name]
 
     def nack(self, entry_id: int, count: int) -> Delivery:
         """Release the pending entry `entry_id` from its consumer (XNACK), and return the entry's updated `Delivery` record.
@@ -211,28 +93,22 @@ class ConsumerGroup:
 
     def list_nacked_ids(self) -> list[int]:
         """Return the IDs of the entries released with XNACK, in the order of release."""
-        entries = self.nack_consumer.pending.entries
-        return sorted(entries, key=lambda entry_id: entries[entry_id].time_ms)
+        return sorted(self.nack_consumer.pending.iter_ids_from(0), key=lambda entry_id: self.get_delivery(entry_id).time_ms)
 
     def assign(self, entry_id: int, consumer: Consumer, time_ms: int, count: int) -> Delivery:
         """Make the entry pending for `consumer`, taking it from any previous owner, and return its `Delivery` record.
 
-        `time_ms` and `count` become its last delivery time and its delivery count.
+        `time_ms` and `count` become its last delivery time and its delivery count. The time is negative only for
+        `nack_consumer`.
         """
-        delivery = self.pending.get(entry_id)
-        if delivery is None:
-            delivery = Delivery(consumer, time_ms, count)
-            self.pending.add(entry_id, delivery)
-            consumer.pending.add(entry_id, delivery)
-            if self._idle_heap is not None:
-                heappush(self._idle_heap, (time_ms, entry_id))
-            return delivery
-        if delivery.consumer is not consumer:
-            delivery.consumer.pending.remove(entry_id)
-            delivery.consumer = consumer
-            consumer.pending.add(entry_id, delivery)
-        delivery.time_ms = time_ms
-        delivery.count = min(count, DELIVERIES_MAX)
+        previous = self.pending.find(entry_id)
+        owner = None if previous is None else self._get_owner(previous)
+        delivery = Delivery(consumer.name, time_ms, min(count, DELIVERIES_MAX))
+        self.pending.add(entry_id, delivery)
+        if owner is not consumer:
+            consumer.pending.add(entry_id)
+            if owner is not None:
+                owner.pending.discard(entry_id)
         if self._idle_heap is not None:
             heappush(self._idle_heap, (time_ms, entry_id))
         return delivery
@@ -263,12 +139,14 @@ class ConsumerGroup:
         An entry is skipped if `exists(its ID)` is false, meaning that it has left the stream.
         """
         heap = self._idle_heap
-        if heap is None or len(heap) > 2 * len(self.pending) + _CHUNK:
-            heap = self._idle_heap = [(pending.time_ms, entry_id) for entry_id, pending in self.pending.entries.items()]
+        if heap is None or len(heap) > 2 * len(self.pending) + _STALE_HEAP_ITEMS:
+            heap = self._idle_heap = [
+                (self.get_delivery(entry_id).time_ms, entry_id) for entry_id in self.pending.iter_ids_from(0)
+            ]
             heapify(heap)
         while heap:
             time_ms, entry_id = heap[0]
-            delivery = self.pending.get(entry_id)
+            delivery = self.pending.find(entry_id)
             if delivery is not None and delivery.time_ms == time_ms and exists(entry_id):
                 return heap[0]
             heappop(heap)
@@ -276,11 +154,11 @@ class ConsumerGroup:
 
     def remove_pending(self, entry_id: int) -> bool:
         """Remove the entry from the pending lists of the group and its consumer. Return False if it was not pending."""
-        delivery = self.pending.get(entry_id)
+        delivery = self.pending.find(entry_id)
         if delivery is None:
             return False
-        self.pending.remove(entry_id)
-        delivery.consumer.pending.remove(entry_id)
+        self.pending.discard(entry_id)
+        self._get_owner(delivery).pending.discard(entry_id)
         return True
 
     def drop_consumer(self, name: bytes) -> int:
@@ -288,8 +166,8 @@ class ConsumerGroup:
         consumer = self.consumers.pop(name, None)
         if consumer is None:
             return 0
-        for entry_id in consumer.pending.entries:
-            self.pending.remove(entry_id)
+        for entry_id in consumer.pending.iter_ids_from(0):
+            self.pending.discard(entry_id)
         return len(consumer.pending)
 
     def __len__(self) -> int:

@@ -98,9 +98,22 @@ class StreamNode:
         count: the number of live entries.
         deleted: the number of tombstones.
         offsets: where each entry, live or deleted, starts in `body`.
+        generation: the stream's generation when it got this node. An older node may be shared with a snapshot.
     """
 
-    __slots__ = ("_entry_head_limit", "body", "count", "deleted", "fields", "first", "head", "offsets", "rendered", "start")
+    __slots__ = (
+        "_entry_head_limit",
+        "body",
+        "count",
+        "deleted",
+        "fields",
+        "first",
+        "generation",
+        "head",
+        "offsets",
+        "rendered",
+        "start",
+    )
 
     def __init__(self, first: int, fields: list[bytes], head: bytes = b"") -> None:
         """Create an empty stream node: one listpack of consecutive entries, whose IDs are stored relative to the ID
@@ -114,6 +127,7 @@ class StreamNode:
         """An ID less than this far above `first` has the same millisecond, and its leading bytes are in `_ENTRY_HEADS`."""
         self.fields = fields
         self.head = head or b"%b%b\x00\x01" % (encode_int_entry(len(fields)), b"".join(map(encode_entry, fields)))
+        self.generation = 0
         self.count = 0
         self.deleted = 0
         self.start = 0

@@ -3,24 +3,20 @@
 A small sorted set, which Redis would store as a listpack, is packed into one bytes object: the 8-byte scores, then the
 members in the same order with a zero byte before, between and after them. Python objects would take six times as much,
 and a member lookup is a single substring search in C. A larger set, or one with a member that contains a zero byte, is
-a dict of scores plus a `SortedIndex` for ranks.
-
-A small dict gets its index on first use. Above `INDEXED_ABOVE` members the index always exists: a growing set builds it
-at that size, and a set that is loaded or stored whole builds it immediately, where Redis pays a similar cost. So no
-request pays for indexing members that another request added.
+a `ScoreTable` (`score_tables.py`).
 """
 
 from __future__ import annotations
 
 from array import array
 from bisect import bisect_left, bisect_right
+from collections.abc import Mapping
 from struct import Struct
 from typing import NamedTuple, Protocol
 
 from hashslot.gossip.ids import RandomSource
-from hashslot.node.types.sorted_index import SortedIndex
+from hashslot.node.types.score_tables import DictScoreTable, ScoreSnapshot, ScoreTable, create_score_table
 
-INDEXED_ABOVE = 1024
 _SAMPLE_FROM_LIST_MAX = 128
 _PACKED_MEMBERS_MAX = 256
 _PACKED_BYTES_MAX = 16 * 1024
@@ -95,32 +91,35 @@ class ZSet:
     set loaded from a file, and `normalize_encoding` must be called before such a set is modified.
     """
 
-    __slots__ = ("_count", "_index", "_packed", "_scores", "skiplist")
+    __slots__ = ("_count", "_packed", "_table", "skiplist")
 
     def __init__(self) -> None:
         """Create an empty sorted set in the listpack encoding."""
         self._packed: bytes | None = _EMPTY_PACK
         self._count = 0
         """The number of members while the set is packed."""
-        self._scores: dict[bytes, float] = _NO_SCORES
-        self._index: SortedIndex | None = None
+        self._table: ScoreTable = _NO_TABLE
         self.skiplist: bool | None = False
 
     @classmethod
-    def from_loaded(cls, scores: dict[bytes, float], *, listpack: bool, index: SortedIndex | None = None) -> ZSet:
-        """Build a sorted set from the member-to-score mapping `scores` of an RDB file, taking ownership of it and of
-        `index`.
+    def from_loaded(cls, scores: dict[bytes, float], *, listpack: bool) -> ZSet:
+        """Build a sorted set from the member-to-score mapping `scores` of an RDB file, taking ownership of it.
 
-        `listpack` says whether the file stored it as a listpack, and `index` is its rank index if that is already
-        built. The encoding stays undecided until `normalize_encoding` is called.
+        `listpack` says whether the file stored it as a listpack. The encoding stays undecided until `normalize_encoding`
+        is called.
         """
+        if not listpack:
+            return cls.from_loaded_table(create_score_table(scores))
         zset = cls()
-        zset._index = index
-        if listpack:
-            zset._store_scores(scores)
-        else:
-            zset._store_as_dict(scores)
+        zset._store_scores(scores)
         zset.skiplist = None
+        return zset
+
+    @classmethod
+    def from_loaded_table(cls, table: ScoreTable) -> ZSet:
+        """Like `from_loaded`, for members that have been read into `table`."""
+        zset = cls()
+        zset._packed, zset._table, zset.skiplist = None, table, None
         return zset
 
     @classmethod
@@ -134,8 +133,7 @@ class ZSet:
     def _store_scores(self, scores: dict[bytes, float]) -> None:
         """Replace the contents with the member-to-score mapping `scores`.
 
-        They are packed into one bytes object if the encoding is listpack and they fit; otherwise the dict itself is
-        kept.
+        They are packed into one bytes object if the encoding is listpack and they fit; otherwise they go in a table.
         """
         if not self.skiplist and len(scores) <= _PACKED_MEMBERS_MAX:
             entries = sorted(zip(scores.values(), scores, strict=True))
@@ -143,34 +141,27 @@ class ZSet:
                 return
         if not self.skiplist:
             _normalize_negative_zeros(scores)
-            self._index = None
-        self._store_as_dict(scores)
+        self._store_as_table(scores)
 
-    def _store_as_dict(self, scores: dict[bytes, float]) -> None:
-        """Make the member-to-score dict `scores` the sorted set's storage, without copying it.
-
-        Above 1024 members, also build the index for rank and range lookups.
-        """
-        self._packed, self._scores = None, scores
-        if len(scores) > INDEXED_ABOVE and self._index is None:
-            self._index = SortedIndex(scores)
+    def _store_as_table(self, scores: dict[bytes, float]) -> None:
+        """Replace the contents with a table of the member-to-score mapping `scores`, taking ownership of it."""
+        self._table = create_score_table(scores)
+        self._packed = None
 
     def __len__(self) -> int:
-        return self._count if self._packed is not None else len(self._scores)
+        return self._count if self._packed is not None else len(self._table)
 
     def copy(self) -> ZSet:
         """Return an independent copy."""
         clone = ZSet()
         clone._packed, clone._count, clone.skiplist = self._packed, self._count, self.skiplist
         if self._packed is None:
-            clone._scores = self._scores.copy()
-            if self._index is not None:
-                clone._index = self._index.copy()
+            clone._table = self._table.copy()
         return clone
 
     @property
     def packed(self) -> bytes | None:
-        """The one bytes object that stores a small sorted set's scores and members, or None if the set is stored as a dict.
+        """The one bytes object that stores a small sorted set's scores and members, or None if the set is stored as a table.
 
         Every change to the set replaces this object.
         """
@@ -183,9 +174,9 @@ class ZSet:
         if self.skiplist is not None:
             return
         if self._packed is None:
-            self.skiplist = not fits_listpack(self._scores, limits)
+            self.skiplist = not fits_listpack(self.as_mapping(), limits)
             if not self.skiplist:
-                self._store_scores(self._scores)
+                self._store_scores(dict(self.as_mapping().items()))
         elif self._count > limits.zset_max_listpack_entries:
             self.convert_to_skiplist()
         else:
@@ -194,7 +185,7 @@ class ZSet:
     def convert_to_skiplist(self) -> None:
         """Convert to the skiplist encoding, before adding more than a listpack can hold."""
         if self._packed is not None:
-            self._store_as_dict(self.as_mapping())
+            self._store_as_table(dict(self.as_mapping()))
         self.skiplist = True
 
     @property
@@ -225,7 +216,7 @@ class ZSet:
             scores = array("d", [score or 0.0 for score in scores])
         self._packed = scores.tobytes() + names
         self._count = count
-        self._scores, self._index = _NO_SCORES, None
+        self._table = _NO_TABLE
         return True
 
     def _decode_packed(self, packed: bytes) -> tuple[list[bytes], array[float]]:
@@ -294,24 +285,10 @@ class ZSet:
 
         On a set that was loaded from a file, call `normalize_encoding` first.
         """
-        if self._packed is not None or not self.skiplist:
-            old_score = self.get(member)
-            if old_score == score:
-                return None
-            self.put(member, old_score, score, limits)
-            return old_score is None
-        scores, index = self._scores, self._index
-        old_score = scores.get(member)
+        old_score = self.get(member)
         if old_score == score:
             return None
-        scores[member] = score
-        if index is None:
-            if len(scores) > INDEXED_ABOVE:
-                self._index = SortedIndex(scores)
-        else:
-            if old_score is not None:
-                index.remove(old_score, member)
-            index.add(score, member)
+        self.put(member, old_score, score, limits)
         return old_score is None
 
     def put(self, member: bytes, old_score: float | None, score: float, limits: ZSetLimits) -> None:
@@ -334,18 +311,9 @@ class ZSet:
                     ):
                         self._put_packed(packed, member, old_score, score)
                         return
-                    self._store_as_dict(self.as_mapping())
+                    self._store_as_table(dict(self.as_mapping()))
                 score = score or 0.0
-        scores = self._scores
-        scores[member] = score
-        index = self._index
-        if index is None:
-            if len(scores) > INDEXED_ABOVE:
-                self._index = SortedIndex(scores)
-            return
-        if old_score is not None:
-            index.remove(old_score, member)
-        index.add(score, member)
+        self._table.put(member, score)
 
     def remove(self, member: bytes) -> bool:
         """Remove `member`. Return False if it was not present."""
@@ -358,28 +326,19 @@ class ZSet:
             del members[rank], scores[rank]
             self._repack(members, scores)
             return True
-        score = self._scores.pop(member, None)
-        if score is None:
-            return False
-        if self._index is not None:
-            self._index.remove(score, member)
-        return True
+        return self._table.remove(member)
 
-    def remove_ranks(self, start: int, stop: int) -> list[tuple[bytes, float]]:
-        """Remove the members from rank `start` up to but not including `stop`, and return them with
-        their scores in order.
-        """
+    def remove_ranks(self, start: int, stop: int) -> None:
+        """Remove the members from rank `start` up to but not including `stop`."""
         if start >= stop:
-            return []
+            return
         packed = self._packed
-        if packed is not None:
-            members, scores = self._decode_packed(packed)
-            removed = list(zip(members[start:stop], scores[start:stop], strict=True))
-            del members[start:stop], scores[start:stop]
-            self._repack(members, scores)
-            return removed
-        pop_score = self._scores.pop
-        return [(member, pop_score(member)) for member in self._ensure_index().remove_range(start, stop)]
+        if packed is None:
+            self._table.remove_ranks(start, stop)
+            return
+        members, scores = self._decode_packed(packed)
+        del members[start:stop], scores[start:stop]
+        self._repack(members, scores)
 
     # Searching ----------------------------------------------------------------------------------------------------
 
@@ -387,7 +346,7 @@ class ZSet:
         """Return the score of `member`, or None if it is absent."""
         packed = self._packed
         if packed is None:
-            return self._scores.get(member)
+            return self._table.get(member)
         rank = self._find_packed_rank(packed, member)
         if rank is None:
             return None
@@ -409,53 +368,35 @@ class ZSet:
         packed = self._packed
         if packed is not None:
             return self._find_packed_rank(packed, member)
-        score = self._scores.get(member)
-        return None if score is None else self._ensure_index().rank(score, member)
-
-    def _ensure_index(self) -> SortedIndex:
-        """Return the `SortedIndex` for rank and range lookups, building it on first use. It is kept up to date from
-        then on.
-
-        The set must be stored as a dict, not packed into bytes.
-        """
-        index = self._index
-        if index is None:
-            index = self._index = SortedIndex(self._scores)
-        return index
+        return self._table.rank(member)
 
     def members(self, start: int, stop: int) -> list[bytes]:
         """Return the members from rank `start` up to but not including `stop`. Requires 0 <= start <= stop <= size."""
         packed = self._packed
         if packed is None:
-            return self._ensure_index().members(start, stop)
+            return self._table.slice(start, stop)[0]
         return self._decode_members(packed)[start:stop]
 
     def slice(self, start: int, stop: int) -> tuple[list[bytes], list[float]]:
         """Return the members from rank `start` up to but not including `stop`, and their scores."""
         packed = self._packed
         if packed is None:
-            return self._ensure_index().slice(start, stop)
+            return self._table.slice(start, stop)
         members, scores = self._decode_packed(packed)
         return members[start:stop], scores[start:stop].tolist()
 
-    def copy_blocks(self, stop: int) -> list[tuple[list[bytes], array[float]]]:
-        """Return copies of the `stop` lowest-ranked members and their scores, in (members, scores)
-        chunks of a few hundred.
-        """
-        packed = self._packed
-        if packed is None:
-            return self._ensure_index().copy_blocks(stop)
-        members, scores = self._decode_packed(packed)
-        return [(members[:stop], scores[:stop])]
+    def snapshot(self) -> ScoreSnapshot:
+        """Start a snapshot of the members, for saving them incrementally. The set must not be packed."""
+        return self._table.snapshot()
 
     def list_ascending(self) -> tuple[list[bytes], list[float]]:
         """Return all members in rank order, and their scores."""
         return self.slice(0, len(self))
 
-    def as_mapping(self) -> dict[bytes, float]:
+    def as_mapping(self) -> Mapping[bytes, float]:
         """Return a mapping from members to scores, in no particular order. The caller must not modify it."""
         packed = self._packed
-        return self._scores if packed is None else dict(zip(*self._decode_packed(packed), strict=True))
+        return self._table.as_mapping() if packed is None else dict(zip(*self._decode_packed(packed), strict=True))
 
     def find_ranks_by_score(self, bounds: ScoreRange) -> tuple[int, int]:
         """Return the half-open range of ranks whose scores are within `bounds`. Both ranks are equal if there are none."""
@@ -464,8 +405,8 @@ class ZSet:
             return 0, 0
         packed = self._packed
         if packed is None:
-            index = self._ensure_index()
-            start, stop = index.count_below_score(low, without_low), index.count_below_score(high, not without_high)
+            table = self._table
+            start, stop = table.count_below_score(low, without_low), table.count_below_score(high, not without_high)
         else:
             scores = array("d")
             scores.frombytes(packed[: self._count * _SCORE_BYTES])
@@ -481,26 +422,26 @@ class ZSet:
         """
         if bounds.is_empty:
             return 0, 0
-        if not self.skiplist:
+        if self.is_compact:
             return _scan_lex_range(self.members(0, len(self)), bounds)
-        index = self._ensure_index()
+        table = self._table
         low, high = bounds
-        start = 0 if low.infinite else index.count_below_member(low.member, low.excluded)
-        stop = index.size if high.infinite else index.count_below_member(high.member, not high.excluded)
+        start = 0 if low.infinite else table.count_below_member(low.member, low.excluded)
+        stop = len(table) if high.infinite else table.count_below_member(high.member, not high.excluded)
         return start, max(start, stop)
 
     # Random sampling --------------------------------------------------------------------------------------------------
 
     def sample_members(self, count: int, random: RandomSource) -> list[bytes]:
-        """Return `count` random members, possibly with repeats. On a large set, each takes O(1) after the first call."""
+        """Return `count` random members, possibly with repeats. On a large set, each takes at most O(log N)."""
         size = len(self)
         packed = self._packed
         if packed is not None:
             members = self._decode_members(packed)
         elif size > _SAMPLE_FROM_LIST_MAX:
-            return self._ensure_index().sample_members(count, random)
+            return self._table.sample_members(count, random)
         else:
-            members = list(self._scores)
+            members = list(self.as_mapping())
         return [members[random.randrange(size)] for _ in range(count)]
 
     def sample_distinct_members(self, count: int, random: RandomSource) -> list[bytes]:
@@ -520,8 +461,8 @@ class ZSet:
         return members[:count]
 
 
-_NO_SCORES: dict[bytes, float] = {}
-"""The shared placeholder for `_scores` while a set is packed. It is never modified."""
+_NO_TABLE = DictScoreTable({})
+"""The shared placeholder for `_table` while a set is packed. It is never modified."""
 
 
 def _normalize_negative_zeros(scores: dict[bytes, float]) -> None:
@@ -531,7 +472,7 @@ def _normalize_negative_zeros(scores: dict[bytes, float]) -> None:
             scores[member] = 0.0
 
 
-def fits_listpack(scores: dict[bytes, float], limits: ZSetLimits) -> bool:
+def fits_listpack(scores: Mapping[bytes, float], limits: ZSetLimits) -> bool:
     """Return whether Redis would store a sorted set with these `scores` as a listpack."""
     if len(scores) > limits.zset_max_listpack_entries:
         return False

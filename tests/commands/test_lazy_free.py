@@ -10,7 +10,7 @@ import pytest
 
 from hashslot.node.engine.lazy_free import LAZY_FREE_THRESHOLD, LazyFreeQueue, is_slow_to_free
 from hashslot.node.settings.config import Config
-from hashslot.node.types import field_tables
+from hashslot.node.types import field_tables, score_tables
 from hashslot.node.types.hash import Hash
 from hashslot.node.types.set import Set
 from hashslot.node.types.zset import ZSet
@@ -41,7 +41,9 @@ def make_large_set() -> Set:
 
 
 def make_large_zset() -> ZSet:
-    return ZSet.from_scores({FreeCountingBytes(b"%d" % at): float(at) for at in range(SIZE)}, Config())
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(score_tables, "_table_class", score_tables.DictScoreTable)
+        return ZSet.from_scores({FreeCountingBytes(b"%d" % at): float(at) for at in range(SIZE)}, Config())
 
 
 @pytest.mark.parametrize("make", [make_large_hash, make_large_set, make_large_zset])

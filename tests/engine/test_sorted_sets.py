@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from random import Random
 
 import pytest
+from hiredis import Reader
 
-from tests.engine.handler_comparison import seeded_random
+from tests.engine.handler_comparison import core, one_of, random_request, seeded_random, some_of
 from tests.engine.ordered_comparison import OrderedValueComparison
 
 _MEMBERS = {b"small": 20, b"odd": 140, b"big": 4000}
@@ -85,4 +87,133 @@ def test_a_leaderboard_is_served_natively_while_it_grows() -> None:
         player = b"player:%d" % random.randrange(3000)
         engines.serve(b"ZINCRBY", b"board", b"%d" % random.randrange(50), player, compare_value=turn % 1000 == 0)
         engines.serve(b"ZREVRANGE", b"board", b"0", b"9", b"WITHSCORES", compare_value=False)
-    assert engines.declined.total() < 20
+    assert not engines.declined
+
+
+_TABLE = """
+ZADD KEY ADD_OPTIONS SCORE MEMBER
+ZADD KEY ADD_OPTIONS PAIRS
+ZADD KEY PAIRS
+ZADD KEY PAIRS
+ZADD KEY PAIRS
+ZADD KEY ADD_OPTIONS INCR SCORE MEMBER
+ZINCRBY KEY SCORE MEMBER
+ZREM KEY MEMBERS
+ZMSCORE KEY MEMBERS
+ZRANK KEY MEMBER WITHSCORE
+ZREVRANK KEY MEMBER withscore
+ZPOPMIN KEY
+ZPOPMAX KEY
+ZPOPMIN KEY NUMBER
+ZPOPMAX KEY NUMBER
+BZPOPMIN KEY KEY TIMEOUT
+BZPOPMAX KEY TIMEOUT
+ZMPOP 2 KEY KEY SIDE
+ZMPOP NUMBER KEY SIDE COUNT NUMBER
+BZMPOP TIMEOUT 2 KEY KEY SIDE COUNT NUMBER
+ZRANDMEMBER KEY 1000 WITHSCORES
+ZRANGE KEY NUMBER NUMBER OPTIONS
+ZRANGE KEY BOUND BOUND BYSCORE OPTIONS
+ZRANGE KEY LEX LEX BYLEX OPTIONS
+ZREVRANGE KEY NUMBER NUMBER OPTIONS
+ZRANGEBYSCORE KEY BOUND BOUND OPTIONS
+ZREVRANGEBYSCORE KEY BOUND BOUND OPTIONS
+ZRANGEBYLEX KEY LEX LEX OPTIONS
+ZREVRANGEBYLEX KEY LEX LEX OPTIONS
+ZCOUNT KEY BOUND BOUND
+ZLEXCOUNT KEY LEX LEX
+ZREMRANGEBYRANK KEY NUMBER NUMBER
+ZREMRANGEBYSCORE KEY BOUND BOUND
+ZREMRANGEBYLEX KEY LEX LEX
+"""
+_NAMES = (*[b"%c" % letter for letter in b"abcdefghijklmnopqrstuvwxyz"], b"ab", b"", b"\xff")
+_NUMBERS = (b"0", b"0", b"1", b"1", b"2", b"3", b"9", b"-1", b"-2", b"9223372036854775807", b"-9223372036854775808", b"x")
+_LIMITS = [[b"LIMIT", offset, count] for offset in (b"0", b"2", b"-1") for count in (b"0", b"1", b"3", b"-1")]
+
+
+@pytest.mark.parametrize("scores", [(b"0",), (*_SCORES, b"1e400", b"1e-400", b"+2", b"1.7982375761088438e+9", b"1e", b"-")])
+@pytest.mark.parametrize(("entries", "names"), [(128, _NAMES), (128, (*_NAMES, b"a\0b")), (8, _NAMES), (0, _NAMES)])
+def test_ranges_and_pops_match_the_python_handlers(
+    entries: int, names: tuple[bytes, ...], scores: tuple[bytes, ...]
+) -> None:
+    random = seeded_random(f"ranges {entries} {len(names)} {len(scores)}")
+    generators = {
+        "KEY": one_of(b"k", b"k", b"other"),
+        "MEMBER": one_of(*names),
+        "MEMBERS": some_of(*names),
+        "SCORE": one_of(*scores),
+        "PAIRS": lambda random: [
+            one for _ in range(random.randint(1, 12)) for one in (random.choice(scores[:12]), random.choice(names))
+        ],
+        "ADD_OPTIONS": lambda random: list(random.choice(_OPTIONS)),
+        "NUMBER": one_of(*_NUMBERS),
+        "TIMEOUT": one_of(b"0", b"0.5", b"1", b"-1"),
+        "SIDE": one_of(b"MIN", b"max", b"MIN", b"left"),
+        "BOUND": lambda random: [random.choice((b"", b"(")) + random.choice((*scores, b"-inf", b"+inf", b"1"))],
+        "LEX": lambda random: [
+            random.choice((b"-", b"+", b"x", *[sign + random.choice(names) for sign in (b"[", b"(") * 3]))
+        ],
+        "OPTIONS": lambda random: [
+            *random.choice(([], [], [b"REV"])),
+            *random.choice(([], random.choice(_LIMITS))),
+            *random.choice(([], [b"WITHSCORES"])),
+        ],
+    }
+    engines = OrderedValueComparison(random, {"zset-max-listpack-entries": entries})
+    for _ in range(1500):
+        engines.serve_on_keys(random_request(random, _TABLE, generators), (b"k", b"other"))
+    assert engines.served.keys() == {line.split()[0].encode() for line in _TABLE.strip().splitlines()}
+
+
+_COMMON_REQUESTS = """
+ZADD k 1.7982375761088438e+9 job
+ZADD k NX CH 5 a 6 b
+ZADD k GT INCR 5 a
+ZADD new 1 a-member-that-is-too-long-for-a-listpack-because-it-has-more-than-64-bytes
+ZREM new a-member-that-is-too-long-for-a-listpack-because-it-has-more-than-64-bytes
+ZRANGEBYSCORE k -inf (50 WITHSCORES LIMIT 0 5
+ZRANGE k +inf 7365581106159615 BYSCORE REV LIMIT 0 1
+ZREVRANGEBYLEX k + [m LIMIT 1 2
+ZCOUNT k (1 +inf
+ZLEXCOUNT k - +
+ZMSCORE k m1 missing
+ZRANK k m30 WITHSCORE
+ZPOPMIN k
+ZPOPMAX k 2
+BZPOPMIN missing k 0.5
+BZPOPMAX missing 1
+ZMPOP 2 missing k MIN COUNT 2
+BZMPOP 0 1 k MAX
+ZREMRANGEBYSCORE k 0 20
+ZREMRANGEBYRANK k 0 -21
+ZREMRANGEBYLEX k - +
+"""
+
+
+def _fill(engines: OrderedValueComparison, size: int) -> None:
+    for start in range(0, size, 20):
+        assert engines.run(b"ZADD", b"k", *[one for at in range(start, start + 20) for one in (b"%d" % at, b"m%d" % at)])
+
+
+@pytest.mark.parametrize("size", [60, 3000])
+def test_common_requests_take_the_fast_path(size: int) -> None:
+    engines = OrderedValueComparison(seeded_random("common"))
+    _fill(engines, size)
+    for request in _COMMON_REQUESTS.strip().splitlines():
+        engines.serve_natively(request)
+
+
+@pytest.mark.parametrize("size", [20, 200])
+@pytest.mark.parametrize("count", [None, 1, 15, -30])
+def test_random_members_are_uniform_and_distinct_for_a_positive_count(size: int, count: int | None) -> None:
+    engines = OrderedValueComparison(seeded_random("random members"))
+    _fill(engines, size)
+    seen, reader = Counter[bytes](), Reader()
+    while seen.total() < 100 * size:
+        reader.feed(core.run_handler(engines.keyspace, [b"ZRANDMEMBER", b"k", *([b"%d" % count] if count else [])])[0])
+        members = reader.gets() if count else [reader.gets()]
+        assert len(members) == abs(count or 1)
+        assert (count or 1) < 0 or len(set(members)) == len(members)
+        seen.update(members)
+    assert seen.keys() == engines.python_value(b"k").as_mapping().keys()
+    assert 40 < min(seen.values()) <= max(seen.values()) < 180  # The mean is 100, and the standard deviation at most 10.

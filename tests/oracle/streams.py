@@ -29,7 +29,7 @@ def stream_to_python(stream: Stream) -> dict[str, Any]:
             name: (
                 group.last_id,
                 group.entries_read,
-                [(entry_id, item.consumer.name, item.count) for entry_id, item in _list_deliveries(group.pending)],
+                [(entry_id, item.consumer_name, item.deliveries) for entry_id, item in _list_deliveries(group.pending)],
                 {
                     item.name: [entry_id for entry_id, _ in _list_deliveries(item.pending)]
                     for item in group.consumers.values()
@@ -42,7 +42,7 @@ def stream_to_python(stream: Stream) -> dict[str, Any]:
 
 def _list_deliveries(pending: Any) -> list[tuple[int, Any]]:
     """Return the (entry ID, delivery) pairs of a pending entries list, in ID order."""
-    return [(entry_id, pending.entries[entry_id]) for entry_id in pending.iter_ids_from(0)]
+    return [(entry_id, pending.find(entry_id)) for entry_id in pending.iter_ids_from(0)]
 
 
 def has_same_payload(theirs: bytes, ours: Stream, kind: str) -> bool:

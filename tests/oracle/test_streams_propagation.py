@@ -45,9 +45,9 @@ PROPAGATED = """
     XGROUP DESTROY s h
     XREADGROUP GROUP g d NOACK COUNT 1 STREAMS s >
     XREADGROUP GROUP g d NOACK COUNT 1 STREAMS s >
+    XGROUP CREATECONSUMER s g c
     XREADGROUP GROUP g c STREAMS s 0
     XREADGROUP GROUP g e NOACK STREAMS s 0
-    XREADGROUP GROUP g f STREAMS s 0
     XACK s g 15
     XACK s g 15
     XCLAIM s g d 0 16
@@ -80,6 +80,7 @@ PROPAGATED_SINCE_7_2_5 = """
     XGROUP CREATE r g 0
     XREADGROUP GROUP g c COUNT 2 STREAMS s r > >
     XREADGROUP GROUP g c COUNT 2 STREAMS s r > >
+    XGROUP CREATECONSUMER s g d
     XREADGROUP GROUP g d STREAMS s >
     XREADGROUP GROUP g new NOACK STREAMS s >
     XGROUP SETID s g 1
@@ -91,3 +92,16 @@ PROPAGATED_SINCE_7_2_5 = """
 def test_group_read_counter_is_propagated_like_valkey(servers: ReferenceServers) -> None:
     """Redis 7.0 propagates it only with NOACK, so its replicas lose count."""
     check_propagation(servers, PROPAGATED_SINCE_7_2_5, "valkey")
+
+
+CONSUMERS_WITHOUT_DELIVERIES = """
+    XGROUP CREATE s g 0 MKSTREAM
+    XREADGROUP GROUP g c STREAMS s >
+    XREADGROUP GROUP g c STREAMS s >
+    XREADGROUP GROUP g d STREAMS s 0
+"""
+
+
+def test_consumer_that_receives_nothing_is_propagated_like_redis_8(servers: ReferenceServers) -> None:
+    """Redis 7.0 and Valkey propagate it only with NOACK, so their replicas lack the consumer."""
+    check_propagation(servers, CONSUMERS_WITHOUT_DELIVERIES, "redis8")

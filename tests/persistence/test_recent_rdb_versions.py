@@ -149,7 +149,7 @@ def test_released_entry_is_pending_without_a_consumer() -> None:
         assert isinstance(restored, Stream)
         group = restored.groups[b"g"]
         assert group.consumers.keys() == {b"c"} and group.list_nacked_ids() == [1 << 64]
-        assert (group.pending.entries[1 << 64].reported_ms, group.pending.entries[1 << 64].count) == (0, 3)
+        assert (group.get_delivery(1 << 64).reported_ms, group.get_delivery(1 << 64).deliveries) == (0, 3)
         assert list(group.consumers[b"c"].pending.iter_ids_from(0)) == [2 << 64]
 
 

@@ -15,8 +15,9 @@ from hashslot.node.persistence.encodings.streams import save_chunked
 from hashslot.node.persistence.errors import NeedMoreData, PayloadError, RdbError
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.primitives import RdbCursor, encode_length, encode_string
+from hashslot.node.types.pending_entries import Delivery, DictPendingEntries, create_pending_entries
 from hashslot.node.types.stream import Stream
-from hashslot.node.types.stream_groups import Consumer, ConsumerGroup, Delivery, PendingEntries
+from hashslot.node.types.stream_groups import Consumer, ConsumerGroup
 from hashslot.node.types.stream_id import ID_MAX, format_id, parse_bound, parse_id
 from hashslot.node.types.stream_node import StreamNode
 from hashslot.node.types.stream_radix import RadixNodeCounter
@@ -197,44 +198,43 @@ def test_a_sequence_below_that_of_the_first_entry() -> None:
 
 @settings(max_examples=60, deadline=None)
 @given(st.lists(st.tuples(st.booleans(), st.integers(0, 200)), max_size=300))
-def test_pending_entries_behave_like_a_sorted_dict(steps: list[tuple[bool, int]]) -> None:
-    pending = PendingEntries()
-    consumer = Consumer(b"c", 0)
+@pytest.mark.parametrize("create", [DictPendingEntries, create_pending_entries])
+def test_pending_entries_behave_like_a_sorted_dict(create, steps: list[tuple[bool, int]]) -> None:
+    pending = create()
     model: dict[int, Delivery] = {}
     for adds, number in steps:
         if adds:
-            model[number] = Delivery(consumer, number, 1)
+            model[number] = Delivery(b"c", number, 1)
             pending.add(number, model[number])
         elif number in model:
             del model[number]
-            pending.remove(number)
+            pending.discard(number)
         assert len(pending) == len(model)
         if model:
-            assert (pending.first_id(), pending.last_id()) == (min(model), max(model))
+            assert (next(pending.iter_ids_from(0)), pending.last_id()) == (min(model), max(model))
     for start in (0, 1, 50, 199, 201):
         assert list(pending.iter_ids_from(start)) == sorted(number for number in model if number >= start)
-    assert all(pending.get(number) is one for number, one in model.items())
+    assert all(pending.find(number) == one for number, one in model.items())
 
 
 def test_acknowledging_in_order_is_cheap() -> None:
-    pending = PendingEntries()
-    consumer = Consumer(b"c", 0)
+    pending = DictPendingEntries()
     for number in range(10_000):
-        pending.add(number, Delivery(consumer, 0, 1))
+        pending.add(number, Delivery(b"c", 0, 1))
         if number >= 50:
-            pending.remove(number - 50)
-            assert pending.first_id() == number - 49
+            pending.discard(number - 50)
+            assert next(pending.iter_ids_from(0)) == number - 49
     assert len(pending._sorted_ids) < 200
 
 
 def test_yielded_ids_may_be_removed_during_iteration() -> None:
-    pending = PendingEntries()
+    pending = create_pending_entries()
     for number in range(1000):
-        pending.add(number, Delivery(Consumer(b"c", 0), 0, 1))
+        pending.add(number, Delivery(b"c", 0, 1))
     seen = []
     for number in pending.iter_ids_from(0):
         seen.append(number)
-        pending.remove(number)
+        pending.discard(number)
     assert seen == list(range(1000))
     assert len(pending) == 0
 
@@ -281,7 +281,7 @@ def test_streams_of_redis_5() -> None:
     assert (stream.length, stream.entries_added, stream.first_id, stream.last_id) == (3, 3, ms(1), ms(9) + 5)
     group = stream.groups[b"g"]
     assert (group.last_id, group.entries_read) == (ms(3), -1)
-    assert (group.consumers[b"c"].seen_ms, group.pending.entries[ms(3)].time_ms) == (88, 77)
+    assert (group.consumers[b"c"].seen_ms, group.get_delivery(ms(3)).time_ms) == (88, 77)
 
 
 def test_a_payload_that_arrives_byte_by_byte() -> None:
@@ -404,7 +404,8 @@ def test_radix_node_count_matches_a_full_tree() -> None:
         assert len(RadixNodeCounter(keys)) == _count_radix_nodes(keys), keys
 
 
-def test_radix_node_count_follows_additions_and_removals() -> None:
+def test_radix_node_count_follows_additions_and_removals(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("hashslot.node.types.stream._RADIX_TRACKED_FROM", 3)
     source = random.Random(9)
     limits = StreamSettings(stream_node_max_entries=2)
     stream = Stream()

@@ -10,7 +10,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from hashslot.node.types import sorted_index
+from hashslot.node.types import score_tables, sorted_index
+from hashslot.node.types.score_tables import DictScoreTable
 from hashslot.node.types.sorted_index import SortedIndex, SortedIndexBuilder
 from hashslot.node.types.zset import LexBound, LexRange, ScoreRange, ZSet
 
@@ -70,6 +71,8 @@ def test_sorted_set_behaves_like_a_sorted_list(
     entries_max: int, load: int, sequence: list[tuple[str, object, object]], ask_first: bool
 ) -> None:
     with pytest.MonkeyPatch.context() as patch:
+        if load == 2:  # Otherwise the engine's own table is used.
+            patch.setattr(score_tables, "_table_class", DictScoreTable)
         patch.setattr(sorted_index, "BLOCK_SIZE", load)
         patch.setattr(sorted_index, "_SPLIT_ABOVE", load * 2)
         patch.setattr(sorted_index, "_JOIN_BELOW", load // 2)
@@ -96,7 +99,8 @@ def _step(value: ZSet, model: dict[bytes, float], action: str, one: object, othe
     elif action == "ranks":
         assert isinstance(one, int) and isinstance(other, int)
         start, stop = min(one, len(model)), min(one + other, len(model))
-        assert value.remove_ranks(start, stop) == [(member, score) for score, member in expected[start:stop]]
+        assert list(zip(*value.slice(start, stop), strict=True)) == [(name, score) for score, name in expected[start:stop]]
+        value.remove_ranks(start, stop)
         for _, member in expected[start:stop]:
             del model[member]
     elif action == "look":
@@ -233,18 +237,25 @@ def test_sampling_cost_does_not_grow_with_size() -> None:
     assert max(tries) < 3500
 
 
+@pytest.fixture
+def dict_tables(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(score_tables, "_table_class", DictScoreTable)
+
+
+@pytest.mark.usefixtures("dict_tables")
 def test_index_is_reused_after_a_write() -> None:
     """A set that grew member by member keeps its index, so a rank query does not sort it."""
     value = make_filled_zset(5000)
-    kept = value._index
+    kept = value._table._index
     value.put(b"new", None, 3.0, ZSetSettings())
     assert value.rank(b"new") is not None
-    assert value._index is kept
+    assert value._table._index is kept
     value = build({b"m%d" % at: float(at) for at in range(2000)}, ZSetSettings())
-    assert value._index is not None
+    assert value._table._index is not None
 
 
 @pytest.mark.parametrize("arrangement", ["ascending", "descending", "shuffled", "equal", "equal from above"])
+@pytest.mark.usefixtures("dict_tables")
 def test_set_that_is_stored_whole_is_indexed_immediately(arrangement: str) -> None:
     """The first rank query must not pay for indexing members that another request added."""
     names = [b"%05d" % at for at in range(3000)]
@@ -256,9 +267,9 @@ def test_set_that_is_stored_whole_is_indexed_immediately(arrangement: str) -> No
     elif arrangement.startswith("equal"):
         entries = [(name, 1.0) for name in (names if arrangement == "equal" else names[::-1])]
     for zset in (ZSet.from_scores(dict(entries), ZSetSettings()), ZSet.from_loaded(dict(entries), listpack=False)):
-        assert zset._index is not None
+        assert zset._table._index is not None
         clone = zset.copy()
-        assert clone._index is not None
+        assert clone._table._index is not None
         assert zset.remove(b"00007")
         assert zset.list_ascending()[0] == [name for name in names if name != b"00007"]
         assert [clone.rank(name) for name in names] == list(range(3000))

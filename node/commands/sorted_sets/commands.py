@@ -5,6 +5,8 @@ Range commands are in `ranges.py`; unions, intersections and differences are in 
 
 from __future__ import annotations
 
+from typing import cast
+
 from hashslot.node.commands.arguments import parse_integer_between, parse_non_negative_integer
 from hashslot.node.commands.collection_scan import scan_page, start_scan
 from hashslot.node.commands.sorted_sets.common import (
@@ -32,7 +34,8 @@ from hashslot.node.engine.registry import (
 )
 from hashslot.node.engine.resp import NULL_ARRAY, Reply
 from hashslot.node.text.numbers import LONG_MAX, format_double, format_double_17g
-from hashslot.node.types.zset import ZSet
+from hashslot.node.types.field_tables import AnyFieldTable
+from hashslot.node.types.zset import ZSet, ZSetLimits
 
 group = CommandGroup("sorted-set")
 
@@ -138,11 +141,11 @@ def zadd(ctx: Context, args: Args) -> Reply:
         score = float(text)
     else:
         score = parse_score(text, SYNTAX if text.upper() in _ZADD_OPTIONS else "ERR value is not a valid float")
-    zset = lookup_for_write(ctx, key)
-    if zset is None:
-        zset = ZSet()
-        ctx.set(key, zset)
+    existing = lookup_for_write(ctx, key)
+    zset = ZSet() if existing is None else existing
     added = zset.add(member, score, ctx.node.config)
+    if existing is None:
+        ctx.set(key, zset)
     if added is None:
         return 0
     ctx.dirty += 1
@@ -170,12 +173,12 @@ def zincrby(ctx: Context, args: Args) -> Reply:
     _, key, text, member = args
     if not text.isdigit() or len(text) >= _FAST_SCORE_DIGITS_MAX:
         return _execute_zadd(ctx, args, increment=True)
-    zset = lookup_for_write(ctx, key)
-    if zset is None:
-        zset = ZSet()
-        ctx.set(key, zset)
+    existing = lookup_for_write(ctx, key)
+    zset = ZSet() if existing is None else existing
     score = float(text) + (zset.get(member) or 0.0)
     if zset.add(member, score, ctx.node.config) is not None:
+        if existing is None:
+            ctx.set(key, zset)
         ctx.modified("zincr", key)
     return score
 
@@ -195,32 +198,41 @@ def _execute_zadd(ctx: Context, args: Args, increment: bool) -> Reply:
     scores = [parse_score(text) for text in args[first::2]]
     key = args[1]
     limits = ctx.node.config
-    zset = lookup_for_write(ctx, key)
-    if zset is None:
-        if options.existing_only:
-            return None if options.increment else 0
-        zset = ZSet()
-        ctx.set(key, zset)
+    existing = lookup_for_write(ctx, key)
+    if existing is None and options.existing_only:
+        return None if options.increment else 0
+    zset = ZSet() if existing is None else existing
     if pair_count > limits.zset_max_listpack_entries and not zset.skiplist:
         zset.convert_to_skiplist()
-    added = updated = 0
+    changes: list[tuple[bytes, float | None]] = []
     after: float | None = None
-    for score, member in zip(scores, args[first + 1 :: 2], strict=True):
-        before = zset.get(member)
-        after = options.compute_new_score(before, score)
-        if after is None or after == before:
-            continue
-        zset.put(member, before, after, limits)
-        if before is None:
-            added += 1
-        else:
-            updated += 1
-    if added or updated:
+    try:
+        for score, member in zip(scores, args[first + 1 :: 2], strict=True):
+            before = zset.get(member)
+            after = options.compute_new_score(before, score)
+            if after is not None and after != before:
+                changes.append((member, before))
+                zset.put(member, before, after, limits)
+    except MemoryError:
+        _restore_scores(zset, changes, limits)
+        raise
+    if existing is None:
+        ctx.set(key, zset)
+    if changes:
         ctx.modified("zincr" if options.increment else "zadd", key)
-        ctx.dirty += added + updated - 1
+        ctx.dirty += len(changes) - 1
     if options.increment:
         return after
-    return added + updated if options.count_changed else added
+    return len(changes) if options.count_changed else sum([before is None for _, before in changes])
+
+
+def _restore_scores(zset: ZSet, changes: list[tuple[bytes, float | None]], limits: ZSetLimits) -> None:
+    """Undo part of a ZADD. `changes` lists the members with their previous scores, which are None for new members."""
+    for member, before in reversed(changes):
+        if before is None:
+            zset.remove(member)
+        else:
+            zset.add(member, before, limits)
 
 
 # Removing -------------------------------------------------------------------------------------------------------------
@@ -466,7 +478,8 @@ def zscan(ctx: Context, args: Args) -> Reply:
         return [b"0", []]
     is_skiplist = zset.encoding(ctx.node.config) == "skiplist"
     scores = zset.as_mapping()
-    cursor, members, names_only = scan_page(ctx, args, start_cursor, scores if is_skiplist else zset.members(0, len(zset)))
+    source = cast(AnyFieldTable, scores) if is_skiplist else zset.members(0, len(zset))  # A native table has `scan`.
+    cursor, members, names_only = scan_page(ctx, args, start_cursor, source)
     if names_only:
         return [cursor, members]
     format_score = format_double_17g if is_skiplist else format_double

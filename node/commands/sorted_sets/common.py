@@ -184,7 +184,9 @@ def pop_members(ctx: Context, key: bytes, zset: ZSet, highest: bool, count: int)
     """
     size = len(zset)
     count = min(count, size)
-    popped = zset.remove_ranks(size - count, size) if highest else zset.remove_ranks(0, count)
+    start = size - count if highest else 0
+    popped = list(zip(*zset.slice(start, start + count), strict=True))
+    zset.remove_ranks(start, start + count)
     if highest:
         popped.reverse()
     ctx.modified("zpopmax" if highest else "zpopmin", key)

@@ -343,7 +343,8 @@ def _remove_rank_range(ctx: Context, key: bytes, zset: ZSet, ranks: tuple[int, i
 
     If any were removed, sends the keyspace notification `event` for `key`, and deletes the key if `zset` is now empty.
     """
-    removed = len(zset.remove_ranks(*ranks))
+    zset.remove_ranks(*ranks)
+    removed = ranks[1] - ranks[0]
     if removed:
         ctx.modified(event, key)
         ctx.dirty += removed - 1

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 
 from msgspec import Struct, field
 
@@ -68,7 +68,7 @@ class _SetOperation(Struct):
     with_scores: bool = False
     limit: int = 0
 
-    def get_input_scores(self, value: ZSet | Set) -> dict[bytes, float]:
+    def get_input_scores(self, value: ZSet | Set) -> Mapping[bytes, float]:
         """Return `{member: score}` for one input set of ZUNION or ZINTER, before WEIGHTS are applied.
 
         With AGGREGATE COUNT, or for a plain set, every score is 1.
@@ -140,7 +140,7 @@ def _lookup_input(ctx: Context, key: bytes) -> ZSet | Set | None:
     raise CommandError(WRONG_TYPE)
 
 
-def _get_scores(value: ZSet | Set) -> dict[bytes, float]:
+def _get_scores(value: ZSet | Set) -> Mapping[bytes, float]:
     """Return the scores of `value` by member. Members of a plain set have the score 1."""
     return value.as_mapping() if isinstance(value, ZSet) else dict.fromkeys(value.members(), 1.0)
 
@@ -193,7 +193,7 @@ def _compute_difference(operation: _SetOperation) -> dict[bytes, float]:
         if other is not None:
             excluded = _get_scores(other)
             remaining = {member: score for member, score in remaining.items() if member not in excluded}
-    return dict(remaining)
+    return dict(remaining.items())
 
 
 def _build_sorted_reply(scores: dict[bytes, float], with_scores: bool) -> Reply:
@@ -292,7 +292,7 @@ def zintercard(ctx: Context, args: Args) -> Reply:
     return _count_common_members(_get_scores(smallest), lookups, operation.limit)
 
 
-def _count_common_members(members: Iterable[bytes], lookups: list[dict[bytes, float]], limit: int) -> int:
+def _count_common_members(members: Iterable[bytes], lookups: list[Mapping[bytes, float]], limit: int) -> int:
     """Count the `members` that are in all `lookups`, stopping at `limit` unless it is 0."""
     count = 0
     for member in members:

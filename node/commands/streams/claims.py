@@ -54,7 +54,7 @@ def _release_deleted_entry(
     Return whether it was pending. The removal is propagated as an XCLAIM, using `key_and_group` (the key and the
     group's name) and `id_text` (the formatted ID).
     """
-    delivery = consumer_group.pending.get(entry_id)
+    delivery = consumer_group.pending.find(entry_id)
     if delivery is None:
         return False
     propagate_delivery(ctx, key_and_group, consumer_group, id_text, delivery)
@@ -167,7 +167,7 @@ def xclaim(ctx: Context, args: Args) -> Reply:
             if _release_deleted_entry(ctx, key_and_group, consumer_group, entry_id, id_text):
                 must_propagate_last_id = False
         elif _try_claim(ctx, consumer_group, consumer, entry_id, idle_ms, options):
-            propagate_delivery(ctx, key_and_group, consumer_group, id_text, consumer_group.pending.entries[entry_id])
+            propagate_delivery(ctx, key_and_group, consumer_group, id_text, consumer_group.get_delivery(entry_id))
             ctx.dirty += 1
             must_propagate_last_id = False
             claimed.append(_encode_claimed_entry(stream, entry_id, options.just_id))
@@ -185,12 +185,12 @@ def _try_claim(
     Return whether it was claimed. The XCLAIM `options` decide its new delivery time and delivery count. With FORCE, an
     entry that is not pending is claimed too.
     """
-    delivery = consumer_group.pending.get(entry_id)
+    delivery = consumer_group.pending.find(entry_id)
     count = 1
     if delivery is not None:
         if idle_ms and ctx.now_ms - delivery.time_ms < idle_ms:
             return False
-        count = delivery.count
+        count = delivery.deliveries
     elif not options.force:
         return False
     if options.retry_count >= 0:
@@ -264,7 +264,7 @@ def xautoclaim(ctx: Context, args: Args) -> Reply:
             _release_deleted_entry(ctx, key_and_group, consumer_group, entry_id, id_text)
             deleted_ids.append(id_text)
         elif _try_claim(ctx, consumer_group, consumer, entry_id, idle_ms, options):
-            propagate_delivery(ctx, key_and_group, consumer_group, id_text, consumer_group.pending.entries[entry_id])
+            propagate_delivery(ctx, key_and_group, consumer_group, id_text, consumer_group.get_delivery(entry_id))
             ctx.dirty += 1
             claimed.append(_encode_claimed_entry(stream, entry_id, just_id))
     return [format_id(next_cursor), join_encoded_array(claimed), deleted_ids]
@@ -336,10 +336,10 @@ def xnack(ctx: Context, args: Args) -> Reply:
     released_count = 0
     ctx.propagate_nothing()
     for entry_id in entry_ids:
-        delivery = consumer_group.pending.get(entry_id)
+        delivery = consumer_group.pending.find(entry_id)
         if delivery is None and not (force and entry_id in stream):
             continue
-        deliveries = 0 if delivery is None else delivery.count
+        deliveries = 0 if delivery is None else delivery.deliveries
         if count is not None:
             deliveries = count
         elif mode == b"FATAL":

@@ -7,8 +7,9 @@ from typing import TYPE_CHECKING
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import Args
 from hashslot.node.engine.resp import EncodedArray, encode_bulk, encode_request, join_encoded_array
+from hashslot.node.types.pending_entries import Delivery
 from hashslot.node.types.stream import Stream
-from hashslot.node.types.stream_groups import NEVER, Consumer, ConsumerGroup, Delivery
+from hashslot.node.types.stream_groups import NEVER, Consumer, ConsumerGroup
 from hashslot.node.types.stream_id import ID_MAX, SEQUENCE_MASK, format_id, parse_bound, parse_id
 
 if TYPE_CHECKING:
@@ -133,8 +134,8 @@ def propagate_delivery(ctx: Context, key_and_group: Args, group: ConsumerGroup, 
     an ordinary claim; ours recognize it in `claims._is_propagated_nack`.
     """
     ctx.propagate(
-        *(b"XCLAIM", *key_and_group, delivery.consumer.name, b"0", id_text, b"TIME", b"%d" % delivery.reported_ms),
-        *(b"RETRYCOUNT", b"%d" % delivery.count, b"FORCE", b"JUSTID", b"LASTID", format_id(group.last_id)),
+        *(b"XCLAIM", *key_and_group, delivery.consumer_name, b"0", id_text, b"TIME", b"%d" % delivery.reported_ms),
+        *(b"RETRYCOUNT", b"%d" % delivery.deliveries, b"FORCE", b"JUSTID", b"LASTID", format_id(group.last_id)),
     )
 
 

@@ -278,12 +278,17 @@ def xpending(ctx: Context, args: Args) -> Reply:
         for entry_id in pending.iter_ids_from(low):
             if entry_id > high:
                 break
-            delivery = pending.entries[entry_id]
+            delivery = consumer_group.get_delivery(entry_id)
             idle = ctx.now_ms - delivery.time_ms
             if idle_ms and idle < idle_ms:
                 continue
             rows.append(
-                [format_id(entry_id), delivery.consumer.name, -1 if delivery.is_nacked else max(0, idle), delivery.count]
+                [
+                    format_id(entry_id),
+                    delivery.consumer_name,
+                    -1 if delivery.is_nacked else max(0, idle),
+                    delivery.deliveries,
+                ]
             )
             if len(rows) == count:
                 break
@@ -297,4 +302,4 @@ def _summarize_pending(consumer_group: ConsumerGroup) -> Reply:
         return [0, None, None, NULL_ARRAY]
     names = sorted(name for name, consumer in consumer_group.consumers.items() if len(consumer.pending))
     counts = [[name, b"%d" % len(consumer_group.consumers[name].pending)] for name in names]
-    return [len(pending), format_id(pending.first_id()), format_id(pending.last_id()), counts]
+    return [len(pending), format_id(next(pending.iter_ids_from(0))), format_id(pending.last_id()), counts]

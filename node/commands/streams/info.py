@@ -13,7 +13,7 @@ from hashslot.node.engine.errors import NO_SUCH_KEY, CommandError
 from hashslot.node.engine.registry import Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import EncodedArray, Reply
 from hashslot.node.types.stream import Stream
-from hashslot.node.types.stream_groups import NEVER, UNKNOWN, Consumer, ConsumerGroup, PendingEntries
+from hashslot.node.types.stream_groups import NEVER, UNKNOWN, Consumer, ConsumerGroup
 from hashslot.node.types.stream_id import ID_MAX, format_id
 
 if TYPE_CHECKING:
@@ -202,35 +202,36 @@ def _describe_group_in_full(stream: Stream, name: bytes, consumer_group: Consume
         b"lag": stream.compute_lag(consumer_group),
         b"pel-count": len(consumer_group.pending),
         **({b"nacked-count": nacked_count} if (nacked_count := len(consumer_group.nack_consumer.pending)) else {}),
-        b"pending": _describe_pending_entries(consumer_group.pending, count, True),
+        b"pending": _describe_pending_entries(consumer_group, None, count),
         b"consumers": [
-            _describe_consumer_in_full(consumer_group.consumers[consumer_name], count)
+            _describe_consumer_in_full(consumer_group, consumer_group.consumers[consumer_name], count)
             for consumer_name in sorted(consumer_group.consumers)
         ],
     }
 
 
-def _describe_consumer_in_full(consumer: Consumer, count: int) -> dict[bytes, Any]:
+def _describe_consumer_in_full(consumer_group: ConsumerGroup, consumer: Consumer, count: int) -> dict[bytes, Any]:
     """Return the XINFO STREAM FULL fields of one consumer, listing at most `count` pending entries (0: all)."""
     return {
         b"name": consumer.name,
         b"seen-time": consumer.seen_ms,
         b"active-time": consumer.active_ms,
         b"pel-count": len(consumer.pending),
-        b"pending": _describe_pending_entries(consumer.pending, count, False),
+        b"pending": _describe_pending_entries(consumer_group, consumer, count),
     }
 
 
-def _describe_pending_entries(pending: PendingEntries, count: int, with_consumer: bool) -> list[Reply]:
-    """Return up to `count` (0: all) of the `pending` entries as rows for XINFO STREAM FULL.
+def _describe_pending_entries(consumer_group: ConsumerGroup, consumer: Consumer | None, count: int) -> list[Reply]:
+    """Return up to `count` (0: all) pending entries of `consumer`, or of the whole group, as rows for XINFO STREAM FULL.
 
-    A row holds the ID, the consumer's name if `with_consumer` is set, the delivery time and the delivery count.
+    A row holds the ID, the consumer's name if `consumer` is None, the delivery time and the delivery count.
     """
     rows: list[Reply] = []
+    pending = consumer_group.pending if consumer is None else consumer.pending
     for entry_id in islice(pending.iter_ids_from(0), count or None):
-        delivery = pending.entries[entry_id]
-        consumer_column = [delivery.consumer.name] if with_consumer else []
-        rows.append([format_id(entry_id), *consumer_column, delivery.reported_ms, delivery.count])
+        delivery = consumer_group.get_delivery(entry_id)
+        consumer_column = [delivery.consumer_name] if consumer is None else []
+        rows.append([format_id(entry_id), *consumer_column, delivery.reported_ms, delivery.deliveries])
     return rows
 
 

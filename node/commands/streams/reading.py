@@ -227,14 +227,15 @@ def _read_for_group(
     group = stream.groups[request.group]
     consumer, is_new = get_or_create_consumer(ctx, key, group, request.consumer)
     key_and_group = [key, request.group]
-    if is_new and request.no_ack:
+    has_new_entries = stream.length and stream.last_valid_id() > group.last_id
+    if is_new and (request.no_ack or after_id != UNDELIVERED_ID or not has_new_entries):  # Otherwise an XCLAIM creates it.
         ctx.propagate(b"XGROUP", b"CREATECONSUMER", *key_and_group, consumer.name)
     if after_id != UNDELIVERED_ID:
         ctx.dirty += 1
         return _read_consumer_history(ctx, stream, group, consumer, after_id, request.count)
     if request.claim_idle_ms is not None:
         return _claim_and_read(ctx, request, key_and_group, stream, group, consumer)
-    if not stream.length or stream.last_valid_id() <= group.last_id:
+    if not has_new_entries:
         return None
     ctx.dirty += 1
     low, count = group.last_id + 1, request.count
@@ -254,9 +255,9 @@ def _claim_and_read(
     assert request.claim_idle_ms is not None
     results: list[Reply] = []
     for entry_id in group.pop_longest_idle(ctx.now_ms - request.claim_idle_ms, request.count, stream.__contains__):
-        delivery = group.pending.entries[entry_id]
-        idle_and_count = max(0, ctx.now_ms - delivery.reported_ms), delivery.count
-        group.assign(entry_id, consumer, ctx.now_ms, delivery.count + 1)
+        delivery = group.get_delivery(entry_id)
+        idle_and_count = max(0, ctx.now_ms - delivery.reported_ms), delivery.deliveries
+        delivery = group.assign(entry_id, consumer, ctx.now_ms, delivery.deliveries + 1)
         propagate_delivery(ctx, key_and_group, group, format_id(entry_id), delivery)
         results.append(_encode_entry_with_delivery(stream, entry_id, *idle_and_count))
     low, remaining = group.last_id + 1, request.count - len(results)
@@ -317,7 +318,7 @@ def _read_consumer_history(
         if encoded is None:
             results.append([format_id(entry_id), NULL_ARRAY])
         else:
-            group.assign(entry_id, consumer, ctx.now_ms, consumer.pending.entries[entry_id].count + 1)
+            group.assign(entry_id, consumer, ctx.now_ms, group.get_delivery(entry_id).deliveries + 1)
             results.append(EncodedArray(encoded))
         if len(results) == count:
             break

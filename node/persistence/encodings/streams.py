@@ -12,12 +12,14 @@ a consumer with an empty name and delivery time 0, so that XAUTOCLAIM finds it. 
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from itertools import chain, islice
 
-from hashslot.node.persistence.encodings.base import RdbEncoding, RemainingItems, ValueChunks, ValueLoader
+from hashslot.node.persistence.encodings.base import RdbEncoding, ValueChunks, ValueLoader
 from hashslot.node.persistence.errors import RdbError
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.primitives import RdbCursor, encode_length, encode_string
+from hashslot.node.types.pending_entries import Delivery, PendingEntries
 from hashslot.node.types.stream import Stream
 from hashslot.node.types.stream_groups import UNKNOWN, Consumer, ConsumerGroup
 from hashslot.node.types.stream_id import MS_SHIFT, SEQUENCE_MASK
@@ -33,7 +35,7 @@ TAG_STREAM_8_8 = 27
 _VERSION_WITH_ACTIVE_TIME = 11
 _CHUNK_BYTES = 32 * 1024
 _ID_BYTES = 16
-_NODES_PER_STEP, _TRAILER_PARTS_PER_CHUNK = 4, 512
+_TRAILER_PARTS_PER_CHUNK = 512
 
 
 # Reading --------------------------------------------------------------------------------------------------------------
@@ -229,7 +231,7 @@ def _read_consumer_pending_entry(partial: _PartialStream, cursor: RdbCursor) -> 
     group = partial.group
     consumer = group.consumers[next(reversed(group.consumers))]
     if consumer.name or delivery[0]:
-        group.assign(entry_id, consumer, *delivery)
+        group.assign(entry_id, consumer, max(0, delivery[0]), delivery[1])
     else:
         group.nack(entry_id, delivery[1])
     partial.remaining[2] -= 1
@@ -326,17 +328,21 @@ def _encode_node(node: StreamNode, compress: bool) -> tuple[bytes, bytes]:
 
 
 def _encode_trailer(stream: Stream, tag: int, options: SaveOptions) -> Iterator[bytes]:
-    """Yield the RDB bytes that follow a stream's entries: its length, IDs and counters, then its consumer groups.
+    """Return the RDB bytes that follow a stream's entries: its length, IDs and counters, then its consumer groups.
 
-    From RDB type (`tag`) 26 on, the record of idempotent producers follows.
+    From RDB type (`tag`) 26 on, the record of idempotent producers follows. Later changes to the stream do not affect the
+    result, although its pending entries are encoded only as it is read.
     """
-    yield encode_length(stream.length) + _encode_id(stream.last_id) + _encode_id(stream.first_id)
-    yield _encode_id(stream.max_deleted_id) + encode_length(stream.entries_added)
-    yield encode_length(len(stream.groups))
+    counters = (
+        encode_length(stream.length) + _encode_id(stream.last_id) + _encode_id(stream.first_id),
+        _encode_id(stream.max_deleted_id) + encode_length(stream.entries_added) + encode_length(len(stream.groups)),
+    )
+    sections: list[Iterable[bytes]] = [counters]
     for name in sorted(stream.groups):
-        yield from _encode_group(name, stream.groups[name], tag, options)
+        sections += _encode_group(name, stream.groups[name], tag, options)
     if tag >= TAG_STREAM_8_6:
-        yield from _encode_producers(stream.producers or Producers(), options)
+        sections.append(list(_encode_producers(stream.producers or Producers(), options)))
+    return chain.from_iterable(sections)
 
 
 def _encode_producers(producers: Producers, options: SaveOptions) -> Iterator[bytes]:
@@ -349,34 +355,46 @@ def _encode_producers(producers: Producers, options: SaveOptions) -> Iterator[by
     yield encode_length(producers.added) + encode_length(producers.duplicates)
 
 
-def _encode_group(name: bytes, group: ConsumerGroup, tag: int, options: SaveOptions) -> Iterator[bytes]:
-    """Yield the RDB encoding of the consumer `group` called `name`, for a stream of RDB type `tag`.
+def _encode_group(name: bytes, group: ConsumerGroup, tag: int, options: SaveOptions) -> Iterator[Iterable[bytes]]:
+    """Yield the sections of the RDB encoding of the consumer `group` called `name`, for a stream of RDB type `tag`.
 
-    It consists of a header, the pending entries, the consumers, and the entries released with XNACK.
+    They are a header, the pending entries, the consumers, and the entries released with XNACK.
     """
-    yield encode_string(name, options.compress) + _encode_id(group.last_id)
-    yield encode_length(group.entries_read & SEQUENCE_MASK) + encode_length(len(group.pending))
-    for entry_id in group.pending.iter_ids_from(0):
-        delivery = group.pending.entries[entry_id]
-        yield entry_id.to_bytes(_ID_BYTES, "big") + _encode_time(delivery.reported_ms) + encode_length(delivery.count)
+    yield [encode_string(name, options.compress), _encode_id(group.last_id)]
+    yield [encode_length(group.entries_read & SEQUENCE_MASK)]
+    yield from _encode_pending(group.pending)
     released = group.list_nacked_ids()
     consumers = group.consumers
     if released and tag < TAG_STREAM_8_8:
         consumers = {b"": group.nack_consumer, **consumers}
-    yield encode_length(len(consumers))
+    yield [encode_length(len(consumers))]
     for consumer_name in sorted(consumers):
         consumer = consumers[consumer_name]
-        yield encode_string(consumer_name, options.compress) + _encode_time(consumer.seen_ms)
+        yield [encode_string(consumer_name, options.compress), _encode_time(consumer.seen_ms)]
         if tag >= TAG_STREAM_7_2:
-            yield _encode_time(consumer.active_ms)
-        entry_ids = list(consumer.pending.iter_ids_from(0))
+            yield [_encode_time(consumer.active_ms)]
         if not consumer_name and consumer is not group.nack_consumer and tag < TAG_STREAM_8_8:
-            entry_ids = sorted(entry_ids + released)
-        yield encode_length(len(entry_ids))
-        for entry_id in entry_ids:
-            yield entry_id.to_bytes(_ID_BYTES, "big")
+            yield _encode_ids(sorted([*consumer.pending.iter_ids_from(0), *released]))
+        else:
+            yield from _encode_pending(consumer.pending)
     if tag == TAG_STREAM_8_8:
-        yield encode_length(len(released)) + b"".join(entry_id.to_bytes(_ID_BYTES, "big") for entry_id in released)
+        yield _encode_ids(released)
+
+
+def _encode_ids(entry_ids: list[int]) -> list[bytes]:
+    """Return the number of `entry_ids` followed by each of them."""
+    return [encode_length(len(entry_ids)), *[entry_id.to_bytes(_ID_BYTES, "big") for entry_id in entry_ids]]
+
+
+def _encode_pending(pending: PendingEntries) -> tuple[list[bytes], Iterator[bytes]]:
+    """Return the encoded length of a pending entries list, and an iterator that encodes a snapshot of its entries."""
+    return [encode_length(len(pending))], (_encode_pending_entry(*item) for item in pending.snapshot())
+
+
+def _encode_pending_entry(entry_id: int, delivery: Delivery | None) -> bytes:
+    """Encode the ID of a pending entry and, in a group's list, its delivery time and count."""
+    raw_id = entry_id.to_bytes(_ID_BYTES, "big")
+    return raw_id if delivery is None else raw_id + _encode_time(delivery.reported_ms) + encode_length(delivery.deliveries)
 
 
 def save(value: Stream, options: SaveOptions) -> tuple[bytes, bytes]:
@@ -388,43 +406,35 @@ def save(value: Stream, options: SaveOptions) -> tuple[bytes, bytes]:
 def save_chunked(value: Stream, options: SaveOptions) -> Iterator[bytes]:
     """Return an iterator over the RDB encoding of a stream in chunks, type byte first.
 
-    Call the iterator's `detach` before the stream changes. That copies the remaining nodes, which is much cheaper than
-    encoding them.
+    The stream may change at once: its nodes are shared, and its pending entries are read from snapshots.
     """
     tag = _choose_tag(value, options)
-    nodes, trailer = RemainingItems(value.nodes(), StreamNode.copy), RemainingItems(_encode_trailer(value, tag, options))
-
-    def detach() -> None:
-        """Copy the stream's unwritten nodes and encode its metadata now, so that the stream may change afterwards."""
-        nodes.detach()
-        trailer.detach()
-
-    return ValueChunks(
-        _encode_chunks(bytes((tag,)) + encode_length(value.node_count()), nodes, trailer, options.compress), detach
-    )
+    nodes = value.share_nodes()
+    nodes.reverse()
+    head = bytes((tag,)) + encode_length(len(nodes))
+    lists = [consumer.pending for group in value.groups.values() for consumer in group.consumers.values()]
+    lists += [group.pending for group in value.groups.values()]
+    chunks = _encode_chunks(head, nodes, _encode_trailer(value, tag, options), options.compress)
+    return ValueChunks(chunks, retained=[nodes, lists])
 
 
-def _encode_chunks(
-    head: bytes, nodes: RemainingItems[StreamNode], trailer: RemainingItems[bytes], compress: bool
-) -> Iterator[bytes]:
-    """Yield a stream's RDB encoding in chunks: `head`, the entry `nodes`, then `trailer`.
+def _encode_chunks(head: bytes, nodes: list[StreamNode], trailer: Iterator[bytes], compress: bool) -> Iterator[bytes]:
+    """Yield a stream's RDB encoding in chunks: `head` (type byte and node count), the entry `nodes`, then `trailer`.
 
-    `head` (type byte and node count) and `trailer` (counters and consumer groups) are already encoded.
+    `nodes` is in reverse order, and is emptied so that nodes which the stream has dropped are freed as they are written.
     """
     parts, size = [head], 0
-    while batch := nodes.take(_NODES_PER_STEP):
-        for node in batch:
-            parts += _encode_node(node, compress)
-            size += len(parts[-1])
+    while nodes:
+        node = nodes.pop()
+        parts += _encode_node(node, compress)
+        size += len(node.body)
         if size >= _CHUNK_BYTES:
             yield b"".join(parts)
             parts, size = [], 0
-    while trailer_parts := trailer.take(_TRAILER_PARTS_PER_CHUNK):
+    while trailer_parts := list(islice(trailer, _TRAILER_PARTS_PER_CHUNK)):
         parts += trailer_parts
         yield b"".join(parts)
         parts = []
-    if parts:
-        yield b"".join(parts)
 
 
 ENCODING = RdbEncoding(

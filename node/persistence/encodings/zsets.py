@@ -6,8 +6,7 @@ score down, as Redis does, which makes it cheap for Redis to load.
 
 from __future__ import annotations
 
-from array import array
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from itertools import chain
 from struct import Struct
 
@@ -17,8 +16,9 @@ from hashslot.node.persistence.errors import EmptyValue, RdbError
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.primitives import RdbCursor, encode_length, encode_string
 from hashslot.node.text.numbers import format_double, parse_double
-from hashslot.node.types.sorted_index import BLOCK_SIZE, SortedIndexBuilder
-from hashslot.node.types.zset import INDEXED_ABOVE, ZSet
+from hashslot.node.types.score_tables import ScoreSnapshot, create_score_table
+from hashslot.node.types.sorted_index import BLOCK_SIZE
+from hashslot.node.types.zset import ZSet
 
 TAG_ZSET = 3
 TAG_ZSET_BINARY = 5
@@ -31,15 +31,15 @@ _CHUNK_MEMBERS = 512
 
 
 class _PartialZSet:
-    """A partly loaded sorted set: the total number of members, those read so far and, if it is large, their order."""
+    """A partly loaded sorted set: the total number of members, a table of those read so far, and the next batch for it."""
 
-    __slots__ = ("count", "order", "scores")
+    __slots__ = ("batch", "count", "table")
 
     def __init__(self, count: int) -> None:
         """Create the empty state for loading a sorted set of `count` members, kept while more RDB input is awaited."""
         self.count = count
-        self.scores: dict[bytes, float] = {}
-        self.order = SortedIndexBuilder() if count > INDEXED_ABOVE else None
+        self.table = create_score_table({})
+        self.batch: dict[bytes, float] = {}
 
 
 def _read_binary_score(cursor: RdbCursor) -> float:
@@ -78,19 +78,16 @@ def _make_skiplist_loader(read_score: Callable[[RdbCursor], float]) -> ValueLoad
             if partial.count == 0:
                 raise EmptyValue("a sorted set without members")
             cursor.commit()
-        scores, order = partial.scores, partial.order
-        while (start := len(scores)) < partial.count:
-            if order is None:
-                stop = partial.count
-            else:
-                if start - order.member_count >= BLOCK_SIZE:
-                    order.add_new_members(scores)
-                stop = min(partial.count, order.member_count + BLOCK_SIZE)
-            _read_members(cursor, scores, stop, read_score)
-        if order is None:
-            return ZSet.from_loaded(scores, listpack=False)
-        order.add_new_members(scores)
-        return ZSet.from_loaded(scores, listpack=False, index=order.finish())
+        table = partial.table
+        while (start := len(table)) < partial.count:
+            size = min(BLOCK_SIZE, partial.count - start)
+            _read_members(cursor, partial.batch, size, read_score)
+            table.load_batch(partial.batch)
+            partial.batch = {}
+            if len(table) != start + size:
+                raise RdbError("a sorted set has the same member twice")
+        table.finish_loading()
+        return ZSet.from_loaded_table(table)
 
     return load
 
@@ -150,54 +147,23 @@ def _encode_listpack(value: ZSet, options: SaveOptions) -> bytes:
     return encode_string(listpack.encode(items), options.compress)
 
 
-class _RemainingMembers:
-    """The members of a sorted set that have not been encoded yet. They are taken from the highest score down."""
+def _encode_skiplist_chunks(count: int, snapshot: ScoreSnapshot, options: SaveOptions) -> Iterator[bytes]:
+    """Yield the RDB encoding (type 5) of a sorted set in chunks: the type byte and `count`, then the `snapshot`'s members.
 
-    __slots__ = ("_detached_blocks", "_value", "count")
-
-    def __init__(self, value: ZSet) -> None:
-        """Prepare to hand out the members of the sorted set `value` in batches, highest scores first, for encoding."""
-        self.count = len(value)
-        self._value = value
-        self._detached_blocks: list[tuple[list[bytes], array[float]]] | None = None
-
-    def take(self) -> tuple[list[bytes], Sequence[float]]:
-        """Return the next batch of the sorted set as (members, scores), without changing the set.
-
-        Batches go from the highest scores to the lowest, but each batch is in ascending order. Both sequences are empty
-        when no members are left.
-        """
-        if self._detached_blocks is not None:
-            return self._detached_blocks.pop() if self._detached_blocks else ([], ())
-        stop = self.count
-        self.count = start = max(0, stop - _CHUNK_MEMBERS)
-        return self._value.slice(start, stop)
-
-    def detach(self) -> None:
-        """Copy the members that `take` has not returned yet, so that the sorted set may change without affecting them."""
-        if self._detached_blocks is None:
-            self._detached_blocks = self._value.copy_blocks(self.count)
-            self._value = ZSet()  # A deleted value is freed incrementally only if nothing else refers to it.
-
-
-def _encode_skiplist_chunks(remaining: _RemainingMembers, options: SaveOptions) -> Iterator[bytes]:
-    """Yield the RDB encoding (type 5) of a sorted set in chunks: the type byte and count, then the `remaining` members.
-
-    Each member is followed by its score, and the highest scores come first.
+    Each member is followed by its score.
     """
     compress = options.compress
     pack = _DOUBLE.pack
-    yield b"\x05" + encode_length(remaining.count)
-    while (batch := remaining.take())[0]:
-        entries = zip(reversed(batch[0]), reversed(batch[1]), strict=True)
-        yield b"".join([encode_string(member, compress) + pack(score) for member, score in entries])
+    yield b"\x05" + encode_length(count)
+    while (batch := snapshot.take(_CHUNK_MEMBERS)) is not None:
+        yield b"".join([encode_string(member, compress) + pack(score) for member, score in batch])
 
 
 def save(value: ZSet, options: SaveOptions) -> tuple[bytes, bytes]:
     """Encode the sorted set `value` for an RDB file or DUMP, and return (type byte, encoded value)."""
     if value.is_compact:
         return b"\x11", _encode_listpack(value, options)
-    encoded = b"".join(_encode_skiplist_chunks(_RemainingMembers(value), options))
+    encoded = b"".join(_encode_skiplist_chunks(len(value), value.snapshot(), options))
     return encoded[:1], encoded[1:]
 
 
@@ -205,8 +171,8 @@ def save_chunked(value: ZSet, options: SaveOptions) -> ValueChunks:
     """Return an iterator over the RDB encoding of the sorted set `value` in chunks, type byte first."""
     if value.is_compact:
         return ValueChunks([b"\x11" + _encode_listpack(value, options)])
-    remaining = _RemainingMembers(value)
-    return ValueChunks(_encode_skiplist_chunks(remaining, options), remaining.detach)
+    snapshot = value.snapshot()
+    return ValueChunks(_encode_skiplist_chunks(len(value), snapshot, options), snapshot.detach, snapshot.retained)
 
 
 ENCODING = RdbEncoding(

@@ -15,6 +15,20 @@ static int parse_infinity(const char *text, size_t size, double *number) {
     return is_keyword(&rest, "INF");
 }
 
+/* Parse a number with an exponent, a plus sign or many digits. */
+static int parse_general(const char *text, size_t size, double *number) {
+    char terminated[PLAIN_MAX + 1], *end;
+    memcpy(terminated, text, size);
+    terminated[size] = 0;
+    if (strspn(terminated, "0123456789+-.eE") != size) return 0;
+    *number = PyOS_string_to_double(terminated, &end, NULL);
+    if (*number == -1 && PyErr_Occurred()) {
+        PyErr_Clear();
+        return 0;
+    }
+    return end == terminated + size && !isinf(*number) && *number != 0; /* zero may be an underflow */
+}
+
 int parse_double(const char *text, size_t size, double *number) {
     static const double tens[] = {1, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10, 1e11, 1e12, 1e13, 1e14, 1e15};
     if (!size || size > PLAIN_MAX) return 0;
@@ -23,7 +37,8 @@ int parse_double(const char *text, size_t size, double *number) {
     for (size_t pos = (size_t)minus; pos < size; pos++) {
         unsigned digit = (unsigned)(text[pos] - '0');
         if (text[pos] == '.' && decimals < 0) decimals = 0;
-        else if (digit > 9) return parse_infinity(text, size, number);
+        else if (digit > 9)
+            return (text[size - 1] | 32) == 'f' ? parse_infinity(text, size, number) : parse_general(text, size, number);
         else {
             if (digits++ < 18) value = value * 10 + digit;
             decimals += decimals >= 0;
@@ -31,18 +46,12 @@ int parse_double(const char *text, size_t size, double *number) {
     }
     if (!digits) return 0;
     if (decimals < 0) decimals = 0;
-    if (digits <= 18 && value <= EXACT_MAX && decimals < 16) {
-        *number = (double)value / tens[decimals]; /* both operands are exact, so the result is correctly rounded */
+    if (digits <= 18 && (value <= EXACT_MAX || !decimals) && decimals < 16) {
+        *number = (double)value / tens[decimals]; /* at most one of the two operations rounds */
         if (minus) *number = -*number;
         return 1;
     }
-    char terminated[PLAIN_MAX + 1];
-    memcpy(terminated, text, size);
-    terminated[size] = 0;
-    *number = PyOS_string_to_double(terminated, NULL, NULL);
-    if (*number != -1 || !PyErr_Occurred()) return 1;
-    PyErr_Clear();
-    return 0;
+    return parse_general(text, size, number);
 }
 
 /* Formatting ------------------------------------------------------------------------------------------------------------ */
@@ -179,11 +188,39 @@ int format_double(char *to, double number) {
     return minus + format_digits(to, digits, count, exponent);
 }
 
-int reply_double(Call *call, double number) {
-    char text[DOUBLE_TEXT_MAX + 3] = ",";
-    int size = format_double(text + 1, number);
-    if (!size) return DECLINED;
+int format_fixed(char *to, double number, int decimals) {
+    int exponent, size = 0;
+    uint64_t unit = 1;
+    for (int i = 0; i < decimals; i++) unit *= 10;
+    unsigned __int128 scaled = (unsigned __int128)(uint64_t)(frexp(fabs(number), &exponent) * 0x1p53) * unit;
+    int shift = 53 - exponent > 127 ? 127 : 53 - exponent;
+    unsigned __int128 half = (unsigned __int128)1 << (shift - 1), rest = scaled & (2 * half - 1);
+    uint64_t digits = (uint64_t)(scaled >> shift);
+    digits += rest > half || (rest == half && digits % 2); /* round half to even */
+    if (number < 0) to[size++] = '-';
+    size += format_int64(to + size, (int64_t)(digits / unit));
+    format_int64(to + size, (int64_t)(unit + digits % unit)); /* the point replaces the leading 1 */
+    to[size] = '.';
+    return size + 1 + decimals;
+}
+
+/* Reply with a number whose `size` characters are at text + 1. `text` has space for two more. */
+static inline int reply_formatted_double(Call *call, char *text, int size) {
     if (call->resp != 3) return reply_bulk(call, text + 1, (size_t)size);
+    text[0] = ',';
     memcpy(text + 1 + size, "\r\n", 2);
     return reply_raw(call, text, (size_t)size + 3);
+}
+
+int reply_double(Call *call, double number) {
+    char text[DOUBLE_TEXT_MAX + 3];
+    int size = format_double(text + 1, number);
+    return size ? reply_formatted_double(call, text, size) : DECLINED;
+}
+
+int reply_human_double(Call *call, double number) {
+    char text[DOUBLE_TEXT_MAX + 3];
+    int size = format_fixed(text + 1, number, 17);
+    while (text[size] == '0') size--;
+    return reply_formatted_double(call, text, size - (text[size] == '.'));
 }

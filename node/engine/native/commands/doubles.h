@@ -5,8 +5,8 @@
 
 #define DOUBLE_TEXT_MAX 32
 
-/* Parse a plain decimal number (digits, with an optional minus sign and point) or `inf`. Return false for anything else,
- * valid or not. */
+/* Parse a decimal number (digits, with an optional sign, point and exponent) or `inf`. Return false for anything else,
+ * valid or not, and for a number that is out of range. */
 int parse_double(const char *text, size_t size, double *number);
 
 /* Load the table that format_double needs, and return whether it is available. The first call allocates, so a handler
@@ -18,5 +18,11 @@ int format_double(char *to, double number);
 
 /* Reply with a score: a double in RESP3, a bulk string in RESP2. */
 int reply_double(Call *call, double number);
+
+/* Format a number with 1 to 17 `decimals`, like printf's %f, and return its length. Its digits must fit in 64 bits. */
+int format_fixed(char *to, double number, int decimals);
+
+/* Reply with a coordinate, like `HumanDouble` in node/engine/resp.py. */
+int reply_human_double(Call *call, double number);
 
 #endif

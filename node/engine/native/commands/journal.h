@@ -7,7 +7,7 @@
  * journal, because handlers run one at a time. */
 #ifndef HASHSLOT_COMMANDS_JOURNAL_H
 #define HASHSLOT_COMMANDS_JOURNAL_H
-#include "commands/handler.h"
+#include "bridge/pyclass.h"
 
 /* A staged change. `finish` completes it if `keep` is set, and otherwise undoes it. The other fields are for `finish`. */
 typedef struct Change {
@@ -32,6 +32,14 @@ int journal_end(int result);
 /* Replace the owned reference at `slot`, stealing the reference to `value`. Return false if `value` is NULL, as after a
  * failed allocation, or if out of memory. */
 int stage_reference(PyObject **slot, PyObject *value);
+
+/* Set an attribute like attr_set, as a change in the journal: see stage_reference. */
+static inline int stage_attr(PyObject *object, const ClassLayout *class, int attr, PyObject *value) {
+    return stage_reference((PyObject **)(void *)((char *)object + class->offsets[attr]), value);
+}
+
+/* Return a new instance of a class, without calling __init__, or NULL if out of memory. The caller sets its attributes. */
+PyObject *new_instance(ClassLayout *class);
 
 /* Call this before growing a bytearray, array or list. Undoing restores its size. Return false if out of memory. */
 int stage_growth(PyObject *container);

@@ -3,6 +3,8 @@
 
 #define GENERATION_RESET (1u << 23) /* half of the range of an access clock */
 
+enum { STAGED_FOR_REMOVAL = 1 }; /* a flag in the bits for the kind of an entry, which are otherwise 0 here */
+
 Py_ssize_t zset_table_offset;
 static ptrdiff_t offset_from_members; /* from the SlotTables of a core.ZsetTable object to its ZsetTable */
 
@@ -19,7 +21,7 @@ void zset_table_init(ZsetTable *t, SlotTables *members, PyObject *owner) {
 
 Entry *zset_table_find(const ZsetTable *t, const Slice *member) {
     uint64_t *bucket = table_find(t->members->tables, hash_bytes(member->data, member->size), member->data, member->size);
-    return bucket ? bucket_entry(*bucket) : NULL;
+    return bucket && !(bucket_entry(*bucket)->meta & STAGED_FOR_REMOVAL) ? bucket_entry(*bucket) : NULL;
 }
 
 int64_t zset_table_count_below_member(const ZsetTable *t, const Slice *member, int or_equal) {
@@ -174,11 +176,13 @@ void zset_table_remove(ZsetTable *t, Entry *e) {
 }
 
 static void finish_removal(const Change *change, int keep) {
+    ((Entry *)change->before)->meta &= ~(uint32_t)STAGED_FOR_REMOVAL;
     if (keep) zset_table_remove(change->target, change->before);
 }
 
 int zset_table_stage_removal(ZsetTable *t, Entry *e) {
     if (!journal_reserve()) return 0;
+    e->meta |= STAGED_FOR_REMOVAL;
     journal_add((Change){finish_removal, t, e, NULL});
     return 1;
 }

@@ -42,7 +42,9 @@ Entry *zset_table_find(const ZsetTable *t, const Slice *member);
  * A replaced entry stays in the tree until journal_end, so ranks are not meaningful before then. */
 Entry *zset_table_stage_put(ZsetTable *t, const Slice *member, double score, size_t payload_size);
 
-/* Remove an entry at journal_end, if the changes are kept. Return false if out of memory. */
+/* Remove an entry, as a change in the journal. Return false if out of memory.
+ *
+ * Only zset_table_find sees the removal before journal_end, and the member must not be added again until then. */
 int zset_table_stage_removal(ZsetTable *t, Entry *e);
 
 /* Remove and free an entry. This cannot fail. */

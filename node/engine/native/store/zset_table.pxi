@@ -171,13 +171,13 @@ cdef class ZsetTableSnapshot:
         if self.source is not None:
             zset_snapshot_end(&self.snapshot)
 
-    def take(self, bint payloads):
-        """Return some more (member, score) pairs, or (member, payload) pairs if `payloads`. Return None at the end."""
+    def take(self, bint payloads, int count=ZSET_SNAPSHOT_BATCH):
+        """Return up to `count` more (member, score) pairs, or (member, payload) pairs. Return None at the end."""
         cdef const Entry *found[ZSET_SNAPSHOT_BATCH]
-        cdef int i, count
+        cdef int i
         if self.source is None:
             return None
-        count = zset_snapshot_read(&self.snapshot, found, ZSET_SNAPSHOT_BATCH)
+        count = zset_snapshot_read(&self.snapshot, found, min(count, ZSET_SNAPSHOT_BATCH))
         if count == ZSET_SNAPSHOT_FAILED:
             raise MemoryError
         if count == ZSET_SNAPSHOT_END:

@@ -146,6 +146,12 @@ int64_t tree_count_below(const ZsetTree *tree, double score, const Slice *member
     return cursor_rank(&cursor);
 }
 
+int tree_seek_member(const ZsetTree *tree, double score, const Slice *member, TreeCursor *cursor) {
+    if (!tree->root) return 0;
+    seek_key(tree, &(SortKey){score, member, 0}, cursor);
+    return cursor->index[cursor->leaf] < cursor->nodes[cursor->leaf]->count || tree_step_to_leaf(cursor, 1);
+}
+
 void tree_seek(const ZsetTree *tree, int64_t rank, TreeCursor *cursor) {
     TreeNode *node = tree->root;
     int depth = 0;

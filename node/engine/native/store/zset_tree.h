@@ -55,6 +55,9 @@ void tree_remove(ZsetTree *tree, TreeCursor *cursor, int count);
  * only scores are compared. */
 int64_t tree_count_below(const ZsetTree *tree, double score, const Slice *member, int or_equal);
 
+/* Position *cursor at the first entry that is not before (`score`, `member`). Return false if there is none. */
+int tree_seek_member(const ZsetTree *tree, double score, const Slice *member, TreeCursor *cursor);
+
 /* Position *cursor at `rank`, which must exist. */
 void tree_seek(const ZsetTree *tree, int64_t rank, TreeCursor *cursor);
 
