@@ -63,6 +63,8 @@ class HandlerComparison:
         after = node.dirty, node.stats.keyspace_hits, node.stats.keyspace_misses
         assert reply == self.propagated.reply, story
         assert (changes, hits, misses) == tuple(map(operator.sub, after, before)), story
+        if effects[:1] == [[b"MULTI"]]:  # On the native engine the dispatcher adds MULTI and EXEC, not the handler.
+            effects = effects[1:-1]
         as_sent = resp.encode_request(list(args)) if changes and rewritten is not None else b""
         assert (rewritten or as_sent) == b"".join(map(resp.encode_request, effects)), story
         assert events in (None, self.observer.seen), story
