@@ -1,94 +1,145 @@
-"""Fault injection for users' tests (the REHEARSE command): faults for requests on given keys, and simulated partitions.
+"""Fault injection for users' tests (the REHEARSE command): faults for matching requests, and simulated partitions.
 
 This costs nothing when unused: requests are matched against faults only while `SlowPathFlags.FAULT_INJECTION` is set.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
-from msgspec import Struct, field
+from msgspec import Struct
 
-from hashslot.node.engine.adjustable_clock import AdjustableClock
-from hashslot.node.engine.client import Client, SlowPathFlags
+from hashslot.cluster.slots import key_slot
+from hashslot.cluster.views import ClusterView, client_endpoint, client_port
+from hashslot.node.engine.adjustable_clock import AdjustableClock, ClockState
+from hashslot.node.engine.baseline import Baselines
+from hashslot.node.engine.client import NOT_QUEUED_IN_MULTI, Client, SlowPathFlags
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.executor import Postponed
-from hashslot.node.engine.keyspace import Value
+from hashslot.node.engine.redirection import get_viewer
 from hashslot.node.engine.registry import Args, Command
+from hashslot.node.engine.rehearse_dir import CONTROL_CLIENT_NAME, RehearseDirectory
+from hashslot.node.text import glob
 
 if TYPE_CHECKING:
     from hashslot.gossip.ids import NodeId
     from hashslot.node.clients.interfaces import Node
 
 
-class InjectedFault(Struct):
-    """A fault for the next requests on a key.
+class InjectedFault(Struct, eq=False):
+    """A fault for the next requests that match.
 
     Attributes:
-        remaining: How many more requests are affected.
+        pattern: A key, or a glob pattern for keys.
+        times: How many requests are affected.
+        command: The only command that is affected, as in "get" or "xgroup|create"; "" for all that have keys.
         error: The error reply, or "" for none.
+        redirect: "MOVED" or "ASK" to reply with a redirect, or "".
+        target: The `host:port` of the redirect, or "" for this node.
         delay_ms: How long to delay each request.
         closes: Whether to close the client's connection. Without `error` the request still runs, and only its reply is lost.
+        name: The name under which REHEARSE FIRED reports it, or b"".
+        is_shared: Whether `times` counts the requests on all nodes, in `rehearse-dir`.
+        fired: How many requests it has affected on this node.
     """
 
-    remaining: int
+    pattern: bytes
+    times: int
+    command: str = ""
     error: str = ""
+    redirect: str = ""
+    target: str = ""
     delay_ms: int = 0
     closes: bool = False
+    name: bytes = b""
+    is_shared: bool = False
+    fired: int = 0
+
+    def match(self, command: Command, args: Args, queued: Sequence[tuple[Command, Args]] | None) -> bytes | None:
+        """Return the key by which a request matches (b"" if none is needed), or None if it does not match.
+
+        `queued` holds the client's queued requests inside MULTI. The reply to lose in a transaction is that of EXEC,
+        because nothing has run before. All other faults affect the request as it is queued, like real errors.
+        """
+        loses_reply = self.closes and not self.error
+        if queued is not None and command.name == "exec":
+            if self.command == "exec":
+                return self._match_keys([key for request in queued for key in _get_keys(*request)])
+            matches = (self.match(*request, None) for request in queued if loses_reply)
+            return next((key for key in matches if key is not None), None)
+        if queued is not None and loses_reply and command.name not in NOT_QUEUED_IN_MULTI:
+            return None
+        if self.command and self.command not in (command.name, command.name.partition("|")[0]):
+            return None
+        return self._match_keys(_get_keys(command, args))
+
+    def _match_keys(self, keys: Sequence[bytes]) -> bytes | None:
+        """Return the first of `keys` that matches, b"" if the command alone decides, or else None."""
+        if not keys and self.command and self.pattern == b"*":
+            return b""
+        return next((key for key in keys if key == self.pattern or glob.match(self.pattern, key)), None)
 
 
-BaselineKey = tuple[int, Value, int | None]
-"""(slot, value, TTL in ms or None)"""
+def _get_keys(command: Command, args: Args) -> Sequence[bytes]:
+    """Return the keys of the request `args`."""
+    return command.get_keys(args) if command.key_index else ()
 
 
-class BaselineData(Struct, frozen=True):
-    """The data that a reset restores between tests.
+class MonitoredInstance(Struct, frozen=True):
+    """A server that a test's Sentinel endpoint reports. `role` is "master", "slave" or "sentinel"."""
 
-    Attributes:
-        keys: The keys, by database number and name.
-        functions: The source code of the function libraries.
-    """
+    role: str
+    host: bytes
+    port: int
+    run_id: bytes
+    is_down: bool
 
-    keys: dict[int, dict[bytes, BaselineKey]] = field(default_factory=dict)
-    functions: tuple[bytes, ...] = ()
 
-    @property
-    def has_expiring_keys(self) -> bool:
-        """Whether any key in this saved copy of the data has a TTL."""
-        return any(left_ms is not None for keys in self.keys.values() for _, _, left_ms in keys.values())
+class MonitoredService(Struct, frozen=True):
+    """What a test's Sentinel endpoint reports. The first of `instances` is the primary."""
+
+    name: bytes
+    epoch: int
+    instances: tuple[MonitoredInstance, ...]
 
 
 class FaultInjector:
-    """The state of REHEARSE: pending faults by key, the simulated partition, and the baseline that each test starts from."""
+    """The state of REHEARSE: pending faults, the simulated partition, the clock, and the state that tests start from."""
 
     def __init__(self, node: Node) -> None:
         """Create the state of the REHEARSE test command for `node`: no faults, no partition and no saved data."""
         self._node = node
-        self.clock = AdjustableClock()
-        self._faults: dict[bytes, list[InjectedFault]] = {}
+        config = node.config
+        is_controlled = config.enable_rehearse_command and config.rehearse_dir
+        self.directory = RehearseDirectory(config.rehearse_dir) if is_controlled else None
+        self.clock = AdjustableClock(ClockState() if self.directory is None else self.directory.read_clock())
+        self.is_timeout_timer_running = False
+        """Whether a timer counts down timeouts, because the clock is frozen with `ClockState.real_timeouts`."""
+        self._faults: list[InjectedFault] = []
+        self.named_faults: dict[bytes, InjectedFault] = {}
+        """The faults that have a name, including those that are used up."""
         self._delayed: dict[int, bool] = {}
         """For each client ID with a delayed request, whether the delay has elapsed."""
         self.unreachable: frozenset[NodeId] = frozenset()
         """The members on the other side of the simulated partition."""
-        self.baseline = BaselineData()
-        self.clean_counters: tuple[int, ...] = ()
-        """The change counters at the last restore. While they are unchanged, the data need not be restored again."""
-        self.settings: dict[str, Any] = {}
-        """All settings before the first test, by attribute name."""
-        self.users: Mapping[str, Any] = {}
-        """All ACL users before the first test."""
+        self.baselines = Baselines()
+        self.monitored: MonitoredService | None = None
+        """Set if this node serves as a Sentinel endpoint."""
 
-    def add_fault(self, key: bytes, fault: InjectedFault) -> None:
-        """Queue `fault` (an error, a delay or a disconnect) for requests on `key`, after the faults
-        already queued for it.
-        """
-        self._faults.setdefault(key, []).append(fault)
+    def add_fault(self, fault: InjectedFault) -> None:
+        """Queue `fault` after the faults that are already queued. It replaces one of the same name."""
+        if fault.name:
+            self._faults = [queued for queued in self._faults if queued.name != fault.name]
+            self.named_faults[fault.name] = fault
+        self._faults.append(fault)
         self._update_slow_path_flag()
 
     def clear_faults(self) -> None:
         """Remove all queued faults. Requests that are already delayed stay delayed."""
         self._faults.clear()
+        self.named_faults.clear()
+        self._delayed = {number: over for number, over in self._delayed.items() if number in self._node.clients}
         self._update_slow_path_flag()
 
     def _update_slow_path_flag(self) -> None:
@@ -96,13 +147,13 @@ class FaultInjector:
         self._node.set_slow_path_flag(SlowPathFlags.FAULT_INJECTION, bool(self._faults or self._delayed))
 
     def inject_fault(self, client: Client, command: Command, args: Args) -> None:
-        """Apply the next test fault queued for one of the keys in the request `args`: an error, a delay or a disconnect.
+        """Apply the first queued fault that matches the request `args`: an error, a delay or a disconnect.
 
-        Returns normally if the request should run now, which is always so if no fault is queued for its keys.
+        Returns normally if the request should run now, which is always so if no fault matches.
 
         Raises: CommandError for an injected error, or Postponed for an injected delay.
         """
-        if client.is_primary or client.is_replica:
+        if client.is_primary or client.is_replica or client.name == CONTROL_CLIENT_NAME:
             return
         if client.id in self._delayed:
             if not self._delayed[client.id]:
@@ -110,37 +161,56 @@ class FaultInjector:
             del self._delayed[client.id]
             self._update_slow_path_flag()
             return
-        keys = command.get_keys(args) if command.key_index else ()
-        faulty_key = next((key for key in keys if key in self._faults), None)
-        if faulty_key is not None:
-            self._apply_fault(self._consume_fault(faulty_key), client, args)
+        queued = None if client.transaction is None else client.transaction.queued
+        for fault in list(self._faults):
+            key = fault.match(command, args, queued)
+            if key is None:
+                continue
+            # A request that is redirected anyway must meet the fault on the node that serves it.
+            self._node.executor.bind_context(client, command, args, client.slow_path_flags)
+            if self._consume_fault(fault):
+                self._apply_fault(fault, client, command, args, key)
+                return
 
-    def _consume_fault(self, key: bytes) -> InjectedFault:
-        """Return the first fault queued for `key`, and remove it from the queue once it has affected its last request."""
-        faults = self._faults[key]
-        first = faults[0]
-        first.remaining -= 1
-        if not first.remaining:
-            del faults[0]
-        if not faults:
-            del self._faults[key]
+    def _consume_fault(self, fault: InjectedFault) -> bool:
+        """Count a request that matches `fault`, and remove a fault that is used up. Return whether the fault fires."""
+        number = fault.fired + 1
+        if fault.is_shared and self.directory is not None:
+            try:
+                number = self.directory.add_match(fault.name)
+            except OSError as error:
+                raise CommandError(f"ERR Cannot count the injected fault in rehearse-dir: {error.strerror}") from None
+        if number >= fault.times:
+            self._faults.remove(fault)
             self._update_slow_path_flag()
-        return first
+        fault.fired += number <= fault.times
+        return number <= fault.times
 
-    def _apply_fault(self, fault: InjectedFault, client: Client, args: Args) -> None:
-        """Inject `fault` into the request `args` of `client`: close the connection, fail the request or delay it.
+    def _apply_fault(self, fault: InjectedFault, client: Client, command: Command, args: Args, key: bytes) -> None:
+        """Inject `fault` into the request `args`, which matched by `key`: close the connection, fail it or delay it.
 
         Raises: CommandError for an error, or Postponed for a delay, after which the request runs.
         """
         if fault.closes:
             client.close()
-        if fault.error:
-            raise CommandError(fault.error)
+        if fault.error or fault.redirect:
+            if command.name == "exec":
+                self._node.watches.end(client)  # As after a real error, the client is no longer in MULTI.
+            raise CommandError(fault.error or f"{fault.redirect} {key_slot(key)} {fault.target or self._locate(client)}")
         if fault.delay_ms:
             self._delayed[client.id] = False
             self._update_slow_path_flag()
             self._node.io.call_later(fault.delay_ms, lambda: self._on_delay_elapsed(client))
             raise Postponed(args)
+
+    def _locate(self, client: Client) -> str:
+        """Return this node's `host:port` as a redirect would give it to `client`."""
+        cluster = self._node.cluster
+        if cluster is None:
+            return client.local_address
+        view, viewer = cluster.node_view(cluster.myself), get_viewer(self._node, client)
+        port = client_port(ClusterView((), tls_cluster=cluster.settings.tls_cluster), view, viewer)
+        return f"{(client_endpoint(view, viewer) or b'').decode()}:{port}"
 
     def _on_delay_elapsed(self, client: Client) -> None:
         """Let the client's delayed request run, or discard the delay if the client has disconnected."""

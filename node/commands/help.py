@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from textwrap import wrap
 from typing import TYPE_CHECKING
 
@@ -19,12 +20,16 @@ def format_help_lines(command: Command) -> list[str]:
 
     As in Redis, a usage line comes first and the entry for HELP itself last.
     """
-    name = command.name.upper()
+    subcommands = [subcommand for subcommand in command.subcommands.values() if not subcommand.name.endswith("|help")]
+    summaries = {subcommand.syntax.partition(" ")[2]: subcommand.summary for subcommand in subcommands}
+    return format_subcommand_help(command.name.upper(), summaries)
+
+
+def format_subcommand_help(name: str, summaries: Mapping[str, str]) -> list[str]:
+    """Return the lines of the HELP reply of the command `name`. `summaries` maps each subcommand's syntax to its summary."""
     lines = [f"{name} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"]
-    for subcommand in command.subcommands.values():
-        if not subcommand.name.endswith("|help"):
-            lines.append(subcommand.syntax.partition(" ")[2])
-            lines += ["    " + line for line in wrap(subcommand.summary, _WIDTH)]
+    for syntax, summary in summaries.items():
+        lines += [syntax, *("    " + line for line in wrap(summary, _WIDTH))]
     return [*lines, "HELP", "    Shows these lines."]
 
 

@@ -56,6 +56,12 @@ class Node(interfaces.Node, Protocol):
         `sharded` is true for SPUBLISH.
         """
 
+    def run_active_expiry(self, visits_max: int) -> int:
+        """Check up to `visits_max` keys with a TTL in each database, delete the expired ones, and return their number."""
+
+    def expire_fields(self) -> None:
+        """Delete a bounded number of the hash fields that have expired."""
+
     def stop_monitoring(self, client: Client) -> None:
         """Take `client` out of MONITOR mode."""
 

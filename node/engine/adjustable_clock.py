@@ -6,9 +6,14 @@ replication use the monotonic clock (`node/net/clock.py`), which cannot be adjus
 
 from __future__ import annotations
 
+import math
+from collections.abc import Sequence
 from typing import Protocol
 
 from msgspec import Struct
+
+LATEST_MS = 253_402_300_799_999
+"""The end of the year 9999."""
 
 
 class ClockState(Struct, frozen=True):
@@ -28,6 +33,25 @@ class ClockState(Struct, frozen=True):
         """Return the clock's Unix time in ms when the system's is `system_ms`."""
         return self.frozen_ms or system_ms + self.offset_ms
 
+    def move_to(self, time_ms: int, system_ms: int, *, frozen: bool) -> ClockState:
+        """Return the state of a clock that shows `time_ms` when the system's shows `system_ms`.
+
+        Raises: ValueError if `time_ms` is out of range.
+        """
+        if not 0 <= time_ms <= LATEST_MS:
+            raise ValueError("the time must be between the years 1970 and 9999")
+        time_ms = max(1, time_ms)  # Throughout the node, a time of 0 means "never".
+        return ClockState(0, time_ms, self.real_timeouts) if frozen else ClockState(time_ms - system_ms)
+
+    def advance(self, delta_ms: int, system_ms: int) -> ClockState:
+        """Return the state after moving this clock forward by `delta_ms`.
+
+        Raises: ValueError if `delta_ms` is negative or the time would be out of range.
+        """
+        if delta_ms < 0:
+            raise ValueError("the clock cannot advance by a negative time. Set the time to go back")
+        return self.move_to(self.read(system_ms) + delta_ms, system_ms, frozen=bool(self.frozen_ms))
+
 
 class NativeClock(Protocol):
     """The native engine, which reads the system's clock itself."""
@@ -39,9 +63,9 @@ class NativeClock(Protocol):
 class AdjustableClock:
     """A node's current `ClockState`, which is mirrored to the native engine."""
 
-    def __init__(self) -> None:
-        """Create a clock that equals the system's."""
-        self.state = ClockState()
+    def __init__(self, state: ClockState) -> None:
+        """Create a clock in the given `state`."""
+        self.state = state
         self._native: NativeClock | None = None
 
     def attach_native(self, native: NativeClock) -> None:
@@ -54,3 +78,42 @@ class AdjustableClock:
         self.state = state
         if self._native is not None:
             self._native.set_wall_clock(state.frozen_ms, state.offset_ms)
+
+
+def apply_clock_command(state: ClockState, system_ms: int, args: Sequence[bytes]) -> ClockState:
+    """Return `state` after the arguments `args` of REHEARSE CLOCK, such as [b"ADVANCE", b"60"].
+
+    Raises: ValueError if the arguments are invalid or the time would be out of range.
+    """
+    now_ms = state.read(system_ms)
+    match [args[0].upper(), *args[1:]] if args else []:
+        case [b"ADVANCE", seconds]:
+            return state.advance(_parse_seconds_as_ms(seconds), system_ms)
+        case [b"SET", seconds]:
+            return state.move_to(_parse_seconds_as_ms(seconds), system_ms, frozen=bool(state.frozen_ms))
+        case [b"FREEZE"]:
+            return state.move_to(now_ms, system_ms, frozen=True)
+        case [b"UNFREEZE"]:
+            return state.move_to(now_ms, system_ms, frozen=False)
+    raise ValueError("CLOCK takes ADVANCE seconds, SET unix-time, FREEZE or UNFREEZE")
+
+
+def seconds_to_ms(seconds: float) -> int:
+    """Return `seconds` in whole ms.
+
+    Raises: ValueError if it is not finite.
+    """
+    if not math.isfinite(seconds * 1000):
+        raise ValueError(f"{seconds} is not a valid number of seconds")
+    return round(seconds * 1000)
+
+
+def _parse_seconds_as_ms(text: bytes) -> int:
+    """Parse a decimal number of seconds, and return it in ms.
+
+    Raises: ValueError if it is not a finite number.
+    """
+    try:
+        return seconds_to_ms(float(text))
+    except ValueError:
+        raise ValueError("the time must be a number of seconds, such as 60 or 0.5") from None

@@ -58,6 +58,6 @@ class PauseState(Struct):
             return False
         if self.admitted_client_id:
             return client.id != self.admitted_client_id
-        if command.name in ("client|pause", "client|unpause", "replconf", "psync"):
+        if command.name in ("client|pause", "client|unpause", "replconf", "psync", "rehearse"):
             return False
         return (self.until_ms > 0 and not self.only_writes) or bool(flags & (Flag.WRITE | Flag.MAY_REPLICATE))

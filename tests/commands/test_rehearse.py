@@ -9,7 +9,7 @@ import pytest
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.gossip.ids import Address, NodeId
 from hashslot.gossip.members import PRIMARY, Member
-from hashslot.node.clients.fault_injection import BaselineKey
+from hashslot.node.engine.baseline import BaselineKey
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.executor import Postponed
 from tests.commands.harness import START_MS, Harness, make_single_node_cluster
@@ -221,7 +221,7 @@ def test_reset_does_no_work_if_nothing_changed(redis: Harness) -> None:
     redis.run("REHEARSE", "KEEP")
     redis.run("REHEARSE", "RESET")
     taken: list[BaselineKey] = []
-    for keys in redis.node.fault_injection.baseline.keys.values():
+    for keys in redis.node.fault_injection.baselines.data.keys.values():
         taken += keys.values()
         keys.clear()
     redis.run("REHEARSE", "RESET")
@@ -245,3 +245,44 @@ def test_reset_restores_acl_users(redis: Harness) -> None:
         redis.run("REHEARSE", "RESET")
         assert redis.run("ACL", "LIST") == before
     assert redis.run("GET", "a") is None
+
+
+# Commands for other languages -----------------------------------------------------------------------------------------
+
+
+def test_help_describes_the_subcommands(redis: Harness) -> None:
+    lines = redis.run("REHEARSE", "HELP")
+    assert {"RESET", "FIRED name", "HELP"} <= set(lines) and any("LOST" in line for line in lines)
+    assert "control port" in redis.error("REHEARSE", "KILL", "a")
+
+
+def test_named_fault_matches_a_pattern_and_a_command(redis: Harness) -> None:
+    redis.run("REHEARSE", "ANSWER", "user:*", 2, "MOVED", "COMMAND", "get", "ID", "mine")
+    assert redis.run("SET", "user:1", 1) == "OK" and redis.run("GET", "other") is None
+    assert redis.error("GET", "user:1") == "MOVED 10778 127.0.0.1:7000"
+    assert redis.run("REHEARSE", "FIRED", "mine") == 1
+
+
+def test_key_with_glob_characters_matches_itself(redis: Harness) -> None:
+    redis.run("REHEARSE", "ANSWER", "list[0]", 1, "LOADING")
+    assert redis.error("GET", "list[0]").startswith("LOADING")
+
+
+def test_error_for_exec_ends_the_transaction(redis: Harness) -> None:
+    redis.run("REHEARSE", "ANSWER", "k", 1, "TRYAGAIN", "COMMAND", "EXEC")
+    redis.run("MULTI")
+    redis.run("SET", "k", 1)
+    assert redis.error("EXEC").startswith("TRYAGAIN")
+    assert redis.run("GET", "k") is None
+
+
+def test_node_without_a_controller_moves_its_own_clock(redis: Harness) -> None:
+    redis.io.clock = lambda: START_MS
+    redis.io.clock_ms = lambda: redis.node.set_time(START_MS) or redis.node.now_ms
+    redis.run("SET", "k", 1, "EX", 100)
+    assert redis.run("REHEARSE", "CLOCK", "ADVANCE", 101) == START_MS + 101_000
+    assert redis.run("DBSIZE") == 0
+    redis.run("REHEARSE", "RESET")
+    assert redis.run("REHEARSE", "CLOCK") == START_MS
+    for wrong in ("ADVANCE", "ADVANCE soon", "SET -1", "SET 1e300", "BACK 1"):
+        assert redis.error("REHEARSE", "CLOCK", *wrong.split()).startswith("ERR ")

@@ -1,61 +1,113 @@
-"""REHEARSE: fault injection and state reset for tests of applications.
+"""REHEARSE: fault injection, an adjustable clock and state reset for tests of applications.
 
 The command is specific to hashslot and exists only with `enable-rehearse-command yes`. `hashslot.Cluster` sets that;
-production nodes must not.
+production nodes must not. Each subcommand here affects one node. The control port (`hashslot/cli/control_port.py`)
+combines them into faults of a whole cluster.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from hashslot.cluster.events import ClusterError
 from hashslot.gossip.ids import NodeId
-from hashslot.node.clients.fault_injection import BaselineData, BaselineKey, InjectedFault
+from hashslot.node.clients.fault_injection import InjectedFault
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.cluster.commands import require_cluster
+from hashslot.node.commands.help import format_subcommand_help
+from hashslot.node.commands.server import rehearse_state, sentinel
+from hashslot.node.commands.server.rehearse_clock import build_control_port_error, rehearse_clock, rehearse_set_clock
 from hashslot.node.engine.errors import SYNTAX, CommandError
-from hashslot.node.engine.keyspace import Value
 from hashslot.node.engine.registry import Args, CommandGroup, Flag
 from hashslot.node.engine.resp import OK, Reply
-from hashslot.node.settings.config import BY_NAME, ConfigError
-from hashslot.node.types import copy_value
-from hashslot.node.types.hash import Hash
+from hashslot.node.settings.setting_types import to_bytes, to_text
 
 if TYPE_CHECKING:
     from hashslot.node.commands.context import Context
-    from hashslot.node.commands.interfaces import Node
 
 group = CommandGroup("server")
 
-_FLUSH_THRESHOLD = 1000
-"""With more surplus keys than this, RESET flushes the database instead of deleting them one by one."""
-_REPLICA_TIMEOUT_MS = 5000
-"""How long RESET waits for replicas to reset too."""
+ANSWER_SYNTAX = "ANSWER pattern times fault [COMMAND name] [TO host:port] [ID name]"
+ANSWER_SUMMARY = (
+    "Injects a fault into the next requests for keys that match. The fault is MOVED, ASK, TRYAGAIN, CLUSTERDOWN, LOADING, "
+    "READONLY, ERROR text, DELAY ms, CLOSED (before the request runs) or LOST (after it has run)."
+)
+UNKNOWN_FAULT = "ERR no fault has this ID. Name a fault with REHEARSE ANSWER ... ID name."
+_ERROR_REPLIES = {
+    b"TRYAGAIN": "TRYAGAIN Multiple keys request during rehashing of slot",
+    b"CLUSTERDOWN": "CLUSTERDOWN The cluster is down",
+    b"LOADING": "LOADING Redis is loading the dataset in memory",
+    b"READONLY": "READONLY You can't write against a read only replica.",
+}
+_NAME_BYTES_MAX = 100
+_DELAY_MS_MAX = 24 * 3600 * 1000
+_CONTROL_PORT_ONLY = frozenset(b"NODES KILL PAUSE PARTITION FAILOVER RESTART HEAL MOVESLOT LOSEWRITES REPORT".split())
+
+
+def parse_fault(args: Args) -> InjectedFault:
+    """Parse the request `REHEARSE ANSWER pattern times fault [option ...]`.
+
+    Raises: CommandError if it is invalid.
+    """
+    fault = InjectedFault(args[2], parse_integer(args[3]))
+    if fault.times < 1:
+        raise CommandError("ERR times must be 1 or more")
+    action, rest = args[4].upper(), iter(args[5:])
+
+    def take_value() -> bytes:
+        """Return the next argument, which must exist and must not be empty."""
+        if not (value := next(rest, b"")):
+            raise CommandError(SYNTAX)
+        return value
+
+    if action == b"ERROR":
+        fault.error = to_text(take_value())
+    elif action == b"DELAY":
+        fault.delay_ms = parse_integer(take_value())
+    elif action in _ERROR_REPLIES:
+        fault.error = _ERROR_REPLIES[action]
+    elif action in (b"MOVED", b"ASK"):
+        fault.redirect = action.decode()
+    elif action in (b"CLOSED", b"CLOSE"):
+        fault.error, fault.closes = "ERR the connection is closed", True
+    elif action in (b"LOST", b"LOSE"):
+        fault.closes = True
+    else:
+        raise CommandError("ERR unknown fault. Try REHEARSE HELP.")
+    for option in map(bytes.upper, rest):
+        if option == b"COMMAND":
+            fault.command = "|".join(to_text(take_value()).lower().split())
+        elif option == b"TO" and fault.redirect:
+            fault.target = to_text(take_value())
+        elif option == b"ID":
+            fault.name = take_value()
+        elif option == b"SHARED" and fault.name:
+            fault.is_shared = True
+        else:
+            raise CommandError(SYNTAX)
+    if len(fault.name) > _NAME_BYTES_MAX:
+        raise CommandError(f"ERR the ID must have at most {_NAME_BYTES_MAX} bytes")
+    if not 0 <= fault.delay_ms <= _DELAY_MS_MAX:
+        raise CommandError("ERR the delay must be between 0 and one day")
+    return fault
 
 
 def _rehearse_answer(ctx: Context, args: Args) -> Reply:
-    """Handle `REHEARSE ANSWER key times ERROR text | DELAY ms | CLOSE | LOSE`: inject a fault into requests for a key.
-
-    The next `times` requests for `key` fail with an error, are delayed, or have their connection closed: CLOSE skips
-    the command, and LOSE runs it but loses the reply.
-    """
-    times = parse_integer(args[3])
-    action, text = args[4].upper(), args[5] if len(args) > 5 else b""
-    if times < 1 or (action in (b"ERROR", b"DELAY")) != bool(text):
-        raise CommandError(SYNTAX)
-    if action == b"ERROR":
-        answer = InjectedFault(times, error=text.decode("utf-8", "surrogateescape"))
-    elif action == b"DELAY":
-        answer = InjectedFault(times, delay_ms=parse_integer(text))
-    elif action == b"CLOSE":
-        answer = InjectedFault(times, error="ERR the connection is closed", closes=True)
-    elif action == b"LOSE":
-        answer = InjectedFault(times, closes=True)
-    else:
-        raise CommandError(SYNTAX)
-    ctx.node.fault_injection.add_fault(args[2], answer)
+    """Handle `REHEARSE ANSWER`: inject a fault into the next requests that match a key pattern and a command."""
+    fault = parse_fault(args)
+    if fault.command and (fault.command == "rehearse" or not ctx.node.commands.find_by_full_name(to_bytes(fault.command))):
+        raise CommandError(f"ERR cannot inject a fault into '{fault.command[:128]}'. Name a Redis command, such as GET.")
+    ctx.node.fault_injection.add_fault(fault)
     return OK
+
+
+def _rehearse_fired(ctx: Context, args: Args) -> Reply:
+    """Handle `REHEARSE FIRED name`: reply with the number of requests that the named fault has affected on this node."""
+    fault = ctx.node.fault_injection.named_faults.get(args[2])
+    if fault is None:
+        raise CommandError(UNKNOWN_FAULT)
+    return fault.fired
 
 
 def _rehearse_cut(ctx: Context, args: Args) -> Reply:
@@ -104,163 +156,42 @@ def _rehearse_tell(ctx: Context, args: Args) -> Reply:
     return OK
 
 
-def _rehearse_keep(ctx: Context, args: Args) -> Reply:
-    """Handle `REHEARSE KEEP`: save an in-memory copy of all keys and function libraries for REHEARSE RESET to restore.
-
-    The command is propagated, so that each replica saves its own copy.
-    """
-    node = ctx.node
-    baseline: dict[int, dict[bytes, BaselineKey]] = {}
-    for database in node.databases:
-        if len(database):
-            baseline[database.index] = saved_keys = {}
-            for slot, keys in enumerate(database.slots):
-                for key, value in keys.items() if len(keys) else ():
-                    expiry_ms = database.expires.get(key)
-                    saved_keys[key] = slot, copy_value(value), None if expiry_ms is None else expiry_ms - ctx.now_ms
-    node.fault_injection.baseline = BaselineData(baseline, tuple(node.libraries.list_sources()))
-    node.fault_injection.clean_counters = ()
-    ctx.propagate(b"REHEARSE", b"KEEP")
-    return OK
+def _rehearse_help(ctx: Context, args: Args) -> Reply:
+    """Handle `REHEARSE HELP`: describe the subcommands that are meant for users."""
+    return [
+        *format_subcommand_help("REHEARSE", _HELP),
+        "These affect only this node. The control port of `hashslot up --rehearse` applies them to all nodes,",
+        "and adds KILL, PAUSE, PARTITION, FAILOVER, RESTART, HEAL, MOVESLOT and LOSEWRITES.",
+    ]
 
 
-def _rehearse_reset(ctx: Context, args: Args) -> Reply:
-    """Handle `REHEARSE RESET`: clear injected faults, restore the data saved by KEEP, and undo CONFIG and ACL changes.
-
-    The reply is sent once the replicas have reset too. It is a list from which the caller can detect topology changes:
-    the number of replicas and, in cluster mode, the current epoch, the slot map's version and the number of nodes.
-    """
-    node, rehearsal = ctx.node, ctx.node.fault_injection
-    rehearsal.clear_faults()
-    _restore_settings(node)
-    _restore_users(node)
-    cluster, replicas = node.cluster, len(node.replication.primary_side.online_replicas)
-    reply = [replicas]
-    if cluster is not None:
-        reply += [cluster.current_epoch, cluster.slotmap.version, len(cluster.members)]
-    baseline = rehearsal.baseline
-    if (
-        rehearsal.clean_counters == _get_change_marker(ctx)
-        and tuple(node.libraries.list_sources()) == baseline.functions
-        and not baseline.has_expiring_keys
-    ):
-        return reply
-    stream = node.replication
-    if stream.is_feeding:  # Propagate first, so that replicas reset in parallel.
-        stream.feed(0, [b"REHEARSE", b"RESET"])
-        stream.request_acks()
-    offset = stream.offset
-    stream.flush()
-    _restore_data(ctx, baseline)
-    rehearsal.clean_counters = _get_change_marker(ctx)
-    if not replicas:
-        return reply
-    return node.reply_gate.wait(
-        offset, lambda: reply, replicas=replicas, deadline_ms=node.io.monotonic_ms() + _REPLICA_TIMEOUT_MS
-    )
-
-
-def _get_change_marker(ctx: Context) -> tuple[int, ...]:
-    """Return (changes since the last save, time of that save). If two results are equal, no key changed in between."""
-    return ctx.node.dirty + ctx.dirty, ctx.node.last_save_ms
-
-
-def _restore_data(ctx: Context, baseline: BaselineData) -> None:
-    """Make this node's keys and function libraries equal to `baseline`, the copy that REHEARSE KEEP saved.
-
-    Only what differs is rewritten, since most tests change little.
-    """
-    node, previous_position = ctx.node, (ctx.database, ctx.slot)
-    for database in node.databases:
-        baseline_keys = baseline.keys.get(database.index, {})
-        if len(database) > len(baseline_keys) + _FLUSH_THRESHOLD:
-            node.flush_databases([database])
-        current_keys = database.keys()
-        for key in [key for key in current_keys if key not in baseline_keys]:
-            ctx.select_slot(database, database.get_slot(key))
-            ctx.discard(key)
-            node.notify_observers(database, "del", key)
-        slots, expires, store = database.slots, database.expires, database.data.store
-        if (
-            not expires
-            and not baseline.has_expiring_keys
-            and _are_values_equal(
-                [slots[slot].get(key) for key, (slot, _, _) in baseline_keys.items()],
-                [value for _, value, _ in baseline_keys.values()],
-            )
-        ):
-            continue
-        for key, (slot, value, ttl_ms) in baseline_keys.items():
-            if ttl_ms is None and type(value) in (bytes, int) and key not in expires:
-                current = slots[slot].get(key)
-                if type(current) is type(value) and current == value:
-                    continue
-            for walker in database.walkers:
-                walker.before_change(database, slot, key)
-            copy = copy_value(value)
-            store(key, slot, copy, None if ttl_ms is None else ctx.now_ms + ttl_ms)
-            if type(copy) is Hash:
-                database.schedule_field_expiry(key, copy)
-    node.update_next_field_expiry()
-    ctx.select_slot(*previous_position)
-    if tuple(node.libraries.list_sources()) != baseline.functions:
-        node.libraries.replace_all(node.libraries.compile_all(baseline.functions))
-
-
-def _are_values_equal(current: list[Value | None], baseline: list[Value]) -> bool:
-    """Return whether the `current` values equal the `baseline` values.
-
-    May return False for equal values that would take longer to compare than to restore.
-    """
-    return list(map(type, current)) == list(map(type, baseline)) and _to_comparable(current) == _to_comparable(baseline)
-
-
-def _to_comparable(values: Iterable[Value | None]) -> list[object]:
-    """Return `values` as a list that can be compared with `==`.
-
-    Each hash without field TTLs is replaced by its underlying storage, which compares by content. Other values are
-    unchanged.
-    """
-    return [value.store if type(value) is Hash and value.expiries is None else value for value in values]
-
-
-def _restore_settings(node: Node) -> None:
-    """Undo CONFIG SET changes by restoring the settings that were recorded at the first REHEARSE RESET.
-
-    The first call only records the current settings.
-    """
-    current, settings = vars(node.config), node.fault_injection.settings
-    if not settings:
-        settings.update(current)
-    if current == settings:
-        return
-    changed = [setting for setting in BY_NAME.values() if current[setting.attribute] != settings[setting.attribute]]
-    try:
-        node.config.set_many({setting.name: setting.format(settings[setting.attribute]) for setting in changed})
-    except ConfigError as error:
-        raise CommandError(str(error)) from None
-
-
-def _restore_users(node: Node) -> None:
-    """Undo all ACL changes since the first REHEARSE RESET, and clear the ACL log.
-
-    ACL commands replace the dict of users instead of mutating it, so an identity check detects changes.
-    """
-    users, rehearsal = node.users, node.fault_injection
-    if rehearsal.users and users.by_name is not rehearsal.users:
-        users.replace_all(rehearsal.users)
-    rehearsal.users = users.by_name
-    users.log.entries.clear()
-
-
+_HELP = {
+    ANSWER_SYNTAX: ANSWER_SUMMARY,
+    "FIRED name": "Returns how many requests the fault with this ID has affected.",
+    "CLOCK [ADVANCE seconds | SET unix-time | FREEZE | UNFREEZE]": "Moves the clock, and returns its Unix time in ms.",
+    "KEEP": "Makes the current keys and functions the data that RESET restores.",
+    "RESET": "Restores the data, scripts, settings, users and clock, clears faults, and closes clients that hold state.",
+    "CUT BUS | CLIENTS [node-id ...]": "Partitions this node from these nodes, and with CLIENTS from all other clients.",
+}
+_ANY = 1 << 30
 _SUBCOMMANDS: dict[bytes, tuple[int, int, Callable[[Context, Args], Reply]]] = {
     b"AGREED": (2, 2, _rehearse_agreed),
-    b"ANSWER": (5, 6, _rehearse_answer),
-    b"CUT": (3, 1 << 30, _rehearse_cut),
-    b"FAILED": (2, 1 << 30, _rehearse_failed),
-    b"KEEP": (2, 2, _rehearse_keep),
-    b"RESET": (2, 2, _rehearse_reset),
+    b"ANSWER": (5, _ANY, _rehearse_answer),
+    b"CHANGES": (2, 3, rehearse_state.rehearse_changes),
+    b"CHECKPOINT": (2, 2, rehearse_state.rehearse_checkpoint),
+    b"CLOCK": (2, 4, rehearse_clock),
+    b"CUT": (3, _ANY, _rehearse_cut),
+    b"FAILED": (2, _ANY, _rehearse_failed),
+    b"FIRED": (3, 3, _rehearse_fired),
+    b"HELP": (2, 2, _rehearse_help),
+    b"KEEP": (2, 2, rehearse_state.rehearse_keep),
+    b"MONITOR": (9, _ANY, sentinel.rehearse_monitor),
+    b"PIN": (2, 2, rehearse_state.rehearse_pin),
+    b"RESET": (2, _ANY, rehearse_state.rehearse_reset),
+    b"ROLLBACK": (2, 2, rehearse_state.rehearse_rollback),
+    b"SETCLOCK": (5, 5, rehearse_set_clock),
     b"TELL": (2, 2, _rehearse_tell),
+    b"UNPIN": (2, 2, rehearse_state.rehearse_unpin),
 }
 """Subcommand name -> minimum and maximum of `len(args)`, and handler."""
 
@@ -268,7 +199,7 @@ _SUBCOMMANDS: dict[bytes, tuple[int, int, Callable[[Context, Args], Reply]]] = {
 @group.command(
     "REHEARSE subcommand [argument ...]",
     arity=-2,
-    flags=Flag.ADMIN | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE,
+    flags=Flag.ADMIN | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.NO_MULTI,
     since="0.1.0",
     summary="Injects faults and resets state for tests of applications.",
     complexity="Depends on the subcommand.",
@@ -276,6 +207,18 @@ _SUBCOMMANDS: dict[bytes, tuple[int, int, Callable[[Context, Args], Reply]]] = {
 def rehearse(ctx: Context, args: Args) -> Reply:
     """Handle REHEARSE, hashslot's command for injecting faults and resetting state in tests: run the given subcommand."""
     entry = _SUBCOMMANDS.get(args[1].upper())
+    if args[1].upper() in _CONTROL_PORT_ONLY:
+        raise build_control_port_error(ctx.node, args[1].upper().decode())
     if entry is None or not entry[0] <= len(args) <= entry[1]:
-        raise CommandError("ERR unknown subcommand or wrong number of arguments for REHEARSE")
+        raise CommandError("ERR unknown subcommand or wrong number of arguments for REHEARSE. Try REHEARSE HELP.")
     return entry[2](ctx, args)
+
+
+group.command(
+    "SENTINEL subcommand [argument ...]",
+    arity=-2,
+    flags=Flag.ADMIN | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE,
+    since="0.2.0",
+    summary="Answers the discovery requests of Sentinel clients in tests.",
+    complexity="O(N) for N instances.",
+)(sentinel.sentinel)

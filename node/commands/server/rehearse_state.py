@@ -1,0 +1,373 @@
+"""The subcommands of REHEARSE that save a node's state and return to it, so that each test starts from the same state.
+
+RESET restores a baseline. The baseline's data comes from KEEP, and its configuration is the one at the first RESET. PIN
+replaces both for a while, which is how the seed data of a module's fixtures survives the resets inside that module.
+
+The caller sends RESET, PIN and UNPIN to every node. A primary handles its data and propagates the command, so that its
+replicas handle theirs at the same point of the replication stream. Each node handles its own configuration and clients.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterable, Iterator
+from typing import TYPE_CHECKING
+
+from hashslot.node.clients.disconnect import disconnect_client
+from hashslot.node.commands.arguments import parse_integer
+from hashslot.node.commands.common import build_save_options
+from hashslot.node.commands.server.rehearse_clock import set_clock
+from hashslot.node.engine.adjustable_clock import ClockState
+from hashslot.node.engine.baseline import BaselineConfig, BaselineData, BaselineKey
+from hashslot.node.engine.client import Client
+from hashslot.node.engine.errors import SYNTAX, CommandError
+from hashslot.node.engine.keyspace import Database, Value
+from hashslot.node.engine.registry import Args
+from hashslot.node.engine.rehearse_dir import CONTROL_CLIENT_NAME
+from hashslot.node.engine.resp import OK, Reply
+from hashslot.node.persistence.payload import dump, dump_functions
+from hashslot.node.settings.config import BY_NAME, ConfigError
+from hashslot.node.settings.setting_types import AnySetting, to_bytes
+from hashslot.node.types import copy_value
+from hashslot.node.types.hash import Hash
+
+if TYPE_CHECKING:
+    from hashslot.node.commands.context import Context
+    from hashslot.node.commands.interfaces import Node
+
+_FLUSH_THRESHOLD = 1000
+"""With more surplus keys than this, RESET flushes the database instead of deleting them one by one."""
+_REPLICA_TIMEOUT_MS = 5000
+"""How long RESET waits for replicas to reset too."""
+
+
+def rehearse_keep(ctx: Context, args: Args) -> Reply:
+    """Handle `REHEARSE KEEP`: save an in-memory copy of all keys and function libraries for REHEARSE RESET to restore.
+
+    The command is propagated, so that each replica saves its own copy.
+    """
+    _adopt_current_data(ctx, args)
+    baselines = ctx.node.fault_injection.baselines
+    baselines.kept_data = baselines.data
+    return OK
+
+
+def rehearse_pin(ctx: Context, args: Args) -> Reply:
+    """Handle `REHEARSE PIN`: make RESET restore the current data and configuration until UNPIN."""
+    if not ctx.client.is_primary:
+        _get_baseline_config(ctx.node)
+        ctx.node.fault_injection.baselines.config = _copy_config(ctx.node)
+    if _handles_data(ctx):
+        _adopt_current_data(ctx, args)
+    return OK
+
+
+def rehearse_unpin(ctx: Context, args: Args) -> Reply:
+    """Handle `REHEARSE UNPIN`: make RESET restore the data of the last KEEP and the initial configuration again."""
+    baselines = ctx.node.fault_injection.baselines
+    if not ctx.client.is_primary:
+        baselines.config = baselines.initial_config
+    if _handles_data(ctx):
+        baselines.data, baselines.clean_marker = baselines.kept_data, ()
+        ctx.propagate(*args)
+    return OK
+
+
+def rehearse_reset(ctx: Context, args: Args) -> Reply:
+    """Handle `REHEARSE RESET [EXCEPT client-id ...]`: clear faults, close clients that hold state, restore the baseline.
+
+    A primary replies once its replicas have reset too. The reply is a list from which the caller can detect topology
+    changes: the number of replicas and, in cluster mode, the current epoch, the slot map's version and the number of
+    nodes. It is empty on a replica.
+    """
+    if len(args) > 2 and args[2].upper() != b"EXCEPT":
+        raise CommandError(SYNTAX)
+    node, baselines = ctx.node, ctx.node.fault_injection.baselines
+    if not ctx.client.is_primary:
+        _close_stateful_clients(ctx, {parse_integer(number) for number in args[3:]})
+        node.fault_injection.clear_faults()
+        if node.fault_injection.directory is None:  # Otherwise the controlling program sets all nodes' clocks together.
+            set_clock(ctx, ClockState())
+        _restore_config(node, _get_baseline_config(node))
+    if not _handles_data(ctx):
+        return []
+    cluster, replicas = node.cluster, len(node.replication.primary_side.online_replicas)
+    reply = [replicas]
+    if cluster is not None:
+        reply += [cluster.current_epoch, cluster.slotmap.version, len(cluster.members)]
+    baselines.checkpoint, baselines.data_ms = None, ctx.now_ms
+    if (
+        baselines.replicas_restored
+        and not ctx.client.is_primary
+        and _is_data_unchanged(ctx)
+        and tuple(node.libraries.list_sources()) == baselines.data.functions
+        and not baselines.data.has_expiring_keys
+    ):
+        return reply
+    stream = node.replication
+    if stream.is_feeding:  # Propagate first, so that replicas reset in parallel.
+        stream.feed(0, [b"REHEARSE", b"RESET"])
+        stream.request_acks()
+    offset = stream.offset
+    stream.flush()
+    _restore_data(ctx, baselines.data)
+    baselines.clean_marker, baselines.replicas_restored = _get_change_marker(ctx), True
+    if not replicas:
+        return reply
+    return node.reply_gate.wait(
+        offset, lambda: reply, replicas=replicas, deadline_ms=node.io.monotonic_ms() + _REPLICA_TIMEOUT_MS
+    )
+
+
+def rehearse_changes(ctx: Context, args: Args) -> Reply:
+    """Handle `REHEARSE CHANGES [NOKEYS]`: reply with what RESET would undo, so that the caller can redo it later.
+
+    The reply holds the current time; [database, key, DUMP payload or nil, expiry time or 0] for each changed key; the
+    commands that redo all other changes; and the IDs of the connected clients.
+    """
+    if len(args) > 2 and args[2].upper() != b"NOKEYS":
+        raise CommandError(SYNTAX)
+    node, baselines = ctx.node, ctx.node.fault_injection.baselines
+    keys: list[Reply] = []
+    commands = list(_list_config_changes(node, _get_baseline_config(node)))
+    if len(args) == 2 and _handles_data(ctx):
+        options = build_save_options(node)
+        for database, key in [] if _is_data_unchanged(ctx) else _find_changed_keys(ctx, baselines.data, baselines.data_ms):
+            value = database.get_mapping(key).get(key)
+            keys.append([database.index, key, None if value is None else dump(value, options), database.expires.get(key, 0)])
+        if (functions := tuple(node.libraries.list_sources())) != baselines.data.functions:
+            commands.append([b"FUNCTION", b"RESTORE", dump_functions(functions, options), b"FLUSH"])
+    return [ctx.now_ms, keys, commands, [client.id for client in node.clients.values() if _is_application(client)]]
+
+
+def rehearse_checkpoint(ctx: Context, args: Args) -> Reply:
+    """Handle `REHEARSE CHECKPOINT`: on a primary, save an in-memory copy of all keys for REHEARSE ROLLBACK."""
+    ctx.node.fault_injection.baselines.checkpoint = (_copy_data(ctx), ctx.now_ms) if _handles_data(ctx) else None
+    return OK
+
+
+def rehearse_rollback(ctx: Context, args: Args) -> Reply:
+    """Handle `REHEARSE ROLLBACK`: undo the writes since the last CHECKPOINT or RESET. Reply with the number of keys.
+
+    The changes are propagated as ordinary commands, so replicas and the AOF need no copy of their own.
+    """
+    node, baselines = ctx.node, ctx.node.fault_injection.baselines
+    data, saved_ms = baselines.checkpoint or (baselines.data, baselines.data_ms)
+    if not saved_ms or not _handles_data(ctx):
+        raise CommandError("ERR This node has no checkpoint as a primary. Send REHEARSE CHECKPOINT before the writes.")
+    position, changed = (ctx.database, ctx.slot), _find_changed_keys(ctx, data, saved_ms)
+    for database, key in changed:
+        ctx.select_slot(database, database.get_slot(key))
+        if key in database.get_mapping(key):
+            ctx.discard(key)
+        node.propagate(database, [b"DEL", key])
+        if saved := data.keys.get(database.index, {}).get(key):
+            slot, value, ttl_ms = saved
+            expiry_ms = None if ttl_ms is None else saved_ms + ttl_ms
+            _store_copy(database, key, slot, value, expiry_ms)
+            payload = dump(value, build_save_options(node))
+            node.propagate(database, [b"RESTORE", key, b"%d" % (expiry_ms or 0), payload, b"ABSTTL"])
+    ctx.select_slot(*position)
+    node.update_next_field_expiry()
+    node.dirty += len(changed)
+    return len(changed)
+
+
+# Data -----------------------------------------------------------------------------------------------------------------
+
+
+def _handles_data(ctx: Context) -> bool:
+    """Return whether this request concerns the data: on a replica, only a request from the primary does."""
+    return ctx.client.is_primary or not ctx.node.replication.is_replica
+
+
+def _adopt_current_data(ctx: Context, args: Args) -> None:
+    """Make the current data the baseline, and propagate the request `args` so that replicas do the same."""
+    baselines = ctx.node.fault_injection.baselines
+    baselines.data, baselines.data_ms, baselines.checkpoint = _copy_data(ctx), ctx.now_ms, None
+    baselines.clean_marker, baselines.replicas_restored = _get_change_marker(ctx), False
+    ctx.propagate(*args)
+
+
+def _copy_data(ctx: Context) -> BaselineData:
+    """Return a copy of all keys, with their TTLs from now, and of the function libraries."""
+    copies: dict[int, dict[bytes, BaselineKey]] = {}
+    for database in ctx.node.databases:
+        for key in list(database.keys()):
+            slot, expiry_ms = database.get_slot(key), database.expires.get(key)
+            ttl_ms = None if expiry_ms is None else expiry_ms - ctx.now_ms
+            copies.setdefault(database.index, {})[key] = slot, copy_value(database.slots[slot][key]), ttl_ms
+    return BaselineData(copies, tuple(ctx.node.libraries.list_sources()))
+
+
+def _get_change_marker(ctx: Context) -> tuple[int, ...]:
+    """Return (changes since the last save, time of that save). If two results are equal, no key changed in between."""
+    return ctx.node.dirty + ctx.dirty, ctx.node.last_save_ms
+
+
+def _is_data_unchanged(ctx: Context) -> bool:
+    """Return whether no command has changed a key since the data last equalled the baseline."""
+    injector = ctx.node.fault_injection
+    # Under a frozen clock, two saves have the same time.
+    return injector.baselines.clean_marker == _get_change_marker(ctx) and not injector.clock.state.frozen_ms
+
+
+def _find_changed_keys(ctx: Context, data: BaselineData, saved_ms: int) -> list[tuple[Database, bytes]]:
+    """Return the keys that were added, removed or changed since `data`, whose TTLs count from `saved_ms`."""
+    changed: list[tuple[Database, bytes]] = []
+    for database in ctx.node.databases:
+        saved_keys = data.keys.get(database.index, {})
+        current_keys = database.keys()
+        changed += [(database, key) for key in current_keys if key not in saved_keys]
+        for key, (slot, value, ttl_ms) in saved_keys.items():
+            current, expiry_ms = database.slots[slot].get(key), None if ttl_ms is None else saved_ms + ttl_ms
+            if (
+                current is None
+                or database.expires.get(key) != expiry_ms
+                or not (_are_values_equal([current], [value]) or dump(current) == dump(value))
+            ):
+                changed.append((database, key))
+    return changed
+
+
+def _store_copy(database: Database, key: bytes, slot: int, value: Value, expiry_ms: int | None) -> None:
+    """Store a copy of `value` at `key`, replacing any current value."""
+    for walker in database.walkers:
+        walker.before_change(database, slot, key)
+    copy = copy_value(value)
+    database.data.store(key, slot, copy, expiry_ms)
+    if type(copy) is Hash:
+        database.schedule_field_expiry(key, copy)
+
+
+def _restore_data(ctx: Context, baseline: BaselineData) -> None:
+    """Make this node's keys and function libraries equal to `baseline`, without propagating anything.
+
+    Only what differs is rewritten, since most tests change little.
+    """
+    node, previous_position = ctx.node, (ctx.database, ctx.slot)
+    for database in node.databases:
+        baseline_keys = baseline.keys.get(database.index, {})
+        if len(database) > len(baseline_keys) + _FLUSH_THRESHOLD:
+            node.flush_databases([database])
+        current_keys = database.keys()
+        for key in [key for key in current_keys if key not in baseline_keys]:
+            ctx.select_slot(database, database.get_slot(key))
+            ctx.discard(key)
+            node.notify_observers(database, "del", key)
+        slots, expires = database.slots, database.expires
+        if (
+            not expires
+            and not baseline.has_expiring_keys
+            and _are_values_equal(
+                [slots[slot].get(key) for key, (slot, _, _) in baseline_keys.items()],
+                [value for _, value, _ in baseline_keys.values()],
+            )
+        ):
+            continue
+        for key, (slot, value, ttl_ms) in baseline_keys.items():
+            if ttl_ms is None and type(value) in (bytes, int) and key not in expires:
+                current = slots[slot].get(key)
+                if type(current) is type(value) and current == value:
+                    continue
+            _store_copy(database, key, slot, value, None if ttl_ms is None else ctx.now_ms + ttl_ms)
+    node.update_next_field_expiry()
+    ctx.select_slot(*previous_position)
+    if tuple(node.libraries.list_sources()) != baseline.functions:
+        node.libraries.replace_all(node.libraries.compile_all(baseline.functions))
+
+
+def _are_values_equal(current: list[Value | None], baseline: list[Value]) -> bool:
+    """Return whether the `current` values equal the `baseline` values.
+
+    May return False for equal values that would take longer to compare than to restore.
+    """
+    return list(map(type, current)) == list(map(type, baseline)) and _to_comparable(current) == _to_comparable(baseline)
+
+
+def _to_comparable(values: Iterable[Value | None]) -> list[object]:
+    """Return `values` as a list that can be compared with `==`.
+
+    Each hash without field TTLs is replaced by its underlying storage, which compares by content. Other values are
+    unchanged.
+    """
+    return [value.store if type(value) is Hash and value.expiries is None else value for value in values]
+
+
+# Configuration and clients --------------------------------------------------------------------------------------------
+
+
+def _copy_config(node: Node) -> BaselineConfig:
+    """Return a copy of the settings, ACL users and cached scripts."""
+    scripts = {name: script.text for name, script in node.scripts.by_name.items()}
+    return BaselineConfig(dict(vars(node.config)), node.users.by_name, scripts)
+
+
+def _get_baseline_config(node: Node) -> BaselineConfig:
+    """Return the configuration that RESET restores. The first call records the current one."""
+    baselines = node.fault_injection.baselines
+    if baselines.config is None:
+        baselines.initial_config = baselines.config = _copy_config(node)
+    return baselines.config
+
+
+def _find_changed_settings(node: Node, baseline: BaselineConfig) -> list[AnySetting]:
+    """Return the settings whose values differ from those in `baseline`."""
+    current, saved = vars(node.config), baseline.settings
+    if current == saved:
+        return []
+    return [setting for setting in BY_NAME.values() if current[setting.attribute] != saved[setting.attribute]]
+
+
+def _restore_config(node: Node, baseline: BaselineConfig) -> None:
+    """Undo the changes to settings, ACL users and the script cache since `baseline`, and clear the ACL log."""
+    if changed := _find_changed_settings(node, baseline):
+        try:
+            node.config.set_many({setting.name: setting.format(baseline.settings[setting.attribute]) for setting in changed})
+        except ConfigError as error:
+            raise CommandError(str(error)) from None
+    if node.users.by_name != baseline.users:  # ACL commands replace a user instead of mutating it.
+        node.users.replace_all(baseline.users)
+    node.users.log.entries.clear()
+    if node.scripts.by_name.keys() != baseline.scripts.keys():
+        node.scripts.flush()
+        for text in baseline.scripts.values():
+            node.scripts.load(text, keep=True)
+
+
+def _list_config_changes(node: Node, baseline: BaselineConfig) -> Iterator[Args]:
+    """Yield the commands that turn the configuration `baseline` into the current one."""
+    pairs = {
+        setting.name: setting.format(getattr(node.config, setting.attribute))
+        for setting in _find_changed_settings(node, baseline)
+    }
+    if pairs:
+        yield [b"CONFIG", b"SET", *(to_bytes(text) for pair in pairs.items() for text in pair)]
+    for name, user in node.users.by_name.items():
+        if user is not baseline.users.get(name):
+            yield [b"ACL", b"SETUSER", to_bytes(name), b"reset", *bytes(user).split()]
+    for name in baseline.users.keys() - node.users.by_name.keys():
+        yield [b"ACL", b"DELUSER", to_bytes(name)]
+    for sha, script in node.scripts.by_name.items():
+        if sha not in baseline.scripts:
+            yield [b"SCRIPT", b"LOAD", script.text]
+
+
+def _is_application(client: Client) -> bool:
+    """Return whether `client` belongs to the code under test, and not to replication or the controlling program."""
+    return not (client.is_primary or client.is_replica or client.name == CONTROL_CLIENT_NAME)
+
+
+def _close_stateful_clients(ctx: Context, spared: Container[int]) -> None:
+    """Close the connections through which one test could affect the next, except the caller's and those in `spared`.
+
+    Other connections stay open, so that a client that cannot reconnect keeps working.
+    """
+    node = ctx.node
+    for client in list(node.clients.values()):
+        if client is ctx.client or client.id in spared or not _is_application(client):
+            continue
+        is_waiting = client.postponed or client.blocked_on is not None or node.blocking.is_blocked(client)
+        is_listening = client.subscriptions or client.is_monitor or client.tracking is not None
+        if is_waiting or is_listening or client.transaction is not None or client.database.index:
+            node.blocking.remove_client(client)
+            disconnect_client(node, client)
