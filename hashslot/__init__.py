@@ -5,20 +5,33 @@
     with Cluster(nodes=6) as cluster:
         cluster.get_client().set("a", 1)
 
-`Cluster` and `Server` run local processes for tests. `hashslot.factories` creates pytest fixtures for them,
-`hashslot.containers` runs a cluster in Docker, and `hashslot.simulate` runs the simulator.
+`Cluster`, `Server` and `SentinelGroup` run local processes for tests. `hashslot.factories` creates pytest fixtures for
+them, `hashslot.containers` runs a cluster in Docker, and `hashslot.simulate` runs the simulator.
 
 Importing this package is cheap, because pytest does so in every project that has it installed.
 """
 
 TYPE_CHECKING = False  # Type checkers treat this as true. Importing `typing` would add memory to the supervisor.
 
-__all__ = ["Cluster", "Node", "NodeHandle", "NotStarted", "Server"]
+__all__ = ["Cluster", "Node", "NodeHandle", "NotStarted", "RequestFault", "SentinelGroup", "Server"]
+
+_MODULES = {
+    "Cluster": "cluster",
+    "NodeHandle": "processes",
+    "NotStarted": "launcher_process",
+    "RequestFault": "state",
+    "SentinelGroup": "sentinel",
+    "Server": "servers",
+}
+"""The module of `hashslot.testing` that defines each public name."""
 
 if TYPE_CHECKING:
     from hashslot.testing.cluster import Cluster
     from hashslot.testing.launcher_process import NotStarted
-    from hashslot.testing.servers import NodeHandle, Server
+    from hashslot.testing.processes import NodeHandle
+    from hashslot.testing.sentinel import SentinelGroup
+    from hashslot.testing.servers import Server
+    from hashslot.testing.state import RequestFault
 
     Node = NodeHandle
 else:
@@ -28,12 +41,9 @@ else:
 
         This function is hidden from type checkers, so that they reject misspelled names.
         """
-        if name == "Cluster":
-            from hashslot.testing import cluster
+        if name not in __all__:
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        from importlib import import_module
 
-            return cluster.Cluster
-        if name in __all__:
-            from hashslot.testing import servers
-
-            return servers.NodeHandle if name == "Node" else getattr(servers, name)  # `Node` is a compatibility alias.
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        name = "NodeHandle" if name == "Node" else name  # `Node` is a compatibility alias.
+        return getattr(import_module(f"hashslot.testing.{_MODULES[name]}"), name)

@@ -23,12 +23,13 @@ from testcontainers.core.network import Network
 from hashslot.testing.connections import BlockingConnectionPool
 from hashslot.testing.endpoints import ClusterEndpoint
 from hashslot.testing.launcher_process import NotStarted
-from hashslot.testing.servers import format_settings, resolve_replica_count
+from hashslot.testing.options import SYNC_SETTINGS, format_arguments, format_settings, resolve_replica_count
 
 if TYPE_CHECKING:
     from typing import Self
 
 _FIRST_PORT = 7000
+_CONTROL_PORT = _FIRST_PORT - 1
 _START_TIMEOUT_S = 60.0
 _LOG_TAIL_LINES = 5
 
@@ -44,6 +45,9 @@ class HashslotClusterContainer(ClusterEndpoint, DockerContainer):
             By default one container runs all nodes.
         password: The `requirepass` of all nodes, or "" for none.
         settings: redis.conf settings for all nodes, such as `{"cluster-node-timeout": 1000}`.
+        sync: Whether replication is synchronous. Short for the setting `sync-eligible yes`.
+        rehearse: Whether to publish the control port, which takes the REHEARSE commands for faults, the clock and the
+            reset. Not available with `apart`.
         network: The Docker network to join. With `apart`, one is created if none is given.
         **more: `DockerContainer` arguments, applied to every container. `name` applies only to the first.
 
@@ -62,6 +66,8 @@ class HashslotClusterContainer(ClusterEndpoint, DockerContainer):
         apart: bool = False,
         password: str = "",
         settings: Mapping[str, object] | None = None,
+        sync: bool = False,
+        rehearse: bool = False,
         network: Network | None = None,
         **more: Any,
     ) -> None:
@@ -71,6 +77,8 @@ class HashslotClusterContainer(ClusterEndpoint, DockerContainer):
         `settings` are redis.conf settings for all nodes, and `network` is the Docker network to join. `more` is passed
         to `DockerContainer`.
         """
+        if apart and rehearse:
+            raise ValueError("`rehearse` needs all nodes in one container. With `apart`, stop or pause the containers.")
         if apart:
             more["hostname"] = "node-0"
         super().__init__(image, network=network, **more)
@@ -82,13 +90,14 @@ class HashslotClusterContainer(ClusterEndpoint, DockerContainer):
         self._owned_network: Network | None = None
         self._ports = range(_FIRST_PORT, _FIRST_PORT + nodes)
         replica_count = resolve_replica_count(nodes, replicas)
-        arguments = [
-            argument for name, value in format_settings(settings or {}).items() for argument in (f"--{name}", value)
-        ]
+        arguments = format_arguments(format_settings({**(SYNC_SETTINGS if sync else {}), **(settings or {})}))
+        self._rehearse = rehearse
+        self.control_address: tuple[str, int] | None = None
+        """The host and port of the control port. Set by `start` with `rehearse`."""
         self.with_env("HASHSLOT_PASSWORD", password)
         if not apart:
-            self.with_exposed_ports(*self._ports).with_command(
-                ["--nodes", str(nodes), "--replicas", str(replica_count), *arguments]
+            self.with_exposed_ports(*self._ports, *[_CONTROL_PORT] * rehearse).with_command(
+                ["--nodes", str(nodes), "--replicas", str(replica_count), *["--rehearse"] * rehearse, *arguments]
             )
             return
         if network is None:
@@ -125,6 +134,8 @@ class HashslotClusterContainer(ClusterEndpoint, DockerContainer):
                 self.containers * (len(self._ports) // len(self.containers)), self._ports, strict=True
             )
         ]
+        if self._rehearse:
+            self.control_address = self.addresses[0][0], self.get_exposed_port(_CONTROL_PORT)
         self._announce_addresses()
         return self
 
@@ -175,10 +186,13 @@ class HashslotClusterContainer(ClusterEndpoint, DockerContainer):
 
         Returns why the cluster is not usable yet, or "" if it is.
         """
+        control = [] if self.control_address is None else [self.control_address]
         try:
+            connections.execute(control, ["PING"])  # It answers once it has recorded the initial settings.
             for host, port in self.addresses:
                 announced = ["cluster-announce-client-ipv4", host, "cluster-announce-client-port", port]
                 connections.execute([(host, port)], ["CONFIG", "SET", *announced])
+            connections.execute(control, ["REHEARSE", "KEEP"])  # The addresses must survive resets and restarts.
             replies = connections.execute(self.addresses, ["CLUSTER", "SLOTS"], ["CLUSTER", "INFO"])
         except OSError as error:
             return f"A node is not responding ({error})"

@@ -12,9 +12,9 @@ from __future__ import annotations
 
 import functools
 import inspect
+import os
 import re
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, TypeVar
 from weakref import WeakKeyDictionary
@@ -24,17 +24,30 @@ import pytest
 if TYPE_CHECKING:
     from hashslot.testing.cluster import Cluster
     from hashslot.testing.external import ExternalCluster
-    from hashslot.testing.servers import DataLoader, ManagedServers, Server
+    from hashslot.testing.isolation import SessionServers
+    from hashslot.testing.sentinel import SentinelGroup
+    from hashslot.testing.servers import ManagedServers, Server
+    from hashslot.testing.state import DataLoader
 
 ServersT = TypeVar("ServersT", bound="ManagedServers")
 
+_COMMON_OPTIONS = {
+    "password": "Password that clients need.",
+    "tls": "Use TLS, with generated certificates.",
+    "load": "Function that receives a client and writes the initial data, as package.module:name.",
+    "settings": "A redis.conf setting for all nodes, such as 'maxclients 100'. Repeatable.",
+}
 OPTIONS = {
+    "redis": {
+        "follow_time": "Make the servers' clock follow freezegun and time-machine.",
+        "no_isolation": "Reset a server only for tests that use one of its client fixtures.",
+    },
     "redis_cluster": {
         "nodes": "Number of cluster nodes.  [default: 6]",
         "replicas": "Replicas per primary.  [default: 1 with six or more nodes, otherwise 0]",
         "port": "Port of the first node.  [default: free ports]",
-        "load": "Function that receives a client and writes the initial data, as package.module:name.",
-        "settings": "A redis.conf setting for all nodes, such as 'maxclients 100'. Repeatable.",
+        "sync": "Use synchronous replication (sync-eligible yes).",
+        **_COMMON_OPTIONS,
     },
     "redis_cluster_noproc": {
         "host": "Host of any node of an existing cluster.  [default: 127.0.0.1]",
@@ -42,40 +55,61 @@ OPTIONS = {
         "password": "Password of the existing cluster.",
         "load": "Function that receives a client and writes data before each test, as package.module:name.",
     },
-    "redis_node": {
-        "port": "Port of the standalone server.  [default: a free port]",
-        "load": "Function that receives a client and writes the initial data, as package.module:name.",
-        "settings": "A redis.conf setting for the server, such as 'maxclients 100'. Repeatable.",
+    "redis_node": {"port": "Port of the standalone server.  [default: a free port]", **_COMMON_OPTIONS},
+    "redis_sentinel": {
+        "replicas": "Number of replicas.  [default: 2]",
+        "port": "Port of the first Sentinel endpoint.  [default: free ports]",
+        **_COMMON_OPTIONS,
     },
 }
-"""Help text of each option, by fixture. `nodes` becomes `--redis-cluster-nodes 9` and `redis_cluster_nodes = 9`."""
+"""Help text of each option, by fixture. `nodes` becomes `--hashslot-cluster-nodes 9` and `hashslot_cluster_nodes = 9`."""
+SWITCHES = ("tls", "sync", "follow_time", "no_isolation")
+"""The options that are on or off."""
+RELEASED_OPTIONS = {
+    "redis_cluster": ("nodes", "replicas", "port", "load", "settings"),
+    "redis_cluster_noproc": ("host", "port", "password", "load"),
+    "redis_node": ("port", "load", "settings"),
+}
+"""The options that earlier versions had, as `--redis-cluster-nodes 9` and `redis_cluster_nodes = 9`."""
+OWN_RELEASED_OPTIONS: WeakKeyDictionary[pytest.Config, set[tuple[str, str]]] = WeakKeyDictionary()
+"""For each pytest session, those of them that the plugin has registered. The others belong to the project."""
+SESSIONS: WeakKeyDictionary[pytest.Config, SessionServers] = WeakKeyDictionary()
+"""The servers of each pytest session that has used one of these fixtures."""
+
+
+def get_option_name(fixture: str, name: str) -> str:
+    """Return the ini name of the option `name` of `fixture`, a key of `OPTIONS`."""
+    return f"hashslot{fixture.removeprefix('redis')}_{name}"
 
 
 def _resolve_options(config: pytest.Config, fixture: str, **options: Any) -> dict[str, Any]:
-    """Return the keyword arguments for the cluster or server that the pytest fixture named `fixture` uses.
+    """Return the keyword arguments for the servers of `fixture`, a key of `OPTIONS`.
 
-    Each of `options` that is None is looked up as `<fixture>_<option>` on pytest's command line, then in the ini file,
-    and left out if it is still unset. The entries of the `settings` option become keyword arguments too.
+    Each of `options` that is None is looked up on pytest's command line, then in the ini file, and left out if it is
+    still unset.
 
     Raises: pytest.UsageError if a value is invalid.
     """
+    own = OWN_RELEASED_OPTIONS.get(config, set())
     for name, value in options.items():
-        for source in (config.getoption, config.getini):
-            if value in (None, []):
-                value = source(f"{fixture}_{name}")
+        source = current = get_option_name(fixture, name)
+        released = f"{fixture}_{name}"
+        for kind, read in (("flag", config.getoption), ("ini", config.getini)):
+            for candidate in (current, released) if (kind, released) in own else (current,):
+                if value is None or value == [] or (value == "" and options[name] is None):
+                    source, value = candidate, read(candidate)
         try:
             options[name] = _parse_option(name, value)
         except ValueError as error:
-            raise pytest.UsageError(f"{fixture}_{name}: {error}") from None
-    settings = options.pop("settings", None) or {}
-    return {name: value for name, value in options.items() if value not in (None, "")} | dict(settings)
+            raise pytest.UsageError(f"{source}: {error}") from None
+    return {name: value for name, value in options.items() if value not in (None, "")}
 
 
 def _parse_option(name: str, value: Any) -> Any:
     """Parse the command-line or ini `value` of the fixture option `name`, and return the result.
 
-    "nodes", "replicas" and "port" become integers, "load" the function that "module:function" names, and "settings" a
-    dict. Other options, and values that are already parsed, are returned unchanged.
+    "nodes", "replicas" and "port" become integers, `SWITCHES` booleans, "load" the function that "module:function"
+    names, and "settings" a dict. Other options, and values that are already parsed, are returned unchanged.
 
     Raises: ValueError if the text is invalid.
     """
@@ -88,6 +122,10 @@ def _parse_option(name: str, value: Any) -> Any:
         if not text.isdecimal():
             raise ValueError(f"{text!r} is not a number")
         return int(text)
+    if name in SWITCHES:
+        if text.lower() not in ("true", "yes", "1", "false", "no", "0"):
+            raise ValueError(f"{text!r} is not true or false")
+        return text.lower() in ("true", "yes", "1")
     if name == "load":
         module, _, function = text.partition(":")
         if not function:
@@ -116,32 +154,34 @@ def redis_cluster_proc(
     port: int | None = None,
     load: DataLoader | None = None,
     settings: Mapping[str, object] | None = None,
+    *,
+    password: str | None = None,
+    tls: bool | None = None,
+    sync: bool | None = None,
+    follow_time: bool | None = None,
+    **more: object,
 ) -> Any:
-    """Create a session-scoped fixture that yields a running `hashslot.Cluster`.
+    """Create a session-scoped fixture that yields a running `hashslot.Cluster`, which is reset before each test.
 
-    Failures injected by a test are undone before the next test starts.
+    The arguments are those of `Cluster`.
 
-    Args:
-        nodes: The total number of nodes (default 6).
-        replicas: The number of replicas per primary (default 1 with six or more nodes, otherwise 0).
-        port: The first node's port (default: free ports).
-        load: A function that receives a client and writes the initial data. It is called once.
-        settings: redis.conf settings for all nodes.
+    Raises: TypeError for an unknown option.
 
     Example:
         shop_proc = factories.redis_cluster_proc(nodes=3, settings={"maxclients": 100})
     """
+    _check_setting_names(redis_cluster_proc, settings, more)
 
     @pytest.fixture(scope="session")
     def process(request: pytest.FixtureRequest) -> Iterator[Cluster]:
-        """A running hashslot.Cluster: its nodes, ports and URL, client factories, and failure injection."""
+        """A running hashslot.Cluster: its nodes, ports and URL, client factories, clock and failure injection."""
         from hashslot.testing.cluster import Cluster
 
         options = _resolve_options(
-            request.config, "redis_cluster", nodes=nodes, replicas=replicas, port=port, load=load, settings=settings
-        )
-        with _run_and_track(Cluster(**options)) as cluster:
-            yield cluster
+            request.config, "redis_cluster", nodes=nodes, replicas=replicas, port=port, load=load, settings=settings,
+            password=password, tls=tls, sync=sync,
+        )  # fmt: skip
+        yield from _run_servers(request, Cluster, follow_time, options | more)
 
     return process
 
@@ -151,7 +191,7 @@ def redis_cluster_noproc(
 ) -> Any:
     """Create a session-scoped fixture for a cluster that is already running, to be passed by name to `redis_cluster`.
 
-    Client fixtures built on it run FLUSHALL before each test, so never point it at data that you want to keep.
+    Client fixtures built on it run FLUSHALL once before each test, so never point it at data that you want to keep.
 
     Args:
         host: The address of any node (default 127.0.0.1).
@@ -180,33 +220,83 @@ def redis_cluster_noproc(
 
 
 def redis_node_proc(
-    port: int | None = None, load: DataLoader | None = None, settings: Mapping[str, object] | None = None
+    port: int | None = None,
+    load: DataLoader | None = None,
+    settings: Mapping[str, object] | None = None,
+    *,
+    password: str | None = None,
+    tls: bool | None = None,
+    unixsocket: str | os.PathLike[str] | bool = False,
+    follow_time: bool | None = None,
+    **more: object,
 ) -> Any:
-    """Create a session-scoped fixture that yields a running `hashslot.Server`.
+    """Create a session-scoped fixture that yields a running `hashslot.Server`, which is reset before each test.
 
-    Args:
-        port: The server's port (default: a free port).
-        load: A function that receives a client and writes the initial data. It is called once.
-        settings: redis.conf settings for the server.
+    The arguments are those of `Server`.
+
+    Raises: TypeError for an unknown option.
 
     Example:
         cache_proc = factories.redis_node_proc(settings={"maxmemory": "100mb"})
     """
+    _check_setting_names(redis_node_proc, settings, more)
 
     @pytest.fixture(scope="session")
     def process(request: pytest.FixtureRequest) -> Iterator[Server]:
-        """A running standalone hashslot.Server."""
+        """A running standalone hashslot.Server: its port and URL, client factories, clock and failure injection."""
         from hashslot.testing.servers import Server
 
-        options = _resolve_options(request.config, "redis_node", port=port, load=load, settings=settings)
-        with _run_and_track(Server(**options)) as server:
-            yield server
+        options = _resolve_options(
+            request.config, "redis_node", port=port, load=load, settings=settings, password=password, tls=tls
+        )
+        yield from _run_servers(request, Server, follow_time, options | more | {"unixsocket": unixsocket})
+
+    return process
+
+
+def redis_sentinel_proc(
+    *,
+    replicas: int | None = None,
+    sentinels: int = 3,
+    service_name: str = "mymaster",
+    sentinel_port: int | None = None,
+    sentinel_password: str | None = None,
+    load: DataLoader | None = None,
+    settings: Mapping[str, object] | None = None,
+    password: str | None = None,
+    tls: bool | None = None,
+    follow_time: bool | None = None,
+    **more: object,
+) -> Any:
+    """Create a session-scoped fixture that yields a running `hashslot.SentinelGroup`, which is reset before each test.
+
+    The arguments are those of `SentinelGroup`.
+
+    Raises: TypeError for an unknown option.
+
+    Example:
+        guarded_proc = factories.redis_sentinel_proc(password="secret", sentinel_password="")
+    """
+    _check_setting_names(redis_sentinel_proc, settings, more)
+
+    @pytest.fixture(scope="session")
+    def process(request: pytest.FixtureRequest) -> Iterator[SentinelGroup]:
+        """A running hashslot.SentinelGroup: a primary, its replicas, and endpoints for Sentinel clients."""
+        from hashslot.testing.sentinel import SentinelGroup
+
+        options = _resolve_options(
+            request.config, "redis_sentinel", replicas=replicas, port=sentinel_port, load=load, settings=settings,
+            password=password, tls=tls,
+        )  # fmt: skip
+        options["sentinel_port"] = options.pop("port", 0)
+        options |= {"sentinels": sentinels, "service_name": service_name, "sentinel_password": sentinel_password}
+        yield from _run_servers(request, SentinelGroup, follow_time, options | more)
 
     return process
 
 
 def redis_cluster(process: str = "redis_cluster_proc", **client: Any) -> Any:
-    """Create a fixture that resets a cluster before each test and returns a `redis.RedisCluster` for it.
+    """Create a fixture that returns a new `redis.RedisCluster` for a cluster that has been reset.
 
     Args:
         process: The name of a fixture created by `redis_cluster_proc` or `redis_cluster_noproc`.
@@ -229,7 +319,7 @@ def redis_cluster_async(process: str = "redis_cluster_proc", **client: Any) -> A
 
 
 def redis_node(process: str = "redis_node_proc", **client: Any) -> Any:
-    """Create a fixture that resets a standalone server before each test and returns a `redis.Redis` for it.
+    """Create a fixture that returns a new `redis.Redis` for a standalone server that has been reset.
 
     Args:
         process: The name of a fixture created by `redis_node_proc`.
@@ -248,37 +338,45 @@ def redis_node_async(process: str = "redis_node_proc", **client: Any) -> Any:
     )
 
 
-def _make_client_fixture(process: str, options: dict[str, Any], doc: str) -> Any:
-    """Create a fixture that resets the servers of the fixture named `process` and returns a client built with `options`.
+def redis_sentinel(process: str = "redis_sentinel_proc", **client: Any) -> Any:
+    """Create a fixture that returns a new `redis.Sentinel` for a group that has been reset.
 
-    The client is reused between tests until the nodes restart. `doc` is shown by `pytest --fixtures`.
+    Args:
+        process: The name of a fixture created by `redis_sentinel_proc`.
+        **client: Keyword arguments for the clients that `master_for` and `slave_for` return.
     """
-    clients: WeakKeyDictionary[Any, tuple[int, Any]] = WeakKeyDictionary()
+    return _make_client_fixture(process, client, "A redis.Sentinel for a primary and replicas, reset before each test.")
 
-    def client(request: pytest.FixtureRequest) -> Any:
-        servers = request.getfixturevalue(process)
-        servers.reset()
-        start_count, cached_client = clients.get(servers, (0, None))
-        if start_count != servers.starts:  # Reconnecting for every test would take longer than the reset itself.
-            cached_client = servers.get_client(**options)
-            clients[servers] = servers.starts, cached_client
-            servers.closing.callback(cached_client.close)
-        return cached_client
+
+def redis_sentinel_async(process: str = "redis_sentinel_proc", **client: Any) -> Any:
+    """Like `redis_sentinel`, but the fixture returns a `redis.asyncio.Sentinel`, which is closed when the test ends."""
+    return _make_async_client_fixture(
+        process, client, "A redis.asyncio.Sentinel for a primary and replicas, reset before each test."
+    )
+
+
+def _make_client_fixture(process: str, options: dict[str, Any], doc: str) -> Any:
+    """Create a fixture that returns a new client, built with `options`, for the servers of the fixture named `process`.
+
+    `doc` is shown by `pytest --fixtures`.
+    """
+
+    def client(request: pytest.FixtureRequest) -> Iterator[Any]:
+        from hashslot.testing.endpoints import close_client
+
+        new_client = _get_clean_servers(request, process).get_client(**options)
+        yield new_client
+        close_client(new_client)
 
     client.__doc__ = doc
     return pytest.fixture(client)
 
 
 def _make_async_client_fixture(process: str, options: dict[str, Any], doc: str) -> Any:
-    """Create a fixture that resets the servers of the fixture named `process` and returns a new asyncio client.
-
-    `options` go to the client. `doc` is shown by `pytest --fixtures`.
-    """
+    """Like `_make_client_fixture`, for an asyncio client."""
 
     def client(request: pytest.FixtureRequest) -> Any:
-        servers = request.getfixturevalue(process)
-        servers.reset()
-        async_client = servers.get_async_client(**options)
+        async_client = _get_clean_servers(request, process).get_async_client(**options)
         if inspect.iscoroutinefunction(request.node.obj):
             request.node.obj = _close_client_after(request.node.obj, async_client)
         return async_client
@@ -296,38 +394,61 @@ def _close_client_after(test: Callable[..., Any], client: Any) -> Callable[..., 
     @functools.wraps(test)
     async def run(*args: Any, **kwargs: Any) -> Any:
         """Await the wrapped test and return its result, closing the Redis client even if the test fails."""
+        from hashslot.testing.endpoints import close_async_client
+
         try:
             return await test(*args, **kwargs)
         finally:
-            await client.aclose()
+            await close_async_client(client)
 
     return run
 
 
-# Cleanup after each test ----------------------------------------------------------------------------------------------
-
-_RUNNING: list[ManagedServers] = []
+# The servers of a session ---------------------------------------------------------------------------------------------
 
 
-@contextmanager
-def _run_and_track(servers: ServersT) -> Iterator[ServersT]:
-    """Start `servers` (a cluster or a single server), yield it, and stop it when the context ends.
+def _check_setting_names(
+    factory: Callable[..., Any], settings: Mapping[str, object] | None, more: Mapping[str, Any]
+) -> None:
+    """Check that the names in `settings` and `more`, which were passed to `factory`, are node settings.
 
-    Meanwhile it is registered with `reset_disturbed_servers`, which undoes injected failures after each test.
+    Raises: TypeError for an unknown name.
     """
-    with servers:
-        _RUNNING.append(servers)
-        try:
-            yield servers
-        finally:
-            _RUNNING.remove(servers)
+    if settings or more:
+        from hashslot.testing.options import check_setting_names
+
+        check_setting_names([*(settings or ()), *more], factory)
+
+
+def _get_session(config: pytest.Config) -> SessionServers:
+    """Return the servers of the pytest session with `config`."""
+    from hashslot.testing.isolation import SessionServers
+
+    if config not in SESSIONS:
+        SESSIONS[config] = SessionServers(not _resolve_options(config, "redis", no_isolation=None).get("no_isolation"))
+    return SESSIONS[config]
+
+
+def _run_servers(
+    request: pytest.FixtureRequest, kind: Callable[..., ServersT], follow_time: bool | None, options: dict[str, Any]
+) -> Iterator[ServersT]:
+    """Start servers of the class `kind` with `options` for the fixture of `request`, yield them, and stop them."""
+    servers = kind(**options, **_resolve_options(request.config, "redis", follow_time=follow_time))
+    with _get_session(request.config).run(servers, request.fixturename or ""):
+        yield servers
+
+
+def _get_clean_servers(request: pytest.FixtureRequest, process: str) -> Any:
+    """Return the value of the fixture named `process`, which has been reset once for the current test."""
+    servers = request.getfixturevalue(process)
+    _get_session(request.config).prepare_for_client(servers)
+    return servers
 
 
 def reset_disturbed_servers() -> None:
     """Reset every running cluster or server in which a test has injected a failure."""
-    for servers in _RUNNING:
-        if servers.is_disturbed:
-            servers.reset()
+    for session in SESSIONS.values():
+        session.reset_disturbed()
 
 
 put_right = reset_disturbed_servers

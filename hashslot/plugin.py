@@ -1,6 +1,14 @@
-"""The pytest plugin: the default fixtures and their options. `hashslot.factories` creates these and custom fixtures."""
+"""The pytest plugin: the default fixtures, their options, and the hooks that isolate tests from each other.
+
+pytest loads this module in every project that has hashslot installed. It must therefore import almost nothing, claim no
+option that a project may define, and do nothing until a fixture starts a server.
+"""
 
 from __future__ import annotations
+
+import os
+from collections.abc import Container, Generator, Iterator
+from typing import Any
 
 import pytest
 
@@ -13,24 +21,126 @@ redis_cluster_async = factories.redis_cluster_async()
 redis_node_proc = factories.redis_node_proc()
 redis_node = factories.redis_node()
 redis_node_async = factories.redis_node_async()
+redis_sentinel_proc = factories.redis_sentinel_proc()
+redis_sentinel = factories.redis_sentinel()
+redis_sentinel_async = factories.redis_sentinel_async()
+
+_GROUP = ("hashslot", "Redis servers and clusters for tests (hashslot)")
+
+
+# Options --------------------------------------------------------------------------------------------------------------
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Register each fixture option as a command-line flag and as an ini setting."""
-    group = parser.getgroup("hashslot", "Redis clusters for tests (hashslot)")
+    """Register each fixture option as a `--hashslot-*` flag and as a `hashslot_*` ini setting."""
     for fixture, options in factories.OPTIONS.items():
         for name, help_text in options.items():
-            dest, is_repeatable = f"{fixture}_{name}", name == "settings"
-            flag = f"--{dest.removesuffix('s') if is_repeatable else dest}".replace("_", "-")
-            group.addoption(flag, dest=dest, action="append" if is_repeatable else "store", help=help_text)
-            if is_repeatable:
-                parser.addini(dest, help_text, type="linelist")
-            else:
-                parser.addini(dest, help_text)
+            dest = factories.get_option_name(fixture, name)
+            _add_flag(parser, dest, name, help_text)
+            _add_ini(parser, dest, name, help_text)
 
 
-@pytest.hookimpl(trylast=True)
-def pytest_runtest_teardown(nextitem: pytest.Item | None) -> None:
-    """Undo injected failures after a test's fixtures are torn down, so that the next test gets a healthy cluster."""
-    if nextitem is not None:
-        factories.reset_disturbed_servers()
+def add_released_options(parser: pytest.Parser, given_flags: Container[str] | None) -> set[tuple[str, str]]:
+    """Register the `--redis-*` flags and `redis_*` ini settings of earlier versions that the project has not defined.
+
+    Only the flags in `given_flags` are registered, unless it is None. A conftest.py that pytest loads later can
+    therefore still define any other. Returns ("flag", name) or ("ini", name) for each that was registered.
+    """
+    # pytest has no public way to list the registered options.
+    defined = {flag for group in (*parser._groups, parser._anonymous) for option in group.options for flag in option.names()}
+    own = set()
+    for dest, name in _list_released_options():
+        help_text, flag = f"Alias of {dest.replace('redis', 'hashslot')}.", _format_flag(dest)
+        if flag not in defined and (given_flags is None or flag in given_flags):
+            _add_flag(parser, dest, name, help_text)
+            own.add(("flag", dest))
+        if dest not in parser._inidict:
+            _add_ini(parser, dest, name, help_text)
+            own.add(("ini", dest))
+    return own
+
+
+def _list_released_options() -> Iterator[tuple[str, str]]:
+    """Yield the ini name of each option of earlier versions, with the name of the factory's argument."""
+    for fixture, names in factories.RELEASED_OPTIONS.items():
+        yield from ((f"{fixture}_{name}", name) for name in names)
+
+
+def _format_flag(dest: str) -> str:
+    """Return the command-line flag for the ini setting `dest`. The repeatable one is in the singular."""
+    return "--" + dest.replace("_settings", "_setting").replace("_", "-")
+
+
+def _add_flag(parser: pytest.Parser, dest: str, name: str, help_text: str) -> None:
+    """Register the flag that sets the factories' argument `name`."""
+    action = "append" if name == "settings" else "store_true" if name in factories.SWITCHES else "store"
+    parser.getgroup(*_GROUP).addoption(_format_flag(dest), dest=dest, action=action, default=None, help=help_text)
+
+
+def _add_ini(parser: pytest.Parser, dest: str, name: str, help_text: str) -> None:
+    """Register the ini setting that sets the factories' argument `name`."""
+    if name == "settings":
+        parser.addini(dest, help_text, type="linelist")
+    else:
+        parser.addini(dest, help_text)
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_load_initial_conftests(early_config: pytest.Config, parser: pytest.Parser, args: list[str]) -> Iterator[None]:
+    """Register the released options after the project's conftest.py files have defined theirs."""
+    # So far, pytest has taken the value of an unknown flag for a path, which would hide the conftest.py of `testpaths`.
+    released = {_format_flag(dest) for dest, _ in _list_released_options()}
+    paths = early_config.known_args_namespace.file_or_dir
+    for flag, value in zip(args, args[1:], strict=False):  # noqa: RUF007
+        if flag in released and value in paths and not os.path.exists(value.partition("::")[0]):
+            paths.remove(value)
+    yield
+    given_flags = {argument.partition("=")[0] for argument in args}
+    factories.OWN_RELEASED_OPTIONS[early_config] = add_released_options(parser, given_flags)
+
+
+def pytest_plugin_registered(plugin: object, manager: pytest.PytestPluginManager) -> None:
+    """Register the released options if a conftest.py has loaded this plugin, when the hook above comes too late."""
+    if getattr(plugin, "__name__", "") == __name__ and any(
+        name.endswith("conftest.py") for name, _ in manager.list_name_plugin()
+    ):
+        config: Any = manager.get_plugin("pytestconfig")
+        factories.OWN_RELEASED_OPTIONS[config] = add_released_options(config._parser, None)
+
+
+# Isolation and reports ------------------------------------------------------------------------------------------------
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """Reset the running servers before any of the test's fixtures is set up."""
+    if session := factories.SESSIONS.get(item.config):
+        session.reset_all()
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_fixture_setup(fixturedef: Any, request: pytest.FixtureRequest) -> Generator[None, Any, None]:
+    """Keep what a session, package, module or class fixture writes to the servers, for as long as that fixture lasts."""
+    is_wide, before = fixturedef.scope != "function", {}
+    if session := factories.SESSIONS.get(request.config):
+        session.reset_all()
+        before = session.read_changes() if is_wide else {}
+    outcome = yield
+    if is_wide and outcome.excinfo is None and (session := factories.SESSIONS.get(request.config)):
+        session.keep_changes(before, request)
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> Iterator[None]:
+    """Note that the servers need a reset, after the test's fixtures have been torn down."""
+    yield
+    if session := factories.SESSIONS.get(item.config):
+        session.end_test(is_last=nextitem is None)
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
+    """Add the injected faults and the nodes' last log lines to the report of a failed test."""
+    report = (yield).get_result()
+    if report.failed and (session := factories.SESSIONS.get(item.config)):
+        report.sections.extend(session.list_report_sections(getattr(item, "fixturenames", ())))

@@ -1,16 +1,10 @@
-"""Compatibility aliases for the names that moved to `hashslot.testing.servers`."""
+"""Compatibility aliases for the names that moved to `hashslot.testing`."""
 
 from hashslot.testing.launcher_process import NotStarted
-from hashslot.testing.servers import (
-    DataLoader,
-    InjectedFault,
-    Key,
-    ManagedServers,
-    NodeHandle,
-    Server,
-    format_settings,
-    resolve_replica_count,
-)
+from hashslot.testing.options import format_settings, resolve_replica_count
+from hashslot.testing.processes import Key, NodeHandle
+from hashslot.testing.servers import ManagedServers, Server
+from hashslot.testing.state import DataLoader, InjectedFault
 
 Answer = InjectedFault
 Fill = DataLoader

@@ -17,12 +17,14 @@ import select
 import shutil
 import signal
 import sys
-from collections.abc import Iterator
+import time
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
 from hashslot.cli.children import LOG_FILE, format_node_command
 from hashslot.cli.launcher import Launcher, LaunchError, LaunchOptions, StartInterrupted
+from hashslot.cli.tls_setup import get_client_files
 
 _START_ATTEMPTS = 3
 """Another process may take a free port before the node binds it."""
@@ -49,10 +51,10 @@ def main() -> None:
         _send_reply(error=str(error))
         return
     try:
-        _send_reply(nodes=_describe_nodes(launcher))
+        _send_reply(**_describe_cluster(launcher))
         for command in _read_commands(launcher):
             try:
-                _send_reply(**_execute_command(launcher, **command))
+                _send_reply(**execute_command(launcher, **command))
             except LaunchError as error:
                 _send_reply(error=str(error))
     except (StartInterrupted, BrokenPipeError):
@@ -94,12 +96,19 @@ def _send_reply(**fields: Any) -> None:
     print(json.dumps(fields), flush=True)
 
 
-def _describe_nodes(launcher: Launcher) -> list[dict[str, Any]]:
-    """Return one JSON-ready dict per node of `launcher`, with the keys "id", "host", "port" and "pid"."""
-    return [
-        {"id": child.id, "host": child.address.ip, "port": child.address.port, "pid": child.pid}
-        for child in launcher.children
-    ]
+def _describe_cluster(launcher: Launcher) -> dict[str, Any]:
+    """Return the fields that every reply has: the nodes, their logs, the directory, the TLS files and the time."""
+    return {
+        "nodes": [
+            {"id": child.id, "host": child.address.ip, "port": child.address.port, "pid": child.pid}
+            for child in launcher.children
+        ],
+        "logs": [child.log_path for child in launcher.children],
+        "directory": str(launcher.directory),
+        "persistent": launcher.is_persistent,
+        "tls": get_client_files(launcher.settings),
+        "time_ms": time.time_ns() // 1_000_000,
+    }
 
 
 def _read_commands(launcher: Launcher) -> Iterator[dict[str, Any]]:
@@ -113,12 +122,12 @@ def _read_commands(launcher: Launcher) -> Iterator[dict[str, Any]]:
         yield json.loads(line)
 
 
-def _execute_command(launcher: Launcher, do: str, node: int = 0) -> dict[str, Any]:
+def execute_command(launcher: Launcher, do: str, node: int = 0, options: Sequence[str] = ()) -> dict[str, Any]:
     """Execute the control command `do` on the node with index `node`, and return the fields of the JSON reply.
 
-    The commands are "add", "kill", "start", "stop" (SIGSTOP), "continue", "keep" (copy every node's RDB file to
-    kept.rdb) and "renew" (restart all nodes from those copies). The reply has "nodes", the list of all nodes, and
-    "command", the command line of a node that was added or started.
+    The commands are "add", "kill", "start" (with the additional arguments `options`), "stop" (SIGSTOP), "continue",
+    "status" (notice nodes that have exited), "keep" (copy every node's RDB file to kept.rdb) and "renew" (restart all
+    nodes from those copies). The reply also has "command", the command line of a node that was added or started.
 
     Raises: LaunchError if the command is unknown or fails.
     """
@@ -129,12 +138,15 @@ def _execute_command(launcher: Launcher, do: str, node: int = 0) -> dict[str, An
     elif do == "kill":
         launcher.kill_node(child)
     elif do == "start":
-        launcher.start_node(child)
+        launcher.start_node(child, options)
         command = format_node_command(launcher.build_node_arguments(child))
     elif do in ("stop", "continue"):
         if os.name != "posix":
-            raise LaunchError("This system cannot suspend a process. Partition the node instead (cut_off).")
+            raise LaunchError("This system cannot suspend a process. Partition the node instead (partition).")
         launcher.signal_node(child, signal.SIGSTOP if do == "stop" else signal.SIGCONT)
+    elif do == "status":
+        for member in launcher.children:
+            member.check_exited()
     elif do == "keep":
         for member in launcher.children:
             _mirror_file(member.directory / _RDB_FILE, member.directory / _BASELINE_RDB_FILE)
@@ -146,7 +158,7 @@ def _execute_command(launcher: Launcher, do: str, node: int = 0) -> dict[str, An
         launcher.wait_until_usable(_print_progress)
     else:
         raise LaunchError(f"Unknown control command {do!r}.")
-    return {"nodes": _describe_nodes(launcher), "command": command}
+    return {**_describe_cluster(launcher), "command": command}
 
 
 def _reset_node_directory(directory: Path) -> None:

@@ -10,12 +10,13 @@ from __future__ import annotations
 import gc
 import os
 import random
+import shutil
 import signal
 import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import IO, TYPE_CHECKING
@@ -33,6 +34,7 @@ from hashslot.cluster.nodes_conf import format_nodes_conf
 from hashslot.cluster.topology import PlannedNode, TopologyError, build_saved_state, plan_topology
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, NodeId
 from hashslot.node.engine.choice import NATIVE
+from hashslot.node.engine.rehearse_dir import DIRECTORY_NAME as REHEARSE_DIR
 from hashslot.node.persistence.files import LockHeldError, acquire_lock, fsync_directory, write_atomically
 from hashslot.node.runtime.process import EXIT_ON_STDIN_EOF_VARIABLE, read_config, run_node
 from hashslot.node.runtime.subprocesses import IMPORT_ROOT, build_hashslot_command, build_node_command
@@ -51,6 +53,8 @@ _RESTART_PAUSE_S = 1.0
 _PER_NODE_OPTIONS = {"cluster-enabled", "cluster-config-file", "cluster-port", "daemonize", "pidfile", "unixsocket"}
 _PER_NODE_OPTIONS |= {"replicaof", "slaveof", "tls-port"}
 """Node options that the launcher sets itself, or that cannot be shared by several nodes."""
+_SINGLE_NODE_OPTIONS = {"unixsocket"}
+"""Those of them that are allowed if there is only one node."""
 
 
 class StartInterrupted(Exception):
@@ -103,6 +107,23 @@ class Launcher(NodeSupervisor):
         self._planned: list[PlannedNode] = []
         """The initial topology. Empty for a cluster that was loaded from its directory."""
         self._free_ports: ports.PortReservation | None = None
+        self.serve_control_port: Callable[[float], None] | None = None
+        """Serves the control port for up to the given time, if there is one. The launcher then outlives its nodes."""
+
+    @property
+    def manifest(self) -> ClusterManifest:
+        """The cluster's size, first port, address and options."""
+        return self._manifest
+
+    @property
+    def is_persistent(self) -> bool:
+        """Whether the cluster's directory outlives it."""
+        return not self._temporary
+
+    @property
+    def is_clustered(self) -> bool:
+        """Whether the nodes run in cluster mode."""
+        return self._requested.clustered
 
     @property
     def nodes(self) -> tuple[SupervisedProcess, ...]:
@@ -136,6 +157,9 @@ class Launcher(NodeSupervisor):
         self._set_up_tls()
         if not self._temporary:
             cluster_dir.write_manifest(self.directory, self._manifest)
+        if self.settings.enable_rehearse_command:
+            shutil.rmtree(self.directory / REHEARSE_DIR, ignore_errors=True)  # The clock of an earlier run must not apply.
+            (self.directory / REHEARSE_DIR).mkdir()
         return notices
 
     def _merge_manifest(self, stored: ClusterManifest) -> ClusterManifest:
@@ -167,10 +191,11 @@ class Launcher(NodeSupervisor):
         """
         options = self._manifest.options
         names = {argument.removeprefix("--").partition(" ")[0].lower() for argument in options if argument[:2] == "--"}
-        if rejected := sorted(names & _PER_NODE_OPTIONS):
-            reason = (
-                "it runs in the foreground only" if rejected[0] == "daemonize" else "the nodes cannot share this setting"
-            )
+        allowed = _SINGLE_NODE_OPTIONS if max(self._manifest.nodes, self._requested.nodes or 0) == 1 else set()
+        if rejected := sorted(names & _PER_NODE_OPTIONS - allowed):
+            if rejected[0] == "daemonize":
+                raise LaunchError("--daemonize is not supported by `hashslot up`. Use --detach to run in the background.")
+            reason = "the nodes cannot share this setting"
             raise LaunchError(f"--{rejected[0]} is not supported by `hashslot up`: {reason}. Remove the option.")
         try:
             return read_config([*_format_options(self._get_tls_options()), *options])
@@ -307,7 +332,7 @@ class Launcher(NodeSupervisor):
     def _check_ports(self) -> None:
         """Raise LaunchError if a node's client port or bus port cannot be bound."""
         for child in self.children:
-            if problem := ports.find_bind_problem(child.address):
+            if problem := ports.find_bind_problem(child.address, with_bus=self.is_clustered):
                 raise LaunchError(problem)
 
     # Starting nodes ---------------------------------------------------------------------------------------------------
@@ -340,10 +365,10 @@ class Launcher(NodeSupervisor):
                 time.sleep(0.001)
             child.pid = 0
 
-    def start_node(self, child: ChildNode) -> None:
-        """Start `child` unless it is already running."""
+    def start_node(self, child: ChildNode, options: Sequence[str] = ()) -> None:
+        """Start `child`, with the additional arguments `options`, unless it is already running."""
         if not child.pid:
-            self._spawn(child)
+            self._spawn(child, options)
 
     def add_node(self) -> ChildNode:
         """Start and return one more node, which is not yet a member of the cluster.
@@ -373,7 +398,9 @@ class Launcher(NodeSupervisor):
         """Return the `hashslot node` arguments for `child`. The user's options come last and take precedence."""
         port = str(child.address.port)
         options = {
-            **({"port": port} if not self._manifest.tls else {**self._get_tls_options(), "tls-port": port}),
+            **self._get_tls_options(),
+            # With `tls-cluster`, also with the user's own certificates, the node's address is its TLS port.
+            **({"port": "0", "tls-port": port} if self._manifest.tls or self.settings.tls_cluster else {"port": port}),
             "bind": self._manifest.bind,
             "dir": str(child.directory),
             "logfile": LOG_FILE,
@@ -386,6 +413,8 @@ class Launcher(NodeSupervisor):
             }
         if child.address.bus_port != child.address.port + BUS_PORT_OFFSET:
             options["cluster-port"] = str(child.address.bus_port)
+        if self.settings.enable_rehearse_command:
+            options["rehearse-dir"] = str(self.directory / REHEARSE_DIR)
         if self.settings.requirepass and not self.settings.masterauth:
             options["masterauth"] = self.settings.requirepass  # Replicas must authenticate too.
         if self._temporary:
@@ -394,9 +423,9 @@ class Launcher(NodeSupervisor):
             options["appendonly"] = "yes"  # All nodes may be killed at once, so replicas alone cannot preserve writes.
         return _format_options(options) + list(self._manifest.options)
 
-    def _spawn(self, child: ChildNode) -> None:
+    def _spawn(self, child: ChildNode, options: Sequence[str] = ()) -> None:
         """Start the node `child` in a new process and record its PID. Uses fork, or a subprocess where there is no fork."""
-        arguments = self.build_node_arguments(child)
+        arguments = [*self.build_node_arguments(child), *options]
         child.command = format_node_command(arguments)
         if not hasattr(os, "fork"):
             command, environment = build_node_command(arguments)
@@ -464,6 +493,9 @@ class Launcher(NodeSupervisor):
                 last_reported = blocker
                 report(f"Waiting: {blocker}.")
             time.sleep(0.01)
+        for child in self.children:
+            if not child.id and child.name in readiness.statuses:  # A node that has joined chose its own ID.
+                child.id = readiness.statuses[child.name]["id"]
         return readiness.statuses
 
     @property
@@ -516,17 +548,23 @@ class Launcher(NodeSupervisor):
     def supervise(self) -> None:
         """Block and watch the nodes until all have exited or a stop is requested, then shut the cluster down.
 
-        Unless `--restart` is set, this process first execs a small supervisor program to release memory, and the call
-        never returns.
+        Unless it may have to start nodes again, this process first execs a small supervisor program to release memory,
+        and the call never returns.
         """
-        if hasattr(os, "fork") and not self._requested.restart and self._lock is not None:
+        starts_nodes = self._requested.restart or self.serve_control_port is not None
+        if hasattr(os, "fork") and not starts_nodes and self._lock is not None:
             port_descriptors = [] if self._free_ports is None else self._free_ports.file_descriptors
             self.exec_minimal_supervisor(IMPORT_ROOT, [self._alive_writer, self._lock.fileno(), *port_descriptors])
         super().supervise()
 
+    def wait(self, timeout_s: float) -> None:
+        """Pass the time between two checks of the nodes, serving the control port if there is one."""
+        (self.serve_control_port or super().wait)(timeout_s)
+
     def has_live_nodes(self) -> bool:
-        """Return whether any node is running or is about to be restarted."""
-        return super().has_live_nodes() or any(child.restart_at for child in self.children)
+        """Return whether any node is running or may be restarted."""
+        may_restart = self.serve_control_port is not None or any(child.restart_at for child in self.children)
+        return may_restart or super().has_live_nodes()
 
     def poll_nodes(self) -> list[str]:
         """Check once for nodes that have exited, and return messages for the user about exits and restarts.
@@ -542,7 +580,7 @@ class Launcher(NodeSupervisor):
                 child.restart_at = time.monotonic() + _RESTART_PAUSE_S
             if child.restart_at and time.monotonic() >= child.restart_at and not self.stop_requested:
                 child.restart_at = 0.0
-                self._spawn(child)
+                self.start_node(child)
                 messages.append(f"node {child.name} started again (pid {child.pid})")
         return messages
 

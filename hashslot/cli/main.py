@@ -5,15 +5,20 @@ Heavy modules are imported where they are used, because starting a single node n
 
 from __future__ import annotations
 
+import os
 import signal
 import sys
 from importlib import import_module
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any, NoReturn
 
 import click
 
 from hashslot.node.runtime.version import HASHSLOT_VERSION, REDIS_VERSION
+
+if TYPE_CHECKING:
+    from hashslot.cli.launcher import Launcher
+    from hashslot.gossip.ids import Address
 
 _PASS_THROUGH_OPTIONS = {"ignore_unknown_options": True, "allow_extra_args": True}
 _LAZY_COMMANDS = {
@@ -81,6 +86,7 @@ def main() -> None:
 
     \b
       hashslot up                     six nodes on 127.0.0.1:7000-7005: three primaries with one replica each
+      hashslot up --detach            the same in the background, until `hashslot down`
       hashslot up --nodes 1           a one-node cluster that serves all slots
       hashslot node redis.conf        one server, configured like redis-server
       hashslot lab                    watch a cluster in the browser and inject failures
@@ -107,9 +113,19 @@ def main() -> None:
 @click.option("--tls/--no-tls", default=None, help="Use TLS for all connections, with generated certificates.")
 @click.option("--restart", is_flag=True, help="Restart nodes that exit.")
 @click.option("--with-parent", is_flag=True, help="Stop when the parent process exits.")
+@click.option("--sync", is_flag=True, help="Use synchronous replication. Short for --sync-eligible yes.")
+@click.option("--standalone", is_flag=True, help="Start one temporary server that is not in cluster mode.")
+@click.option("--rehearse", is_flag=True, help="For tests: open a control port for faults, the clock and the reset.")
+@click.option(
+    "--control-port",
+    type=click.IntRange(0, 65535),
+    help="The control port, or 0 for a free one. Implies --rehearse.  [default: the port before the first node's]",
+)
+@click.option("--detach", is_flag=True, help="Return when the cluster is ready, and keep it running until `hashslot down`.")
+@click.option("--json", "as_json", is_flag=True, help="Print the addresses as JSON, and all other output to stderr.")
 @click.argument("options", nargs=-1, type=click.UNPROCESSED, metavar="[--NODE-OPTION VALUE]...")
 @click.pass_context
-def up(ctx: click.Context, /, directory: Path | None, options: tuple[str, ...], **launch_options: Any) -> None:
+def up(ctx: click.Context, /, options: tuple[str, ...], detach: bool, as_json: bool, **given: Any) -> None:
     """Start a local cluster and run it until Ctrl-C.
 
     Without --dir, all data is deleted on exit. With --dir, the next start needs only --dir and restores the data, topology
@@ -119,36 +135,78 @@ def up(ctx: click.Context, /, directory: Path | None, options: tuple[str, ...], 
 
         hashslot up --cluster-node-timeout 2000 --requirepass secret
     """
-    from hashslot.cli.launcher import Launcher, LaunchError, LaunchOptions, StartInterrupted
     from hashslot.cli.suggestions import find_invalid_argument
 
-    names = [
-        name.lstrip("-")
-        for parameter in ctx.command.params
-        if isinstance(parameter, click.Option)
-        for name in parameter.opts
-    ]
-    if problem := find_invalid_argument(options, names):
-        click.echo(f"hashslot up: {problem}", err=True)
-        sys.exit(2)
-    launcher = Launcher(LaunchOptions(**launch_options, directory=directory and directory.absolute(), options=list(options)))
+    flags = {parameter.name: parameter for parameter in ctx.command.params if isinstance(parameter, click.Option)}
+    if problem := find_invalid_argument(options, [name.lstrip("-") for flag in flags.values() for name in flag.opts]):
+        _fail("up", problem)
+    if given["standalone"] and (given["directory"] or given["replicas"] or given["nodes"] not in (None, 1)):
+        _fail("up", "--standalone starts one temporary server. For one that keeps its data, use `hashslot node`.")
+    if not detach:
+        _run_cluster(list(options), as_json, **given)
+    elif given["with_parent"]:
+        _fail("up", "--detach cannot be combined with --with-parent. Stop the cluster with `hashslot down`.")
+    else:
+        arguments = [argument for name, value in given.items() for argument in _format_flag(flags[name], value)]
+        _run_detached([*arguments, *options], as_json)
+
+
+def _fail(command: str, problem: str) -> NoReturn:
+    """Print the `problem` of the subcommand `command`, and exit with status 2."""
+    click.echo(f"hashslot {command}: {problem}", err=True)
+    sys.exit(2)
+
+
+def _format_flag(flag: click.Option, value: object) -> list[str]:
+    """Return the command-line arguments that give `flag` the parsed `value`."""
+    if value is None:
+        return []
+    return (flag.opts if value else flag.secondary_opts)[:1] if flag.is_flag else [flag.opts[0], str(value)]
+
+
+def _run_cluster(
+    options: list[str],
+    as_json: bool,
+    *,
+    sync: bool,
+    standalone: bool,
+    rehearse: bool,
+    control_port: int | None,
+    **given: Any,
+) -> None:
+    """Start the cluster of `hashslot up` with the node `options`, print how to reach it, and supervise it."""
+    from hashslot.cli.launcher import Launcher, LaunchError, LaunchOptions, StartInterrupted
+    from hashslot.testing.options import REHEARSE_SETTINGS, SYNC_SETTINGS, format_arguments
+
+    defaults = {**(SYNC_SETTINGS if sync else {}), **(REHEARSE_SETTINGS if rehearse or control_port is not None else {})}
+    given |= {"directory": given["directory"] and given["directory"].absolute(), **({"nodes": 1} if standalone else {})}
+    launcher = Launcher(LaunchOptions(**given, clustered=not standalone, options=[*format_arguments(defaults), *options]))
     for name in ("SIGINT", "SIGTERM", "SIGHUP"):
         if hasattr(signal, name):
             signal.signal(getattr(signal, name), launcher.request_stop)
+    if as_json:  # Only the JSON may reach the real standard output, whichever process prints.
+        json_output = os.fdopen(os.dup(sys.stdout.fileno()), "w")
+        os.dup2(sys.stderr.fileno(), sys.stdout.fileno())
     try:
         for line in launcher.prepare():
             click.echo(line)
         launcher.start()
-        from hashslot.cli.output import print_connect_hints, print_nodes_table
-        from hashslot.cli.tls_setup import get_client_files
+        from hashslot.cli.output import describe_cluster, print_connect_hints, print_nodes_table
 
         statuses = launcher.wait_until_usable(click.echo)
         if launcher.has_joining_nodes:
             launcher.join_new_nodes()
             statuses = launcher.wait_until_usable(click.echo)
+        control = _open_control_port(launcher, control_port) if launcher.settings.enable_rehearse_command else None
         print_nodes_table(launcher.children, statuses)
-        files = get_client_files(launcher.settings)
-        print_connect_hints(launcher.children[0].address, launcher.directory if directory else None, files)
+        print_connect_hints(launcher, control)
+        if as_json:
+            import json
+
+            with json_output:
+                print(json.dumps(describe_cluster(launcher, statuses, control)), file=json_output)
+        else:
+            click.echo("Ctrl-C ends all nodes.")
     except LaunchError as error:
         click.echo(f"hashslot up: {error}", err=True)
         launcher.shut_down()
@@ -156,6 +214,65 @@ def up(ctx: click.Context, /, directory: Path | None, options: tuple[str, ...], 
     except StartInterrupted:
         pass
     launcher.supervise()
+
+
+def _open_control_port(launcher: Launcher, port: int | None) -> Address | None:
+    """Open the control port of `launcher`'s cluster and return its address, or None if the nodes do not cooperate.
+
+    Raises: LaunchError if `port` is unavailable.
+    """
+    from hashslot.cli.control_port import ControlPort
+
+    try:
+        control = ControlPort(launcher, port)
+    except OSError as error:
+        click.echo(f"There is no control port, because the default user cannot control the nodes: {error}")
+        return None
+    launcher.serve_control_port = control.serve
+    return control.address
+
+
+def _run_detached(arguments: list[str], as_json: bool) -> None:
+    """Start `hashslot up` with `arguments` in the background, and print its output once the cluster is ready."""
+    import json
+
+    from hashslot.cli.detached import DetachError, start_detached
+
+    try:
+        cluster = start_detached(arguments)
+    except DetachError as error:
+        _fail("up", str(error))
+    description = cluster.read_description()
+    if as_json:
+        click.echo(json.dumps(description))
+    else:
+        click.echo(cluster.log_path.read_text(errors="replace"), nl=False)
+        click.echo(f"It runs in the background. Stop it with `hashslot down --port {description['port']}`.")
+
+
+@main.command()
+@click.option("--port", type=int, help="Stop the cluster that has a node on this port.")
+@click.option("--dir", "directory", type=click.Path(path_type=Path), help="Stop the cluster that is persisted here.")
+@click.option("--all", "stop_all", is_flag=True, help="Stop all of this user's background clusters.")
+def down(port: int | None, directory: Path | None, stop_all: bool) -> None:
+    """Stop a cluster that `up --detach` started.
+
+    Returns when all its nodes have exited. If only one is running, no option is needed.
+    """
+    from hashslot.cli.detached import DetachError, find_detached
+
+    try:
+        clusters = {cluster: cluster.read_description() for cluster in find_detached(port, directory)}
+        if len(clusters) > 1 and not stop_all:
+            ports = ", ".join(str(description["port"]) for description in clusters.values())
+            _fail("down", f"Several clusters are running, on ports {ports}. Choose one with --port, or use --all.")
+        for cluster, description in clusters.items():
+            cluster.stop()
+            click.echo(f"Stopped {description['url']}.")
+    except DetachError as error:
+        _fail("down", str(error))
+    if not clusters:
+        click.echo("No such cluster is running in the background.")
 
 
 @main.command(context_settings={**_PASS_THROUGH_OPTIONS, "help_option_names": []}, add_help_option=False)

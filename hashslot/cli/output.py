@@ -2,22 +2,21 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Sequence
-from pathlib import Path
 from shlex import quote
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
+from hashslot.cli.tls_setup import REDIS_PY_ARGUMENTS, get_client_files
 from hashslot.gossip.ids import Address
 from hashslot.node.engine.choice import FALLBACK_REASON
 
 if TYPE_CHECKING:
     from hashslot.cli.children import ChildNode
+    from hashslot.cli.launcher import Launcher
 
-_REDIS_PY_TLS_ARGUMENTS = {
-    "cacert": "ssl_ca_certs", "cacertdir": "ssl_ca_path", "cert": "ssl_certfile", "key": "ssl_keyfile",
-}  # fmt: skip
 _COLUMNS = ("node", "role", "slots", "follows", "pid", "id")
 
 
@@ -43,21 +42,43 @@ def format_table(rows: Sequence[Sequence[str]]) -> str:
     return "\n".join(lines)
 
 
-def print_connect_hints(address: Address, directory: Path | None, tls_files: dict[str, str]) -> None:
-    """Print how to connect to the node at `address` from Python and from the shell, and whether data is persisted.
+def describe_cluster(launcher: Launcher, statuses: dict[str, dict[str, str]], control: Address | None) -> dict[str, Any]:
+    """Return what `hashslot up --json` prints. `control` is the address of the control port, if there is one."""
+    first, tls_files = launcher.children[0], get_client_files(launcher.settings)
+    nodes = [
+        {
+            "host": child.address.ip, "port": child.address.port, "id": child.id, "pid": child.pid,
+            "role": "primary" if statuses[child.name]["role"] == "master" else "replica",
+        }
+        for child in launcher.children
+    ]  # fmt: skip
+    return {
+        "url": f"{'rediss' if tls_files else 'redis'}://{first.name}",
+        "host": first.address.ip,
+        "port": first.address.port,
+        "nodes": nodes,
+        "control": None if control is None else {"host": control.ip, "port": control.port},
+        "tls": tls_files or None,
+        "directory": str(launcher.directory),
+        "pid": os.getpid(),
+    }
 
-    `directory` is where the data is stored, or None for a temporary cluster. `tls_files` maps redis-cli's TLS option
-    names to file paths, and is empty without TLS.
-    """
-    host, port = address.ip, address.port
-    python = "".join(f', {_REDIS_PY_TLS_ARGUMENTS[name]}="{path}"' for name, path in tls_files.items())
+
+def print_connect_hints(launcher: Launcher, control: Address | None) -> None:
+    """Print how to connect from Python and from the shell, where the `control` port is, and whether data is persisted."""
+    host, port = launcher.children[0].address.ip, launcher.children[0].address.port
+    tls_files = get_client_files(launcher.settings)
+    python = "".join(f', {REDIS_PY_ARGUMENTS[name]}="{path}"' for name, path in tls_files.items())
     shell = "".join(f" --{name} {quote(path)}" for name, path in tls_files.items())
     if tls_files:
         python, shell = f", ssl=True{python}", f" --tls{shell}"
-    click.echo(f'The cluster is ready. redis-py:  RedisCluster(host="{host}", port={port}{python})')
-    click.echo(f"                       shell:     redis-cli -c{shell} -h {host} -p {port}")
-    persistence = f"Data is persisted in {directory}." if directory else "Data is deleted on exit. Use --dir to keep it."
-    click.echo(persistence)
+    ready, client, follow = ("cluster", "RedisCluster", " -c") if launcher.is_clustered else ("server", "Redis", "")
+    opening = f"The {ready} is ready."
+    click.echo(f'{opening} redis-py:  {client}(host="{host}", port={port}{python})')
+    click.echo(f"{'':{len(opening) + 1}} shell:     redis-cli{follow}{shell} -h {host} -p {port}")
+    if control is not None:
+        click.echo(f"Faults, the clock and the reset: redis-cli{shell} -h {control.ip} -p {control.port} REHEARSE HELP")
+    temporary = "Data is deleted on exit." + (" Use --dir to keep it." if launcher.is_clustered else "")
+    click.echo(f"Data is persisted in {launcher.directory}." if launcher.is_persistent else temporary)
     if FALLBACK_REASON:
         click.echo(f"Using the Python engine, which is slower than the native engine: {FALLBACK_REASON}.")
-    click.echo("Ctrl-C ends all nodes.")

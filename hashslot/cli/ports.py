@@ -28,9 +28,9 @@ def _bind_socket(ip: str, port: int) -> socket.socket:
     return sock
 
 
-def find_bind_problem(address: Address) -> str:
-    """Return why the client port or bus port of `address` cannot be bound, with a remedy, or "" if both are free."""
-    for port in (address.port, address.bus_port):
+def find_bind_problem(address: Address, *, with_bus: bool = True) -> str:
+    """Return why the client port of `address`, or `with_bus` its bus port, cannot be bound, with a remedy, or else ""."""
+    for port in (address.port, address.bus_port) if with_bus else (address.port,):
         try:
             _bind_socket(address.ip, port).close()
         except OSError as error:

@@ -31,8 +31,8 @@ class StatusProbe:
     def fetch_status(self) -> dict[str, str]:
         """Return the fields of CLUSTER INFO, INFO replication and INFO persistence, or {} if the node does not respond.
 
-        The result also has "slots" (the node's own slot ranges) and "nodes" (the text of CLUSTER NODES). If the node
-        replies NOAUTH or NOPERM, the only key is "refusal", with the error text.
+        The result also has "id", "slots" (the node's own slot ranges) and "nodes" (the text of CLUSTER NODES). If the
+        node replies NOAUTH or NOPERM, the only key is "refusal", with the error text.
         """
         try:
             if self._socket is None:
@@ -49,7 +49,7 @@ class StatusProbe:
         pairs = (line.partition(":") for line in text.splitlines() if ":" in line)
         fields = {name: value for name, _, value in pairs}
         own_line = next((line.split() for line in nodes.splitlines() if "myself" in line), [])
-        return {**fields, "slots": " ".join(own_line[8:]), "nodes": nodes}
+        return {**fields, "id": "".join(own_line[:1]), "slots": " ".join(own_line[8:]), "nodes": nodes}
 
     def _connect(self) -> None:
         """Open the connection to the node, with TLS if configured and a timeout of one second.

@@ -10,9 +10,9 @@ from hashslot.node.settings.config_file import OBSOLETE_SETTINGS
 
 _DIRECTIVES = frozenset(("include", "rename-command", "user", "loadmodule", *OBSOLETE_SETTINGS))
 _OPTION_ALIASES = {
-    "n": "nodes", "r": "replicas", "p": "port", "d": "dir", "b": "bind", "a": "requirepass", "size": "nodes",
+    "n": "nodes", "r": "replicas", "p": "port", "d": "detach", "b": "bind", "a": "requirepass", "size": "nodes",
     "count": "nodes", "password": "requirepass", "pass": "requirepass", "auth": "requirepass", "host": "bind",
-    "folder": "dir",
+    "folder": "dir", "background": "detach", "daemon": "detach",
 }  # fmt: skip
 """Option names that are common in other tools, mapped to their equivalents here."""
 
@@ -20,7 +20,7 @@ COMMAND_HINTS = {
     "start": "Use `hashslot up` to start a cluster, or `hashslot node` to start one node",
     "run": "Use `hashslot up` to start a cluster, or `hashslot node` to start one node",
     "server": "Use `hashslot node` to start one node, or `hashslot up` to start a cluster",
-    "stop": "Press Ctrl-C to stop `hashslot up` and its nodes, or use `redis-cli -p PORT shutdown` to stop one node",
+    "stop": "Press Ctrl-C to stop `hashslot up` and its nodes, or use `hashslot down` after `hashslot up --detach`",
     "restart": "Stop `hashslot up` with Ctrl-C and start it again. With --dir it keeps its data",
     "status": "Use `hashslot cluster info 127.0.0.1:7000` to show a running cluster",
     "info": "Use `hashslot cluster info 127.0.0.1:7000` to show a running cluster",
@@ -28,6 +28,20 @@ COMMAND_HINTS = {
     "cli": "Use `redis-cli -c -p 7000` to send commands to a cluster",
 }
 """Subcommands that users often guess, each with a hint about what to use instead."""
+
+
+def is_node_option(name: str) -> bool:
+    """Return whether `name` is a setting or directive of redis.conf."""
+    return name in BY_NAME or name in _DIRECTIVES
+
+
+def find_nearest_option(name: str, own_names: Iterable[str]) -> str:
+    """Return the option in `own_names` or the setting that the unknown `name` was probably meant to be, or ""."""
+    known = {*own_names, *BY_NAME}
+    alias = _OPTION_ALIASES.get(name)
+    if alias in known:
+        return "password" if alias == "requirepass" and "password" in known else alias
+    return next(iter(get_close_matches(name, sorted(known), 1)), "")
 
 
 def find_invalid_argument(options: Sequence[str], own_names: Iterable[str]) -> str:
@@ -47,14 +61,13 @@ def find_invalid_argument(options: Sequence[str], own_names: Iterable[str]) -> s
             return f"Unexpected argument {argument}: `hashslot up` takes only options{suggestion}"
         name, equals, value = argument.lstrip("-").partition("=")
         name = name.partition(" ")[0].lower()
-        if argument.startswith("--") and (name in BY_NAME or name in _DIRECTIVES):
+        if argument.startswith("--") and is_node_option(name):
             if equals and " " not in argument:
                 return f"No such option {argument}. Did you mean --{name} {value}?"
             is_value_next = " " not in argument
             continue
         if argument[1:2].isdigit() and index:
             continue  # A negative number.
-        known = {*own_names, *BY_NAME}
-        matches = [_OPTION_ALIASES[name]] if name in _OPTION_ALIASES else get_close_matches(name, sorted(known), 1)
-        return f"No such option {argument.partition('=')[0]}" + (f". Did you mean --{matches[0]}?" if matches else "")
+        nearest = find_nearest_option(name, own_names)
+        return f"No such option {argument.partition('=')[0]}" + (f". Did you mean --{nearest}?" if nearest else "")
     return ""

@@ -116,11 +116,15 @@ class NodeSupervisor:
         while self.has_live_nodes() and not self.should_stop:
             for line in self.poll_nodes():
                 _print_line(line)
-            time.sleep(_POLL_INTERVAL_S)
+            self.wait(_POLL_INTERVAL_S)
         if not self.stop_requested:
             _print_line("No nodes are running.")
         self.shut_down()
         _print_line("\nAll nodes have stopped.")
+
+    def wait(self, timeout_s: float) -> None:
+        """Pass the time between two checks of the nodes."""
+        time.sleep(timeout_s)
 
     def has_live_nodes(self) -> bool:
         """Return whether any node is still running."""

@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 import socket
+from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from hashslot.cli.certificates import CA_FILE, CERT_FILE, KEY_FILE, ensure_certificates
-from hashslot.node.settings.config import Config
 
 if TYPE_CHECKING:
     import ssl
 
+    from hashslot.node.settings.config import Config
+
 TLS_DIR = "tls"
 """The subdirectory of the cluster directory that holds the certificates."""
+REDIS_PY_ARGUMENTS = {"cacert": "ssl_ca_certs", "cacertdir": "ssl_ca_path", "cert": "ssl_certfile", "key": "ssl_keyfile"}
+"""redis-py's name for each of redis-cli's TLS options."""
 _WILDCARD_ADDRESSES = ("0.0.0.0", "*", "::", "::*")
 
 
@@ -64,12 +68,18 @@ def create_client_context(config: Config) -> ssl.SSLContext | None:
     Raises: OSError if a certificate or key cannot be loaded.
     """
     files = get_client_files(config)
-    if not files:
-        return None
+    return build_client_context(files, config.tls_key_file_pass) if files else None
+
+
+def build_client_context(files: Mapping[str, str], key_password: str) -> ssl.SSLContext:
+    """Return a TLS context with `files`, a result of `get_client_files`.
+
+    Raises: OSError if a certificate or key cannot be loaded.
+    """
     import ssl
 
     context = ssl.create_default_context(cafile=files.get("cacert"), capath=files.get("cacertdir"))
     context.check_hostname = False  # User-supplied certificates may be for other host names.
     if "cert" in files:
-        context.load_cert_chain(files["cert"], files["key"], lambda: config.tls_key_file_pass)
+        context.load_cert_chain(files["cert"], files["key"], lambda: key_password)
     return context

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import time
-from collections.abc import Callable, Iterable
+from collections.abc import Mapping
 
+from hashslot.testing.connections import RefusedRequest
 from hashslot.testing.endpoints import ClusterEndpoint
-from hashslot.testing.servers import DataLoader, Key, ManagedServers, NodeHandle, resolve_replica_count
-
-_WAIT_TIMEOUT_S = 30.0
-_NO_AUTOMATIC_FAILOVER = {"cluster-replica-no-failover": "yes", "cluster-allow-replica-migration": "no"}
-"""Default settings that stop a busy machine from triggering failovers or replica migration. User settings override them."""
+from hashslot.testing.options import SYNC_SETTINGS, resolve_replica_count
+from hashslot.testing.processes import Key, NodeHandle, NodeName
+from hashslot.testing.servers import ManagedServers
+from hashslot.testing.state import DataLoader
 
 
 class Cluster(ClusterEndpoint, ManagedServers):
@@ -26,11 +25,16 @@ class Cluster(ClusterEndpoint, ManagedServers):
         replicas: The number of replicas per primary. Defaults to 1 with six or more nodes, otherwise 0.
         port: The first node's port; the others use the following ports. 0 picks free ports.
         load: A function that receives a client and writes the initial data. `reset` restores this data.
-        **settings: redis.conf settings for all nodes, with underscores for hyphens: `maxclients=100`, `appendonly=True`.
+        password: The password that clients need.
+        tls: Whether clients and nodes connect with TLS, with generated certificates.
+        sync: Whether replication is synchronous. Short for the setting `sync-eligible yes`.
+        follow_time: Whether the nodes' clock follows freezegun and time-machine.
+        settings: redis.conf settings for all nodes, such as `{"maxmemory": "100mb"}`.
+        **more: Further settings, with underscores for hyphens: `maxclients=100`, `appendonly=True`.
 
-    Raises: NotStarted from `start` or the `with` statement if the nodes cannot be started, and from other methods if
-        the cluster is not running. TimeoutError from the failure methods if the cluster does not settle within 30
-        seconds.
+    Raises: TypeError for an unknown option. NotStarted from `start` or the `with` statement if the nodes cannot be
+        started, and from other methods if the cluster is not running. TimeoutError from the failure methods if the
+        cluster does not settle within 30 seconds.
 
     Example:
         with Cluster(nodes=6) as cluster:
@@ -47,25 +51,22 @@ class Cluster(ClusterEndpoint, ManagedServers):
         replicas: int | None = None,
         port: int = 0,
         load: DataLoader | None = None,
-        **settings: object,
+        password: str = "",
+        tls: bool = False,
+        sync: bool = False,
+        follow_time: bool = False,
+        settings: Mapping[str, object] | None = None,
+        **more: object,
     ) -> None:
-        """Configure a local test cluster of `nodes` nodes; nothing runs until `start` or the `with` statement.
-
-        `replicas` is per primary, `port` is the first node's (0 picks free ports), `load` is a function that writes the
-        initial data through a client, and `settings` are redis.conf settings for all nodes.
-        """
-        super().__init__(nodes=nodes, replicas=replicas, port=port, load=load, settings=settings)
-        self._settings = {**_NO_AUTOMATIC_FAILOVER, **self._settings}
+        """Configure a local test cluster; nothing runs until `start` or the `with` statement."""
+        more = {**(SYNC_SETTINGS if sync else {}), **(settings or {}), **more}
+        if "unixsocket" in more and nodes > 1:
+            raise TypeError("Cluster() has no option 'unixsocket', because redirects need TCP. Server() has it.")
+        super().__init__(
+            nodes=nodes, replicas=replicas, port=port, load=load, settings=more,
+            password=password, tls=tls, follow_time=follow_time,
+        )  # fmt: skip
         self._primary_count = nodes // (1 + resolve_replica_count(nodes, replicas))
-        self._killed: set[int] = set()
-        self._paused: set[int] = set()
-        self._partitioned: set[int] = set()
-
-    def renew(self) -> None:
-        """Restart all nodes with the initial topology and the data of the last `load`, undoing all injected failures."""
-        super().renew()
-        for numbers in (self._killed, self._paused, self._partitioned):
-            numbers.clear()
 
     def _get_initial_primaries(self) -> list[NodeHandle]:
         """Return the nodes that were primaries when the cluster started, whatever their roles are now."""
@@ -73,35 +74,36 @@ class Cluster(ClusterEndpoint, ManagedServers):
 
     # Topology ---------------------------------------------------------------------------------------------------------
 
-    def node(self, which: NodeHandle | Key) -> NodeHandle:
-        """Return an up-to-date handle for a node.
-
-        Args:
-            which: A node (its `pid` may be out of date after a restart), or a key to get the primary that serves it.
-        """
-        if isinstance(which, NodeHandle):
-            return self.nodes[which.number]
-        slot = self._execute(self._reachable_nodes[:1], ["CLUSTER", "KEYSLOT", which])[0][0]
-        return self._find_slot_owner(slot)
-
-    def replicas_of(self, which: NodeHandle | Key) -> list[NodeHandle]:
+    def replicas_of(self, which: NodeName) -> list[NodeHandle]:
         """Return the reachable replicas of a primary.
 
         Args:
             which: The primary, or a key that it serves.
         """
-        primary = self.node(which)
+        return self._find_replicas(self.node(which))
+
+    def _find_replicas(self, primary: NodeHandle) -> list[NodeHandle]:
+        """Return the reachable nodes that replicate `primary`, according to their own view."""
         return [
             member
             for member in self._reachable_nodes
             if self._fetch_view(member).get(member.id, _UNKNOWN_NODE).primary_id == primary.id
         ]
 
-    @property
-    def _reachable_nodes(self) -> list[NodeHandle]:
-        """The nodes that are not killed, paused or partitioned."""
-        unreachable = self._killed | self._paused | self._partitioned
-        return [member for member in self.nodes if member.number not in unreachable]
+    def _find_primary(self, key: Key | None) -> NodeHandle:
+        """Return the primary that serves `key`.
+
+        Raises: TypeError if there is no key to choose by; ValueError if no node is reachable.
+        """
+        if key is None and self._primary_count > 1:
+            raise TypeError("Pass a node, or a key to select the primary that serves it.")
+        if not self._reachable_nodes:
+            raise ValueError("No node is reachable, so the key's primary is unknown. Pass a node, or call heal().")
+        return self._find_slot_owner(self._fetch_slot(key or b""))
+
+    def _fetch_slot(self, key: Key) -> int:
+        """Return the hash slot of `key`."""
+        return int(self._execute(self._reachable_nodes[:1], ["CLUSTER", "KEYSLOT", key])[0][0])
 
     def _find_slot_owner(self, slot: int) -> NodeHandle:
         """Return the owner of `slot` according to the first reachable node."""
@@ -115,96 +117,51 @@ class Cluster(ClusterEndpoint, ManagedServers):
 
     # Failure injection ------------------------------------------------------------------------------------------------
 
-    def kill(self, which: NodeHandle | Key, *, failover: bool = True) -> None:
-        """Kill a node with SIGKILL.
+    def _build_cut_request(self, scope: str) -> list[str]:
+        """Return the REHEARSE CUT with `scope` that keeps a reachable node apart from the paused and partitioned ones."""
+        return ["REHEARSE", "CUT", scope, *(self.nodes[number].id for number in self._paused | self._partitioned)]
 
-        Args:
-            which: The node, or a key that it serves.
-            failover: Whether to promote a replica if the node is a primary. If False, its slots are unavailable until
-                `failover` or `heal` is called.
-        """
-        node = self.node(which)
-        self.is_disturbed = True
-        self._send_launcher_command("kill", node.number)
-        self._killed.add(node.number)
-        self._paused.discard(node.number)
-        self._partitioned.discard(node.number)
-        self._connections.drop([node.address])
-        self._mark_failed([node], failover)
-
-    def pause(self, which: NodeHandle | Key, *, failover: bool = True) -> None:
-        """Suspend a node with SIGSTOP, so that its clients get no reply until `heal` is called.
-
-        Does nothing if the node is already killed or paused. Not available on Windows.
-
-        Args:
-            which: The node, or a key that it serves.
-            failover: Whether to promote a replica if the node is a primary.
-        """
-        node = self.node(which)
-        if node.number in self._killed | self._paused:
-            return
-        self._partition([node])
-        self._send_launcher_command("stop", node.number)
-        self._paused.add(node.number)
-        self._mark_failed([node], failover)
-
-    def cut_off(self, *which: NodeHandle | Key, failover: bool = True) -> None:
-        """Partition nodes from the rest of the cluster and from clients until `heal` is called.
-
-        The partitioned nodes can still reach each other. Their clients get no reply. Killed and paused nodes are
-        skipped.
-
-        Args:
-            *which: The nodes, or keys that they serve.
-            failover: Whether to promote a replica for each partitioned primary.
-        """
-        stopped = self._killed | self._paused
-        nodes = [node for node in map(self.node, which) if node.number not in stopped]
-        self._partition(nodes)
-        self._partitioned.update(member.number for member in nodes)
-        self._mark_failed(nodes, failover)
-
-    def _partition(self, nodes: list[NodeHandle]) -> None:
-        """Cut the cluster bus between `nodes` and the other reachable nodes, and stop `nodes` from serving clients."""
-        self.is_disturbed = True
-        others = [member for member in self._reachable_nodes if member not in nodes]
-        self._execute(others, ["REHEARSE", "CUT", "BUS", *(member.id for member in self.nodes if member not in others)])
-        ids = [member.id for member in others]
+    def _isolate(self, nodes: list[NodeHandle]) -> None:
+        """Stop `nodes` from serving clients, then cut the bus and replication between them and all other nodes."""
+        super()._isolate(nodes)
+        self._execute(self._reachable_nodes, self._build_cut_request("BUS"))
+        ids = [member.id for member in self.nodes if member not in nodes]
         self._execute(nodes, ["REHEARSE", "CUT", "CLIENTS", *ids], ["REHEARSE", "FAILED", *ids])
 
-    def _mark_failed(self, nodes: list[NodeHandle], failover: bool) -> None:
-        """Make the cluster react at once to the loss of `nodes`, instead of after the node timeout.
-
-        Each reachable node is sent the full list of unreachable nodes, and marks them as failed. If `failover` is true,
-        a replica is then promoted for each primary in `nodes`.
-        """
+    def _announce_unreachable(self) -> None:
+        """Make the reachable nodes mark exactly the others as failed at once, instead of after the node timeout."""
         reachable = self._reachable_nodes
-        if reachable:
-            self._execute(
-                reachable, ["REHEARSE", "FAILED", *(member.id for member in self.nodes if member not in reachable)]
-            )
-            if failover:
-                self._promote_replicas(nodes)
+        self._execute(reachable, ["REHEARSE", "FAILED", *(member.id for member in self.nodes if member not in reachable)])
 
-    def _promote_replicas(self, nodes: Iterable[NodeHandle]) -> None:
+    def _promote_replicas(self, nodes: list[NodeHandle], *, complete: bool = False) -> None:
         """Promote a replica in place of each primary in `nodes`, then wait until the cluster serves again.
 
-        `nodes` are killed, paused or partitioned. A primary that has no reachable replica is skipped.
+        `nodes` are killed, paused or partitioned. A primary that has no suitable replica is skipped.
         """
         if not self._reachable_nodes:
             return
-        view = self._fetch_view(self._reachable_nodes[0])
         for node in nodes:
-            candidates = self.replicas_of(node) if view[node.id].slots else []
-            if candidates:
-                self._execute(candidates[:1], ["CLUSTER", "FAILOVER", "TAKEOVER"])
+            owns_slots = self._fetch_view(self._reachable_nodes[0])[node.id].slots
+            if owns_slots and (successor := self._choose_successor(node, complete=complete)):
+                self._take_over(successor)
         self._wait_for_agreement()
         # In a small cluster the remaining primaries were a minority, and would otherwise wait before serving again.
         self._execute(self._reachable_nodes, ["REHEARSE", "AGREED"])
         self._wait_until(self._is_serving, "a node still reports that the cluster is down")
 
-    def failover(self, which: NodeHandle | Key) -> None:
+    def _take_over(self, replica: NodeHandle) -> None:
+        """Promote `replica`, whose primary is unreachable."""
+        try:
+            self._execute([replica], ["CLUSTER", "FAILOVER", "TAKEOVER"])
+        except RefusedRequest:
+            if not self._owns_slots(replica):  # With automatic failover enabled, it may just have been elected.
+                raise
+
+    def _owns_slots(self, node: NodeHandle) -> bool:
+        """Return whether `node` is a primary with slots, according to its own view."""
+        return bool(self._fetch_view(node)[node.id].slots)
+
+    def failover(self, which: NodeName | None = None) -> None:
         """Promote a replica to primary of its shard.
 
         If the primary is reachable, this is a coordinated CLUSTER FAILOVER, which loses no writes. Otherwise the
@@ -216,83 +173,50 @@ class Cluster(ClusterEndpoint, ManagedServers):
         Raises: ValueError if the shard has no reachable replica.
         """
         node = self.node(which)
-        view = self._fetch_view(self._reachable_nodes[0])
-        primary = next(member for member in self.nodes if member.id == (view[node.id].primary_id or node.id))
-        candidates = self.replicas_of(primary)
+        view = self._fetch_view(self._reachable_nodes[0]) if self._reachable_nodes else {}
+        primary_id = view.get(node.id, _UNKNOWN_NODE).primary_id or node.id
+        primary = next(member for member in self.nodes if member.id == primary_id)
+        candidates = self._find_replicas(primary)
         if not candidates:
             raise ValueError(f"{primary.host}:{primary.port} has no replica that is reachable, so it cannot fail over")
-        self.is_disturbed = True
+        self._record("fail over from", [primary])
         if primary in self._reachable_nodes:
-            self._execute(candidates[:1], ["CLUSTER", "FAILOVER"])
-            self._wait_until(
-                lambda: bool(self._fetch_view(candidates[0])[candidates[0].id].slots), "the replica has not been promoted"
-            )
+            successor = node if node in candidates else candidates[0]
+            self._execute([successor], ["CLUSTER", "FAILOVER"])
+            self._wait_until(lambda: self._owns_slots(successor), "the replica has not been promoted")
             self._wait_for_agreement()
         else:
             self._promote_replicas([primary])
+        self.checkpoint()
 
-    def restart(self, which: NodeHandle | Key) -> None:
-        """Restart a node, killing it first if it is running, and wait until it has rejoined and is in sync.
-
-        A former primary comes back as a replica of the node that was promoted in its place. A primary without replicas
-        loses the data that it had not persisted.
-
-        Args:
-            which: The node, or a key that it serves.
-        """
-        node = self.node(which)
-        if node.number not in self._killed:
-            self.kill(node)
-        self._send_launcher_command("start", node.number)
-        for numbers in (self._killed, self._paused, self._partitioned):
-            numbers.discard(node.number)
-        self._wait_for_recovery()
-
-    def heal(self) -> None:
-        """Restart killed nodes, resume paused ones and remove partitions, then wait until the cluster is healthy.
-
-        The current data and roles are kept. Use `reset` to return to the initial state.
-        """
-        self._promote_replicas([self.nodes[number] for number in self._killed])
-        for number in self._paused:
-            self._send_launcher_command("continue", number)
-        for number in self._killed:
-            self._send_launcher_command("start", number)
-        isolated = [self.nodes[number] for number in self._paused | self._partitioned]
-        self._execute(self._reachable_nodes, ["REHEARSE", "CUT", "BUS"])
-        # Their clients stay blocked until these nodes have learned the current slot owners.
-        self._execute(isolated, ["REHEARSE", "CUT", "CLIENTS"])
-        for numbers in (self._killed, self._paused, self._partitioned):
-            numbers.clear()
-        self._wait_for_recovery()
-
-    def _wait_for_recovery(self) -> None:
+    def _rejoin(self, isolated: list[NodeHandle]) -> None:
         """Wait until the reachable nodes have reconnected, agree on the topology, are in sync and serve clients."""
         nodes = self._reachable_nodes
-        unreachable_ids = [member.id for member in self.nodes if member not in nodes]
-        self._wait_until(
-            lambda: bool(self._execute(nodes, ["REHEARSE", "FAILED", *unreachable_ids])), "a node is not responding"
-        )
+        self._execute([node for node in nodes if node not in isolated], self._build_cut_request("BUS"))
+        # Their clients stay blocked until these nodes have learned the current slot owners.
+        self._execute(isolated, self._build_cut_request("CLIENTS"))
+        self._announce_unreachable()
         self._wait_for_agreement()
-        self._execute(nodes, ["REHEARSE", "AGREED"], ["REHEARSE", "CUT", "BUS", *unreachable_ids])
+        self._execute(nodes, ["REHEARSE", "AGREED"], self._build_cut_request("BUS"))
         self._wait_until(self._are_replicas_in_sync, "a replica is not in sync")
         self._wait_until(self._is_serving, "a node still reports that the cluster is down")
 
-    def move_slot(self, key: Key, to: NodeHandle | Key) -> None:
+    def move_slot(self, key: Key, to: NodeName) -> None:
         """Migrate the hash slot of `key`, with all its keys, and wait until every node knows the new owner.
 
         Args:
             key: Any key in the slot.
             to: The target primary, or a key that it serves. Nothing happens if it already owns the slot.
         """
-        source, target = self.node(key), self.node(to)
+        target, source = self.node(to), self._find_primary(key)
         if source == target:
             return
-        self.is_disturbed = True
-        slot = self._execute([source], ["CLUSTER", "KEYSLOT", key])[0][0]
+        slot = self._fetch_slot(key)
+        self._record(f"move slot {slot} to", [target])
         self._execute([source], ["CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", target.id])
         self._wait_until(lambda: self._find_slot_owner(slot) == target, "the slot has not moved")
         self._wait_for_agreement()
+        self.checkpoint()
 
     # Waiting for convergence ------------------------------------------------------------------------------------------
 
@@ -329,23 +253,6 @@ class Cluster(ClusterEndpoint, ManagedServers):
         if any(view[member.id].slots for member in self.nodes if member not in nodes):
             return True
         return all(b"cluster_state:ok" in info for (info,) in self._execute(nodes, ["CLUSTER", "INFO"]))
-
-    def _wait_until(self, condition: Callable[[], bool], message: str) -> None:
-        """Poll `condition` until it returns True, treating OSError as False.
-
-        Raises: TimeoutError with `message` after `_WAIT_TIMEOUT_S` seconds.
-        """
-        deadline = time.monotonic() + _WAIT_TIMEOUT_S
-        last_error = ""
-        while True:
-            try:
-                if condition():
-                    return
-            except OSError as error:
-                last_error = f" ({error})"
-            if time.monotonic() > deadline:
-                raise TimeoutError(message + last_error)
-            time.sleep(0.002)
 
 
 class _NodesLine:

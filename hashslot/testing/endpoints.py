@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any, TypeVar
-from urllib.parse import quote
+from urllib.parse import quote, urlencode
 
 ClientT = TypeVar("ClientT")
 
@@ -15,6 +15,8 @@ class ClientEndpoint(ABC):
 
     password = ""
     """The nodes' `requirepass`, or "" if there is none."""
+    tls_options: Mapping[str, Any] = {}
+    """The redis-py arguments for connecting with TLS, such as `ssl_ca_certs`. Empty without TLS."""
 
     @abstractmethod
     def _get_entry_address(self) -> tuple[str, int]:
@@ -32,12 +34,25 @@ class ClientEndpoint(ABC):
 
     @property
     def url(self) -> str:
-        """The URL of the first reachable node, including the password if there is one: `redis://127.0.0.1:7000`."""
-        login = f":{quote(self.password, safe='')}@" if self.password else ""
-        return f"redis://{login}{self.host}:{self.port}"
+        """The URL of the first reachable node, with any password and TLS files: `redis://127.0.0.1:7000`."""
+        if not self.tls_options:
+            return f"redis://{self._format_login()}{self.host}:{self.port}"
+        query = urlencode({name: value for name, value in self.tls_options.items() if name != "ssl"}, safe="/")
+        return f"rediss://{self._format_login()}{self.host}:{self.port}?{query}"
+
+    def _format_login(self) -> str:
+        """Return the part of a URL that holds the password, or "" if there is none."""
+        return f":{quote(self.password, safe='')}@" if self.password else ""
+
+    @property
+    def _access_options(self) -> dict[str, Any]:
+        """The redis-py arguments for the password and for TLS."""
+        return {**({"password": self.password} if self.password else {}), **self.tls_options}
 
     def connect(self, client: Callable[..., ClientT], **options: Any) -> ClientT:
         """Create a client from any library whose constructor accepts `host`, `port` and `password` keywords.
+
+        With TLS, it is also given `tls_options`.
 
         Args:
             client: The client class or factory function.
@@ -46,9 +61,7 @@ class ClientEndpoint(ABC):
         Example:
             client = cluster.connect(valkey.ValkeyCluster, decode_responses=True)
         """
-        if self.password:
-            options.setdefault("password", self.password)
-        return client(host=self.host, port=self.port, **options)
+        return client(host=self.host, port=self.port, **(self._access_options | options))
 
 
 class ClusterEndpoint(ClientEndpoint):
@@ -65,3 +78,17 @@ class ClusterEndpoint(ClientEndpoint):
         from redis.asyncio import RedisCluster
 
         return self.connect(RedisCluster, **options)
+
+
+def close_client(client: Any) -> None:
+    """Close all connections of a synchronous client of any redis-py version, or of a `redis.Sentinel`."""
+    for own_client in getattr(client, "sentinels", [client]):
+        own_client.close()
+        if pool := getattr(own_client, "connection_pool", None):  # Before redis-py 5, `close` leaves the pool open.
+            pool.disconnect()
+
+
+async def close_async_client(client: Any) -> None:
+    """Like `close_client`, for an asyncio client."""
+    for own_client in getattr(client, "sentinels", [client]):
+        await (getattr(own_client, "aclose", None) or own_client.close)()

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from hashslot.testing.endpoints import ClusterEndpoint
 
 if TYPE_CHECKING:
-    from hashslot.testing.servers import DataLoader
+    from hashslot.testing.state import DataLoader
 
 
 class ExternalCluster(ClusterEndpoint):

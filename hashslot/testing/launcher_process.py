@@ -8,13 +8,27 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
-from typing import IO, Any
+import threading
+from collections.abc import Iterable
+from typing import IO, Any, Protocol
 
 COMMAND = (sys.executable, "-m", "hashslot.testing")
 
 
 class NotStarted(Exception):
     """The servers could not be started, or are not running. The message gives the reason and a remedy."""
+
+
+class LauncherChannel(Protocol):
+    """Controls the processes of a test cluster. `LauncherProcess` documents the members."""
+
+    details: dict[str, Any]
+
+    def start_nodes(self) -> list[dict[str, Any]]: ...
+
+    def send_command(self, do: str, node: int = 0, options: Iterable[str] = ()) -> list[dict[str, Any]]: ...
+
+    def close(self) -> None: ...
 
 
 class LauncherProcess:
@@ -29,6 +43,9 @@ class LauncherProcess:
         `plan` holds fields of `LaunchOptions`, such as `nodes` and `port`.
         """
         self._plan = plan
+        self.details: dict[str, Any] = {}
+        """The last reply, which also holds the cluster's directory, its TLS files and the time."""
+        self._lock = threading.Lock()
         self._process = subprocess.Popen(COMMAND, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
 
     def start_nodes(self) -> list[dict[str, Any]]:
@@ -38,14 +55,15 @@ class LauncherProcess:
         """
         return self._request(self._plan)
 
-    def send_command(self, do: str, node: int = 0) -> list[dict[str, Any]]:
+    def send_command(self, do: str, node: int = 0, options: Iterable[str] = ()) -> list[dict[str, Any]]:
         """Have the launcher subprocess apply `do` (such as "kill" or "start") to the node with index `node`.
 
-        Returns the ID, host, port and PID of every node afterwards.
+        `options` are additional arguments for a node that is started. Returns the ID, host, port and PID of every node
+        afterwards.
 
         Raises: NotStarted if the launcher reports an error or exits.
         """
-        return self._request({"do": do, "node": node})
+        return self._request({"do": do, "node": node, "options": list(options)})
 
     def _request(self, request: dict[str, Any]) -> list[dict[str, Any]]:
         """Send `request` to the launcher subprocess as JSON, and return each node's ID, host, port and PID from its reply.
@@ -53,17 +71,19 @@ class LauncherProcess:
         Raises: NotStarted if the launcher reports an error or exits.
         """
         requests, replies = _require_pipe(self._process.stdin), _require_pipe(self._process.stdout)
-        try:
-            requests.write(json.dumps(request).encode() + b"\n")
-            requests.flush()
-        except OSError:
-            pass  # The launcher has exited. It may have written an error first.
-        line = replies.readline()
+        with self._lock:
+            try:
+                requests.write(json.dumps(request).encode() + b"\n")
+                requests.flush()
+            except OSError:
+                pass  # The launcher has exited. It may have written an error first.
+            line = replies.readline()
         if not line:
             raise NotStarted(f"The launcher process has exited (exit status {self._process.wait()})")
         reply = json.loads(line)
         if "error" in reply:
             raise NotStarted(reply["error"])
+        self.details = reply
         nodes: list[dict[str, Any]] = reply["nodes"]
         return nodes
 

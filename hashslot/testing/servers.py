@@ -1,315 +1,291 @@
-"""Servers for tests: starting, resetting, loading and stopping them, and injecting faults into single requests."""
+"""Failures of whole nodes, which all test servers share, and `Server`, the standalone one.
+
+No failure loses an acknowledged write unless the test asks for it. Before a node goes down, it stops serving clients,
+its replicas catch up, and a node that is killed saves its data.
+"""
 
 from __future__ import annotations
 
-import asyncio
-from abc import abstractmethod
-from collections.abc import Callable, Iterable, Mapping
-from contextlib import ExitStack
-from dataclasses import dataclass
-from types import TracebackType
-from typing import TYPE_CHECKING, Any, Literal
+import os
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from typing import Any
 
-from hashslot.testing.connections import BlockingConnectionPool, Request
-from hashslot.testing.endpoints import ClientEndpoint
-from hashslot.testing.launcher_process import LauncherProcess, NotStarted
-
-if TYPE_CHECKING:
-    from typing import Self
-
-DataLoader = Callable[[Any], object]
-"""A function that receives a redis-py client and writes data through it."""
-
-Key = str | bytes
-InjectedFault = Literal["MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN", "LOADING", "READONLY", "CLOSED", "LOST"]
-
-_ERROR_REPLIES = {
-    "TRYAGAIN": "TRYAGAIN Multiple keys request during rehashing of slot",
-    "CLUSTERDOWN": "CLUSTERDOWN The cluster is down",
-    "LOADING": "LOADING Redis is loading the dataset in memory",
-    "READONLY": "READONLY You can't write against a read only replica.",
-}
-_DISCONNECT_FAULTS = {"CLOSED": "CLOSE", "LOST": "LOSE"}
+from hashslot.testing.connections import RefusedRequest
+from hashslot.testing.options import check_setting_names, format_settings
+from hashslot.testing.processes import NodeHandle, NodeName
+from hashslot.testing.state import DataLoader, ResettableServers
 
 
-@dataclass(frozen=True, slots=True)
-class NodeHandle:
-    """An immutable description of one node of a `Cluster` or `Server`. Also exported as `hashslot.Node`.
+class ManagedServers(ResettableServers):
+    """The base class of `Cluster`, `Server` and `SentinelGroup`: kills, pauses, partitions and recovery.
 
-    Pass it to methods such as `Cluster.kill`. After a restart, `Cluster.node(handle)` returns a handle with the new
-    PID.
-
-    Attributes:
-        number: The node's index in `nodes`.
-        id: The cluster node ID, as returned by CLUSTER MYID. Not meaningful for a standalone server.
-        host: The address that clients connect to.
-        port: The client port.
-        pid: The process ID, or 0 while the node is killed.
-
-    Example:
-        primary = cluster.node("orders")
-        direct = redis.Redis(primary.host, primary.port)
-    """
-
-    number: int
-    id: str
-    host: str
-    port: int
-    pid: int
-
-    @property
-    def address(self) -> tuple[str, int]:
-        """The `(host, port)` pair."""
-        return self.host, self.port
-
-
-class ManagedServers(ClientEndpoint):
-    """The base class of `Cluster` and `Server`: lifecycle, data reset and per-key fault injection.
-
-    Usable as a context manager, with `with` or `async with`.
+    As it stands, it handles nodes without replicas. Subclasses add the promotion of replicas.
     """
 
     _clustered = True
 
     def __init__(
-        self, *, nodes: int, replicas: int | None, port: int, load: DataLoader | None, settings: Mapping[str, object]
+        self,
+        *,
+        nodes: int,
+        replicas: int | None,
+        port: int,
+        load: DataLoader | None,
+        settings: Mapping[str, object],
+        password: str = "",
+        tls: bool = False,
+        follow_time: bool = False,
     ) -> None:
-        """Store the configuration of `nodes` local test servers; nothing runs until `start`.
+        """Store the configuration of `nodes` local test servers; nothing runs until `start`. See `Cluster`.
 
-        `replicas` is per primary, `port` is the first node's (0 picks free ports), `load` is a function that writes the
-        initial data through a client, and `settings` are redis.conf settings for all nodes.
+        Raises: TypeError if one of `settings` is unknown.
         """
-        self._settings = format_settings(settings)
-        self._plan = {"nodes": nodes, "replicas": replicas, "port": port, "clustered": self._clustered}
-        self._load = load
-        self._process: LauncherProcess | None = None
-        self.password = self._settings.get("requirepass", "")
-        self._connections = BlockingConnectionPool(self.password)
-        self._baseline: list[Any] = []
-        """The cluster state reported by the first REHEARSE RESET. A different reply later means that the
-        topology changed.
-        """
-        self.is_disturbed = False
-        """True if a failure has been injected since the nodes were last started, so `reset` must restart them."""
-        self.starts = 0
-        """How many times the whole set of nodes has been started. Existing connections are stale once this changes."""
-        self.nodes: list[NodeHandle] = []
-        self.closing = ExitStack()
-        """Callbacks to run before the nodes are stopped."""
+        check_setting_names(settings, type(self))
+        plan = {"nodes": nodes, "replicas": replicas, "port": port, "clustered": self._clustered, "tls": tls}
+        formatted = format_settings(settings) | ({"requirepass": password} if password else {})
+        super().__init__(plan, formatted, load, follow_time)
+        self._final_offsets: dict[int, int] = {}
+        """The replication offset at which each primary stopped serving, by node number."""
 
-    # Lifecycle --------------------------------------------------------------------------------------------------------
+    # Taking nodes down ------------------------------------------------------------------------------------------------
 
-    def start(self) -> Self:
-        """Start the nodes, wait until they are usable, run the `load` function, and return `self`.
-
-        Does nothing if the nodes are already running.
-
-        Raises: NotStarted if the nodes cannot be started. The message gives the reason.
-        """
-        if self._process is None:
-            options = [argument for name, value in self._settings.items() for argument in (f"--{name}", value)]
-            self._process = LauncherProcess(**self._plan, options=["--enable-rehearse-command", "yes", *options])
-            import redis  # noqa: F401  Overlaps with node startup, which takes twice as long as this import.
-
-            try:
-                self._update_nodes(self._process.start_nodes())
-                self.starts += 1
-                self._baseline = self._restore_data()
-                if self._load is not None:
-                    self.load(self._load)
-            except BaseException:
-                self.close()
-                raise
-        return self
-
-    def close(self) -> None:
-        """Stop all nodes and remove their files. Safe to call more than once."""
-        self.closing.close()
-        self._connections.close()
-        process, self._process = self._process, None
-        if process is not None:
-            process.close()
-
-    def __enter__(self) -> Self:
-        """Start the nodes, wait until they are usable, and return `self`."""
-        return self.start()
-
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
-        """Stop all nodes and remove their files."""
-        self.close()
-
-    async def __aenter__(self) -> Self:
-        """Start the nodes in a thread, so that the event loop is not blocked, and return `self` once they are usable."""
-        return await asyncio.to_thread(self.start)
-
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        """Stop all nodes and remove their files, in a thread so that the event loop is not blocked."""
-        await asyncio.to_thread(self.close)
-
-    def _update_nodes(self, nodes: list[dict[str, Any]]) -> None:
-        """Replace `self.nodes` with `NodeHandle`s built from `nodes`, the ID, host, port and PID of each process."""
-        self.nodes = [NodeHandle(number, **fields) for number, fields in enumerate(nodes)]
-
-    def _require_launcher(self) -> LauncherProcess:
-        """Return the launcher process.
-
-        Raises: NotStarted if the nodes are not running.
-        """
-        if self._process is None:
-            raise NotStarted("The cluster or server is not running. Use it in a `with` statement, or call start().")
-        return self._process
-
-    def _send_launcher_command(self, do: str, node: int = 0) -> None:
-        """Have the subprocess that runs the nodes apply `do` (such as "kill" or "start") to the node with index `node`.
-
-        Updates `self.nodes` from its reply.
-        """
-        self._update_nodes(self._require_launcher().send_command(do, node))
-
-    # Connecting -------------------------------------------------------------------------------------------------------
-
-    def _get_entry_address(self) -> tuple[str, int]:
-        """Return the host and port that new clients connect to: the first reachable node's, or else the first node's.
-
-        Raises: NotStarted if the nodes are not running.
-        """
-        self._require_launcher()
-        return (self._reachable_nodes or self.nodes)[0].address
-
-    @property
-    def _reachable_nodes(self) -> list[NodeHandle]:
-        """The nodes that are expected to respond: all of them. `Cluster` leaves out killed, paused and partitioned ones."""
-        return self.nodes
-
-    @property
-    def ports(self) -> list[int]:
-        """The client ports of all nodes, in the order of `nodes`."""
-        return [node.port for node in self.nodes]
-
-    @abstractmethod
-    def get_client(self, **options: Any) -> Any:
-        """Return a new redis-py client, passing `options` to its constructor."""
-
-    # Data -------------------------------------------------------------------------------------------------------------
-
-    def reset(self) -> None:
-        """Restore the data, settings and topology to their state after `start` or the last `load`.
-
-        This takes about a millisecond if only data has changed. After a failure or a topology change it calls `renew`,
-        which restarts the nodes and drops existing connections.
-
-        Raises: NotStarted if the nodes are not running.
-        """
-        if not self.is_disturbed:
-            try:
-                if self._restore_data() == self._baseline:
-                    return
-            except OSError:
-                pass  # A node is down or has a different role.
-        self.renew()
-
-    def renew(self) -> None:
-        """Restart all nodes on the same addresses, with the initial topology and the data of the last `load`.
-
-        Raises: NotStarted if the nodes are not running or cannot be restarted.
-        """
-        self._connections.close()
-        self._send_launcher_command("renew")
-        self.starts += 1
-        self.is_disturbed = False
-        self._execute(self._get_initial_primaries(), ["REHEARSE", "KEEP"])
-        self._baseline = self._restore_data()
-
-    def load(self, fill: DataLoader) -> None:
-        """Reset, write data with `fill`, and make the result the state that `reset` restores from now on.
+    def kill(self, which: NodeName | None = None, *, failover: bool = True, save: bool = True) -> None:
+        """Kill a node with SIGKILL. Its clients' connections close, and new ones are refused.
 
         Args:
-            fill: A function that receives a redis-py client. The client is closed when it returns.
+            which: The node, or a key that it serves.
+            failover: Whether to promote a replica if the node is a primary. If False, its keys are unavailable until
+                `failover`, `restart` or `heal` is called.
+            save: Whether the node saves its data first. If False, it restarts with what its own settings have persisted.
+        """
+        node = self.node(which)
+        self._record("kill", [node], failover)
+        self._kill(node, failover, save)
+
+    def pause(self, which: NodeName | None = None, *, failover: bool = True) -> None:
+        """Suspend a node with SIGSTOP, so that its clients get no reply until `heal` is called.
+
+        Does nothing if the node is already killed or paused. Not available on Windows.
+
+        Args:
+            which: The node, or a key that it serves.
+            failover: Whether to promote a replica if the node is a primary.
+        """
+        node = self.node(which)
+        if node in self._running_nodes:
+            self._record("pause", [node], failover)
+            self._isolate([node])
+            self._send_launcher_command("stop", node.number)
+            self._paused.add(node.number)
+            self._on_nodes_lost([node], failover)
+
+    def partition(self, *which: NodeName, failover: bool = True) -> None:
+        """Partition nodes from the other nodes and from clients until `heal` is called.
+
+        The partitioned nodes can still reach each other. Their clients get no reply. Killed and paused nodes are
+        skipped.
+
+        Args:
+            *which: The nodes, or keys that they serve.
+            failover: Whether to promote a replica for each partitioned primary.
+        """
+        named = dict.fromkeys(map(self.node, which or [None]))
+        nodes = [node for node in named if node in self._running_nodes]
+        self._record("partition", nodes, failover)
+        self._isolate(nodes)
+        self._on_nodes_lost(nodes, failover)
+
+    cut_off = partition
+
+    def checkpoint(self) -> None:
+        """Mark all writes so far as safe from `lose_writes`."""
+        self._execute(self._reachable_nodes, ["REHEARSE", "CHECKPOINT"])
+
+    def lose_writes(self, which: NodeName | None = None) -> None:
+        """Crash a primary so that its latest acknowledged writes are lost, as asynchronous replication allows.
+
+        Every write to this primary since the last `reset`, `checkpoint` or failure is lost. A replica is promoted
+        without them. A primary that has no replica is restarted without them.
+
+        Args:
+            which: The primary, or a key that it serves.
+
+        Raises: ValueError if the node is not a reachable primary.
 
         Example:
-            cluster.load(lambda client: client.set("stock", 5))
+            assert client.set("lock", "first", nx=True)
+            cluster.lose_writes("lock")
+            assert client.set("lock", "second", nx=True)  # Two clients now believe that they hold the lock.
         """
-        self.reset()
-        client = self.get_client()
+        node = self.node(which)
+        if node not in self._reachable_nodes or self._fetch_info(node, "replication")["role"] != "master":
+            raise ValueError(f"{node.host}:{node.port} is not a reachable primary. Pass a key to select its primary.")
         try:
-            fill(client)
-        finally:
-            client.close()
-        self._execute(self._get_initial_primaries(), ["REHEARSE", "KEEP"], ["SAVE"])
-        self._send_launcher_command("keep")
+            ((_, count),) = self._execute([node], self._build_cut_request("CLIENTS"), ["REHEARSE", "ROLLBACK"])
+        except RefusedRequest:
+            self._execute([node], self._build_cut_request("BUS"))
+            raise
+        self._record(f"lose the writes to {count} keys on", [node])
+        has_replicas = bool(self._find_replicas(node))
+        self._kill(node, failover=True, save=True)
+        if not has_replicas:
+            self._recover([node], [])
 
-    def _get_initial_primaries(self) -> list[NodeHandle]:
-        """Return the nodes that were primaries at the start."""
-        return self.nodes[:1]
+    def _record(self, action: str, nodes: Iterable[NodeHandle], failover: bool = True) -> None:
+        """Add a failure to the history, and note that the next reset must restart the nodes."""
+        self.is_disturbed = True
+        names = ", ".join(f"node {node.number} ({node.host}:{node.port})" for node in nodes)
+        self.history.append(f"{action} {names}{'' if failover else ' without failover'}".strip())
 
-    def _restore_data(self) -> list[Any]:
-        """Reset the primaries and their replicas to the data of the last `load` (or none), with REHEARSE RESET.
+    def _kill(self, node: NodeHandle, failover: bool, save: bool) -> None:
+        """Kill `node` once its acknowledged writes are safe, and let the other nodes react."""
+        if node.number in self._paused:
+            self._send_launcher_command("continue", node.number)  # It is still partitioned, and has yet to save.
+            self._paused.remove(node.number)
+        if node.pid:
+            with suppress(ConnectionError, RefusedRequest):  # It has already exited, or a script keeps it busy.
+                self._stop_serving([node])
+                if save:
+                    self._wait_until(lambda: self._try_save(node), "the node has not saved its data")
+        self._send_launcher_command("kill", node.number)
+        self._partitioned.discard(node.number)
+        self._connections.drop([node.address])
+        self._on_nodes_lost([node], failover)
 
-        Returns each primary's reply, such as its replica count and epoch. A different reply than last time means that
-        the topology has changed.
+    def _try_save(self, node: NodeHandle) -> bool:
+        """Make `node` write its RDB file. Return False if a background save has to finish first."""
+        try:
+            self._execute([node], ["SAVE"])
+        except RefusedRequest as error:
+            if "in progress" in str(error):
+                return False
+            self.history.append(f"node {node.number} could not save its data: {error}")
+        return True
+
+    def _isolate(self, nodes: list[NodeHandle]) -> None:
+        """Partition `nodes` from their clients and then, once their writes are replicated, from the other nodes."""
+        self._stop_serving(nodes)
+        self._partitioned.update(node.number for node in nodes)
+
+    def _stop_serving(self, nodes: list[NodeHandle]) -> None:
+        """Stop `nodes` from serving clients, and wait until their reachable replicas have all their writes."""
+        serving = [node for node in nodes if node in self._reachable_nodes]
+        self._execute(serving, ["CLIENT", "UNPAUSE"], self._build_cut_request("CLIENTS"))
+        for node in serving:
+            info = self._fetch_info(node, "replication")
+            if info["role"] == "master":
+                offset = self._final_offsets[node.number] = int(info["master_repl_offset"])
+                for replica in self._find_replicas(node):
+                    self._wait_for_offset(replica, offset)
+
+    def _wait_for_offset(self, replica: NodeHandle, offset: int) -> None:
+        """Wait until `replica` has applied the stream up to `offset`, unless the test has stopped it with CLIENT PAUSE."""
+
+        def has_caught_up() -> bool:
+            """Return whether waiting is over."""
+            info = self._fetch_info(replica, "replication", "clients")
+            return int(info["master_repl_offset"]) >= offset or info.get("paused_reason") == "client_pause"
+
+        self._wait_until(has_caught_up, f"the replica {replica.host}:{replica.port} has not caught up")
+
+    def _build_cut_request(self, scope: str) -> list[str]:
+        """Return the REHEARSE CUT for a reachable node that cuts it from its "CLIENTS" too, or only on the "BUS"."""
+        return ["REHEARSE", "CUT", scope]
+
+    def _find_replicas(self, primary: NodeHandle) -> list[NodeHandle]:
+        """Return the reachable replicas of `primary`."""
+        return []
+
+    def _choose_successor(self, primary: NodeHandle, *, complete: bool = False) -> NodeHandle | None:
+        """Return the reachable replica of `primary` that has the most data, or None.
+
+        With `complete`, only a replica that has all the writes that `primary` acknowledged qualifies.
         """
-        return self._execute(self._get_initial_primaries(), ["REHEARSE", "RESET"])
+        offsets = {
+            replica: int(self._fetch_info(replica, "replication")["master_repl_offset"])
+            for replica in self._find_replicas(primary)
+        }
+        needed = self._final_offsets.get(primary.number, 0) if complete else 0
+        return max((replica for replica in offsets if offsets[replica] >= needed), key=offsets.__getitem__, default=None)
 
-    def _execute(self, nodes: Iterable[NodeHandle], *requests: Request) -> list[list[Any]]:
-        """Send `requests` to each of `nodes` and return one list of replies per node.
+    def _on_nodes_lost(self, nodes: list[NodeHandle], failover: bool) -> None:
+        """Let the reachable nodes react to the loss of `nodes`, and promote replicas if `failover` is true."""
+        self._announce_unreachable()
+        if failover:
+            self._promote_replicas(nodes)
+        self.checkpoint()
 
-        Raises: NotStarted if the nodes are not running; OSError if a connection fails or a reply is an error.
-        """
-        self._require_launcher()
-        return self._connections.execute([node.address for node in nodes], *requests)
+    def _announce_unreachable(self) -> None:
+        """Notify the reachable nodes of all that are not. A standalone server has no peers."""
+        return
 
-    # Fault injection --------------------------------------------------------------------------------------------------
+    def _promote_replicas(self, nodes: list[NodeHandle], *, complete: bool = False) -> None:
+        """Promote a replica in place of each primary in `nodes`, which are unreachable. See `_choose_successor`."""
+        return
 
-    def node(self, which: NodeHandle | Key) -> NodeHandle:
-        """Return an up-to-date handle for `which`, a node or a key. A standalone server's only node serves every key."""
-        return self.nodes[which.number if isinstance(which, NodeHandle) else 0]
+    # Recovery ---------------------------------------------------------------------------------------------------------
 
-    def answer(self, key: Key, what: InjectedFault | str, *, times: int = 1, to: NodeHandle | None = None) -> None:
-        """Make the next requests for `key` fail with an error reply or a closed connection.
+    def restart(self, which: NodeName | None = None, *, save: bool = True) -> None:
+        """Restart a node, killing it first if it is running, and wait until it has rejoined and is in sync.
+
+        A former primary comes back as a replica of the node that was promoted in its place.
 
         Args:
-            key: The key whose requests are affected.
-            what: One of the following, or any other text to send as the error reply.
-                "MOVED", "ASK": a redirect to the node `to`.
-                "TRYAGAIN", "CLUSTERDOWN", "LOADING", "READONLY": Redis's error of that name.
-                "CLOSED": the connection is closed before the request runs.
-                "LOST": the request runs, and the connection is closed before the reply is sent.
-            times: The number of requests to affect.
-            to: The redirect target. Defaults to the node that serves `key`, which then serves the retry.
-
-        Example:
-            cluster.answer("visits", "LOST")
-            client.incr("visits")  # redis-py retries, so the counter is incremented twice.
+            which: The node, or a key that it serves.
+            save: As for `kill`.
         """
-        node = self.node(key)
-        if what in _DISCONNECT_FAULTS:
-            self._inject_fault(node, key, times, _DISCONNECT_FAULTS[what])
-            return
-        text = _ERROR_REPLIES.get(what, what)
-        if what in ("MOVED", "ASK"):
-            target = to or node
-            slot = self._execute([node], ["CLUSTER", "KEYSLOT", key])[0][0]
-            text = f"{what} {slot} {target.host}:{target.port}"
-        self._inject_fault(node, key, times, "ERROR", text)
+        node = self.node(which)
+        self._record("restart", [node])
+        if node.pid:
+            self._kill(node, failover=True, save=save)
+        self._recover([node], [])
 
-    def delay(self, key: Key, seconds: float, *, times: int = 1) -> None:
-        """Make the next requests for `key` wait before they run.
+    def heal(self) -> None:
+        """Restart killed nodes, resume paused ones and remove partitions, then wait until all nodes are healthy.
 
-        Args:
-            key: The key whose requests are affected.
-            seconds: The delay, rounded to milliseconds (at least 1 ms).
-            times: The number of requests to affect.
+        The current data, roles and clock are kept. Use `reset` to return to the initial state.
         """
-        self._inject_fault(self.node(key), key, times, "DELAY", max(1, round(seconds * 1000)))
+        self.refresh_nodes()
+        killed = [node for node in self.nodes if not node.pid]
+        isolated = [node for node in self.nodes if node.pid and node.number in self._paused | self._partitioned]
+        if killed or isolated:
+            self._record("heal", [])
+            self._announce_unreachable()
+            self._promote_replicas(killed, complete=True)
+            self._recover(killed, isolated)
 
-    def _inject_fault(self, node: NodeHandle, key: Key, times: int, *fault: str | int) -> None:
-        """Make `node` apply `fault`, such as ("ERROR", text) or ("DELAY", ms), to the next `times` requests for `key`.
+    def _recover(self, killed: list[NodeHandle], isolated: list[NodeHandle]) -> None:
+        """Start the `killed` nodes, bring back the paused or partitioned ones in `isolated`, and wait until all serve."""
+        for node in killed:
+            self._connections.drop([node.address])
+            self._send_launcher_command("start", node.number, self._build_restart_options(node))
+        for node in isolated:
+            if node.number in self._paused:
+                self._send_launcher_command("continue", node.number)
+                self._send_clock_and_faults(node)
+        for node in killed:
+            self._wait_until_loaded(node)
+            self._restore_volatile_state(node)
+        numbers = {node.number for node in (*killed, *isolated)}
+        self._paused -= numbers
+        self._partitioned -= numbers
+        self._rejoin(isolated)
+        self.checkpoint()
 
-        Uses the test-only command REHEARSE ANSWER.
-        """
-        self._execute([node], ["REHEARSE", "ANSWER", key, times, *fault])
+    def _wait_until_loaded(self, node: NodeHandle) -> None:
+        """Wait until the restarted `node` responds and has loaded its data."""
+        self._wait_until(
+            lambda: self._fetch_info(node, "persistence")["loading"] == "0", f"{node.host}:{node.port} has not started"
+        )
+
+    def _build_restart_options(self, node: NodeHandle) -> list[str]:
+        """Return the arguments with which the killed `node` restarts, besides those of its first start."""
+        return []
+
+    def _rejoin(self, isolated: list[NodeHandle]) -> None:
+        """Let all reachable nodes serve again. Those in `isolated` have been paused or partitioned until now."""
+        self._execute(isolated, self._build_cut_request("BUS"))
 
 
 class Server(ManagedServers):
@@ -318,10 +294,16 @@ class Server(ManagedServers):
     Args:
         port: The port to listen on. 0 picks a free port.
         load: A function that receives a client and writes the initial data. `reset` restores this data.
-        **settings: redis.conf settings, with underscores for hyphens: `maxclients=100`, `appendonly=True`.
+        password: The password that clients need.
+        tls: Whether clients connect with TLS, with generated certificates.
+        unixsocket: The path of a Unix socket, or True for a temporary one. Clients and `url` then use it, and `port`
+            still works.
+        follow_time: Whether the server's clock follows freezegun and time-machine.
+        settings: redis.conf settings, such as `{"maxmemory": "100mb"}`.
+        **more: Further settings, with underscores for hyphens: `maxclients=100`, `appendonly=True`.
 
-    Raises: NotStarted from `start` or the `with` statement if the server cannot be started, and from other methods if
-        it is not running.
+    Raises: TypeError for an unknown option. NotStarted from `start` or the `with` statement if the server cannot be
+        started, and from other methods if it is not running.
 
     Example:
         with Server(maxmemory="100mb") as server:
@@ -333,34 +315,52 @@ class Server(ManagedServers):
 
     _clustered = False
 
-    def __init__(self, *, port: int = 0, load: DataLoader | None = None, **settings: object) -> None:
-        """Configure a standalone test server on `port` (0: a free one); nothing runs until `start` or `with`.
+    def __init__(
+        self,
+        *,
+        port: int = 0,
+        load: DataLoader | None = None,
+        password: str = "",
+        tls: bool = False,
+        unixsocket: str | os.PathLike[str] | bool = False,
+        follow_time: bool = False,
+        settings: Mapping[str, object] | None = None,
+        **more: object,
+    ) -> None:
+        """Configure a standalone test server; nothing runs until `start` or the `with` statement."""
+        more = {**(settings or {}), **more}
+        self._socket_path = ""
+        if path := unixsocket or more.get("unixsocket"):
+            # A relative path would be resolved in the node's directory, which suits only the temporary socket.
+            more["unixsocket"] = self._socket_path = "redis.sock" if path is True else os.path.abspath(str(path))
+        super().__init__(
+            nodes=1, replicas=0, port=port, load=load, settings=more, password=password, tls=tls, follow_time=follow_time
+        )
 
-        `load` is a function that writes the initial data through a client, and `settings` are redis.conf settings.
-        """
-        super().__init__(nodes=1, replicas=0, port=port, load=load, settings=settings)
+    @property
+    def unixsocket(self) -> str:
+        """The path of the Unix socket, or "" if there is none."""
+        return str(self._directory / str(self.port) / self._socket_path) if self._socket_path else ""
+
+    @property
+    def url(self) -> str:
+        """The server's URL, with any password and TLS files. It starts with `unix://` if there is a Unix socket."""
+        return f"unix://{self._format_login()}{self.unixsocket}" if self._socket_path else super().url
 
     def get_client(self, **options: Any) -> Any:
         """Return a new `redis.Redis`, passing `options` to its constructor. The caller closes it."""
         from redis import Redis
 
-        return self.connect(Redis, **options)
+        return self._create_client(Redis, options)
 
     def get_async_client(self, **options: Any) -> Any:
         """Return a new `redis.asyncio.Redis`, passing `options` to its constructor. The caller closes it."""
         from redis.asyncio import Redis
 
-        return self.connect(Redis, **options)
+        return self._create_client(Redis, options)
 
-
-def format_settings(given: Mapping[str, object]) -> dict[str, str]:
-    """Convert keyword-style settings to redis.conf form: underscores become hyphens, booleans become yes or no."""
-    yes_no = {True: "yes", False: "no"}
-    return {
-        name.replace("_", "-"): yes_no[value] if isinstance(value, bool) else str(value) for name, value in given.items()
-    }
-
-
-def resolve_replica_count(nodes: int, replicas: int | None) -> int:
-    """Return the number of replicas per primary: `replicas` if given, else 1 with six or more nodes, else 0."""
-    return int(nodes >= 6) if replicas is None else replicas
+    def _create_client(self, client: Any, options: dict[str, Any]) -> Any:
+        """Return an instance of the redis-py class `client`, on the Unix socket if there is one."""
+        if not self._socket_path:
+            return self.connect(client, **options)
+        return client(**({"unix_socket_path": self.unixsocket, "password": self.password or None} | options))

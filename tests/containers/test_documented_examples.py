@@ -50,6 +50,27 @@ def test_single_container_cluster_is_reachable(image: str) -> None:
         docker("rm", "--force", name)
 
 
+def test_control_port_works_through_published_ports(image: str) -> None:
+    _, _, *words = page_commands("rehearse")[0]
+    name = docker("run", "--detach", *words)
+    try:
+        until(lambda: "The cluster is ready" in docker("logs", name), "ready", 60)
+        check_control_port(redis.Redis(port=6999), redis.RedisCluster(host="127.0.0.1", port=7000))
+    finally:
+        docker("rm", "--force", name)
+    with HashslotClusterContainer(image, rehearse=True, password="secret") as cluster:
+        check_control_port(redis.Redis(*cluster.control_address, password="secret"), cluster.get_client())
+
+
+def check_control_port(control, client):
+    client.set("a", 1, ex=1000)
+    for line in ("KILL a", "CLOCK ADVANCE 500", "HEAL", "FAILOVER a"):
+        control.execute_command("REHEARSE", *line.split())
+    assert 400 < client.ttl("a") <= 500
+    control.execute_command("REHEARSE", "RESET")
+    assert client.get("a") is None
+
+
 def test_python_example(image: str) -> None:
     program = [sys.executable, "-c", example("python")]
     done = subprocess.run(program, capture_output=True, text=True, timeout=100, check=False)

@@ -263,8 +263,8 @@ def test_not_started_explains_the_problem() -> None:
             use()
     with pytest.raises(NotStarted, match="too few for 2 replicas"):
         Cluster(nodes=2, replicas=2).start()
-    with pytest.raises(NotStarted, match="no-such-setting"):
-        Cluster(nodes=1, no_such_setting=1).start()
+    with pytest.raises(NotStarted, match="maxclients"):
+        Cluster(nodes=1, maxclients="many").start()
 
 
 def test_async_context_manager() -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import shlex
@@ -12,6 +13,11 @@ import venv
 from pathlib import Path
 
 import pytest
+
+from tests.clients.conftest import require_tool
+from tests.clients.test_nodejs import SCRIPTS_DIR
+from tests.clients.up import COMMAND, is_listening
+from tests.testing.conftest import require_module
 
 pytestmark = pytest.mark.real
 pytest_plugins = ["pytester"]
@@ -31,13 +37,14 @@ def command(mark: str) -> list[str]:
 
 
 def test_example_tests_pass(pytester: pytest.Pytester) -> None:
-    assert len(TESTS) == 6
+    assert len(TESTS) == 13
+    require_module("freezegun", "freezegun")
     pytester.makepyfile(**{f"test_{number}": text for number, text in enumerate(TESTS)})
     pytester.makeini("[pytest]\nasyncio_default_fixture_loop_scope = function")
     words = command("options")
     assert words[0] == "pytest"
     done = pytester.runpytest_inprocess("-p", "no:cacheprovider", *words[1:])
-    done.assert_outcomes(passed=sum(one.count("def test_") for one in TESTS))
+    done.assert_outcomes(passed=sum(one.count("def test_") + one.count("range(2)") for one in TESTS))
 
 
 def test_readme_failover_example_passes(pytester):
@@ -48,10 +55,28 @@ def test_readme_failover_example_passes(pytester):
     pytester.runpytest_inprocess("-p", "no:cacheprovider").assert_outcomes(passed=1)
 
 
-@pytest.mark.parametrize("program", PROGRAMS, ids=["sync", "asyncio"])
-def test_example_programs_run(program: str) -> None:
-    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=100, check=False)
-    assert (done.stdout.strip(), done.stderr) in (("1", ""), ("b'1'", ""))
+def test_example_programs_run() -> None:
+    unittest_run, asyncio_run = (
+        subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=100, check=False)
+        for program in PROGRAMS
+    )
+    assert unittest_run.returncode == 0 and "Ran 1 test" in unittest_run.stderr, unittest_run.stderr
+    assert (asyncio_run.stdout.strip(), asyncio_run.stderr) == ("b'1'", "")
+
+
+def test_nodejs_example_passes_between_up_and_down(tmp_path: Path) -> None:
+    require_tool("node", "nodejs")
+    (script,) = re.findall(r"^```js\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)
+    (lines,) = re.findall(r"<!-- command: detach -->\n```sh\n(.*?)\n```", PAGE, re.DOTALL)
+    (tmp_path / "cluster.test.mjs").write_text(script)
+    (tmp_path / "node_modules").symlink_to(SCRIPTS_DIR / "node_modules")
+    shell = f'hashslot() {{ {shlex.join(COMMAND)} "$@"; }}\ntrap "hashslot down --all" EXIT\n{lines}'
+    environment = {**os.environ, "HASHSLOT_RUN_DIR": str(tmp_path / "run"), "PYTHONPATH": str(ROOT)}
+    done = subprocess.run(
+        ["sh", "-ec", shell], cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=100, check=False
+    )
+    assert done.returncode == 0 and "pass 2" in done.stdout, done.stdout + done.stderr
+    assert not is_listening(json.loads((tmp_path / "cluster.json").read_text())["port"])
 
 
 def test_install_command_provides_the_fixtures(tmp_path: Path) -> None:
@@ -69,7 +94,7 @@ def test_install_command_provides_the_fixtures(tmp_path: Path) -> None:
     assert installed.returncode == 0, installed.stderr
     (tmp_path / "test_it.py").write_text(TESTS[0])
     ran = subprocess.run(
-        [python, "-m", "pytest", "--redis-cluster-nodes", "1"], cwd=tmp_path, env=environment, capture_output=True,
+        [python, "-m", "pytest", "--hashslot-cluster-nodes", "1"], cwd=tmp_path, env=environment, capture_output=True,
         text=True, timeout=100, check=False,
     )  # fmt: skip
     assert "2 passed" in ran.stdout, ran.stdout + ran.stderr

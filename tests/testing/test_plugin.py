@@ -24,12 +24,6 @@ INI = """
 """
 
 
-@pytest.fixture
-def run(pytester: pytest.Pytester) -> pytest.Pytester:
-    pytester.makeini(INI)
-    return pytester
-
-
 @pytest.fixture(scope="module")
 def running() -> Iterator[Cluster]:
     """A cluster that was not started by the nested pytest run."""

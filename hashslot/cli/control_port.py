@@ -1,0 +1,364 @@
+"""The control port of `hashslot up --rehearse`: the test API as commands for any Redis client. Performs I/O: sockets.
+
+It runs in the launcher, and not in a node, because it must outlive the nodes that it kills and start them again. Each
+command calls a method of `Cluster` or `Server`, so all languages get the same behaviour. Commands run one at a time,
+and the launcher has no threads, because it forks.
+"""
+
+from __future__ import annotations
+
+import hmac
+import os
+import select
+import socket
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any
+
+from hashslot.cli import control
+from hashslot.cli.launcher import Launcher, LaunchError
+from hashslot.cli.readiness import format_address
+from hashslot.gossip.ids import Address
+from hashslot.node.commands.help import format_subcommand_help
+from hashslot.node.commands.server.rehearse import ANSWER_SUMMARY, ANSWER_SYNTAX, UNKNOWN_FAULT, parse_fault
+from hashslot.node.engine import resp
+from hashslot.node.engine.adjustable_clock import apply_clock_command
+from hashslot.node.engine.cross_protocol import HTTP_COMMANDS
+from hashslot.node.engine.errors import SYNTAX, CommandError
+from hashslot.node.engine.protocol import RequestParser
+from hashslot.node.engine.registry import Args
+from hashslot.node.engine.rehearse_dir import DIRECTORY_NAME, RehearseDirectory
+from hashslot.node.net.sockets import is_loopback
+from hashslot.node.runtime.version import REDIS_VERSION
+from hashslot.node.settings.setting_types import to_bytes
+from hashslot.testing.cluster import Cluster
+from hashslot.testing.launcher_process import NotStarted
+from hashslot.testing.processes import NodeHandle
+from hashslot.testing.servers import ManagedServers, Server
+from hashslot.testing.state import RequestFault
+
+if TYPE_CHECKING:
+    import ssl
+
+_CLIENTS_MAX = 256
+_REQUEST_BYTES_MAX = 1 << 20
+_SOCKET_TIMEOUT_S = 5.0
+"""How long a client that stalls in a TLS handshake or does not read can hold up the others."""
+_INFO = f"# Server\r\nredis_version:{REDIS_VERSION}\r\nredis_mode:standalone\r\nrole:master\r\nloading:0\r\n".encode()
+"""What clients check before they send commands."""
+
+_HELP = {
+    "NODES": "Lists the nodes with their addresses and states. Elsewhere, a node is its port, host:port, ID or a key.",
+    "KILL node [NOFAILOVER] [NOSAVE]": "Kills the node, and promotes a replica if it is a primary.",
+    "PAUSE node [NOFAILOVER]": "Suspends the node, so that requests get no reply.",
+    "PARTITION node [node ...] [NOFAILOVER]": "Partitions the nodes from clients and from all other nodes.",
+    "FAILOVER node": "Promotes a replica in the node's shard.",
+    "RESTART node [NOSAVE]": "Restarts the node, and waits until it is in sync.",
+    "HEAL": "Brings all nodes back, in their current roles.",
+    "MOVESLOT key node": "Migrates the key's slot to another primary.",
+    "LOSEWRITES node": "Crashes a primary, and loses its writes since the last RESET, CHECKPOINT or failure.",
+    "CHECKPOINT": "Marks all writes so far as safe from LOSEWRITES.",
+    ANSWER_SYNTAX: ANSWER_SUMMARY,
+    "FIRED name": "Returns how many requests the fault with this ID has affected.",
+    "CLOCK [ADVANCE seconds | SET unix-time | FREEZE | UNFREEZE]": "Moves the clock, and returns its Unix time in ms.",
+    "KEEP": "Makes the current data, scripts, settings, users and clock the state that RESET restores.",
+    "RESET": "Restores the initial state and topology, and removes all faults.",
+    "REPORT": "Returns the faults since the last RESET, and the nodes' last log lines.",
+}
+
+
+class _OwnLauncher:
+    """The `LauncherChannel` of a launcher in this process."""
+
+    def __init__(self, launcher: Launcher) -> None:
+        """Wrap `launcher`, whose nodes are already running."""
+        self._launcher: Launcher | None = launcher
+        self.details: dict[str, Any] = {}
+
+    def start_nodes(self) -> list[dict[str, Any]]:
+        """Return the running nodes."""
+        return self.send_command("status")
+
+    def send_command(self, do: str, node: int = 0, options: Iterable[str] = ()) -> list[dict[str, Any]]:
+        """Execute a command of the control channel, and return the nodes afterwards."""
+        assert self._launcher is not None
+        self.details = control.execute_command(self._launcher, do, node, list(options))
+        nodes: list[dict[str, Any]] = self.details["nodes"]
+        return nodes
+
+    def close(self) -> None:
+        """Let go of the launcher, which stops its nodes itself."""
+        self._launcher = None
+
+
+class RehearseCommands:
+    """Runs the REHEARSE subcommands of the control port on a `Cluster` or `Server`."""
+
+    def __init__(self, servers: ManagedServers, is_persistent: bool) -> None:
+        """Control `servers`. With `is_persistent`, the subcommands that would delete their data are refused."""
+        self._servers = servers
+        self._is_persistent = is_persistent
+        self._named_faults: dict[bytes, RequestFault] = {}
+
+    def run(self, args: Args) -> resp.Reply:
+        """Run the request `REHEARSE subcommand [argument ...]`.
+
+        Raises: CommandError if it is invalid or fails.
+        """
+        name = args[1].upper() if len(args) > 1 else b""
+        try:
+            self._servers.refresh_nodes()
+            reply = self._run_failure(name, args[2:]) or self._run_other(name, args)
+        except (ValueError, TypeError, OSError, NotStarted, LaunchError) as error:
+            raise CommandError(f"ERR {str(error).removeprefix('ERR ')}") from None
+        return reply
+
+    def _run_failure(self, name: bytes, arguments: Args) -> str | None:
+        """Run a subcommand that takes nodes down or brings them back, and return OK. Return None for any other."""
+        servers, names, flags = self._servers, list(arguments), set()
+        while names and names[-1].upper() in (b"NOFAILOVER", b"NOSAVE"):
+            flags.add(names.pop().upper())
+        failover, save = b"NOFAILOVER" not in flags, b"NOSAVE" not in flags
+        which = names[0] if names else None
+        match name, names:
+            case b"KILL", [] | [_]:
+                servers.kill(which, failover=failover, save=save)
+            case b"PAUSE", [] | [_] if save:
+                servers.pause(which, failover=failover)
+            case b"PARTITION", _ if save:
+                servers.partition(*names, failover=failover)
+            case b"RESTART", [] | [_] if failover:
+                servers.restart(which, save=save)
+            case b"LOSEWRITES", [] | [_] if not flags:
+                servers.lose_writes(which)
+            case b"FAILOVER", [] | [_] if not flags:
+                self._require_cluster().failover(which)
+            case b"MOVESLOT", [key, target] if not flags:
+                self._require_cluster().move_slot(key, target)
+            case b"HEAL", [] if not flags:
+                servers.heal()
+            case _:
+                return None
+        return resp.OK
+
+    def _run_other(self, name: bytes, args: Args) -> resp.Reply:
+        """Run any other subcommand, and return its reply."""
+        servers = self._servers
+        match name, args[2:]:
+            case b"HELP", []:
+                return format_subcommand_help("REHEARSE", _HELP)
+            case b"NODES", []:
+                return [self._describe_node(node) for node in servers.nodes]
+            case b"REPORT", []:
+                return servers.report().encode()
+            case b"CLOCK", change:
+                if change:
+                    description = b" ".join(change).decode(errors="replace")
+                    servers.adjust_clock(lambda clock, system_ms: apply_clock_command(clock, system_ms, change), description)
+                return round(servers.time() * 1000)
+            case b"FIRED", [fault_name]:
+                if fault_name not in self._named_faults:
+                    raise CommandError(UNKNOWN_FAULT)
+                return self._named_faults[fault_name].fired
+            case b"ANSWER", [pattern, _, _, *_]:
+                fault = parse_fault(args)
+                self._named_faults[fault.name] = servers.inject_fault(pattern, fault.times, args[4:])
+            case b"CHECKPOINT", []:
+                servers.checkpoint()
+            case b"KEEP" | b"RESET", [] if self._is_persistent:
+                raise CommandError("ERR A reset would delete the data in --dir. Start the cluster without --dir.")
+            case b"KEEP", []:
+                if servers.is_disturbed:
+                    raise CommandError("ERR The state cannot be kept after a failure. Send REHEARSE RESET first.")
+                servers.keep_changes()
+            case b"RESET", []:
+                servers.reset()
+                self._named_faults.clear()
+            case _:
+                raise CommandError("ERR unknown subcommand or wrong number of arguments for REHEARSE. Try REHEARSE HELP.")
+        return resp.OK
+
+    def _describe_node(self, node: NodeHandle) -> dict[bytes, resp.Reply]:
+        """Return one entry of the reply of REHEARSE NODES."""
+        state = self._servers.describe_state(node).encode()
+        return {b"id": node.id.encode(), b"host": node.host.encode(), b"port": node.port, b"pid": node.pid, b"state": state}
+
+    def _require_cluster(self) -> Cluster:
+        """Return the cluster.
+
+        Raises: CommandError for a standalone server.
+        """
+        if not isinstance(self._servers, Cluster):
+            raise CommandError("ERR A standalone server has no replicas or slots.")
+        return self._servers
+
+
+@dataclass(slots=True)
+class _ControlClient:
+    """The state of one connection to the control port."""
+
+    is_authenticated: bool
+    parser: RequestParser = field(default_factory=lambda: RequestParser(_REQUEST_BYTES_MAX, False))
+    encode: Callable[[resp.Reply], bytes] = resp.encode2
+
+
+class ControlPort:
+    """Accepts Redis clients, with the password, TLS and protected mode of the nodes, and runs their REHEARSE commands."""
+
+    def __init__(self, launcher: Launcher, port: int | None) -> None:
+        """Take control of the ready nodes of `launcher`, and listen on `port`.
+
+        None stands for the port before the first node's, or a free one if that is taken or the nodes have free ports.
+
+        Raises: LaunchError if the port is unavailable; OSError if the nodes refuse the commands.
+        """
+        self._config = config = launcher.settings
+        manifest, first = launcher.manifest, launcher.children[0].address
+        settings = {"requirepass": config.requirepass, "tls-key-file-pass": config.tls_key_file_pass}
+        servers = (
+            Cluster(nodes=len(launcher.children), replicas=manifest.replicas, settings=settings)
+            if launcher.is_clustered
+            else Server(settings=settings)
+        )
+        servers.attach(_OwnLauncher(launcher))
+        self._commands = RehearseCommands(servers, launcher.is_persistent)
+        self._tls = self._create_tls_context() if config.tls_cluster else None
+        self._listener = _listen(manifest.bind, [port] if port is not None else [max(0, manifest.port - 1), 0])
+        self._clients: dict[socket.socket, _ControlClient] = {}
+        self.address = Address(first.ip, self._listener.getsockname()[1], 0)
+        RehearseDirectory(launcher.directory / DIRECTORY_NAME).write_control_address(format_address(self.address))
+        if hasattr(os, "register_at_fork"):  # A restarted node must not keep these sockets open.
+            os.register_at_fork(after_in_child=self._close)
+
+    def _create_tls_context(self) -> ssl.SSLContext:
+        """Return a server context with the nodes' certificate and their rule for client certificates."""
+        import ssl
+
+        config, context = self._config, ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.load_cert_chain(config.tls_cert_file, config.tls_key_file, lambda: config.tls_key_file_pass)
+        if config.tls_auth_clients == "yes":
+            context.verify_mode = ssl.CERT_REQUIRED
+            context.load_verify_locations(config.tls_ca_cert_file or None, config.tls_ca_cert_dir or None)
+        return context
+
+    def _close(self) -> None:
+        """Close the listener and all connections."""
+        for sock in (self._listener, *self._clients):
+            sock.close()
+
+    def serve(self, timeout_s: float) -> None:
+        """Wait for up to `timeout_s`, and serve the connections and requests that have arrived."""
+        for sock in select.select([self._listener, *self._clients], [], [], timeout_s)[0]:
+            if sock is self._listener:
+                with suppress(OSError):
+                    self._accept()
+                continue
+            is_open = False
+            with suppress(OSError):
+                is_open = self._serve_client(sock, self._clients[sock])
+            if not is_open:
+                del self._clients[sock]
+                sock.close()
+
+    def _accept(self) -> None:
+        """Accept one connection, unless protected mode or the number of clients forbids it."""
+        sock, (ip, *_) = self._listener.accept()
+        sock.settimeout(_SOCKET_TIMEOUT_S)
+        if self._tls is not None:
+            sock = self._tls.wrap_socket(sock, server_side=True)
+        is_denied = self._config.protected_mode and not self._config.requirepass and not is_loopback(ip)
+        if is_denied or len(self._clients) >= _CLIENTS_MAX:
+            with sock:
+                denial = b"DENIED Protected mode admits only local clients. Set a password, or --protected-mode no."
+                sock.sendall(b"-%b\r\n" % (denial if is_denied else b"ERR max number of clients reached"))
+            return
+        self._clients[sock] = _ControlClient(not self._config.requirepass)
+
+    def _serve_client(self, sock: socket.socket, client: _ControlClient) -> bool:
+        """Read from `sock` and answer the complete requests. Return whether the connection stays open."""
+        data = sock.recv(65536)  # More than a TLS record, so that nothing stays behind where `select` cannot see it.
+        requests = client.parser.feed(data) if data else []
+        for args in requests:
+            if args[0].lower() in HTTP_COMMANDS:  # A web page is trying to reach this port.
+                return False
+            try:
+                reply = self._run(client, args)
+            except CommandError as error:
+                reply = error
+            except Exception as error:  # An error here must not take the supervisor, and so the cluster, down.
+                reply = CommandError(f"ERR The command has failed: {error!r}")
+            sock.sendall(client.encode(reply))
+            if args[0].upper() == b"QUIT":
+                return False
+        return bool(data) and client.parser.error is None and client.parser.pending_bytes <= _REQUEST_BYTES_MAX
+
+    def _run(self, client: _ControlClient, args: Args) -> resp.Reply:
+        """Run REHEARSE, or one of the commands that client libraries send when they connect."""
+        match [args[0].upper(), *args[1:]]:
+            case [b"AUTH", *credentials]:
+                self._authenticate(client, credentials)
+            case [b"HELLO", *options]:
+                return self._greet(client, options)
+            case [b"QUIT", *_]:
+                pass
+            case _ if not client.is_authenticated:
+                raise CommandError("NOAUTH Authentication required.")
+            case [b"REHEARSE", *_]:
+                return self._commands.run(args)
+            case [b"PING", *message]:
+                return message[0] if message else "PONG"
+            case [b"INFO", *_]:
+                return _INFO
+            case [b"CLIENT", option, *_] if option.upper() in (b"SETNAME", b"SETINFO"):
+                pass
+            case [b"SELECT", b"0"]:
+                pass
+            case _:
+                name = args[0][:128].decode(errors="replace")
+                raise CommandError(f"ERR unknown command '{name}'. This is the control port. Try REHEARSE HELP.")
+        return resp.OK
+
+    def _authenticate(self, client: _ControlClient, credentials: Args) -> None:
+        """Check `[password]` or `[user, password]`.
+
+        Raises: CommandError if they are not those of the default user.
+        """
+        if not 1 <= len(credentials) <= 2:
+            raise CommandError(SYNTAX)
+        password = to_bytes(self._config.requirepass)
+        if credentials[:-1] not in ([], [b"default"]) or (password and not hmac.compare_digest(credentials[-1], password)):
+            raise CommandError("WRONGPASS invalid username-password pair or user is disabled.")
+        client.is_authenticated = True
+
+    def _greet(self, client: _ControlClient, options: Args) -> resp.Reply:
+        """Handle `HELLO [protocol [AUTH user password] [SETNAME name]]`."""
+        if options[:1] not in ([], [b"2"], [b"3"]):
+            raise CommandError("NOPROTO unsupported protocol version")
+        names = [option.upper() for option in options]
+        if b"AUTH" in names:
+            start = names.index(b"AUTH") + 1
+            self._authenticate(client, options[start : start + 2])
+        if not client.is_authenticated:
+            raise CommandError("NOAUTH Authentication required.")
+        if options:
+            client.encode = resp.encode3 if options[0] == b"3" else resp.encode2
+        return {
+            b"server": b"redis", b"version": REDIS_VERSION.encode(), b"proto": 3 if client.encode is resp.encode3 else 2,
+            b"id": 1, b"mode": b"standalone", b"role": b"master", b"modules": [],
+        }  # fmt: skip
+
+
+def _listen(bind: str, ports: list[int]) -> socket.socket:
+    """Listen on the address `bind`, on the first of `ports` that is available.
+
+    Raises: LaunchError if none is.
+    """
+    problem = ""
+    for port in ports:
+        try:
+            family = socket.AF_INET6 if ":" in bind else socket.AF_INET
+            return socket.create_server(("" if bind == "*" else bind, port), family=family)
+        except OSError as error:
+            problem = f"Cannot listen on {bind}:{port}: {os.strerror(error.errno or 0)}."
+    raise LaunchError(f"{problem} Free the port, or choose another with --control-port (0 picks a free port).")

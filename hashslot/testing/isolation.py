@@ -1,0 +1,100 @@
+"""Decides when the pytest plugin resets the servers of a session, and which data survives the resets.
+
+Every running server is reset once before each test, because a test can reach one through a URL without naming a
+fixture. What a session, module or class fixture writes becomes a seed layer, which lasts as long as that fixture.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterator
+from contextlib import contextmanager
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    import pytest
+
+    from hashslot.testing.seeds import SeedLayer
+    from hashslot.testing.servers import ManagedServers
+
+
+class SessionServers:
+    """The servers of one pytest session."""
+
+    def __init__(self, isolates: bool) -> None:
+        """Start without servers. Without `isolates`, only a client fixture or a failure causes a reset."""
+        self._isolates = isolates
+        self.running: dict[ManagedServers, str] = {}
+        """The servers that the plugin's fixtures have started, each with the name of its fixture."""
+        self._clean: list[Any] = []
+        """The servers that have been started or reset for the current test."""
+        self._requested: list[Any] = []
+        """The servers for which the current test has a client fixture."""
+
+    @contextmanager
+    def run(self, servers: ManagedServers, fixture: str) -> Iterator[None]:
+        """Run `servers` for the fixture named `fixture` inside the context."""
+        with servers:
+            self.running[servers] = fixture
+            if self._isolates:
+                self._clean.append(servers)
+            try:
+                yield
+            finally:
+                del self.running[servers]
+
+    def reset_all(self) -> None:
+        """Reset the running servers that have not been reset for the current test."""
+        for servers in self.running:
+            if self._isolates:
+                self._reset_once(servers)
+
+    def prepare_for_client(self, servers: Any) -> None:
+        """Reset `servers`, which any fixture may have supplied, unless that has been done for the current test."""
+        self._reset_once(servers)
+        self._requested.append(servers)
+
+    def _reset_once(self, servers: Any) -> None:
+        """Reset `servers` unless they are clean."""
+        if servers not in self._clean:
+            servers.reset()
+            self._clean.append(servers)
+
+    def end_test(self, is_last: bool) -> None:
+        """Note that all servers need a reset before the next test. Without isolation, undo failures now."""
+        self._clean.clear()
+        self._requested.clear()
+        if not self._isolates and not is_last:
+            self.reset_disturbed()
+
+    def reset_disturbed(self) -> None:
+        """Reset the servers in which a failure has been injected."""
+        for servers in self.running:
+            if servers.is_disturbed:
+                servers.reset()
+
+    # Seed data of wider-scoped fixtures -------------------------------------------------------------------------------
+
+    def read_changes(self) -> dict[ManagedServers, SeedLayer | None]:
+        """Return the state of each running server before a wider-scoped fixture is set up."""
+        return {servers: servers.read_changes() for servers in self.running} if self._isolates else {}
+
+    def keep_changes(self, before: dict[ManagedServers, SeedLayer | None], request: pytest.FixtureRequest) -> None:
+        """Keep what the fixture of `request` has changed since `before`, until that fixture is torn down."""
+        for servers in self.running if self._isolates else ():
+            if layer := servers.keep_changes(before.get(servers)):
+                request.addfinalizer(partial(self._drop_changes, servers, layer))
+
+    def _drop_changes(self, servers: ManagedServers, layer: SeedLayer) -> None:
+        """Remove a seed layer. A parametrized fixture ends during the next test's setup, which must then reset again."""
+        servers.drop_changes(layer)
+        if servers in self._clean:
+            self._clean.remove(servers)
+
+    # Failure reports --------------------------------------------------------------------------------------------------
+
+    def list_report_sections(self, fixture_names: Container[str]) -> Iterator[tuple[str, str]]:
+        """Yield a title and a report for each server that a test with `fixture_names` has used or injected a fault into."""
+        for servers, fixture in self.running.items():
+            if fixture in fixture_names or servers in self._requested or servers.history:
+                yield f"hashslot: {fixture}", servers.report()

@@ -1,0 +1,59 @@
+"""Checks the options of `Cluster`, `Server` and `SentinelGroup`, and converts them to node settings."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Iterable, Mapping
+
+SYNC_SETTINGS = {"sync-eligible": "yes"}
+"""What `sync=True` and `hashslot up --sync` stand for."""
+REHEARSE_SETTINGS = {
+    "enable-rehearse-command": "yes",
+    "cluster-replica-no-failover": "yes",
+    "cluster-allow-replica-migration": "no",
+}
+"""The default settings of test servers. They stop a busy machine from triggering failovers or replica migration."""
+
+_HINTS = {
+    "version": "There is no version emulation: INFO always reports redis_version:7.4.0.",
+    "ssl": "Did you mean 'tls'?",
+    "decode-responses": "Pass client options to get_client(), or to the client fixture's factory.",
+    "db": "Pass client options to get_client(), or to the client fixture's factory.",
+}
+
+
+def format_settings(given: Mapping[str, object]) -> dict[str, str]:
+    """Convert keyword-style settings to redis.conf form: underscores become hyphens, booleans become yes or no."""
+    yes_no = {True: "yes", False: "no"}
+    return {
+        name.replace("_", "-"): yes_no[value] if isinstance(value, bool) else str(value) for name, value in given.items()
+    }
+
+
+def format_arguments(settings: Mapping[str, str]) -> list[str]:
+    """Convert `{name: value}` to the command-line arguments `["--name", "value", ...]`."""
+    return [argument for name, value in settings.items() for argument in (f"--{name}", value)]
+
+
+def check_setting_names(names: Iterable[str], function: Callable[..., object]) -> None:
+    """Check that all `names`, which were passed to the class or factory `function`, are node settings.
+
+    Raises: TypeError for an unknown name, with the nearest parameter of `function` or the nearest setting.
+    """
+    for name in names:
+        # Imported only if there are settings, because it delays the start.
+        from hashslot.cli.suggestions import find_nearest_option, is_node_option
+
+        dashed = name.replace("_", "-").lower()
+        if is_node_option(dashed):
+            continue
+        parameters = inspect.signature(function).parameters.values()
+        own = [parameter.name.replace("_", "-") for parameter in parameters if parameter.kind != parameter.VAR_KEYWORD]
+        nearest = find_nearest_option(dashed, own).replace("-", "_")
+        hint = _HINTS.get(dashed) or (f"Did you mean {nearest!r}?" if nearest else "See docs/api.md and docs/settings.md.")
+        raise TypeError(f"{function.__name__}() got an unknown option {name!r}. {hint}")
+
+
+def resolve_replica_count(nodes: int, replicas: int | None) -> int:
+    """Return the number of replicas per primary: `replicas` if given, else 1 with six or more nodes, else 0."""
+    return int(nodes >= 6) if replicas is None else replicas

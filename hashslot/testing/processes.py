@@ -1,0 +1,290 @@
+"""The processes of test servers: starting and stopping them, naming them, and sending them commands."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from abc import abstractmethod
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from types import TracebackType
+from typing import TYPE_CHECKING, Any
+
+from hashslot.node.engine.rehearse_dir import CONTROL_CLIENT_NAME, DIRECTORY_NAME, RehearseDirectory
+from hashslot.node.net.clock import ticks_ns
+from hashslot.testing.connections import BlockingConnectionPool, HostPort, Request
+from hashslot.testing.endpoints import ClientEndpoint
+from hashslot.testing.launcher_process import LauncherChannel, LauncherProcess, NotStarted
+from hashslot.testing.options import REHEARSE_SETTINGS, format_arguments
+
+if TYPE_CHECKING:
+    from typing import Self
+
+Key = str | bytes
+
+_WAIT_TIMEOUT_S = 30.0
+_LOG_TAIL_BYTES = 8192
+
+
+@dataclass(frozen=True, slots=True)
+class NodeHandle:
+    """An immutable description of one node of a `Cluster` or `Server`. Also exported as `hashslot.Node`.
+
+    Pass it to methods such as `Cluster.kill`. After a restart, `Cluster.node(handle)` returns a handle with the new
+    PID.
+
+    Attributes:
+        number: The node's index in `nodes`.
+        id: The cluster node ID, as returned by CLUSTER MYID. Not meaningful for a standalone server.
+        host: The address that clients connect to.
+        port: The client port.
+        pid: The process ID, or 0 while the node is killed.
+
+    Example:
+        primary = cluster.node("orders")
+        direct = redis.Redis(primary.host, primary.port)
+    """
+
+    number: int
+    id: str
+    host: str
+    port: int
+    pid: int
+
+    @property
+    def address(self) -> tuple[str, int]:
+        """The `(host, port)` pair."""
+        return self.host, self.port
+
+
+NodeName = NodeHandle | int | HostPort | Key
+"""A node's handle, index, port, `(host, port)`, "host:port" or ID; or else a key, which stands for its primary."""
+
+
+class NodeProcesses(ClientEndpoint):
+    """A set of local node processes. Usable as a context manager, with `with` or `async with`."""
+
+    def __init__(self, plan: Mapping[str, object], settings: Mapping[str, str]) -> None:
+        """Store the `LaunchOptions` fields in `plan` and the nodes' `settings`; nothing runs until `start`."""
+        self._plan = plan
+        self._settings = {**REHEARSE_SETTINGS, **settings}
+        self._launcher: LauncherChannel | None = None
+        self.password = self._settings.get("requirepass", "")
+        self._connections = BlockingConnectionPool(self.password, CONTROL_CLIENT_NAME)
+        self.starts = 0
+        """How many times the whole set of nodes has been started. Existing connections are stale once this changes."""
+        self.nodes: list[NodeHandle] = []
+        self.closing = ExitStack()
+        """Callbacks to run before the nodes are stopped."""
+        self._paused: set[int] = set()
+        self._partitioned: set[int] = set()
+
+    # Lifecycle --------------------------------------------------------------------------------------------------------
+
+    def start(self) -> Self:
+        """Start the nodes, wait until they are usable, run the `load` function, and return `self`.
+
+        Does nothing if the nodes are already running.
+
+        Raises: NotStarted if the nodes cannot be started. The message gives the reason.
+        """
+        if self._launcher is None:
+            launcher = LauncherProcess(**self._plan, options=format_arguments(self._settings))
+            with suppress(ImportError):
+                import redis  # noqa: F401  Overlaps with node startup, which takes twice as long as this import.
+            self.attach(launcher)
+        return self
+
+    def attach(self, launcher: LauncherChannel) -> None:
+        """Take control of the nodes of `launcher`. `start` calls this, and so does the control port of `hashslot up`."""
+        self._launcher = launcher
+        try:
+            self._update_nodes(launcher.start_nodes())
+            self._use_tls(launcher.details["tls"])
+            self.starts += 1
+            self._on_attached()
+        except BaseException:
+            self.close()
+            raise
+
+    @abstractmethod
+    def _on_attached(self) -> None:
+        """Finish the start, once the nodes accept connections."""
+
+    def _use_tls(self, files: Mapping[str, str]) -> None:
+        """Configure all clients for the TLS `files`, which are keyed by redis-cli's option names and empty without TLS."""
+        if files:
+            from hashslot.cli.tls_setup import REDIS_PY_ARGUMENTS, build_client_context
+
+            self.tls_options = {"ssl": True} | {REDIS_PY_ARGUMENTS[name]: path for name, path in files.items()}
+            self._connections.tls = build_client_context(files, self._settings.get("tls-key-file-pass", ""))
+
+    def close(self) -> None:
+        """Stop all nodes and remove their files. Safe to call more than once."""
+        self.closing.close()
+        self._connections.close()
+        launcher, self._launcher = self._launcher, None
+        if launcher is not None:
+            launcher.close()
+
+    def __enter__(self) -> Self:
+        """Start the nodes, wait until they are usable, and return `self`."""
+        return self.start()
+
+    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
+        """Stop all nodes and remove their files."""
+        self.close()
+
+    async def __aenter__(self) -> Self:
+        """Start the nodes in a thread, so that the event loop is not blocked, and return `self` once they are usable."""
+        return await asyncio.to_thread(self.start)
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        """Stop all nodes and remove their files, in a thread so that the event loop is not blocked."""
+        await asyncio.to_thread(self.close)
+
+    def _update_nodes(self, nodes: list[dict[str, Any]]) -> None:
+        """Replace `self.nodes` with `NodeHandle`s built from `nodes`, the ID, host, port and PID of each process."""
+        self.nodes = [NodeHandle(number, **fields) for number, fields in enumerate(nodes)]
+
+    def _require_launcher(self) -> LauncherChannel:
+        """Return the launcher.
+
+        Raises: NotStarted if the nodes are not running.
+        """
+        if self._launcher is None:
+            raise NotStarted("The cluster or server is not running. Use it in a `with` statement, or call start().")
+        return self._launcher
+
+    def _send_launcher_command(self, do: str, node: int = 0, options: Iterable[str] = ()) -> None:
+        """Have the launcher apply `do` (such as "kill" or "start") to the node with index `node`, and update `self.nodes`.
+
+        `options` are additional arguments for a node that is started.
+        """
+        self._update_nodes(self._require_launcher().send_command(do, node, options))
+
+    def refresh_nodes(self) -> None:
+        """Update `nodes`, so that a node that has exited by itself counts as killed."""
+        self._send_launcher_command("status")
+
+    def _read_system_ms(self) -> int:
+        """Return the real Unix time in ms. It comes from the launcher, because a test may have mocked this process's."""
+        self.refresh_nodes()
+        return int(self._require_launcher().details["time_ms"])
+
+    @property
+    def _directory(self) -> Path:
+        """The directory that holds one directory for each node, named after its port."""
+        return Path(self._require_launcher().details["directory"])
+
+    @property
+    def _shared_directory(self) -> RehearseDirectory:
+        """The files that are shared with the nodes."""
+        return RehearseDirectory(self._directory / DIRECTORY_NAME)
+
+    def _read_log_tail(self, node: NodeHandle, count: int) -> list[str]:
+        """Return the last `count` lines of the log of `node`, or none if it logs elsewhere."""
+        try:
+            with open(self._require_launcher().details["logs"][node.number], "rb") as file:
+                file.seek(max(0, file.seek(0, 2) - _LOG_TAIL_BYTES))
+                return file.read().decode(errors="replace").splitlines()[-count:]
+        except OSError:
+            return []
+
+    # Nodes ------------------------------------------------------------------------------------------------------------
+
+    def _get_entry_address(self) -> tuple[str, int]:
+        """Return the host and port that new clients connect to: the first reachable node's, or else the first node's.
+
+        Raises: NotStarted if the nodes are not running.
+        """
+        self._require_launcher()
+        return (self._reachable_nodes or self.nodes)[0].address
+
+    @property
+    def _running_nodes(self) -> list[NodeHandle]:
+        """The nodes that answer this object's commands: all that are neither killed nor paused."""
+        return [node for node in self.nodes if node.pid and node.number not in self._paused]
+
+    @property
+    def _reachable_nodes(self) -> list[NodeHandle]:
+        """The nodes that answer clients: all that are not killed, paused or partitioned."""
+        return [node for node in self._running_nodes if node.number not in self._partitioned]
+
+    @property
+    def ports(self) -> list[int]:
+        """The client ports of all nodes, in the order of `nodes`."""
+        return [node.port for node in self.nodes]
+
+    def describe_state(self, node: NodeHandle) -> str:
+        """Return "killed", "paused", "partitioned" or "up"."""
+        if not self.nodes[node.number].pid:
+            return "killed"
+        return "paused" if node.number in self._paused else "partitioned" if node.number in self._partitioned else "up"
+
+    def node(self, which: NodeName | None = None) -> NodeHandle:
+        """Return an up-to-date handle for a node.
+
+        Args:
+            which: A node's handle, index, port, `(host, port)`, "host:port" or ID. Any other string is a key, and
+                stands for the primary that serves it. None stands for the primary if there is only one.
+
+        Raises: ValueError if there is no such node; TypeError if `which` is of another type.
+        """
+        self._require_launcher()
+        if isinstance(which, NodeHandle):
+            return self.nodes[which.number]
+        if which is None:
+            return self._find_primary(None)
+        if isinstance(which, str | bytes):
+            text = which if isinstance(which, str) else which.decode("latin-1")
+            for node in self.nodes:
+                if text in (node.id, str(node.port), f"{node.host}:{node.port}", f"localhost:{node.port}"):
+                    return node
+            return self._find_primary(which)
+        if not isinstance(which, int | tuple):
+            raise TypeError(f"Expected a node, its index, port or address, or a key, but got {which!r}.")
+        for node in self.nodes:
+            if which in (node.number, node.port, node.address, ("localhost", node.port)):
+                return node
+        raise ValueError(f"No node has the index, port or address {which!r}. The ports are {self.ports}.")
+
+    def _find_primary(self, key: Key | None) -> NodeHandle:
+        """Return the primary that serves `key`. A standalone server serves every key."""
+        return self.nodes[0]
+
+    # Commands ---------------------------------------------------------------------------------------------------------
+
+    def _execute(self, nodes: Iterable[NodeHandle], *requests: Request) -> list[list[Any]]:
+        """Send `requests` to each of `nodes` and return one list of replies per node.
+
+        Raises: NotStarted if the nodes are not running; OSError if a connection fails or a reply is an error.
+        """
+        self._require_launcher()
+        return self._connections.execute([node.address for node in nodes], *requests)
+
+    def _fetch_info(self, node: NodeHandle, *sections: str) -> dict[str, str]:
+        """Return the fields of INFO `sections` on `node`."""
+        lines = self._execute([node], ["INFO", *sections])[0][0].decode(errors="replace").splitlines()
+        return {name: value for name, _, value in (line.partition(":") for line in lines)}
+
+    def _wait_until(self, condition: Callable[[], bool], message: str) -> None:
+        """Poll `condition` until it returns True, treating OSError as False.
+
+        Raises: TimeoutError with `message` after `_WAIT_TIMEOUT_S` seconds.
+        """
+        deadline_ns = ticks_ns() + _WAIT_TIMEOUT_S * 1e9  # Unlike `time.monotonic`, freezegun does not stop this clock.
+        last_error = ""
+        while True:
+            try:
+                if condition():
+                    return
+            except OSError as error:
+                last_error = f" ({error})"
+            if ticks_ns() > deadline_ns:
+                raise TimeoutError(message + last_error)
+            time.sleep(0.002)
