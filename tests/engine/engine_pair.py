@@ -8,6 +8,7 @@ import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from itertools import takewhile
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TypeVar
@@ -96,7 +97,10 @@ class EnginePair:
         return "\n".join([*lines, *plain[1], *native[1]])
 
     def _minimize_script(self, script: Script) -> Script:
-        start, *steps = script
+        (plain, _), (native, _) = self.play(script)
+        agreeing = len(list(takewhile(lambda pair: pair[0] == pair[1], zip(plain, native, strict=False))))
+        # A process that has died reports no steps at all.
+        start, *steps = script[: agreeing + 1] if self.is_failing(script[: agreeing + 1]) else script
         script = [start, *self._minimize_parts(steps, lambda rest: [start, *rest])]
         for at in range(1, len(script)):
             script[at] = self._minimize_step(script, at)

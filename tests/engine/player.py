@@ -118,7 +118,7 @@ class ScriptPlayer:
         return self._collect_sorted_output()
 
     def scan(self, number: int, data: list[bytes]) -> object:
-        """Return the key names from SCAN with the options `data`.
+        """Return the key names from SCAN with the options `data`, and the members of sorted sets from ZSCAN.
 
         Order and cursors differ between the engines, so the traffic is not counted.
         """
@@ -127,17 +127,15 @@ class ScriptPlayer:
         found: set[bytes] = set()
         cursor = b"0"
         while True:
-            self._send("scanner", [b"SCAN", cursor, b"COUNT", b"20", *data])
-            reader = hiredis.Reader()
-            reader.feed(self.clients["scanner"].take())
-            reply = reader.gets()
-            if not reply:  # Clients are paused: the reply would arrive later, in the compared output.
-                self.clients.pop("scanner").close()
-            cursor, names = reply or (b"0", [])
+            cursor, names = self._scan_once([b"SCAN", cursor, b"COUNT", b"20", *data])
             found.update(names)
             if cursor == b"0":
+                pages = [
+                    self._scan_once([b"ZSCAN", key, b"0", b"COUNT", b"9000"])[1] for key in sorted(found) if b"z0" in key
+                ]
+                members = [sorted(zip(page[::2], page[1::2], strict=True)) for page in pages]
                 stats.net_input_bytes, stats.net_output_bytes, stats.total_reads_processed = counted
-                return sorted(found), self._collect_sorted_output()
+                return sorted(found), members, self._collect_sorted_output()
 
     def end(self, number: int, data: list[bytes]) -> object:
         """Return the counters and the data on the node and on its replica."""
@@ -192,6 +190,16 @@ class ScriptPlayer:
     def _send(self, name: str, *requests: list[bytes]) -> None:
         self._get_client(name).protocol.data_received(b"".join(map(resp.encode_request, requests)))
         self.stage.fake_loop.run_pending()
+
+    def _scan_once(self, request: list[bytes]) -> tuple[bytes, list[bytes]]:
+        """Send a request of the SCAN family. Return its cursor and elements, or an empty last page if it fails."""
+        self._send("scanner", request)
+        reader = hiredis.Reader()
+        reader.feed(self.clients["scanner"].take())
+        reply = reader.gets()
+        if not reply:  # Clients are paused: the reply would arrive later, in the compared output.
+            self.clients.pop("scanner").close()
+        return (reply[0], reply[1]) if isinstance(reply, list) else (b"0", [])
 
     def _collect_output(self) -> dict[object, bytes]:
         """Return what each client has received since the last call."""

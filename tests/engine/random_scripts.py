@@ -26,8 +26,8 @@ _BAD_ARGUMENTS = (
     b"x", b"", b"-1", b"1.5", b"0", b"9223372036854775807", b"9223372036854775808", b"nan", b"(", b"3 ", b"NX", b"GET", b"*",
 )  # fmt: skip
 """None of these makes a server allocate much: as offsets and counts they are either rejected or small."""
-_EXCLUDED_COMMANDS = ("CARRY", "KEYS", "MULTI", "EXEC", "DISCARD")
-"""CARRY is not a command, the order of KEYS is unspecified, and transactions come from the templates here."""
+_EXCLUDED_COMMANDS = ("CARRY", "KEYS", "ZSCAN", "MULTI", "EXEC", "DISCARD")
+"""CARRY is not a command, the order of KEYS and ZSCAN is unspecified, and transactions come from the templates here."""
 
 
 class RequestGenerator:
@@ -119,7 +119,7 @@ class RequestGenerator:
         if luck < 0.02:
             return self._next_oracle_request()
         if luck < 0.04:
-            return self._fill(templates.RANDOM_CHOICES, mutation_rate=0)
+            return self._fill(templates.SINGLE_CANDIDATE, mutation_rate=0)
         if luck < 0.1 and may_block:
             return self._fill(self._blocking, tag)
         return self._fill(templates.GENERIC if luck < 0.25 else self._common, tag)

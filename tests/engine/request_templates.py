@@ -75,7 +75,7 @@ ZRANGEBYSCORE {z} {bound} {bound} {withscores} {window}|ZREVRANGEBYSCORE {z} {bo
 ZRANGEBYLEX {z} {lex} {lex} {window}|ZREVRANGEBYLEX {z} {lex} {lex} {window}|ZRANGESTORE {z} {z} {rank} {rank} {rev}
 ZRANGESTORE {z} {z} {bound} {bound} BYSCORE {window}|ZREMRANGEBYRANK {z} {rank} {rank}|ZREMRANGEBYSCORE {z} {bound} {bound}
 ZREMRANGEBYLEX {z} {lex} {lex}|ZPOPMIN {z}|ZPOPMAX {z}|ZPOPMIN {z} {count}|ZPOPMAX {z} {count}|ZREM {z} {members}
-ZMPOP 2 {z} {z} {minmax} {countopt}|ZSCAN {z} 0 COUNT 9000 {match}|ZADD {z} {zaddopt} {zaddopt} {score} {member}
+ZMPOP 2 {z} {z} {minmax} {countopt}|ZADD {z} {zaddopt} {zaddopt} {score} {member}
 ZUNION 2 {z} {z} {combine} {withscores}|ZINTER 2 {z} {z} {combine} {withscores}|ZDIFF 2 {z} {z} {withscores}
 ZUNIONSTORE {z} 2 {z} {z} {combine}|ZINTERSTORE {z} 2 {z} {t} {combine}|ZDIFFSTORE {z} 2 {z} {z}|ZINTERCARD 2 {z} {z}
 ZADD {z} 0 {member} 0 {member} 0 {member}|ZADD {z} {score} {member} {score} {member} {score} {member}
@@ -129,12 +129,12 @@ COPY {k} {k} REPLACE|COPY {k} {k}|SORT {l} ALPHA|EXPIRETIME {k}|PEXPIRETIME {k}|
 PUBLISH {channel} {text}|SPUBLISH {channel} {text}|TIME|LASTSAVE|COMMAND COUNT|PUBSUB NUMSUB {channel}|WAIT 0 {small}
 """)
 
-RANDOM_CHOICES = parse_templates("""
+SINGLE_CANDIDATE = parse_templates("""
 SADD one:t m|SPOP one:t|SPOP one:t {count}|SRANDMEMBER one:t|SRANDMEMBER one:t {rank}|HSET one:h m {text}|HRANDFIELD one:h
 HRANDFIELD one:h {rank}|HRANDFIELD one:h {rank} WITHVALUES|ZADD one:z {score} m|ZRANDMEMBER one:z
-ZRANDMEMBER one:z {rank} {withscores}
+ZRANDMEMBER one:z {rank} {withscores}|ZSCAN one:z 0 {match}|ZSCAN {z} 0 COUNT 9000 MATCH {member}
 """)
-"""These collections have at most one element, so both engines make the same choice. The requests must not be mutated."""
+"""Commands whose choice or order depends on the engine, with at most one element to return. They must not be mutated."""
 
 BLOCKING = parse_templates("""
 BLPOP {l} {l} {wait}|BRPOP {l} {wait}|BLMOVE {l} {l} {end} {end} {wait}|BRPOPLPUSH {l} {l} {wait}|BZPOPMIN {z} {wait}

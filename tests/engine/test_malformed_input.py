@@ -5,6 +5,7 @@ HASHSLOT_FUZZ_SEED sets the random seed, and HASHSLOT_ENGINE_REQUESTS the amount
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from random import Random
 
@@ -64,8 +65,8 @@ def _bad_requests(seed: str) -> Script:
     """Return a script of corrupt requests, each from its own client."""
     random = Random(seed)
     usual = [step for step in generate_script(seed) if step[0] == "send" and step[2]]
-    # A corrupt request could add a second element to these collections, which makes replies random.
-    usual = [(name, client, [part for part in parts if b"one:" not in part]) for name, client, parts in usual]
+    # Corrupting one of `SINGLE_CANDIDATE` could add a second candidate, which makes replies depend on the engine.
+    usual = [(name, client, [part for part in parts if not re.search(b"one:|ZSCAN", part)]) for name, client, parts in usual]
     steps: list[Step] = list(_START)
     for client in range(_CASES):
         parts = [random.choice(_KNOWN) for _ in range(random.randrange(3))] + random.choice(usual)[2][:5]
