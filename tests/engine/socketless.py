@@ -93,6 +93,9 @@ class ClientTransport(asyncio.Transport):
 
     abort = close
 
+    def is_closing(self) -> bool:
+        return self.ended
+
     def pause_reading(self) -> None:
         return None
 
