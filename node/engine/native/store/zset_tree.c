@@ -12,6 +12,8 @@ typedef struct {
 
 enum { LEAF_CAPACITY = 63, INNER_CAPACITY = 31 }; /* 512 and 1000 bytes */
 
+enum { SHARED_MIN = 8 }; /* the free slots that make a neighbouring leaf worth sharing with */
+
 /* Nodes ----------------------------------------------------------------------------------------------------------------- */
 
 static inline Branch *branches(const TreeNode *node) { return (Branch *)(void *)node->items; }
@@ -203,6 +205,31 @@ static int choose_leaf_split(const TreeCursor *cursor) {
     return is_last || !index ? index : LEAF_CAPACITY / 2;
 }
 
+/* Even out the cursor's full leaf with a neighbour that has some free space, which keeps leaves fuller than splitting
+ * does. Return whether there was one; the cursor is then invalid. */
+static int share_with_neighbour(const TreeCursor *cursor) {
+    const TreeNode *parent = cursor->leaf ? cursor->nodes[cursor->leaf - 1] : NULL;
+    for (int side = 1; parent && side >= 0; side--) {
+        int index = cursor->index[cursor->leaf - 1] - side;
+        if (index < 0 || index + 1 == parent->count) continue;
+        Branch *pair = branches(parent) + index;
+        int total = (int)(pair[0].total + pair[1].total);
+        if (total > 2 * LEAF_CAPACITY - SHARED_MIN) continue;
+        TreeNode *left = pair[0].node, *right = pair[1].node;
+        void *entries[2 * LEAF_CAPACITY];
+        memcpy(entries, left->items, (size_t)left->count * sizeof *entries);
+        memcpy(entries + left->count, right->items, (size_t)right->count * sizeof *entries);
+        left->count = total / 2;
+        right->count = total - total / 2;
+        memcpy(left->items, entries, (size_t)left->count * sizeof *entries);
+        memcpy(right->items, entries + left->count, (size_t)right->count * sizeof *entries);
+        pair[0].total = left->count;
+        pair[1] = make_branch(right);
+        return 1;
+    }
+    return 0;
+}
+
 int tree_insert(ZsetTree *tree, Entry *e) {
     if (!tree->root) {
         if (!(tree->root = new_node(tree, 1))) return 0;
@@ -213,7 +240,8 @@ int tree_insert(ZsetTree *tree, Entry *e) {
     TreeNode *spare[TREE_HEIGHT_MAX + 1], **next_spare = spare;
     Slice member = entry_member(e);
     double score = entry_score(e);
-    seek_key(tree, &(SortKey){score, &member, (uintptr_t)e}, &cursor);
+    do seek_key(tree, &(SortKey){score, &member, (uintptr_t)e}, &cursor);
+    while (cursor.nodes[cursor.leaf]->count == LEAF_CAPACITY && share_with_neighbour(&cursor));
     if (!allocate_splits(tree, &cursor, spare)) return 0;
     int depth = cursor.leaf, index = cursor.index[depth], is_lowest = !index;
     const void *item = &e;
