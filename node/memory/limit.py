@@ -196,7 +196,6 @@ class MemoryLimiter:
         """Measure memory, release what is unused, and start or stop eviction. Called ten times per second."""
         self.measure(with_buffers=self.limit != NO_LIMIT)
         self._releaser.tick(self.used)
-        self._sync_native_limit()
         self.schedule_next_check()
         if self._compute_excess() > 0 or self._check_exhausted():
             self.on_limit_exceeded()
@@ -218,7 +217,11 @@ class MemoryLimiter:
         return is_exhausted
 
     def schedule_next_check(self) -> None:
-        """Arrange for `check_limits` to run after another megabyte of client input, or never if no memory limit is set."""
+        """Arrange for `check_limits` to run after another megabyte of client input, or never if no memory limit is set.
+
+        Also passes the current limit to the native engine, which calls this when it starts.
+        """
+        self._sync_native_limit()
         limits_clients, limited = get_client_memory_limit(self._node) > 0, self.limit != NO_LIMIT
         self.next_check_at_bytes = (
             self._node.stats.net_input_bytes + _CHECK_INTERVAL_BYTES if limited or limits_clients else NO_LIMIT
@@ -233,11 +236,10 @@ class MemoryLimiter:
 
         Called between the periodic checks, after a large amount of client traffic.
         """
-        self.schedule_next_check()
         if get_client_memory_limit(self._node):
             self._node.io.enforce_client_limits()
         self.measure()
-        self._sync_native_limit()
+        self.schedule_next_check()
         if self._compute_excess() > 0:
             self.on_limit_exceeded()
 

@@ -22,6 +22,8 @@ from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.rdb import KeyChunks, RdbWriter, encode_key
 from hashslot.node.persistence.snapshot_cursors import BucketCursor, TableCursor, create_cursor
 from hashslot.node.types.array import Array
+from hashslot.node.types.bloom import Bloom
+from hashslot.node.types.cuckoo import Cuckoo
 from hashslot.node.types.hash import Hash
 from hashslot.node.types.json import Json, count_values_up_to
 from hashslot.node.types.list import List
@@ -48,14 +50,16 @@ _COLLECTION_COST = 16
 def _is_large(value: Value) -> bool:
     """Return whether `value` is too large to encode in one call without stalling clients.
 
-    That means a long string, a collection or JSON document with about 4096 elements or more, or a vector set with more
-    than 16 elements.
+    That means a long string or filter, a collection or JSON document with about 4096 elements or more, or a vector set
+    with more than 16 elements.
     """
     kind = type(value)
     if kind is Json:
         return value.text is None and count_values_up_to(value.root, _LARGE_ELEMENTS) > _LARGE_ELEMENTS
     if kind is bytes or kind is bytearray:
         return len(value) > LONG_STRING_BYTES
+    if kind is Bloom or kind is Cuckoo:
+        return value.memory > LONG_STRING_BYTES and not value.legacy
     if kind is VectorSet:
         return len(value) > _LARGE_VECTORS
     return kind in (Hash, List, Set, ZSet, Stream, Array) and len(value) >= _LARGE_ELEMENTS

@@ -19,12 +19,14 @@ _BLOCK_BITS = 11
 class Array:
     """The value of an array key. `cursor` is 0 until something is inserted."""
 
-    __slots__ = ("_is_wide", "_slice_numbers", "_slices", "count", "cursor", "length")
+    __slots__ = ("_is_wide", "_shared_slices", "_slice_numbers", "_slices", "count", "cursor", "length")
 
     def __init__(self) -> None:
         """Create an empty sparse array (the value type of the AR* commands), whose next ARINSERT writes at index 0."""
         self._slices: dict[int, dict[int, bytes]] = {}
         self._slice_numbers: list[int] = []
+        self._shared_slices: dict[int, None] | None = None
+        """The slices that a snapshot may be reading (`freeze`). Each is copied before it changes."""
         self._is_wide = False
         """Whether a slice beyond Redis's first directory block was ever used."""
         self.count = 0
@@ -44,6 +46,21 @@ class Array:
         clone.count, clone.length, clone.cursor = self.count, self.length, self.cursor
         return clone
 
+    def freeze(self) -> Array:
+        """Return a read-only array that keeps the present values, without copying them."""
+        frozen = Array()
+        frozen._slices, frozen._slice_numbers, frozen.count = dict(self._slices), list(self._slice_numbers), self.count
+        self._shared_slices = dict.fromkeys(self._slice_numbers)
+        return frozen
+
+    def _get_slice_for_write(self, slice_number: int) -> dict[int, bytes] | None:
+        """Return a slice that may be modified, or None if it does not exist."""
+        values = self._slices.get(slice_number)
+        if values is not None and self._shared_slices and slice_number in self._shared_slices:
+            del self._shared_slices[slice_number]
+            values = self._slices[slice_number] = dict(values)
+        return values
+
     # Single elements --------------------------------------------------------------------------------------------------
 
     def get(self, index: int) -> bytes | None:
@@ -54,7 +71,7 @@ class Array:
     def set(self, index: int, value: bytes) -> None:
         """Store `value` at `index`."""
         slice_number = index >> SLICE_BITS
-        values = self._slices.get(slice_number)
+        values = self._get_slice_for_write(slice_number)
         if values is None:
             values = self._slices[slice_number] = {}
             self._is_wide = self._is_wide or slice_number >> _BLOCK_BITS > 0
@@ -70,7 +87,7 @@ class Array:
     def delete(self, index: int) -> bool:
         """Remove the value at `index`. Return False if there was none."""
         slice_number = index >> SLICE_BITS
-        values = self._slices.get(slice_number)
+        values = self._get_slice_for_write(slice_number)
         if values is None or values.pop(index, None) is None:
             return False
         self.count -= 1
@@ -126,6 +143,7 @@ class Array:
                 self.count -= len(values)
                 values = {}
             else:
+                values = self._get_slice_for_write(slice_number) or {}
                 to_delete = [index for index in values if low <= index <= high]
                 self.count -= len(to_delete)
                 for index in to_delete:

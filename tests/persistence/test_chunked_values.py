@@ -115,6 +115,31 @@ def test_chunked_dump_restores_the_same_value(what: str) -> None:
     assert dump(restore(b"".join(dump_chunks(value, OPTIONS))), OPTIONS) == dump(value, OPTIONS)
 
 
+@pytest.mark.parametrize("steps", [0, 3])
+@pytest.mark.parametrize(
+    ("setup", "changes"),
+    [
+        ("ARSET k 0" + " value" * 10_000, ["ARSET k 9000 new", "ARDEL k 5000", "ARDELRANGE k 100 8500", "ARSET k 4200 new"]),
+        ("BF.RESERVE k 0.01 1000000", ["BF.MADD k a b c"]),
+        ("CF.RESERVE k 1000000", ["CF.INSERT k ITEMS a b c d e f"]),
+    ],
+    ids=["array", "bloom", "cuckoo"],
+)
+def test_large_value_that_changes_is_still_written_in_chunks(setup: str, changes: list[str], steps: int) -> None:
+    node = Harness()
+    node.run(*setup.split())
+    before = node.run("DUMP", "k")
+    walk = IncrementalSnapshot(node.node.databases[:1], OPTIONS)
+    parts = [walk.step(1, 1) for _ in range(steps)]
+    for change in changes:
+        node.run(*change.split())
+    while not walk.finished:
+        parts.append(walk.step(1, 1))
+    assert node.run("DUMP", "k") != before
+    assert dump(load_single_value(b"".join(parts)), OPTIONS) == dump(restore(before), OPTIONS)
+    assert max(map(len, parts)) < 40_000
+
+
 def test_json_text_chunks_join_to_the_full_text() -> None:
     _, value = make_document()
     chunks = list(json_types.serialize_chunks(value.root))

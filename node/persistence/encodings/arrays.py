@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from itertools import islice
 from struct import Struct
 
-from hashslot.node.persistence.encodings.base import RdbEncoding, RemainingItems, ValueChunks
+from hashslot.node.persistence.encodings.base import RdbEncoding, ValueChunks
 from hashslot.node.persistence.errors import EmptyValue, RdbError
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.primitives import RdbCursor, encode_length, encode_string
@@ -107,23 +108,25 @@ def _encode_header(value: Array) -> bytes:
     return encode_length(len(value)) + inserted
 
 
-def _encode_chunks(head: bytes, remaining: RemainingItems[tuple[int, bytes]], compress: bool) -> Iterator[bytes]:
-    """Yield the RDB bytes of an array: `head` unchanged, then the `remaining` (index, value) pairs, 512 per chunk."""
+def _encode_chunks(head: bytes, value: Array, compress: bool) -> Iterator[bytes]:
+    """Yield the RDB bytes of an array: `head` unchanged, then the (index, value) pairs of `value`, 512 per chunk."""
     yield head
-    while elements := remaining.take(_CHUNK_ELEMENTS):
+    remaining = value.items(0, INDEX_MAX)
+    while elements := list(islice(remaining, _CHUNK_ELEMENTS)):
         yield b"".join([encode_length(index) + _encode_element(text, compress) for index, text in elements])
 
 
 def save(value: Array, options: SaveOptions) -> tuple[bytes, bytes]:
     """Encode the array `value` for an RDB file or DUMP, and return (type byte, encoded value)."""
-    remaining = RemainingItems(value.items(0, INDEX_MAX))
-    return b"\x1c", b"".join(_encode_chunks(_encode_header(value), remaining, options.compress))
+    return b"\x1c", b"".join(_encode_chunks(_encode_header(value), value, options.compress))
 
 
 def save_chunked(value: Array, options: SaveOptions) -> ValueChunks:
-    """Return an iterator over the RDB encoding of the array `value` in chunks, type byte first."""
-    remaining = RemainingItems(value.items(0, INDEX_MAX))
-    return ValueChunks(_encode_chunks(b"\x1c" + _encode_header(value), remaining, options.compress), remaining.detach)
+    """Return an iterator over the RDB encoding of the array `value` in chunks, type byte first. It may change meanwhile."""
+    if len(value) <= _CHUNK_ELEMENTS:
+        return ValueChunks([b"".join(save(value, options))])
+    frozen = value.freeze()
+    return ValueChunks(_encode_chunks(b"\x1c" + _encode_header(value), frozen, options.compress), retained=frozen)
 
 
 ENCODING = RdbEncoding(name="array", loaders={TAG_ARRAY: load}, classes=(Array,), save=save, save_chunked=save_chunked)

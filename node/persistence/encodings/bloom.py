@@ -24,6 +24,11 @@ def _to_parts(value: Bloom) -> Iterator[ModulePart]:
         yield layer.count
 
 
+def _replace_layers(value: Bloom) -> None:
+    """Give the filter `value` copies of its layers, so that it may change while a snapshot writes the originals."""
+    value.layers = value.copy().layers
+
+
 def _from_parts(parts: list[ModulePart]) -> Bloom:
     """Build a Bloom filter from `parts`, the numbers and strings that RedisBloom stores for it in an RDB.
 
@@ -83,6 +88,6 @@ def _from_legacy_parts(parts: list[ModulePart]) -> Bloom:
 
 
 MODULES = (
-    ModuleType("MBbloom--", 4, Bloom, _to_parts, _from_parts),
+    ModuleType("MBbloom--", 4, Bloom, lambda value: list(_to_parts(value)), _from_parts, detach=_replace_layers),
     ModuleType("MBbloom--", 512, Bloom, _to_legacy_parts, _from_legacy_parts, legacy=True),
 )

@@ -25,6 +25,11 @@ def _to_parts(value: Cuckoo) -> Iterator[ModulePart]:
         yield layer
 
 
+def _replace_layers(value: Cuckoo) -> None:
+    """Give the filter `value` copies of its layers, so that it may change while a snapshot writes the originals."""
+    value.layers = value.copy().layers
+
+
 def _from_parts(parts: list[ModulePart]) -> Cuckoo:
     """Build a cuckoo filter from `parts`, the numbers and strings that RedisBloom stores for it in an RDB.
 
@@ -72,6 +77,6 @@ def _from_legacy_parts(parts: list[ModulePart]) -> Cuckoo:
 
 
 MODULES = (
-    ModuleType("MBbloomCF", 4, Cuckoo, _to_parts, _from_parts),
+    ModuleType("MBbloomCF", 4, Cuckoo, lambda value: list(_to_parts(value)), _from_parts, detach=_replace_layers),
     ModuleType("MBbloomCF", 512, Cuckoo, _to_legacy_parts, _from_legacy_parts, legacy=True),
 )
