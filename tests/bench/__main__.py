@@ -9,6 +9,7 @@ Subcommands:
     states              the overhead of watched keys, blocked clients and subscribers
     tls                 the overhead of encryption
     eviction            the hit rate of a full cache
+    maxmemory           keys held under a limit, growth per type, JSON documents, and pauses with large data
     profile GET -P 16   where time goes inside the Python engine
 
 Only ratios within one run are meaningful, because processes are not pinned and the machine has other load.
@@ -38,6 +39,7 @@ from tests.bench.report import BenchReport
 from tests.bench.requests import PIPELINES, QUICK, REQUESTS, STRING_TARGETS
 from tests.bench.servers import NAMES, OURS, REPOSITORY, ServerProgram, find_real_server, prepare_hashslot, read_version
 from tests.bench.tables import ResultTable, write_page
+from tests.memory import targets as memory_targets
 
 PARTS = ("SPEED", "REPLICA", "MEMORY", "PING", "UP")
 TLS_PAGE = REPOSITORY / "docs" / "tls.md"
@@ -280,6 +282,9 @@ def eviction_of_caches(keys: int, count: int, servers: str, form: str) -> None:
     with _show_progress() as show_status:
         results = eviction.measure(_parse_servers(servers), keys, count, show_status)
     _print_results(form, [asdict(result) for result in results], [eviction.build_table(results)])
+
+
+main.add_command(memory_targets.main, "maxmemory")
 
 
 @main.command("states")
