@@ -557,7 +557,7 @@ class List:
             compared_max: the maximum number of elements to compare, or 0 for all.
         """
         skipped = abs(rank) - 1
-        limit = skipped + count if count else self.count
+        limit = min(skipped + count, self.count) if count else self.count
         max_compared = min(compared_max or self.count, self.count)
         indexes = list(islice(find_matches(self.nodes(), self.count, value, rank < 0, max_compared), limit))
         return indexes[skipped:]

@@ -41,8 +41,7 @@ _ANY_ORDER = ("nondeterministic_output_order",)
 _RANDOM = ("nondeterministic_output",)
 
 _RANDOM_FIELDS_MAX = 1 << 22
-_RANDOM_BYTES_MAX = 1 << 30
-"""Limits on the fields and bytes in one HRANDFIELD reply.
+"""The most fields in one HRANDFIELD reply.
 
 With a negative count, HRANDFIELD repeats fields as often as requested. Redis continues until it runs out of memory or
 reaches the client's output buffer limit; we reply with an error instead.
@@ -433,10 +432,7 @@ def hrandfield(ctx: Context, args: Args) -> Reply:
         raise CommandError("ERR value is out of range")
     chosen = hash_value.sample_distinct_fields(count, random) if count > 0 else hash_value.sample_fields(-count, random)
     fields = hash_value.as_mapping()
-    reply = Pairs([text for field in chosen for text in (field, fields[field])]) if with_values else chosen
-    if count < -len(fields) and sum(map(len, reply)) > _RANDOM_BYTES_MAX:
-        raise CommandError("ERR value is out of range")
-    return reply
+    return Pairs([text for field in chosen for text in (field, fields[field])]) if with_values else chosen
 
 
 @group.command(

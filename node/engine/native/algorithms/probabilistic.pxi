@@ -24,7 +24,7 @@ def add_all(bytearray buffer not None, list elements not None, size_t sparse_max
     cdef bytes element
     # A sparse HyperLogLog may grow to the dense size. The buffer is trimmed again below.
     if size < HLL_DENSE_SIZE or buffer[4]:
-        PyByteArray_Resize(buffer, max(size, sparse_max, <size_t>HLL_DENSE_SIZE) + HLL_GROWTH)
+        PyByteArray_Resize(buffer, max(size, <size_t>HLL_DENSE_SIZE) + HLL_GROWTH * len(elements))
     cdef uint8_t *hll = <uint8_t *>PyByteArray_AS_STRING(buffer)
     for element in elements:
         result = hll_add(hll, &size, PyBytes_AS_STRING(element), PyBytes_GET_SIZE(element), sparse_max)
