@@ -83,9 +83,9 @@ def test_clients_without_tracking_stay_on_the_fast_path() -> None:
         run_deferred_calls(served)
         assert wire.take() == invalidation_message("k") and everything.take() == invalidation_message("user:1")
         assert not in_python.called
-        other.execute("MSET user:3 1 b 2")  # With several keys, Python reports which have changed.
+        other.execute("MSET user:3 1 b 2")
         run_deferred_calls(served)
-        assert in_python.called and everything.take() == invalidation_message("user:3")
+        assert not in_python.called and everything.take() == invalidation_message("user:3")
     wire.close()
     everything.close()
     served.run_pending()

@@ -8,10 +8,11 @@ from random import Random
 import pytest
 
 from hashslot.node.engine import resp
-from tests.engine.handler_comparison import core, one_of, random_request, seeded_random
+from tests.engine.handler_comparison import core, one_of, random_request, seeded_random, some_of
+from tests.engine.strict_comparison import StrictComparison, decode_reply, run_native
 from tests.engine.value_comparison import ValueComparison
 
-_KEYS = (b"a", b"b")
+_KEYS = (b"a", b"b", b"c")
 _NUMBERS = (
     b"0",
     b"1",
@@ -31,7 +32,14 @@ def _members(random: Random) -> list[bytes]:
     return random.choices(random.choice((_NUMBERS, _NUMBERS, _TEXTS + _NUMBERS)), k=random.choice((1, 1, 1, 2, 5, 12)))
 
 
-_WORDS = {"KEY": one_of(*_KEYS), "MEMBERS": _members, "LONG": one_of(b"x" * 65), "ZERO": one_of(b"a\0b", b"\0")}
+_WORDS = {
+    "KEY": one_of(*_KEYS),
+    "KEYS": some_of(*_KEYS * 3, b"none"),
+    "MEMBER": one_of(*_NUMBERS, *_TEXTS[:9], b"\0"),
+    "MEMBERS": _members,
+    "LONG": one_of(b"x" * 65),
+    "ZERO": one_of(b"a\0b", b"\0"),
+}
 _REQUESTS = """
 SADD KEY MEMBERS
 SADD KEY MEMBERS
@@ -43,11 +51,28 @@ SCARD KEY
 SMEMBERS KEY
 SREM KEY ZERO
 SMISMEMBER KEY ZERO
+SADD KEY MEMBERS
+SADD KEY MEMBERS
+SMOVE KEY KEY MEMBER
+SSCAN KEY 0
+SSCAN KEY 0 MATCH *1* COUNT 3
+SINTER KEYS
+SUNION KEYS
+SDIFF KEYS
+SINTERCARD 2 KEY KEY
+SINTERCARD 2 KEY KEY LIMIT 2
 """
 _RARE = """
 SADD KEY LONG
 SADD KEY ZERO
-SRANDMEMBER KEY
+SRANDMEMBER KEY 9999
+SPOP KEY 9999
+SPOP KEY 0
+SINTERSTORE KEY KEYS
+SUNIONSTORE KEY KEYS
+SDIFFSTORE KEY KEYS
+SDIFFSTORE KEY KEYS
+EXPIRE KEY 99
 SET KEY 1
 DEL KEY
 DEL KEY
@@ -55,20 +80,14 @@ DEL KEY
 
 
 @pytest.mark.parametrize(
-    ("numbers", "entries", "rare"), [(0, 5, 0.02), (5, 20, 0.02), (20, 5, 0.02), (512, 128, 0.02), (512, 128, 0)]
+    ("numbers", "entries", "rare"), [(0, 5, 0.1), (5, 20, 0.2), (20, 5, 0.2), (512, 128, 0.2), (512, 128, 0)]
 )
 def test_random_requests_match_the_python_handlers(numbers: int, entries: int, rare: float) -> None:
     random = seeded_random(f"sets {numbers} {entries}")
-    engines = ValueComparison({"set-max-intset-entries": numbers, "set-max-listpack-entries": entries})
+    engines = StrictComparison(random, _KEYS, {"set-max-intset-entries": numbers, "set-max-listpack-entries": entries})
     for _ in range(3000):
-        table = _RARE if random.random() < rare else _REQUESTS
-        engines.serve(
-            *random_request(random, table, _WORDS), protocol=random.choice((2, 3)), compare_value=random.random() < 0.3
-        )
-    for key in _KEYS:
-        engines.compare(key)
-    if not rare:
-        assert engines.served.total() > 50 * engines.declined.total(), engines.declined
+        engines.check(*random_request(random, _RARE if random.random() < rare else _REQUESTS, _WORDS))
+    engines.compare_all()
 
 
 _SIZES = {"numbers": 100, "text": 100, "small table": 100, "big table": 500}
@@ -119,3 +138,18 @@ def test_each_member_is_equally_likely(form: str) -> None:
         core.run_handler(engines.keyspace, [b"SADD", b"k", member])
     assert len(drawn) == size
     assert 40 < min(drawn.values()) <= max(drawn.values()) < 180  # 100 expected; about six standard deviations
+
+
+@pytest.mark.parametrize("form", _SIZES)
+def test_a_count_chooses_distinct_members_unless_it_is_negative(form: str) -> None:
+    engines = _make_set(form)
+    members = set(engines.plain.run("SMEMBERS", "k"))
+    assert set(run_native(engines, b"SRANDMEMBER", b"k", b"-20000")) == members
+    for count in (1, 20, 70):
+        assert len(set(run_native(engines, b"SRANDMEMBER", b"k", b"%d" % count)) & members) == count
+        reply, changes, propagated, *_ = core.run_handler(engines.keyspace, [b"SPOP", b"k", b"%d" % count])
+        popped = decode_reply(reply)
+        assert (changes, propagated) == (count, resp.encode_request([b"SREM", b"k", *popped]))
+        assert engines.plain.run("SREM", "k", *popped) == count
+        members -= set(popped)
+        engines.compare(b"k")

@@ -188,9 +188,9 @@ def bitfield(ctx: Context, args: Args) -> Reply:
         reply, changed = _apply_write(buffer, operation)
         replies.append(reply)
         changes += changed or (grew and reply is not None)
-    if changes:
+    if changes or grew:  # Replicas must grow the string too, even if every write has failed.
         ctx.modified("setbit", key)
-        ctx.dirty += changes - 1
+        ctx.dirty += max(changes - 1, 0)
     return replies
 
 

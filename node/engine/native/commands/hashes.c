@@ -1,358 +1,275 @@
-/* Fast paths for hash commands. node/commands/hashes/commands.py defines the commands, and node/types/hash.py the two
- * forms: packed in one string, or in a table.
- *
- * In addition to the cases in commands/handler.h, all handlers here decline for a hash with expiring fields or one whose
- * encoding has not been chosen yet. Writes decline if they would convert a packed hash to a table. */
-#include "bridge/pyclass.h"
-#include "store/fields.h"
-#include "store/packed.h"
-
-#define FIELD_MARK '\xc1'
-#define VALUE_MARK '\xc0'
-#define ESCAPE '\xff'
-
-enum { PACKED_FIELDS_MAX = 512, PACKED_BYTES_MAX = 32 * 1024 };
-
-static ClassLayout HASH_CLASS = {
-    .module = "hashslot.node.types.hash", .name = "Hash", .slots = {"store", "table", "expiries"}};
-
-enum { STORE, TABLE, FIELD_EXPIRIES };
-
-/* A hash that was looked up: either packed in its entry or in a table. Both are NULL if the key does not exist. */
-typedef struct {
-    Slice packed;
-    SlotTables *fields;
-} HashView;
-
-/* Escaping -------------------------------------------------------------------------------------------------------------- */
-
-/* Return whether a byte has a special meaning in a packed hash. */
-static inline int needs_escape(char byte) { return byte == FIELD_MARK || byte == VALUE_MARK || byte == ESCAPE; }
-
-/* Set *escaped to `plain` as it appears in a packed hash. That is nearly always `plain` itself; otherwise it is built in
- * `scratch`. */
-static int escape(const Slice *plain, Buffer *scratch, Slice *escaped) {
-    *escaped = *plain;
-    size_t pos = 0;
-    while (pos + 8 <= plain->size && !(load8(plain->data + pos) & 0x8080808080808080ull)) pos += 8; /* skip ASCII */
-    while (pos < plain->size && !needs_escape(plain->data[pos])) pos++;
-    if (pos == plain->size) return DONE;
-    scratch->size = 0;
-    char *to = buffer_reserve(scratch, 2 * plain->size);
-    if (!to) return DECLINED;
-    for (pos = 0; pos < plain->size; pos++) {
-        char byte = plain->data[pos];
-        *to++ = needs_escape(byte) ? ESCAPE : byte;
-        if (needs_escape(byte)) *to++ = byte == ESCAPE ? 3 : byte == FIELD_MARK ? 2 : 1;
-    }
-    *escaped = (Slice){scratch->data, (size_t)(to - scratch->data)};
-    return DONE;
-}
-
-/* Undo `escape` on *text. The result may point to a static buffer that the next call overwrites. */
-static int unescape(Slice *text) {
-    static Buffer scratch;
-    if (!memchr(text->data, ESCAPE, text->size)) return DONE;
-    scratch.size = 0;
-    char *to = buffer_reserve(&scratch, text->size);
-    if (!to) return DECLINED;
-    for (size_t pos = 0; pos < text->size; pos++) {
-        char byte = text->data[pos];
-        *to++ = byte != ESCAPE ? byte : "\0\xc0\xc1\xff"[text->data[++pos] & 3];
-    }
-    *text = (Slice){scratch.data, (size_t)(to - scratch.data)};
-    return DONE;
-}
-
-/* Lookup ---------------------------------------------------------------------------------------------------------------- */
-
-/* Look up the hash at the request's key. Return false if the handler must decline. */
-static int find_hash(Call *call, Request *r, int writes, uint64_t **bucket, HashView *hash) {
-    *hash = (HashView){{NULL, 0}, NULL};
-    if (!find_key(call, r->table, r->hash, &r->argv[1], writes, bucket)) return 0;
-    if (!*bucket) return 1;
-    Entry *e = bucket_entry(**bucket);
-    if (entry_kind(e) == OBJECT) {
-        PyObject *object = entry_instance(e, &HASH_CLASS);
-        if (!object || attr_get(object, &HASH_CLASS, FIELD_EXPIRIES) != Py_None) return 0;
-        PyObject *store = attr_get(object, &HASH_CLASS, STORE), *table = attr_get(object, &HASH_CLASS, TABLE);
-        if ((hash->fields = as_field_table(store))) return table == Py_True || !writes;
-        /* A small hash that Python has unpacked. If nothing else refers to it, pack it into its entry again. */
-        if (Py_REFCNT(object) > 1 || table != Py_False || !PyBytes_CheckExact(store)) return 0;
-        Slice packed = bytes_as_slice(store);
-        if (draft_begin(packed.data, packed.size) || !draft_store(call, r, *bucket, HASH)) return 0;
-        e = bucket_entry(**bucket);
-    }
-    if (entry_kind(e) != HASH) return 0;
-    hash->packed = (Slice){entry_value(e), entry_value_size(e)};
-    return 1;
-}
-
-/* Return the still escaped value of an escaped `field` in a packed hash. `data` is NULL if the field does not exist. */
-static Slice find_packed_value(const Slice *packed, const Slice *field) {
-    const char *found = find_delimited(packed->data, packed->size, FIELD_MARK, field, VALUE_MARK);
-    if (!found) return (Slice){NULL, 0};
-    found += field->size + 2;
-    const char *end = memchr(found, FIELD_MARK, (size_t)(packed->data + packed->size - found));
-    return (Slice){found, (size_t)(end - found)};
-}
-
-/* Set *value to the value of a field; `data` is NULL if it does not exist. Valid until the hash changes or the next call. */
-static int get_field(const HashView *hash, const Slice *field, Slice *value) {
-    static Buffer scratch;
-    *value = (Slice){NULL, 0};
-    if (hash->fields) {
-        const Entry *found = field_find(hash->fields, field);
-        if (found) *value = field_value(found);
-        return DONE;
-    }
-    Slice escaped;
-    if (!hash->packed.data || field->size > hash->packed.size) return DONE;
-    if (!escape(field, &scratch, &escaped)) return DECLINED;
-    *value = find_packed_value(&hash->packed, &escaped);
-    return value->data ? unescape(value) : DONE;
-}
-
-/* Return the number of fields. */
-static int64_t count_fields(const HashView *hash) {
-    return hash->fields ? (int64_t)hash->fields->key_count
-                        : (int64_t)count_byte(hash->packed.data, hash->packed.size, VALUE_MARK);
-}
+/* Fast paths for hash commands. node/commands/hashes/ defines the commands. commands/handler.h and open_hash list the cases
+ * in which every handler declines. Writes also decline for a listpack of more than 512 fields or 32 KiB, which needs
+ * settings far above the defaults. */
+#include "commands/hash_value.h"
+#include "algorithms/long_double.h"
+#include "commands/scan.h"
 
 /* Reading --------------------------------------------------------------------------------------------------------------- */
 
+/* Reply with the value of a field, or with nil. */
+static int reply_value(Call *call, const HashRef *hash, const Slice *field) {
+    Slice value;
+    return hash_get(hash, field, &value) && (value.data ? reply_slice(call, &value) : reply_nil(call));
+}
+
 /* Fast path for HGET. */
 static int hget_command(Call *call, Request *r) {
-    uint64_t *bucket;
-    HashView hash;
-    Slice value;
-    if (r->argc != 3 || !find_hash(call, r, 0, &bucket, &hash) || !get_field(&hash, &r->argv[2], &value)) return DECLINED;
-    return value.data ? reply_bulk(call, value.data, value.size) : reply_nil(call);
+    HashRef hash;
+    return open_hash(call, r, 0, &hash) && reply_value(call, &hash, &r->argv[2]);
+}
+
+/* Reply with an array of the values of the fields from argv[first] on. */
+static int reply_values(Call *call, const Request *r, const HashRef *hash, int first) {
+    if (!reply_array(call, r->argc - first)) return DECLINED;
+    for (int i = first; i < r->argc; i++)
+        if (!reply_value(call, hash, &r->argv[i])) return DECLINED;
+    return DONE;
 }
 
 /* Fast path for HMGET. */
 static int hmget_command(Call *call, Request *r) {
-    uint64_t *bucket;
-    HashView hash;
-    Slice value;
-    if (r->argc < 3 || !find_hash(call, r, 0, &bucket, &hash) || !reply_array(call, r->argc - 2)) return DECLINED;
-    for (int i = 2; i < r->argc; i++) {
-        if (!get_field(&hash, &r->argv[i], &value)) return DECLINED;
-        if (!(value.data ? reply_bulk(call, value.data, value.size) : reply_nil(call))) return DECLINED;
-    }
-    return DONE;
+    HashRef hash;
+    return open_hash(call, r, 0, &hash) && reply_values(call, r, &hash, 2);
 }
 
 /* Fast path for HEXISTS. */
 static int hexists_command(Call *call, Request *r) {
-    uint64_t *bucket;
-    HashView hash;
+    HashRef hash;
     Slice value;
-    if (r->argc != 3 || !find_hash(call, r, 0, &bucket, &hash) || !get_field(&hash, &r->argv[2], &value)) return DECLINED;
-    return reply_integer(call, value.data != NULL);
+    return open_hash(call, r, 0, &hash) && hash_get(&hash, &r->argv[2], &value) && reply_integer(call, value.data != NULL);
+}
+
+/* Fast path for HSTRLEN. */
+static int hstrlen_command(Call *call, Request *r) {
+    HashRef hash;
+    Slice value;
+    return open_hash(call, r, 0, &hash) && hash_get(&hash, &r->argv[2], &value) && reply_integer(call, (int64_t)value.size);
 }
 
 /* Fast path for HLEN. */
 static int hlen_command(Call *call, Request *r) {
-    uint64_t *bucket;
-    HashView hash;
-    return r->argc == 2 && find_hash(call, r, 0, &bucket, &hash) ? reply_integer(call, count_fields(&hash)) : DECLINED;
+    HashRef hash;
+    return open_hash(call, r, 0, &hash) && reply_integer(call, hash_count(&hash));
 }
 
-enum { NAMES = 1, VALUES = 2 };
+/* Run HGETALL, HKEYS or HVALS. */
+static int read_all(Call *call, Request *r, int (*header)(Call *, int64_t), int parts) {
+    HashRef hash;
+    return open_hash(call, r, 0, &hash) && header(call, hash_count(&hash)) && reply_all_fields(call, &hash, parts);
+}
 
-/* Fast path for HGETALL, HKEYS and HVALS. `parts` is NAMES, VALUES or both. */
-static int hgetall_generic(Call *call, Request *r, int parts) {
-    uint64_t *bucket;
-    HashView hash;
-    if (r->argc != 2 || !find_hash(call, r, 0, &bucket, &hash)) return DECLINED;
-    int64_t count = count_fields(&hash);
-    if (!(parts == (NAMES | VALUES) ? reply_map(call, count) : reply_array(call, count))) return DECLINED;
-    if (hash.fields) {
-        TableIterator it = iterator_at(hash.fields, 0, 1, 0);
-        for (uint64_t *field_bucket; (field_bucket = iterator_next(&it));) {
-            Slice field = field_name(bucket_entry(*field_bucket)), text = field_value(bucket_entry(*field_bucket));
-            if (parts & NAMES && !reply_bulk(call, field.data, field.size)) return DECLINED;
-            if (parts & VALUES && !reply_bulk(call, text.data, text.size)) return DECLINED;
-        }
-        return DONE;
-    }
-    const char *text = hash.packed.data + 1, *end = hash.packed.data + hash.packed.size;
-    for (int64_t i = 0; i < 2 * count; i++) {
-        const char *mark = memchr(text, i & 1 ? FIELD_MARK : VALUE_MARK, (size_t)(end - text));
-        Slice item = {text, (size_t)(mark - text)};
-        if (parts & (i & 1 ? VALUES : NAMES) && (!unescape(&item) || !reply_bulk(call, item.data, item.size)))
-            return DECLINED;
-        text = mark + 1;
+static int hgetall_command(Call *call, Request *r) { return read_all(call, r, reply_map, HASH_NAMES | HASH_VALUES); }
+
+static int hkeys_command(Call *call, Request *r) { return read_all(call, r, reply_array, HASH_NAMES); }
+
+static int hvals_command(Call *call, Request *r) { return read_all(call, r, reply_array, HASH_VALUES); }
+
+/* Choose `count` random fields of a hash that exists. */
+static int sample_fields(const HashRef *hash, int64_t count, Sample *sample) {
+    if (hash->fields) return sample_table(sample, hash->fields, count);
+    if (!begin_sample(sample, hash_count(hash), count)) return DECLINED;
+    HashIterator it = hash_iterate(hash);
+    for (int64_t i = 0; i < sample->count; i++) sample->handles[i] = hash_next(&it);
+    choose_sample(sample, count);
+    return DONE;
+}
+
+/* Fast path for HRANDFIELD. */
+static int hrandfield_command(Call *call, Request *r) {
+    HashRef hash;
+    Sample sample = {0};
+    int64_t count = -1;
+    int with_values = r->argc == 4 && is_keyword(&r->argv[3], "WITHVALUES"), in_pairs = with_values && call->resp == 3;
+    if (r->argc > 3 + with_values || (r->argc > 2 && !parse_sample_count(r, 2, &count))) return DECLINED;
+    if (!open_hash(call, r, 0, &hash) || (hash.key.entry && !sample_fields(&hash, count, &sample))) return DECLINED;
+    if (r->argc == 2) return sample.count ? reply_field(call, &hash, *sample.handles, HASH_NAMES) : reply_nil(call);
+    if (!reply_array(call, with_values && !in_pairs ? 2 * sample.count : sample.count)) return DECLINED;
+    for (int64_t i = 0; i < sample.count; i++) {
+        if (in_pairs && !reply_array(call, 2)) return DECLINED;
+        if (!reply_field(call, &hash, sample.handles[i], HASH_NAMES | with_values * HASH_VALUES)) return DECLINED;
     }
     return DONE;
 }
 
-static int hgetall_command(Call *call, Request *r) { return hgetall_generic(call, r, NAMES | VALUES); }
-
-static int hkeys_command(Call *call, Request *r) { return hgetall_generic(call, r, NAMES); }
-
-static int hvals_command(Call *call, Request *r) { return hgetall_generic(call, r, VALUES); }
+/* Fast path for HSCAN. A packed hash is returned whole. */
+static int hscan_command(Call *call, Request *r) {
+    ScanOptions options;
+    HashRef hash;
+    Slice name;
+    size_t count = 0, mark;
+    if (!parse_scan_options(r, "NOVALUES", &options) || !open_hash(call, r, 0, &hash)) return DECLINED;
+    int parts = options.names_only ? HASH_NAMES : HASH_NAMES | HASH_VALUES;
+    if (hash.fields) {
+        const Entry **page = hash.is_hashtable ? scan_table(hash.fields, &options, &count) : NULL;
+        if (!page || !reply_scan_begin(call, options.cursor, &mark)) return DECLINED;
+        for (size_t i = 0; i < count; i++)
+            if (!reply_field(call, &hash, (FieldHandle)page[i], parts)) return DECLINED;
+    } else {
+        HashIterator it = hash_iterate(&hash);
+        if (!reply_scan_begin(call, 0, &mark)) return DECLINED;
+        for (FieldHandle field; (field = hash_next(&it));) {
+            if (!hash_get_name(&hash, field, &name)) return DECLINED;
+            if (!scan_matches(&options, &name)) continue;
+            if (!reply_field(call, &hash, field, parts)) return DECLINED;
+            count++;
+        }
+    }
+    return reply_deferred_end(call, mark, reply_array, (int64_t)(options.names_only ? count : 2 * count));
+}
 
 /* Writing --------------------------------------------------------------------------------------------------------------- */
 
-/* Return whether a packed hash is within the size limits. Each field has two marks, so a short hash needs no counting. */
-static int fits_packed(const Limits *limits, const Slice *packed) {
-    int64_t max_fields = limits->hash_entries < PACKED_FIELDS_MAX ? limits->hash_entries : PACKED_FIELDS_MAX;
-    if ((int64_t)packed->size <= 2 * max_fields) return 1;
-    return packed->size <= PACKED_BYTES_MAX && (int64_t)count_byte(packed->data, packed->size, VALUE_MARK) <= max_fields;
+/* Set the pairs of HSET or HMSET and remove their expiry times, leaving space for a short reply. */
+static int set_pairs(Call *call, Request *r, int64_t *created) {
+    HashRef hash;
+    int count = r->argc / 2 - 1;
+    if (r->argc & 1 || !open_hash(call, r, 1, &hash) || !buffer_reserve(call->out, 24)) return DECLINED;
+    key_modified_times(call, &hash.key, "hset", count);
+    return journal_end(hash_persist(&hash, &r->argv[2], count, 2)
+                       && hash_set(call->limits, &hash, &r->argv[2], count, created));
 }
 
-/* Set `count` field-value pairs in a packed or new hash, and add the new fields to *created. Declines if the hash would
- * become a table. */
-static int set_packed_fields(Call *call, Request *r, uint64_t *bucket, const HashView *hash, const Slice *pairs, int count,
-                             int64_t *created) {
-    static Buffer name_scratch, value_scratch;
-    const Limits *limits = call->limits;
-    Slice packed = bucket ? hash->packed : (Slice){(char[]){FIELD_MARK}, 1}, name, value;
-    if (count > limits->hash_entries) return DECLINED;
-    for (const Slice *pair = pairs; pair < pairs + 2 * count; pair += 2) {
-        if ((int64_t)pair[0].size > limits->hash_value || (int64_t)pair[1].size > limits->hash_value) return DECLINED;
-        if (!escape(&pair[0], &name_scratch, &name) || !escape(&pair[1], &value_scratch, &value)) return DECLINED;
-        Slice old_value = find_packed_value(&packed, &name);
-        if (count == 1 && old_value.data && old_value.size == value.size && fits_packed(limits, &packed)) {
-            memcpy((char *)old_value.data, value.data, value.size); /* overwrite in place */
-            return DONE;
-        }
-        size_t offset = old_value.data ? (size_t)(old_value.data - packed.data) : packed.size;
-        if (pair == pairs && draft_begin(packed.data, packed.size)) return DECLINED;
-        if (!old_value.data) {
-            ++*created;
-            if (buffer_append(&draft, name.data, name.size) || buffer_append(&draft, (char[]){VALUE_MARK, FIELD_MARK}, 2))
-                return DECLINED;
-            offset = draft.size - 1;
-        }
-        if (draft_splice(offset, old_value.size, value.data, value.size)) return DECLINED;
-        packed = (Slice){draft.data, draft.size};
-        if (!fits_packed(limits, &packed)) return DECLINED;
-    }
-    return draft_store(call, r, bucket, HASH);
-}
-
-/* Set `count` field-value pairs and store the number of new fields in *created. The caller has reserved space for its
- * reply. */
-static int set_fields(Call *call, Request *r, uint64_t *bucket, const HashView *hash, const Slice *pairs, int count,
-                      int64_t *created) {
-    *created = 0;
-    if (hash->fields) {
-        for (int i = 0; i < 2 * count; i += 2) {
-            int is_new = field_set(hash->fields, pairs + i, pairs + i + 1);
-            if (is_new < 0) return DECLINED;
-            *created += is_new;
-        }
-        return DONE;
-    }
-    return set_packed_fields(call, r, bucket, hash, pairs, count, created);
-}
-
-/* Fast path for HSET. */
 static int hset_command(Call *call, Request *r) {
-    uint64_t *bucket;
-    HashView hash;
     int64_t created;
-    if (r->argc < 4 || r->argc & 1 || !find_hash(call, r, 1, &bucket, &hash) || !buffer_reserve(call->out, 24))
-        return DECLINED;
-    if (!set_fields(call, r, bucket, &hash, &r->argv[2], r->argc / 2 - 1, &created)) return DECLINED;
-    call->changes = r->argc / 2 - 1;
-    return reply_integer(call, created);
+    return set_pairs(call, r, &created) && reply_integer(call, created);
 }
 
-/* Fast path for HMSET. */
 static int hmset_command(Call *call, Request *r) {
-    size_t reply_start = call->out->size;
-    if (!hset_command(call, r)) return DECLINED;
-    call->out->size = reply_start; /* replace HSET's integer reply with OK */
-    return reply_raw(call, "+OK\r\n", 5);
+    int64_t created;
+    return set_pairs(call, r, &created) && reply_ok(call);
+}
+
+/* Set the field at argv[2] to `value`, keeping its expiry time, and report `event`. The caller has replied. */
+static int set_one_field(Call *call, Request *r, HashRef *hash, Slice value, const char *event) {
+    int64_t created;
+    key_modified(call, &r->argv[1], event);
+    return journal_end(hash_set(call->limits, hash, (Slice[]){r->argv[2], value}, 1, &created));
 }
 
 /* Fast path for HSETNX. */
 static int hsetnx_command(Call *call, Request *r) {
-    uint64_t *bucket;
-    HashView hash;
-    int64_t created;
-    Slice value;
-    if (r->argc != 4 || !find_hash(call, r, 1, &bucket, &hash) || !get_field(&hash, &r->argv[2], &value)) return DECLINED;
-    if (value.data) return reply_integer(call, 0);
-    if (!buffer_reserve(call->out, 24) || !set_fields(call, r, bucket, &hash, &r->argv[2], 1, &created)) return DECLINED;
-    call->changes = 1;
-    return reply_integer(call, 1);
+    HashRef hash;
+    Slice old;
+    if (!open_hash(call, r, 1, &hash) || !hash_get(&hash, &r->argv[2], &old) || !reply_integer(call, !old.data))
+        return DECLINED;
+    return old.data || set_one_field(call, r, &hash, r->argv[3], "hset");
 }
 
-/* Fast path for HINCRBY. Declines on overflow or if the value is not an integer. */
+/* Fast path for HINCRBY. */
 static int hincrby_command(Call *call, Request *r) {
-    uint64_t *bucket;
-    HashView hash;
-    int64_t amount, created, number = 0;
-    Slice old_value;
+    HashRef hash;
+    int64_t amount, number = 0;
+    Slice old;
     char digits[20];
-    if (r->argc != 4 || !parse_int64(r->argv[3].data, r->argv[3].size, &amount)) return DECLINED;
-    if (!find_hash(call, r, 1, &bucket, &hash) || !get_field(&hash, &r->argv[2], &old_value)) return DECLINED;
-    if (old_value.data && !parse_int64(old_value.data, old_value.size, &number)) return DECLINED;
-    if (__builtin_add_overflow(number, amount, &number) || !buffer_reserve(call->out, 24)) return DECLINED;
-    Slice pair[2] = {r->argv[2], {digits, (size_t)format_int64(digits, number)}};
-    if (!set_fields(call, r, bucket, &hash, pair, 1, &created)) return DECLINED;
-    call->changes = 1;
-    return reply_integer(call, number);
+    if (!parse_int_arg(r, 3, &amount) || !open_hash(call, r, 1, &hash) || !hash_get(&hash, &r->argv[2], &old))
+        return DECLINED;
+    if (old.data && !parse_int64(old.data, old.size, &number)) return DECLINED;
+    if (__builtin_add_overflow(number, amount, &number) || !reply_integer(call, number)) return DECLINED;
+    return set_one_field(call, r, &hash, (Slice){digits, (size_t)format_int64(digits, number)}, "hincrby");
 }
 
-/* Deleting -------------------------------------------------------------------------------------------------------------- */
-
-/* Remove `count` fields from the hash in the draft. Return how many existed, or -1 if out of memory. */
-static int64_t remove_from_draft(const Slice *fields, int count) {
-    static Buffer scratch;
-    int64_t removed = 0;
-    for (int i = 0; i < count; i++) {
-        Slice name, packed = {draft.data, draft.size};
-        if (fields[i].size > packed.size) continue;
-        if (!escape(&fields[i], &scratch, &name)) return -1;
-        Slice value = find_packed_value(&packed, &name);
-        if (!value.data) continue;
-        size_t size = name.size + 2 + value.size; /* includes both marks */
-        draft_splice((size_t)(value.data - draft.data) - name.size - 2, size, "", 0);
-        removed++;
-    }
-    return removed;
+/* Fast path for HINCRBYFLOAT. Propagated as HSET. Declines for a field with an expiry time, which HSET would remove, and
+ * for numbers that add_long_doubles does not cover. */
+static int hincrbyfloat_command(Call *call, Request *r) {
+    HashRef hash;
+    Slice old;
+    int64_t expire_at;
+    char digits[LONG_DOUBLE_TEXT_MAX];
+    if (!open_hash(call, r, 1, &hash) || !hash_get(&hash, &r->argv[2], &old)) return DECLINED;
+    if (!hash_get_expiry(&hash, &r->argv[2], &expire_at) || expire_at >= 0) return DECLINED;
+    if (!old.data) old = (Slice){"0", 1};
+    Slice sum = {digits, add_long_doubles(old.data, old.size, r->argv[3].data, r->argv[3].size, digits)};
+    if (!sum.size || !reply_slice(call, &sum)) return DECLINED;
+    if (propagate_command(call, "HSET", (Slice[]){r->argv[1], r->argv[2], sum}, 3)) return DECLINED;
+    return set_one_field(call, r, &hash, sum, "hincrbyfloat");
 }
 
 /* Fast path for HDEL. */
 static int hdel_command(Call *call, Request *r) {
-    uint64_t *bucket;
-    HashView hash;
-    int64_t removed = 0;
-    if (r->argc < 3 || !find_hash(call, r, 1, &bucket, &hash) || !buffer_reserve(call->out, 24)) return DECLINED;
-    if (!bucket) return reply_integer(call, 0);
-    int is_empty;
-    if (hash.fields) {
-        for (int i = 2; i < r->argc; i++) removed += field_remove(hash.fields, &r->argv[i]);
-        is_empty = !hash.fields->key_count;
-    } else {
-        if (draft_begin(hash.packed.data, hash.packed.size)) return DECLINED;
-        if ((removed = remove_from_draft(&r->argv[2], r->argc - 2)) < 0) return DECLINED;
-        is_empty = draft.size == 1;
-        if (removed && !is_empty && !draft_store(call, r, bucket, HASH)) return DECLINED;
-    }
-    if (is_empty) remove_key(call, r->table, r->hash, bucket);
-    call->changes = removed;
-    return reply_integer(call, removed);
+    HashRef hash;
+    if (!open_hash(call, r, 1, &hash) || !buffer_reserve(call->out, 24)) return DECLINED;
+    return journal_end(hash_remove(call, &hash, &r->argv[2], r->argc - 2)) && reply_integer(call, call->changes);
 }
 
-const HandlerSpec HASH_HANDLERS[] = {
-    {"HGET", hget_command, 0},
-    {"HMGET", hmget_command, 0},
-    {"HEXISTS", hexists_command, 0},
-    {"HLEN", hlen_command, 0},
-    {"HGETALL", hgetall_command, 0},
-    {"HKEYS", hkeys_command, 0},
-    {"HVALS", hvals_command, 0},
-    {"HSET", hset_command, 1},
-    {"HMSET", hmset_command, 1},
-    {"HSETNX", hsetnx_command, 1},
-    {"HINCRBY", hincrby_command, 1},
-    {"HDEL", hdel_command, 1},
+/* Commands with a FIELDS argument --------------------------------------------------------------------------------------- */
+
+enum { FIRST_FIELD = 4, CHANGED_FIELDS_MAX = 256 };
+
+/* Return whether the key is followed by `FIELDS numfields field ...` and nothing else. */
+static int has_field_list(const Request *r) {
+    int64_t count;
+    return is_keyword(&r->argv[2], "FIELDS") && parse_int_arg(r, 3, &count) && count == r->argc - FIRST_FIELD;
+}
+
+/* Reply for each field with the time from `base_ms` until it expires, rounded up to units of `unit_ms`: -1 if it does not
+ * expire, -2 if it does not exist. */
+static int reply_field_expiries(Call *call, Request *r, int64_t base_ms, int64_t unit_ms) {
+    HashRef hash;
+    Slice value;
+    int64_t expire_at;
+    if (!has_field_list(r) || !open_hash(call, r, 0, &hash) || !reply_array(call, r->argc - FIRST_FIELD)) return DECLINED;
+    for (const Slice *field = r->argv + FIRST_FIELD; field < r->argv + r->argc; field++) {
+        if (!hash_get(&hash, field, &value) || !hash_get_expiry(&hash, field, &expire_at)) return DECLINED;
+        if (!reply_integer(call, !value.data ? -2 : expire_at < 0 ? -1 : (expire_at - base_ms - 1) / unit_ms + 1))
+            return DECLINED;
+    }
+    return DONE;
+}
+
+static int httl_command(Call *call, Request *r) { return reply_field_expiries(call, r, call->now_ms, 1000); }
+
+static int hpttl_command(Call *call, Request *r) { return reply_field_expiries(call, r, call->now_ms, 1); }
+
+static int hexpiretime_command(Call *call, Request *r) { return reply_field_expiries(call, r, 0, 1000); }
+
+static int hpexpiretime_command(Call *call, Request *r) { return reply_field_expiries(call, r, 0, 1); }
+
+/* Look up the hash of a write with a list of fields, and start the reply. Declines if a field is repeated. */
+static int open_field_list(Call *call, Request *r, HashRef *hash) {
+    int count = r->argc - FIRST_FIELD;
+    if (!has_field_list(r) || count > CHANGED_FIELDS_MAX || has_repeats(r->argv + FIRST_FIELD, count)) return DECLINED;
+    return open_hash(call, r, 1, hash) && reply_array(call, count);
+}
+
+/* Fast path for HGETDEL. Propagated as HDEL of the fields that exist. */
+static int hgetdel_command(Call *call, Request *r) {
+    Slice args[1 + CHANGED_FIELDS_MAX], value;
+    HashRef hash;
+    int count = 0;
+    if (is_replicated(call) || !open_field_list(call, r, &hash)) return DECLINED;
+    args[0] = r->argv[1];
+    for (int i = FIRST_FIELD; i < r->argc; i++) {
+        if (!hash_get(&hash, &r->argv[i], &value) || !(value.data ? reply_slice(call, &value) : reply_nil(call)))
+            return DECLINED;
+        if (value.data) args[++count] = r->argv[i];
+    }
+    return !count
+           || journal_end(!propagate_command(call, "HDEL", args, 1 + count) && hash_remove(call, &hash, args + 1, count));
+}
+
+static const HandlerSpec HANDLERS[] = {
+    {"HGET", hget_command, CMD_READ | CMD_HAS_FIELD},
+    {"HMGET", hmget_command, CMD_READ | CMD_HAS_FIELD},
+    {"HEXISTS", hexists_command, CMD_READ | CMD_HAS_FIELD},
+    {"HSTRLEN", hstrlen_command, CMD_READ | CMD_HAS_FIELD},
+    {"HLEN", hlen_command, CMD_READ},
+    {"HGETALL", hgetall_command, CMD_READ},
+    {"HKEYS", hkeys_command, CMD_READ},
+    {"HVALS", hvals_command, CMD_READ},
+    {"HRANDFIELD", hrandfield_command, CMD_READ},
+    {"HSCAN", hscan_command, CMD_READ},
+    {"HSET", hset_command, CMD_WRITE | CMD_HAS_FIELD},
+    {"HMSET", hmset_command, CMD_WRITE | CMD_HAS_FIELD},
+    {"HSETNX", hsetnx_command, CMD_WRITE | CMD_HAS_FIELD},
+    {"HINCRBY", hincrby_command, CMD_WRITE | CMD_HAS_FIELD},
+    {"HINCRBYFLOAT", hincrbyfloat_command, CMD_WRITE | CMD_HAS_FIELD},
+    {"HDEL", hdel_command, CMD_WRITE | CMD_HAS_FIELD},
+    {"HTTL", httl_command, CMD_READ},
+    {"HPTTL", hpttl_command, CMD_READ},
+    {"HEXPIRETIME", hexpiretime_command, CMD_READ},
+    {"HPEXPIRETIME", hpexpiretime_command, CMD_READ},
+    {"HGETDEL", hgetdel_command, CMD_WRITE},
     {0},
 };
+REGISTER_HANDLERS(HANDLERS)

@@ -1,444 +1,343 @@
-/* Fast paths for list commands: pushing, popping and reading. node/commands/lists/commands.py and its neighbors define
- * the commands, and node/types/list.py the value. commands/handler.h lists the cases in which every handler declines.
- *
- * A small list is one packed string (store/packed_sequence.h). A large list is a Python object with blocks. A block is
- * either open (a Python list of its elements) or sealed (bytes, with a zero byte before, between and after the elements).
- * Only the blocks at the two ends are modified here. Starting or opening a block calls a Python method, once in a few
- * hundred requests. */
-#include "rdb/listpack.h"
-#include "store/packed_sequence.h"
+/* Fast paths for list commands. node/commands/lists/ defines the commands. commands/handler.h, open_list and list_iterate
+ * list the cases in which every handler declines. */
+#include "commands/list_value.h"
 
-enum { PACKED, BLOCKS, COUNT, SIZE, FILL, LOADED, ENDS, STAMP };
-
-static ClassLayout LIST_CLASS = {"hashslot.node.types.list",
-                                 "List",
-                                 {"packed", "blocks", "count", "size", "fill", "loaded", "_block_ends", "_version_token"},
-                                 0,
-                                 {0}};
-
-enum { ITEMS, SEALED, SEALED_COUNT, BLOCK_SIZE, BACKWARDS };
-
-static ClassLayout BLOCK_CLASS = {
-    "hashslot.node.types.list_blocks", "ListBlock", {"items", "packed", "_count", "size", "backwards"}, 0, {0}};
-static const SeqLayout LIST_LAYOUT = {LIST, &LIST_CLASS, PACKED, COUNT, LOADED, SIZE};
-
-#define PACKED_MAX 8192 /* maximum bytes of a packed list; must match node/types/list_blocks.py */
-#define ELEMENT_OVERHEAD 8
-
-/* The totals of the elements that a request pushes, which are argv[2] onwards. */
-typedef struct {
-    int64_t count;
-    size_t bytes, listpack;
-    int has_zero_byte;
-} PushSize;
-
-/* Return the totals of the elements that a request pushes. */
-static PushSize measure_push(const Request *r) {
-    PushSize added = {r->argc - 2, 0, 0, 0};
-    for (int i = 2; i < r->argc; i++) {
-        const Slice *text = r->argv + i;
-        added.bytes += text->size;
-        added.listpack += listpack_string_size(text->data, text->size);
-        added.has_zero_byte |= memchr(text->data, 0, text->size) != NULL;
-    }
-    return added;
+static inline int is_equal(const Slice *element, const Slice *value) {
+    return element->size == value->size && bytes_equal(element->data, value->data, value->size);
 }
 
-/* Return whether a list of `count` elements and `size` listpack bytes still fits one listpack after a push. */
-static int stays_listpack(const Call *call, int64_t size, int64_t count, const PushSize *added) {
-    int64_t size_max, count_max;
-    listpack_insert_limits(call->limits->list_size, &size_max, &count_max);
-    return size + (int64_t)added->bytes <= size_max && count + added->count <= count_max;
+/* Set *at_head for LEFT or RIGHT. Return false for anything else. */
+static int parse_end(const Slice *arg, int *at_head) {
+    return (*at_head = is_keyword(arg, "LEFT")) || is_keyword(arg, "RIGHT");
 }
 
-/* Pushing --------------------------------------------------------------------------------------------------------------- */
-
-/* Push onto a packed or new list. Declines if the list would outgrow the packed form or an element contains a zero byte. */
-static int push_small(Call *call, Request *r, uint64_t *bucket, PackedSeq *list, int at_head) {
-    PushSize added = measure_push(r);
-    size_t grown = added.bytes + (size_t)added.count, size = list->size;
-    int64_t count = list->count + added.count;
-    if (list->needs_encoding || added.has_zero_byte || size + grown > PACKED_MAX
-        || !stays_listpack(call, list->listpack, list->count, &added))
-        return DECLINED;
-    if (!reply_integer(call, count)) return DECLINED;
-    char *to = packed_seq_begin_write(call, r, bucket, list, size + grown, count, list->listpack + (int64_t)added.listpack);
-    if (!to) return DECLINED;
-    memcpy(at_head ? to + grown : to, list->text, size);
-    if (!at_head) to += size;
-    for (int i = 2; i < r->argc; i++) {
-        const Slice *text = r->argv + (at_head ? r->argc + 1 - i : i); /* the last element pushed ends up first */
-        if (at_head) *to++ = 0;
-        memcpy(to, text->data, text->size);
-        to += text->size;
-        if (!at_head) *to++ = 0;
-    }
-    packed_seq_end_write(list);
-    call->changes = added.count;
-    return DONE;
+/* Start iterating from the head or the tail of a list that is not empty. */
+static inline int iterate_from_end(const ListRef *list, int at_head, ListIterator *it) {
+    return list_iterate(list, at_head ? 0 : list->count - 1, at_head ? 1 : -1, it);
 }
 
-/* Return whether an open block stores its elements in reverse order. */
-static int is_reversed(PyObject *block) { return attr_get(block, &BLOCK_CLASS, BACKWARDS) == Py_True; }
-
-/* The open block at one end of a large list.
- *
- * at_front: whether that end is the front of `items`.
- * size_owner: the object whose attribute `size_attr` holds the listpack size: the block, or the list itself if it is a
- *   single listpack. */
-typedef struct {
-    PyObject *items, *size_owner;
-    const ClassLayout *class;
-    int size_attr, is_listpack, at_front;
-    int64_t size;
-} ListEnd;
-
-/* Open the block at the head or tail of a large list and fill *end. Return false if the handler must decline. */
-static int open_end(PyObject *list, int at_head, ListEnd *end) {
-    PyObject *blocks = attr_get(list, &LIST_CLASS, BLOCKS);
-    Py_ssize_t count = PyList_GET_SIZE(blocks);
-    if (!count || attr_get(list, &LIST_CLASS, LOADED) != Py_False) return 0;
-    PyObject *block = PyList_GET_ITEM(blocks, at_head ? 0 : count - 1);
-    if (!is_instance_of(&BLOCK_CLASS, block)) return 0;
-    if ((attr_get(block, &BLOCK_CLASS, ITEMS) == Py_None || (!at_head && is_reversed(block)))
-        && !call_method(block, "unseal", NULL))
-        return 0;
-    end->at_front = at_head && !is_reversed(block);
-    end->items = attr_get(block, &BLOCK_CLASS, ITEMS);
-    end->is_listpack = attr_get(list, &LIST_CLASS, FILL) == Py_None;
-    end->size_owner = end->is_listpack ? list : block;
-    end->class = end->is_listpack ? &LIST_CLASS : &BLOCK_CLASS;
-    end->size_attr = end->is_listpack ? SIZE : BLOCK_SIZE;
-    end->size = attr_get_int(end->size_owner, end->class, end->size_attr);
-    return PyList_CheckExact(end->items);
+/* Store a list from which elements were removed, and report `event` and then "del" if it is empty. */
+static int finish_removal(Call *call, ListRef *list, const char *event, int64_t changes) {
+    call->changes += changes;
+    notify_key_event(call, list->key.name, event);
+    if (!list->count) notify_key_event(call, list->key.name, "del");
+    return list_shrink(list) && list_save(list);
 }
 
-/* Store the new element count and listpack size, and clear the list's cached positions. Return false if out of memory
- * (nothing is changed). */
-static int update_counts(PyObject *list, const ListEnd *end, int64_t count, int64_t size) {
-    PyObject *objects[] = {PyLong_FromLongLong(count), PyLong_FromLongLong(size)};
-    if (!check_all_created(objects, 2)) return 0;
-    attr_set(list, &LIST_CLASS, COUNT, objects[0]);
-    attr_set(end->size_owner, end->class, end->size_attr, objects[1]);
-    attr_set_none(list, &LIST_CLASS, ENDS);
-    attr_set_none(list, &LIST_CLASS, STAMP);
+/* Pushing and popping --------------------------------------------------------------------------------------------------- */
+
+/* Run LPUSH or RPUSH, or LPUSHX or RPUSHX unless `creates`. */
+static int push(Call *call, Request *r, int at_head, int creates) {
+    ListRef list;
+    if (!open_list(call, r, 1, 1, &list)) return DECLINED;
+    if (!list.count && !creates) return reply_integer(call, 0);
+    key_modified_times(call, &list.key, at_head ? "lpush" : "rpush", r->argc - 2);
+    return journal_end(list_push(&list, &r->argv[2], r->argc - 2, at_head) && list_save(&list)
+                       && reply_integer(call, list.count));
+}
+
+static int lpush_command(Call *call, Request *r) { return push(call, r, 1, 1); }
+
+static int rpush_command(Call *call, Request *r) { return push(call, r, 0, 1); }
+
+static int lpushx_command(Call *call, Request *r) { return push(call, r, 1, 0); }
+
+static int rpushx_command(Call *call, Request *r) { return push(call, r, 0, 0); }
+
+/* Pop `count` elements, at least one and at most all, and reply with them without a header. */
+static int pop_elements(Call *call, ListRef *list, int64_t count, int at_head) {
+    return journal_end(reply_elements(call, list, at_head ? 0 : list->count - 1, at_head ? 1 : -1, count)
+                       && list_trim(list, count, at_head) && finish_removal(call, list, at_head ? "lpop" : "rpop", count));
+}
+
+/* Run LPOP or RPOP. */
+static int pop(Call *call, Request *r, int at_head) {
+    ListRef list;
+    int64_t count = 1;
+    if (r->argc > 3 || (r->argc == 3 && !parse_int_arg(r, 2, &count)) || count < 0) return DECLINED;
+    if (!open_list(call, r, 1, 1, &list)) return DECLINED;
+    if (!list.count) return r->argc == 2 ? reply_nil(call) : reply_null_array(call);
+    if (count > list.count) count = list.count;
+    return (r->argc == 2 || reply_array(call, count)) && (!count || pop_elements(call, &list, count, at_head));
+}
+
+static int lpop_command(Call *call, Request *r) { return pop(call, r, 1); }
+
+static int rpop_command(Call *call, Request *r) { return pop(call, r, 0); }
+
+/* Look up the first `count` keys until one exists. The list is empty if none does. */
+static int open_first_list(Call *call, Request *r, int count, ListRef *list) {
+    list->count = 0;
+    for (int i = r->first_key; !list->count && i < r->first_key + count; i++)
+        if (!open_list(call, r, i, 1, list)) return 0;
     return 1;
 }
 
-/* Return the size of the end block with all of the request's elements added, or -1 if they do not all fit. */
-static int64_t block_size_after_push(const Request *r, const PyObject *list, const ListEnd *end) {
-    int64_t size = end->size, count = PyList_GET_SIZE(end->items), size_max, count_max;
-    listpack_insert_limits(attr_get_int((PyObject *)list, &LIST_CLASS, FILL), &size_max, &count_max);
-    for (int i = 2; i < r->argc; i++) {
-        if (size + (int64_t)r->argv[i].size + ELEMENT_OVERHEAD > size_max || count++ >= count_max) return -1;
-        size += (int64_t)listpack_string_size(r->argv[i].data, r->argv[i].size);
-    }
-    return size;
-}
-
-/* Add an element at the end of the list. Return false if out of memory. */
-static int add_element(const ListEnd *end, const Slice *text) {
-    PyObject *element = PyBytes_FromStringAndSize(text->data, (Py_ssize_t)text->size);
-    if (element && !list_insert(end->items, end->at_front ? 0 : PyList_GET_SIZE(end->items), element)) return 1;
-    PyErr_Clear();
-    Py_XDECREF(element);
-    return 0;
-}
-
-/* Remove the outermost element at the end of the list. */
-static void remove_element(const ListEnd *end) {
-    Py_DECREF(list_pop(end->items, end->at_front ? 0 : PyList_GET_SIZE(end->items) - 1));
-}
-
-/* Push elements that do not fit the end block by calling List.push, which starts new blocks. It needs no limits for a
- * quicklist. */
-static int push_with_new_blocks(const Request *r, PyObject *list, int at_head) {
-    PyObject *values = PyList_New(r->argc - 2), *result = NULL;
-    int ok = values != NULL;
-    for (int i = 2; ok && i < r->argc; i++) {
-        PyObject *value = PyBytes_FromStringAndSize(r->argv[i].data, (Py_ssize_t)r->argv[i].size);
-        if (value) PyList_SET_ITEM(values, i - 2, value);
-        else ok = 0;
-    }
-    if (ok) result = PyObject_CallMethod(list, "push", "OOO", values, at_head ? Py_True : Py_False, Py_None);
-    PyErr_Clear();
-    Py_XDECREF(values);
-    Py_XDECREF(result);
-    return result ? DONE : DECLINED;
-}
-
-/* Push onto a large list. Declines if a single listpack would be converted to a quicklist. */
-static int push_large(Call *call, Request *r, PyObject *list, int at_head) {
-    ListEnd end;
-    int64_t count = attr_get_int(list, &LIST_CLASS, COUNT), size, added = r->argc - 2;
-    if (!open_end(list, at_head, &end)) return DECLINED;
-    if (end.is_listpack) {
-        PushSize total = measure_push(r);
-        size = stays_listpack(call, end.size, count, &total) ? end.size + (int64_t)total.listpack : -1;
-    } else size = block_size_after_push(r, list, &end);
-    if ((size < 0 && end.is_listpack) || !reply_integer(call, count + added)) return DECLINED;
-    call->changes = added;
-    if (size < 0) return push_with_new_blocks(r, list, at_head);
-    for (int i = 2; i < r->argc; i++)
-        if (!add_element(&end, r->argv + i)) {
-            for (; i > 2; i--) remove_element(&end);
-            return DECLINED;
-        }
-    if (!update_counts(list, &end, count + added, size)) {
-        while (added--) remove_element(&end);
+/* Run BLPOP or BRPOP. Propagated as LPOP or RPOP. */
+static int pop_or_block(Call *call, Request *r, int at_head) {
+    ListRef list;
+    Blocking blocking = {1, r->argc - 2, WAIT_FOR_LIST, 0, 0};
+    if (!parse_timeout(call, &r->argv[r->argc - 1], &blocking.timeout_ms) || !open_first_list(call, r, r->argc - 2, &list))
         return DECLINED;
-    }
-    return DONE;
+    if (!list.count) return block_on_keys(call, blocking);
+    if (propagate_command(call, at_head ? "LPOP" : "RPOP", list.key.name, 1)) return DECLINED;
+    return reply_array(call, 2) && reply_slice(call, list.key.name) && pop_elements(call, &list, 1, at_head);
 }
 
-/* Fast path for LPUSH, RPUSH, LPUSHX and RPUSHX. Declines if the list would change its form or its encoding has not been
- * chosen yet. */
-static int push_generic(Call *call, Request *r, int at_head, int create) {
-    uint64_t *bucket;
-    if (r->argc < 3 || !find_for_write(call, r, &bucket)) return DECLINED;
-    PackedSeq list = {.layout = &LIST_LAYOUT, .text = "", .size = 1, .listpack = LISTPACK_OVERHEAD};
-    if (!bucket) return create ? push_small(call, r, bucket, &list, at_head) : reply_integer(call, 0);
-    if (packed_seq_open(bucket_entry(*bucket), &LIST_LAYOUT, &list)) return push_small(call, r, bucket, &list, at_head);
-    PyObject *object = entry_instance(bucket_entry(*bucket), &LIST_CLASS);
-    return object ? push_large(call, r, object, at_head) : DECLINED;
-}
+static int blpop_command(Call *call, Request *r) { return pop_or_block(call, r, 1); }
 
-static int lpush_command(Call *call, Request *r) { return push_generic(call, r, 1, 1); }
+static int brpop_command(Call *call, Request *r) { return pop_or_block(call, r, 0); }
 
-static int rpush_command(Call *call, Request *r) { return push_generic(call, r, 0, 1); }
-
-static int lpushx_command(Call *call, Request *r) { return push_generic(call, r, 1, 0); }
-
-static int rpushx_command(Call *call, Request *r) { return push_generic(call, r, 0, 0); }
-
-/* Popping --------------------------------------------------------------------------------------------------------------- */
-
-/* Pop from a packed list, and delete the key with the last element. */
-static int pop_small(Call *call, Request *r, uint64_t *bucket, PackedSeq *list, int at_head) {
-    const char *last = list->text + list->size - 1;
-    const char *from = at_head ? list->text : elements_back(last, 1), *to = at_head ? elements_skip(from, 1) : last;
-    size_t size = (size_t)(to - from) - 1;
-    if (list->needs_encoding || !reply_bulk(call, from + 1, size)) return DECLINED;
-    if (list->count == 1) {
-        remove_key(call, r->table, r->hash, bucket);
-    } else {
-        int64_t listpack = list->listpack - (int64_t)listpack_string_size(from + 1, size);
-        char *rest = packed_seq_begin_write(call, r, bucket, list, list->size - size - 1, list->count - 1, listpack);
-        if (!rest) return DECLINED;
-        memcpy(rest, at_head ? to : list->text, list->size - size - 1);
-        packed_seq_end_write(list);
-    }
-    call->changes = 1;
-    return DONE;
-}
-
-/* Pop the last element of a sealed block that has other elements and is not the only block. */
-static int pop_sealed(Call *call, PyObject *list, PyObject *block) {
-    PyObject **sealed = (PyObject **)((char *)block + BLOCK_CLASS.offsets[SEALED]);
-    Slice text = bytes_as_slice(*sealed), last;
-    const char *end = text.data + text.size - 1, *from = memrchr(text.data, 0, text.size - 1);
-    last = (Slice){from + 1, (size_t)(end - from - 1)};
-    PyObject *objects[] = {
-        PyLong_FromLongLong(attr_get_int(list, &LIST_CLASS, COUNT) - 1),
-        PyLong_FromLongLong(attr_get_int(block, &BLOCK_CLASS, SEALED_COUNT) - 1),
-        PyLong_FromLongLong(attr_get_int(block, &BLOCK_CLASS, BLOCK_SIZE)
-                            - (int64_t)listpack_string_size(last.data, last.size)),
-    };
-    if (!check_all_created(objects, 3)) return DECLINED;
-    if (!reply_bulk(call, last.data, last.size)) {
-        for (int i = 0; i < 3; i++) Py_DECREF(objects[i]);
+/* Run LMPOP, or BLMPOP if `timeout_ms` is not negative. Propagated as LPOP or RPOP with a count. */
+static int pop_from_any(Call *call, Request *r, int64_t timeout_ms) {
+    ListRef list;
+    char digits[20];
+    int64_t key_count, count = 1;
+    int at_head;
+    if (!parse_int_arg(r, r->first_key - 1, &key_count) || key_count < 1 || key_count >= r->argc - r->first_key)
         return DECLINED;
+    int end = r->first_key + (int)key_count;
+    if (end + 1 < r->argc
+        && (end + 3 != r->argc || !is_keyword(&r->argv[end + 1], "COUNT") || !parse_int_arg(r, end + 2, &count)))
+        return DECLINED;
+    if (count < 1 || !parse_end(&r->argv[end], &at_head) || !open_first_list(call, r, (int)key_count, &list))
+        return DECLINED;
+    if (!list.count && timeout_ms < 0) return reply_null_array(call);
+    if (!list.count) return block_on_keys(call, (Blocking){r->first_key, (int)key_count, WAIT_FOR_LIST, timeout_ms, 0});
+    if (count > list.count) count = list.count;
+    Slice args[] = {*list.key.name, {digits, (size_t)format_int64(digits, count)}};
+    if (propagate_command(call, at_head ? "LPOP" : "RPOP", args, 2)) return DECLINED;
+    return reply_array(call, 2) && reply_slice(call, args) && reply_array(call, count)
+           && pop_elements(call, &list, count, at_head);
+}
+
+static int lmpop_command(Call *call, Request *r) { return pop_from_any(call, r, -1); }
+
+static int blmpop_command(Call *call, Request *r) {
+    int64_t timeout_ms;
+    return parse_timeout(call, &r->argv[1], &timeout_ms) ? pop_from_any(call, r, timeout_ms) : DECLINED;
+}
+
+/* Moving ---------------------------------------------------------------------------------------------------------------- */
+
+/* Move an element from `source`, which is not empty, to the list at argv[2], and reply with it. */
+static int move_element(Call *call, Request *r, ListRef *source, int from_head, int to_head) {
+    ListRef other, *target = &other;
+    ListIterator it;
+    if (!open_list(call, r, 2, 1, &other) || !iterate_from_end(source, from_head, &it)) return DECLINED;
+    if (other.key.entry == source->key.entry) target = source;
+    Slice element = list_next(&it);
+    if (!reply_slice(call, &element) || !list_trim(source, 1, from_head) || !list_push(target, &element, 1, to_head))
+        return DECLINED;
+    if (target != source && !list_save(target)) return DECLINED;
+    source->key.bucket = NULL;
+    notify_key_event(call, other.key.name, to_head ? "lpush" : "rpush");
+    return finish_removal(call, source, from_head ? "lpop" : "rpop", 1);
+}
+
+/* Run LMOVE or RPOPLPUSH. If `plain_name` is given, run the blocking command that is propagated under that name. */
+static int move_or_block(Call *call, Request *r, int from_head, int to_head, const char *plain_name) {
+    ListRef source;
+    Blocking blocking = {1, 1, WAIT_FOR_LIST, 0, 1};
+    if (plain_name && !parse_timeout(call, &r->argv[r->argc - 1], &blocking.timeout_ms)) return DECLINED;
+    if (!open_list(call, r, 1, 1, &source)) return DECLINED;
+    if (!source.count) return plain_name ? block_on_keys(call, blocking) : reply_nil(call);
+    if (plain_name && propagate_command(call, plain_name, &r->argv[1], r->argc - 2)) return DECLINED;
+    return journal_end(move_element(call, r, &source, from_head, to_head));
+}
+
+/* Like move_or_block, with the ends in argv[3] and argv[4]. */
+static int move_between_ends(Call *call, Request *r, const char *plain_name) {
+    int from_head, to_head;
+    if (!parse_end(&r->argv[3], &from_head) || !parse_end(&r->argv[4], &to_head)) return DECLINED;
+    return move_or_block(call, r, from_head, to_head, plain_name);
+}
+
+static int lmove_command(Call *call, Request *r) { return move_between_ends(call, r, NULL); }
+
+static int blmove_command(Call *call, Request *r) { return move_between_ends(call, r, "LMOVE"); }
+
+static int rpoplpush_command(Call *call, Request *r) { return move_or_block(call, r, 0, 1, NULL); }
+
+static int brpoplpush_command(Call *call, Request *r) { return move_or_block(call, r, 0, 1, "RPOPLPUSH"); }
+
+/* Editing --------------------------------------------------------------------------------------------------------------- */
+
+/* Parse `start stop` and look up the list. Set *start and *count to the part of the range that exists. */
+static int open_range(Call *call, Request *r, int writes, ListRef *list, int64_t *start, int64_t *count) {
+    int64_t stop;
+    if (!parse_int_arg(r, 2, start) || !parse_int_arg(r, 3, &stop) || !open_list(call, r, 1, writes, list)) return 0;
+    if (*start < 0) *start = *start + list->count < 0 ? 0 : *start + list->count;
+    if (stop < 0) stop += list->count;
+    if (stop >= list->count) stop = list->count - 1;
+    *count = stop < *start ? 0 : stop + 1 - *start;
+    if (!*count) *start = list->count;
+    return 1;
+}
+
+/* Fast path for LTRIM. */
+static int ltrim_command(Call *call, Request *r) {
+    ListRef list;
+    int64_t start, count;
+    if (!open_range(call, r, 1, &list, &start, &count) || !reply_ok(call)) return DECLINED;
+    int64_t removed = list.count - count;
+    if (!list.count) return DONE;
+    if (!removed && !list.object) { /* saving would copy the list */
+        notify_key_event(call, list.key.name, "ltrim");
+        return DONE;
     }
-    if (_PyBytes_Resize(sealed, from + 1 - text.data)) Py_FatalError("out of memory while shrinking a list block");
-    attr_set(list, &LIST_CLASS, COUNT, objects[0]);
-    attr_set(block, &BLOCK_CLASS, SEALED_COUNT, objects[1]);
-    attr_set(block, &BLOCK_CLASS, BLOCK_SIZE, objects[2]);
-    attr_set_none(list, &LIST_CLASS, ENDS);
-    attr_set_none(list, &LIST_CLASS, STAMP);
-    call->changes = 1;
-    return DONE;
+    return journal_end(list_trim(&list, start, 1) && list_trim(&list, removed - start, 0)
+                       && finish_removal(call, &list, "ltrim", removed));
 }
 
-/* Return the last block if pop_sealed can handle it, otherwise NULL. Its bytes are truncated in place, so they must have
- * no other reference. */
-static PyObject *poppable_sealed_tail(PyObject *list) {
-    PyObject *blocks = attr_get(list, &LIST_CLASS, BLOCKS);
-    Py_ssize_t count = PyList_GET_SIZE(blocks);
-    PyObject *block =
-        count > 1 && attr_get(list, &LIST_CLASS, LOADED) == Py_False ? PyList_GET_ITEM(blocks, count - 1) : NULL;
-    if (!block || !is_instance_of(&BLOCK_CLASS, block) || attr_get(block, &BLOCK_CLASS, ITEMS) != Py_None) return NULL;
-    return attr_get_int(block, &BLOCK_CLASS, SEALED_COUNT) > 1 && Py_REFCNT(attr_get(block, &BLOCK_CLASS, SEALED)) == 1
-               ? block
-               : NULL;
-}
+enum { REMOVALS_MAX = 256 };
 
-/* Pop from a large list. Declines if the list might become empty or be converted to a listpack. */
-static int pop_large(Call *call, PyObject *list, int at_head) {
-    ListEnd end;
-    int64_t count = attr_get_int(list, &LIST_CLASS, COUNT) - 1, size_max, count_max;
-    PyObject *sealed = at_head ? NULL : poppable_sealed_tail(list);
-    if (sealed) return pop_sealed(call, list, sealed);
-    if (!open_end(list, at_head, &end)) return DECLINED;
-    PyObject *blocks = attr_get(list, &LIST_CLASS, BLOCKS);
-    Py_ssize_t last = PyList_GET_SIZE(end.items) - 1, block_total = PyList_GET_SIZE(blocks);
-    if (!last && (end.is_listpack || block_total < 3)) return DECLINED; /* it may become a listpack, or empty */
-    Slice text = bytes_as_slice(PyList_GET_ITEM(end.items, end.at_front ? 0 : last));
-    int64_t size = end.size - (int64_t)listpack_string_size(text.data, text.size);
-    if (!end.is_listpack && block_total == 1) {
-        listpack_limits(call->limits->list_size, &size_max, &count_max);
-        if (size <= size_max / 2 && count <= count_max / 2) return DECLINED;
+/* Fast path for LREM. Declines if it would remove more than REMOVALS_MAX elements, which Python does in fewer steps. */
+static int lrem_command(Call *call, Request *r) {
+    ListPosition matches[REMOVALS_MAX];
+    ListRef list;
+    ListIterator it;
+    int64_t limit, found = 0;
+    if (!parse_int_arg(r, 2, &limit) || limit == INT64_MIN || !open_list(call, r, 1, 1, &list)) return DECLINED;
+    if (list.count && !iterate_from_end(&list, limit >= 0, &it)) return DECLINED;
+    for (int64_t i = 0; i < list.count && (!limit || found < (limit < 0 ? -limit : limit)); i++) {
+        Slice element = list_next(&it);
+        if (!is_equal(&element, &r->argv[3])) continue;
+        if (found == REMOVALS_MAX) return DECLINED;
+        matches[found++] = it.position;
     }
-    if (!reply_bulk(call, text.data, text.size) || !update_counts(list, &end, count, size)) return DECLINED;
-    if (last) remove_element(&end);
-    else Py_DECREF(list_pop(blocks, at_head ? 0 : block_total - 1));
-    call->changes = 1;
-    return DONE;
+    int ok = reply_integer(call, found);
+    for (int64_t i = 0; ok && i < found; i++) ok = list_remove_at(&list, matches[limit < 0 ? i : found - 1 - i]);
+    return journal_end(ok && (!found || finish_removal(call, &list, "lrem", found)));
 }
 
-/* Fast path for LPOP and RPOP without a count. Declines if the list might change its form or its encoding has not been
- * chosen yet. */
-static int pop_generic(Call *call, Request *r, int at_head) {
-    uint64_t *bucket;
-    if (r->argc != 2 || !find_for_write(call, r, &bucket)) return DECLINED;
-    if (!bucket) return reply_nil(call);
-    PackedSeq list;
-    if (packed_seq_open(bucket_entry(*bucket), &LIST_LAYOUT, &list)) return pop_small(call, r, bucket, &list, at_head);
-    PyObject *object = entry_instance(bucket_entry(*bucket), &LIST_CLASS);
-    return object ? pop_large(call, object, at_head) : DECLINED;
+/* Run LSET. Declines for an element that fills a block alone, which may be a plain node. */
+static int set_element(Call *call, Request *r) {
+    ListRef list;
+    ListIterator it;
+    int64_t index;
+    if (!parse_int_arg(r, 2, &index) || !open_list(call, r, 1, 1, &list)) return DECLINED;
+    if (index < 0) index += list.count;
+    if (index < 0 || index >= list.count || !list_prepare_to_add(&list, &r->argv[3], 1)) return DECLINED;
+    if (!list_iterate(&list, index, 1, &it) || (list.is_quicklist && it.block.count == 1)) return DECLINED;
+    list_next(&it);
+    return list_remove_at(&list, it.position) && list_insert_at(&list, it.position, &r->argv[3]) && reply_ok(call)
+           && finish_removal(call, &list, "lset", 1);
 }
 
-static int lpop_command(Call *call, Request *r) { return pop_generic(call, r, 1); }
+static int lset_command(Call *call, Request *r) { return journal_end(set_element(call, r)); }
 
-static int rpop_command(Call *call, Request *r) { return pop_generic(call, r, 0); }
+/* Run LINSERT. Declines if the pivot's block is full. */
+static int insert_element(Call *call, Request *r) {
+    ListRef list;
+    ListIterator it;
+    const Slice *value = &r->argv[4];
+    int is_after = is_keyword(&r->argv[2], "AFTER");
+    if (!(is_after || is_keyword(&r->argv[2], "BEFORE")) || !open_list(call, r, 1, 1, &list)) return DECLINED;
+    if (!list.count) return reply_integer(call, 0);
+    if (!list_prepare_to_add(&list, value, 1) || !iterate_from_end(&list, 1, &it)) return DECLINED;
+    for (int64_t i = 0; i < list.count; i++) {
+        Slice element = list_next(&it);
+        if (!is_equal(&element, &r->argv[3])) continue;
+        it.position.offset += is_after;
+        key_modified(call, list.key.name, "linsert");
+        return list_has_space(&list, it.position, value) && list_insert_at(&list, it.position, value) && list_save(&list)
+               && reply_integer(call, list.count);
+    }
+    return (!list.object || list_save(&list)) && reply_integer(call, -1); /* it may have become a quicklist */
+}
+
+static int linsert_command(Call *call, Request *r) { return journal_end(insert_element(call, r)); }
 
 /* Reading --------------------------------------------------------------------------------------------------------------- */
 
-/* A list opened for reading: `large` is the Python object of a large list, or NULL for a packed one. */
-typedef struct {
-    PackedSeq small;
-    PyObject *large;
-    int64_t count;
-} ListView;
+/* Fast path for LLEN. */
+static int llen_command(Call *call, Request *r) {
+    ListRef list;
+    return open_list(call, r, 1, 0, &list) && reply_integer(call, list.count);
+}
 
-/* Fill *list from an entry. Return false if the value is not a list. */
-static int open_list(const Entry *entry, ListView *list) {
-    list->large = NULL;
-    if (packed_seq_open(entry, &LIST_LAYOUT, &list->small)) list->count = list->small.count;
-    else if ((list->large = entry_instance(entry, &LIST_CLASS))) list->count = attr_get_int(list->large, &LIST_CLASS, COUNT);
-    else return 0;
+/* Fast path for LRANGE. */
+static int lrange_command(Call *call, Request *r) {
+    ListRef list;
+    int64_t start, count;
+    return open_range(call, r, 0, &list, &start, &count) && reply_array(call, count)
+           && reply_elements(call, &list, start, 1, count);
+}
+
+/* Fast path for LINDEX. */
+static int lindex_command(Call *call, Request *r) {
+    ListRef list;
+    int64_t index;
+    if (!open_list(call, r, 1, 0, &list)) return DECLINED;
+    if (!list.count) return reply_nil(call);
+    if (!parse_int_arg(r, 2, &index)) return DECLINED;
+    if (index < 0) index += list.count;
+    return index < 0 || index >= list.count ? reply_nil(call) : reply_elements(call, &list, index, 1, 1);
+}
+
+/* The options of LPOS. `count` is -1 without COUNT. */
+typedef struct {
+    int64_t rank, count, compared_max;
+} PositionOptions;
+
+static int parse_position_options(const Request *r, PositionOptions *options) {
+    *options = (PositionOptions){1, -1, 0};
+    for (int i = 3; i < r->argc; i += 2) {
+        int64_t number;
+        if (!parse_int_arg(r, i + 1, &number)) return 0;
+        if (is_keyword(&r->argv[i], "RANK") && number && number != INT64_MIN) options->rank = number;
+        else if (is_keyword(&r->argv[i], "COUNT") && number >= 0) options->count = number;
+        else if (is_keyword(&r->argv[i], "MAXLEN") && number >= 0) options->compared_max = number;
+        else return 0;
+    }
     return 1;
 }
 
-/* Fast path for LLEN. */
-static int llen_command(Call *call, Request *r) {
-    uint64_t *bucket;
-    ListView list;
-    if (r->argc != 2 || !find_for_read(call, r, &bucket)) return DECLINED;
-    if (!bucket) return reply_integer(call, 0);
-    return open_list(bucket_entry(*bucket), &list) ? reply_integer(call, list.count) : DECLINED;
-}
-
-/* Reply with `count` elements, starting at index `start`, of a packed string that has `total` elements. */
-static int reply_packed(Call *call, const char *text, size_t size, int64_t total, int64_t start, int64_t count) {
-    const char *end = text + size;
-    const char *ptr = start <= total / 2 ? elements_skip(text, start) : elements_back(end - 1, total - start);
-    for (; count; count--) {
-        const char *next = element_end(ptr, end);
-        if (!reply_element(call, ptr + 1, (size_t)(next - ptr) - 1)) return DECLINED;
-        ptr = next;
+/* Fast path for LPOS. */
+static int lpos_command(Call *call, Request *r) {
+    PositionOptions options;
+    ListRef list;
+    ListIterator it;
+    size_t mark = 0;
+    if (!parse_position_options(r, &options) || !open_list(call, r, 1, 0, &list)) return DECLINED;
+    if (list.count && !iterate_from_end(&list, options.rank > 0, &it)) return DECLINED;
+    if (options.count >= 0 && !reply_deferred_begin(call, &mark)) return DECLINED;
+    int64_t skipped = (options.rank < 0 ? -options.rank : options.rank) - 1, found = 0;
+    int64_t end = options.compared_max && options.compared_max < list.count ? options.compared_max : list.count;
+    for (int64_t i = 0; i < end; i++) {
+        Slice element = list_next(&it);
+        if (!is_equal(&element, &r->argv[2]) || skipped-- > 0) continue;
+        if (!reply_integer(call, options.rank > 0 ? i : list.count - 1 - i)) return DECLINED;
+        if (options.count < 0) return DONE;
+        if (++found == options.count) break;
     }
-    return DONE;
+    return options.count < 0 ? reply_nil(call) : reply_deferred_end(call, mark, reply_array, found);
 }
 
-/* Return the number of elements in an open or sealed block. */
-static int64_t block_count(PyObject *block) {
-    PyObject *items = attr_get(block, &BLOCK_CLASS, ITEMS);
-    return PyList_CheckExact(items) ? PyList_GET_SIZE(items) : attr_get_int(block, &BLOCK_CLASS, SEALED_COUNT);
-}
-
-/* Reply with up to `count` elements of a block, starting at index `start`. Return how many, or -1 if out of memory. */
-static int64_t reply_block(Call *call, PyObject *block, int64_t start, int64_t count) {
-    PyObject *items = attr_get(block, &BLOCK_CLASS, ITEMS);
-    int64_t total = block_count(block);
-    if (count > total - start) count = total - start;
-    if (!PyList_CheckExact(items)) {
-        Slice text = bytes_as_slice(attr_get(block, &BLOCK_CLASS, SEALED));
-        return reply_packed(call, text.data, text.size, total, start, count) ? count : -1;
-    }
-    for (int64_t pos = start; pos < start + count; pos++) {
-        Slice text = bytes_as_slice(PyList_GET_ITEM(items, is_reversed(block) ? total - 1 - pos : pos));
-        if (!reply_element(call, text.data, text.size)) return -1;
-    }
-    return count;
-}
-
-#define BLOCK_SEARCH_MAX 200 /* a longer search is left to Python, which caches where the blocks end */
-
-/* Return the block that holds element *index, and make *index relative to that block. Return -1 if the handler must
- * decline. */
-static Py_ssize_t find_block(PyObject *blocks, int64_t total, int64_t *index) {
-    Py_ssize_t count = PyList_GET_SIZE(blocks), pos = 0;
-    int backwards = *index > total / 2;
-    int64_t remaining = backwards ? total - *index : *index; /* distance from the nearer end */
-    for (; pos < count && pos < BLOCK_SEARCH_MAX; pos++) {
-        PyObject *block = PyList_GET_ITEM(blocks, backwards ? count - 1 - pos : pos);
-        if (!is_instance_of(&BLOCK_CLASS, block)) return -1;
-        int64_t in_block = block_count(block);
-        if (backwards ? remaining <= in_block : remaining < in_block) {
-            *index = backwards ? in_block - remaining : remaining;
-            return backwards ? count - 1 - pos : pos;
-        }
-        remaining -= in_block;
-    }
-    return -1;
-}
-
-/* Reply with `count` elements starting at index `start`. The range must be within the list. */
-static int reply_range(Call *call, const ListView *list, int64_t start, int64_t count) {
-    if (!list->large) return reply_packed(call, list->small.text, list->small.size, list->count, start, count);
-    PyObject *blocks = attr_get(list->large, &LIST_CLASS, BLOCKS);
-    Py_ssize_t pos = find_block(blocks, list->count, &start);
-    if (pos < 0) return DECLINED;
-    for (; count; pos++, start = 0) {
-        int64_t replied = reply_block(call, PyList_GET_ITEM(blocks, pos), start, count);
-        if (replied < 0) return DECLINED;
-        count -= replied;
-    }
-    return DONE;
-}
-
-/* Fast path for LRANGE. Declines if the range starts more than BLOCK_SEARCH_MAX blocks from the nearer end. */
-static int lrange_command(Call *call, Request *r) {
-    uint64_t *bucket;
-    int64_t start, stop;
-    ListView list;
-    if (r->argc != 4 || !parse_int64(r->argv[2].data, r->argv[2].size, &start)) return DECLINED;
-    if (!parse_int64(r->argv[3].data, r->argv[3].size, &stop) || !find_for_read(call, r, &bucket)) return DECLINED;
-    if (!bucket) return reply_array(call, 0);
-    if (!open_list(bucket_entry(*bucket), &list)) return DECLINED;
-    if (start < 0) start = start + list.count < 0 ? 0 : start + list.count;
-    if (stop < 0) stop += list.count;
-    if (stop >= list.count) stop = list.count - 1;
-    if (stop < start) return reply_array(call, 0);
-    return reply_array(call, stop + 1 - start) ? reply_range(call, &list, start, stop + 1 - start) : DECLINED;
-}
-
-/* Fast path for LINDEX. Declines if the element is more than BLOCK_SEARCH_MAX blocks from the nearer end. */
-static int lindex_command(Call *call, Request *r) {
-    uint64_t *bucket;
-    int64_t index;
-    ListView list;
-    if (r->argc != 3 || !find_for_read(call, r, &bucket)) return DECLINED;
-    if (!bucket) return reply_nil(call);
-    if (!open_list(bucket_entry(*bucket), &list) || !parse_int64(r->argv[2].data, r->argv[2].size, &index)) return DECLINED;
-    if (index < 0) index += list.count;
-    return index < 0 || index >= list.count ? reply_nil(call) : reply_range(call, &list, index, 1);
-}
-
-const HandlerSpec LIST_HANDLERS[] = {
-    {"LPUSH", lpush_command, 1},   {"RPUSH", rpush_command, 1},
-    {"LPUSHX", lpushx_command, 1}, {"RPUSHX", rpushx_command, 1},
-    {"LPOP", lpop_command, 1},     {"RPOP", rpop_command, 1},
-    {"LLEN", llen_command, 0},     {"LINDEX", lindex_command, 0},
-    {"LRANGE", lrange_command, 0}, {0},
+static const HandlerSpec HANDLERS[] = {
+    {"LPUSH", lpush_command, CMD_WRITE},
+    {"RPUSH", rpush_command, CMD_WRITE},
+    {"LPUSHX", lpushx_command, CMD_WRITE},
+    {"RPUSHX", rpushx_command, CMD_WRITE},
+    {"LPOP", lpop_command, CMD_WRITE},
+    {"RPOP", rpop_command, CMD_WRITE},
+    {"BLPOP", blpop_command, CMD_WRITE},
+    {"BRPOP", brpop_command, CMD_WRITE},
+    {"LMPOP", lmpop_command, CMD_WRITE},
+    {"BLMPOP", blmpop_command, CMD_WRITE},
+    {"LMOVE", lmove_command, CMD_WRITE},
+    {"BLMOVE", blmove_command, CMD_WRITE},
+    {"RPOPLPUSH", rpoplpush_command, CMD_WRITE},
+    {"BRPOPLPUSH", brpoplpush_command, CMD_WRITE},
+    {"LTRIM", ltrim_command, CMD_WRITE},
+    {"LREM", lrem_command, CMD_WRITE},
+    {"LSET", lset_command, CMD_WRITE},
+    {"LINSERT", linsert_command, CMD_WRITE},
+    {"LLEN", llen_command, CMD_READ},
+    {"LRANGE", lrange_command, CMD_READ},
+    {"LINDEX", lindex_command, CMD_READ},
+    {"LPOS", lpos_command, CMD_READ},
+    {0},
 };
+REGISTER_HANDLERS(HANDLERS)

@@ -1,103 +1,81 @@
 /* Fast paths for string commands. node/commands/strings/commands.py and its neighbors define the commands.
- * commands/handler.h lists the cases in which every handler declines.
+ * commands/handler.h lists the cases in which every handler declines. Commands that replace a value of any type also
+ * decline if it must be freed incrementally, and those with a condition decline for IFDEQ and IFDNE.
  *
- * A string has the same three forms as in node/types/string.py: STRING, INTEGER if it is the canonical form of an int64,
- * or a bytearray (OBJECT) if it is long or APPEND has modified it in place.
- *
- * A handler that writes replies first and modifies the key last, so that it can decline until then. */
-#include "store/heap.h"
-#include "bridge/pyvalue.h"
-
-#define OK "+OK\r\n"
-
-enum { DIGITS = 20 };
+ * A handler that writes one key replies first and modifies the key last, because that may overwrite it in place. */
+#include "commands/string_value.h"
+#include "algorithms/long_double.h"
 
 /* Reading --------------------------------------------------------------------------------------------------------------- */
 
-/* Set *text to the string in an entry, formatting an INTEGER into `digits`. Return false if the value is not a string. */
-static int get_string(const Entry *e, char *digits, Slice *text) {
-    unsigned kind = entry_kind(e);
-    if (kind == STRING) *text = (Slice){entry_value(e), entry_value_size(e)};
-    else if (kind == INTEGER) *text = (Slice){digits, (size_t)format_int64(digits, (int64_t)load8(entry_value(e)))};
-    else if (is_bytearray(e))
-        *text = (Slice){PyByteArray_AS_STRING(entry_object(e)), (size_t)PyByteArray_GET_SIZE(entry_object(e))};
-    else return 0;
-    return 1;
-}
-
-/* Look up the request's key for reading and set *text to its string; `text->data` is NULL if the key does not exist.
- * Return false if the handler must decline. */
-static int find_string(Call *call, Request *r, char *digits, Slice *text) {
-    uint64_t *bucket;
-    *text = (Slice){NULL, 0};
-    return find_for_read(call, r, &bucket) && (!bucket || get_string(bucket_entry(*bucket), digits, text));
-}
-
 /* Fast path for GET. */
 static int get_command(Call *call, Request *r) {
-    char digits[DIGITS];
+    char digits[INT64_DIGITS];
+    uint64_t *bucket;
     Slice text;
-    if (r->argc != 2 || !find_string(call, r, digits, &text)) return DECLINED;
-    return text.data ? reply_bulk(call, text.data, text.size) : reply_nil(call);
+    if (!find_for_read(call, r, &bucket)) return DECLINED;
+    return bucket ? get_string(bucket_entry(*bucket), digits, &text) && reply_slice(call, &text) : reply_nil(call);
 }
 
 /* Fast path for STRLEN. */
 static int strlen_command(Call *call, Request *r) {
-    char digits[DIGITS];
-    Slice text;
-    if (r->argc != 2 || !find_string(call, r, digits, &text)) return DECLINED;
-    return reply_integer(call, (int64_t)text.size);
+    StringRef string;
+    return open_string(call, r, 1, 0, &string) && reply_integer(call, (int64_t)string.text.size);
 }
 
-/* Fast path for GETRANGE. */
+/* Fast path for GETRANGE and SUBSTR. */
 static int getrange_command(Call *call, Request *r) {
-    char digits[DIGITS];
-    Slice text;
+    StringRef string;
     int64_t first, last;
-    if (r->argc != 4 || !parse_int64(r->argv[2].data, r->argv[2].size, &first)) return DECLINED;
-    if (!parse_int64(r->argv[3].data, r->argv[3].size, &last) || !find_string(call, r, digits, &text)) return DECLINED;
-    int64_t size = (int64_t)text.size;
+    if (!parse_int_arg(r, 2, &first) || !parse_int_arg(r, 3, &last) || !open_string(call, r, 1, 0, &string)) return DECLINED;
+    int64_t size = (int64_t)string.text.size;
     if (first < 0 && last < 0 && first > last) return reply_bulk(call, "", 0);
     if (first < 0) first = first + size < 0 ? 0 : first + size;
     if (last < 0) last = last + size < 0 ? 0 : last + size;
     if (last >= size) last = size - 1;
-    return first > last ? reply_bulk(call, "", 0) : reply_bulk(call, text.data + first, (size_t)(last - first + 1));
+    return first > last ? reply_bulk(call, "", 0) : reply_bulk(call, string.text.data + first, (size_t)(last - first + 1));
 }
 
 /* Fast path for MGET. */
 static int mget_command(Call *call, Request *r) {
-    char digits[DIGITS];
-    if (r->argc < 2 || !keys_share_slot(call, r, 1) || !reply_array(call, r->argc - 1)) return DECLINED;
+    char digits[INT64_DIGITS];
+    if (!reply_array(call, r->argc - 1)) return DECLINED;
     for (int i = 1; i < r->argc; i++) {
-        Slice *key = &r->argv[i], text;
+        Slice text;
         uint64_t *bucket;
-        if (!find_key(call, r->table, i > 1 ? hash_bytes(key->data, key->size) : r->hash, key, 0, &bucket)) return DECLINED;
+        if (!find_key_at(call, r, i, 0, &bucket)) return DECLINED;
         int is_text = bucket && get_string(bucket_entry(*bucket), digits, &text); /* other types give nil */
-        if (!(is_text ? reply_bulk(call, text.data, text.size) : reply_nil(call))) return DECLINED;
+        if (!(is_text ? reply_slice(call, &text) : reply_nil(call))) return DECLINED;
     }
     return DONE;
 }
 
-/* Setting --------------------------------------------------------------------------------------------------------------- */
-
-/* Set the request's key to an integer. `bucket` is the result of find_key. */
-static int store_integer(Call *call, const Request *r, uint64_t *bucket, int64_t number, int64_t expire_at) {
-    char *to = store_value(call, r->table, r->hash, &r->argv[1], bucket, INTEGER, 8, expire_at, NULL);
-    if (!to) return DECLINED;
-    memcpy(to, &number, 8);
-    return DONE;
+/* Reply with the string of a key that was looked up for writing, or with nil, and count the lookup as a read. */
+static int reply_old_string(Call *call, const KeyRef *key) {
+    char digits[INT64_DIGITS];
+    Slice text;
+    ++*(key->entry ? &call->hits : &call->misses);
+    return key->entry ? get_string(key->entry, digits, &text) && reply_slice(call, &text) : reply_nil(call);
 }
 
-PyObject *bytearray_concat(const Slice *text, const Slice *suffix) {
-    PyObject *value = PyByteArray_FromStringAndSize(NULL, (Py_ssize_t)(text->size + suffix->size));
-    if (!value) {
-        PyErr_Clear();
-        return NULL;
-    }
-    memcpy(PyByteArray_AS_STRING(value), text->data, text->size);
-    memcpy(PyByteArray_AS_STRING(value) + text->size, suffix->data, suffix->size);
-    heap_add_external(text->size + suffix->size);
-    return value;
+/* Storing --------------------------------------------------------------------------------------------------------------- */
+
+/* Whether a store is the last step of its request, and so need not be undoable. */
+enum Step { MORE_STEPS, LAST_STEP };
+
+/* Give a key a copy of `value`. The last step reuses an entry of the same layout. */
+static inline int store_inline(KeyRef *key, unsigned kind, const Slice *value, enum Step step) {
+    Entry *e = key->entry;
+    if (step != LAST_STEP || !e || entry_kind(e) != kind || entry_value_size(e) != value->size
+        || !(e->meta & HAS_EXPIRY) != (key->expire_at < 0))
+        return stage_copy(key, kind, value);
+    if (key->expire_at >= 0) memcpy(entry_expiry_ptr(e), &key->expire_at, 8);
+    copy_bytes(entry_value(e), value->data, value->size);
+    return 1;
+}
+
+static inline int store_integer(KeyRef *key, int64_t number, enum Step step) {
+    return store_inline(key, INTEGER, &(Slice){(const char *)&number, sizeof number}, step);
 }
 
 /* Return whether `text` fills most of the bytearray that the request arrived in, which can then become the value without
@@ -109,255 +87,383 @@ static int is_most_of_chunk(const Call *call, const Request *r, const Slice *tex
     return r->end == size && text->data >= begin && text->data < begin + size && text->size > size / 2;
 }
 
-/* Return a new reference to the request's bytearray for use as a value. It is trimmed to `text` after the request. */
-static PyObject *adopt_chunk(Call *call, const Slice *text) {
-    call->adopted = *text;
-    heap_add_external(text->size);
-    return Py_NewRef(call->chunk);
-}
-
 void trim_adopted_chunk(Call *call) {
     Py_ssize_t offset = call->adopted.data - PyByteArray_AS_STRING(call->chunk);
     if (PySequence_DelSlice(call->chunk, 0, offset) || PyByteArray_Resize(call->chunk, (Py_ssize_t)call->adopted.size))
         Py_FatalError("out of memory while trimming an adopted string");
 }
 
-/* Set the request's key to a bytearray of `text` followed by `suffix`. */
-static int store_bytearray(Call *call, const Request *r, uint64_t *bucket, const Slice *text, const Slice *suffix,
-                           int64_t expire_at) {
-    Entry *old_entry;
-    PyObject *value =
-        !suffix->size && is_most_of_chunk(call, r, text) ? adopt_chunk(call, text) : bytearray_concat(text, suffix);
-    if (!value) return DECLINED;
-    char *to = store_value(call, r->table, r->hash, &r->argv[1], bucket, OBJECT, sizeof value, expire_at, &old_entry);
-    if (!to) {
-        Py_DECREF(value);
-        call->adopted.data = NULL;
-        return DECLINED;
-    }
-    memcpy(to, &value, sizeof value);
-    if (old_entry) entry_free(old_entry);
-    return DONE;
-}
-
-/* Set the request's key to `text`, in the form that suits it. The previous value must be quick to free. */
-static int store_string(Call *call, const Request *r, uint64_t *bucket, const Slice *text, int64_t expire_at) {
-    int64_t number;
-    if (text->size > INLINE_STRING_MAX) return store_bytearray(call, r, bucket, text, &(Slice){"", 0}, expire_at);
-    if (parse_int64(text->data, text->size, &number)) return store_integer(call, r, bucket, number, expire_at);
-    char *to = store_value(call, r->table, r->hash, &r->argv[1], bucket, STRING, text->size, expire_at, NULL);
-    if (!to) return DECLINED;
-    memcpy(to, text->data, text->size);
-    return DONE;
-}
-
-/* Look up the request's key in order to overwrite a value of any type. Return false if that value may be slow to free. */
-static int find_for_overwrite(Call *call, Request *r, uint64_t **bucket) {
-    return find_for_write(call, r, bucket) && (!*bucket || is_quick_to_free(bucket_entry(**bucket)));
-}
-
-/* Parse a TTL (if `relative`) or an expiry time, given in units of `unit_ms`, into Unix ms. Return false if it is
- * invalid. */
-static int parse_expiry(const Call *call, const Slice *amount, int64_t unit_ms, int relative, int64_t *expire_at) {
-    int64_t number, base = relative ? call->now_ms : 0;
-    if (!parse_int64(amount->data, amount->size, &number) || number <= 0 || number > (INT64_MAX - base) / unit_ms) return 0;
-    *expire_at = number * unit_ms + base;
+/* Set a key to a bytearray of `text`: the request's own if possible, which is trimmed to `text` after the request. */
+static int store_long_string(Call *call, const Request *r, KeyRef *key, const Slice *text) {
+    if (!is_most_of_chunk(call, r, text)) return stage_object(key, create_bytearray(text, text->size));
+    if (!stage_object(key, Py_NewRef(call->chunk))) return 0;
+    call->adopted = *text;
     return 1;
 }
 
-/* The options of SET. `expire_at` is -1 for none. `condition` is 'N' for NX, 'X' for XX or 0. */
+/* Set a key to `text`, in the form that suits it. */
+static inline int store_string(Call *call, const Request *r, KeyRef *key, const Slice *text, enum Step step) {
+    int64_t number;
+    if (text->size > INLINE_STRING_MAX) return store_long_string(call, r, key, text);
+    if (parse_int64(text->data, text->size, &number)) return store_integer(key, number, step);
+    return store_inline(key, STRING, text, step);
+}
+
+/* SET and its options --------------------------------------------------------------------------------------------------- */
+
+enum {
+    OPT_EXPIRY = 1,
+    OPT_KEEPTTL = 2,
+    OPT_PERSIST = 4,
+    OPT_NX = 8,
+    OPT_XX = 16,
+    OPT_IFEQ = 32,
+    OPT_IFNE = 64,
+    OPT_GET = 128,
+    TTL_OPTIONS = OPT_EXPIRY | OPT_KEEPTTL | OPT_PERSIST,
+    COMPARISONS = OPT_IFEQ | OPT_IFNE,
+    CONDITIONS = OPT_NX | OPT_XX | COMPARISONS,
+};
+
+/* The options of SET, MSETEX, GETEX or DELEX. */
 typedef struct {
-    int64_t expire_at;
-    char condition, get, keep_ttl;
+    int flags;
+    int64_t expire_at;     /* with OPT_EXPIRY */
+    const Slice *compared; /* with OPT_IFEQ or OPT_IFNE */
 } SetOptions;
 
-/* Parse the options of SET. Return false for unknown or conflicting options, and for a repeated expiry or condition. */
-static int parse_set_options(const Call *call, const Request *r, SetOptions *options) {
-    *options = (SetOptions){-1, 0, 0, 0};
-    for (int i = 3; i < r->argc; i++) {
-        const Slice *option = &r->argv[i];
-        int seconds = is_keyword(option, "EX") || is_keyword(option, "EXAT");
-        if (seconds || is_keyword(option, "PX") || is_keyword(option, "PXAT")) {
-            if (++i == r->argc || options->expire_at >= 0) return 0;
-            if (!parse_expiry(call, &r->argv[i], seconds ? 1000 : 1, option->size == 2, &options->expire_at)) return 0;
-        } else if (is_keyword(option, "NX") || is_keyword(option, "XX")) {
-            if (options->condition) return 0;
-            options->condition = option->data[0] & ~32;
-        } else if (is_keyword(option, "GET")) options->get = 1;
-        else if (is_keyword(option, "KEEPTTL")) options->keep_ttl = 1;
-        else return 0;
+/* Parse the TTL (if `is_relative`) or expiry time at argv[index], in units of `unit_ms`, into Unix ms. Return false if it
+ * is invalid. */
+static int parse_expiry(const Call *call, const Request *r, int index, int64_t unit_ms, int is_relative,
+                        int64_t *expire_at) {
+    int64_t number;
+    return parse_int_arg(r, index, &number) && number > 0 && !__builtin_mul_overflow(number, unit_ms, &number)
+           && !__builtin_add_overflow(number, is_relative ? call->now_ms : 0, expire_at);
+}
+
+/* Parse the option at argv[*index] and its argument, and advance *index to the last of them. Return its flag, or 0 if it
+ * is invalid. */
+static int parse_set_option(const Call *call, const Request *r, int *index, SetOptions *options) {
+    const Slice *option = &r->argv[*index];
+    int in_seconds = is_keyword(option, "EX") || is_keyword(option, "EXAT");
+    if (in_seconds || is_keyword(option, "PX") || is_keyword(option, "PXAT"))
+        return parse_expiry(call, r, ++*index, in_seconds ? 1000 : 1, option->size == 2, &options->expire_at) ? OPT_EXPIRY
+                                                                                                              : 0;
+    if (is_keyword(option, "NX")) return OPT_NX;
+    if (is_keyword(option, "XX")) return OPT_XX;
+    if (is_keyword(option, "GET")) return OPT_GET;
+    if (is_keyword(option, "KEEPTTL")) return OPT_KEEPTTL;
+    if (is_keyword(option, "PERSIST")) return OPT_PERSIST;
+    if (++*index == r->argc) return 0;
+    options->compared = option + 1;
+    return is_keyword(option, "IFEQ") ? OPT_IFEQ : is_keyword(option, "IFNE") ? OPT_IFNE : 0;
+}
+
+/* Parse the options from argv[first] on. Return false for one that is not `allowed`, or a second of the same group. */
+static int parse_set_options(const Call *call, const Request *r, int first, int allowed, SetOptions *options) {
+    *options = (SetOptions){0};
+    for (int i = first; i < r->argc; i++) {
+        int flag = parse_set_option(call, r, &i, options) & allowed;
+        if (!flag) return 0;
+        options->flags |= flag;
+        allowed &= ~(flag & TTL_OPTIONS ? TTL_OPTIONS : flag & CONDITIONS ? CONDITIONS : flag);
     }
-    return !(options->keep_ttl && options->expire_at >= 0);
+    return 1;
 }
 
-/* Propagate the request as SET key text PXAT expire_at. */
-static int propagate_set_pxat(Call *call, const Slice *key, const Slice *text, int64_t expire_at) {
-    char digits[DIGITS];
-    if (!call->propagates) return DONE;
-    if (propagate_begin(call, 5) || propagate_arg(call, "SET", 3) || propagate_arg(call, key->data, key->size))
-        return DECLINED;
-    if (propagate_arg(call, text->data, text->size) || propagate_arg(call, "PXAT", 4)) return DECLINED;
-    return propagate_arg(call, digits, (size_t)format_int64(digits, expire_at)) ? DECLINED : DONE;
+/* Return 1 if a key meets the condition of the options, 0 if it does not, or -1 if it holds the wrong type. */
+static int check_condition(const KeyRef *key, const SetOptions *options) {
+    char digits[INT64_DIGITS];
+    Slice text;
+    if (!(options->flags & COMPARISONS)) return !(options->flags & (key->entry ? OPT_NX : OPT_XX));
+    if (key->entry && !get_string(key->entry, digits, &text)) return -1;
+    int is_equal =
+        key->entry && text.size == options->compared->size && bytes_equal(text.data, options->compared->data, text.size);
+    return is_equal == !!(options->flags & OPT_IFEQ);
 }
 
-/* Propagate a SET request without its GET option. */
+/* Propagate SET key text, with PXAT or KEEPTTL as the options ask. Return -1 if out of memory. */
+static int propagate_set(Call *call, const Slice *key, const Slice *text, const SetOptions *options) {
+    char digits[INT64_DIGITS];
+    if (!call->propagates) return 0;
+    if (options->flags & OPT_EXPIRY) {
+        Slice time = {digits, (size_t)format_int64(digits, options->expire_at)};
+        return propagate_command(call, "SET", (Slice[]){*key, *text, {"PXAT", 4}, time}, 4);
+    }
+    return propagate_command(call, "SET", (Slice[]){*key, *text, {"KEEPTTL", 7}}, options->flags & OPT_KEEPTTL ? 3 : 2);
+}
+
+/* Propagate a SET request without its GET option. Return -1 if out of memory. */
 static int propagate_set_without_get(Call *call, const Request *r) {
-    if (!call->propagates) return DONE;
-    int count = 0;
-    for (int i = 0; i < r->argc; i++) count += i < 3 || !is_keyword(&r->argv[i], "GET");
-    if (propagate_begin(call, count)) return DECLINED;
+    if (!call->propagates) return 0;
+    if (propagate_begin(call, r->argc - 1)) return -1;
     for (int i = 0; i < r->argc; i++)
-        if ((i < 3 || !is_keyword(&r->argv[i], "GET")) && propagate_arg(call, r->argv[i].data, r->argv[i].size))
-            return DECLINED;
-    return DONE;
+        if ((i < 3 || !is_keyword(&r->argv[i], "GET")) && propagate_slice(call, &r->argv[i])) return -1;
+    return 0;
 }
 
-/* Fast path for SET with EX, PX, EXAT, PXAT, KEEPTTL, NX, XX or GET. Declines for any other option. */
+/* Replace a key's value with `text` and its expiry time as the options ask, and report the events. */
+static inline int set_key(Call *call, const Request *r, KeyRef *key, const Slice *text, const SetOptions *options,
+                          enum Step step) {
+    if (key->entry && !is_cheap_to_free(key->entry)) return DECLINED;
+    if (!(options->flags & OPT_KEEPTTL)) key->expire_at = options->flags & OPT_EXPIRY ? options->expire_at : -1;
+    key_modified(call, key->name, "set");
+    if (options->flags & OPT_EXPIRY) notify_key_event(call, key->name, "expire");
+    return store_string(call, r, key, text, step);
+}
+
+static const SetOptions NO_OPTIONS;
+
+/* Run a SET that has options. */
 static int set_with_options(Call *call, Request *r) {
     SetOptions options;
-    char digits[DIGITS];
-    uint64_t *bucket;
-    Slice old_value;
-    if (!parse_set_options(call, r, &options) || !find_for_overwrite(call, r, &bucket)) return DECLINED;
-    if (options.get) {
-        if (bucket) call->hits++;
-        else call->misses++;
-        if (bucket && !get_string(bucket_entry(*bucket), digits, &old_value)) return DECLINED;
-        if (bucket ? !reply_bulk(call, old_value.data, old_value.size) : !reply_nil(call)) return DECLINED;
-    }
-    if (options.condition && !bucket != (options.condition == 'N')) return options.get ? DONE : reply_nil(call);
-    if (!options.get && !reply_raw(call, OK, 5)) return DECLINED;
-    if (options.expire_at >= 0) {
-        if (!propagate_set_pxat(call, &r->argv[1], &r->argv[2], options.expire_at)) return DECLINED;
-    } else if (options.get && !propagate_set_without_get(call, r)) return DECLINED;
-    if (options.keep_ttl && bucket) options.expire_at = entry_expiry(bucket_entry(*bucket));
-    call->changes = 1;
-    return store_string(call, r, bucket, &r->argv[2], options.expire_at);
+    KeyRef key;
+    if (!parse_set_options(call, r, 3, ~OPT_PERSIST, &options) || !open_key(call, r, 1, 1, &key)) return DECLINED;
+    int gets = options.flags & OPT_GET, is_met = check_condition(&key, &options);
+    if (is_met < 0 || !(gets ? reply_old_string(call, &key) : is_met ? reply_ok(call) : reply_nil(call))) return DECLINED;
+    if (!is_met) return DONE;
+    if (options.flags & (OPT_EXPIRY | COMPARISONS) ? propagate_set(call, key.name, &r->argv[2], &options)
+                                                   : gets && propagate_set_without_get(call, r))
+        return DECLINED;
+    return set_key(call, r, &key, &r->argv[2], &options, LAST_STEP);
 }
 
-/* Fast path for SET. Declines if the old value is a Python object that may be slow to free. */
+/* Fast path for SET. */
 static int set_command(Call *call, Request *r) {
-    uint64_t *bucket;
-    if (r->argc != 3) return r->argc > 3 ? set_with_options(call, r) : DECLINED;
-    if (!find_for_overwrite(call, r, &bucket) || !reply_raw(call, OK, 5)) return DECLINED;
-    call->changes = 1;
-    return store_string(call, r, bucket, &r->argv[2], -1);
+    KeyRef key;
+    if (r->argc > 3) return journal_end(set_with_options(call, r));
+    return journal_end(open_key(call, r, 1, 1, &key) && reply_ok(call)
+                       && set_key(call, r, &key, &r->argv[2], &NO_OPTIONS, LAST_STEP));
 }
 
 /* Fast path for SETNX. */
 static int setnx_command(Call *call, Request *r) {
-    uint64_t *bucket;
-    if (r->argc != 3 || !find_for_write(call, r, &bucket)) return DECLINED;
-    if (bucket) return reply_integer(call, 0);
-    call->changes = 1;
-    return reply_integer(call, 1) ? store_string(call, r, bucket, &r->argv[2], -1) : DECLINED;
+    KeyRef key;
+    if (!open_key(call, r, 1, 1, &key) || !reply_integer(call, !key.entry)) return DECLINED;
+    return key.entry ? DONE : journal_end(set_key(call, r, &key, &r->argv[2], &NO_OPTIONS, LAST_STEP));
 }
 
-/* Fast path for SETEX and PSETEX. Propagated as SET with PXAT. Declines if the old value may be slow to free. */
-static int setex_generic(Call *call, Request *r, int64_t unit_ms) {
-    uint64_t *bucket;
-    int64_t expire_at;
-    if (r->argc != 4 || !parse_expiry(call, &r->argv[2], unit_ms, 1, &expire_at)) return DECLINED;
-    if (!find_for_overwrite(call, r, &bucket) || !reply_raw(call, OK, 5)) return DECLINED;
-    if (!propagate_set_pxat(call, &r->argv[1], &r->argv[3], expire_at)) return DECLINED;
-    call->changes = 1;
-    return store_string(call, r, bucket, &r->argv[3], expire_at);
+/* Run SETEX or PSETEX. Propagated as SET with PXAT. */
+static int set_with_ttl(Call *call, Request *r, int64_t unit_ms) {
+    SetOptions options = {.flags = OPT_EXPIRY};
+    KeyRef key;
+    if (!parse_expiry(call, r, 2, unit_ms, 1, &options.expire_at) || !open_key(call, r, 1, 1, &key)) return DECLINED;
+    if (!reply_ok(call) || propagate_set(call, key.name, &r->argv[3], &options)) return DECLINED;
+    return journal_end(set_key(call, r, &key, &r->argv[3], &options, LAST_STEP));
 }
 
-static int setex_command(Call *call, Request *r) { return setex_generic(call, r, 1000); }
+static int setex_command(Call *call, Request *r) { return set_with_ttl(call, r, 1000); }
 
-static int psetex_command(Call *call, Request *r) { return setex_generic(call, r, 1); }
+static int psetex_command(Call *call, Request *r) { return set_with_ttl(call, r, 1); }
 
-/* Return a copy of the request in which the key at argv[index] is the first key. */
-static Request request_for_key(const Request *r, int index) {
-    Request key_request = *r;
-    key_request.argv += index - 1;
-    if (index > 1) key_request.hash = hash_bytes(r->argv[index].data, r->argv[index].size);
-    return key_request;
+/* Fast path for GETSET. Propagated as SET. */
+static int getset_command(Call *call, Request *r) {
+    KeyRef key;
+    if (!open_key(call, r, 1, 1, &key) || !reply_old_string(call, &key)) return DECLINED;
+    if (propagate_command(call, "SET", &r->argv[1], 2)) return DECLINED;
+    return journal_end(set_key(call, r, &key, &r->argv[2], &NO_OPTIONS, LAST_STEP));
 }
 
-/* Fast path for MSET. Declines if any old value may be slow to free.
- *
- * All keys are checked before the first one is set. If memory runs out halfway, the Python handler sets them all again. */
-static int mset_command(Call *call, Request *r) {
-    uint64_t *bucket;
-    if (r->argc < 3 || !(r->argc & 1) || !keys_share_slot(call, r, 2)) return DECLINED;
-    for (int i = 1; i < r->argc; i += 2) {
-        Request key_request = request_for_key(r, i);
-        if (!find_for_overwrite(call, &key_request, &bucket)) return DECLINED;
-    }
-    if (!reply_raw(call, OK, 5)) return DECLINED;
-    for (int i = 1; i < r->argc; i += 2) {
-        Request key_request = request_for_key(r, i);
-        bucket = table_find(r->table, key_request.hash, r->argv[i].data, r->argv[i].size);
-        if (!store_string(call, &key_request, bucket, &r->argv[i + 1], -1)) return DECLINED;
-    }
-    call->changes = r->argc / 2;
+/* Several keys ---------------------------------------------------------------------------------------------------------- */
+
+/* Set the key-value pairs from the first key up to argv[end]. */
+static int set_pairs(Call *call, Request *r, int end, const SetOptions *options) {
+    KeyRef key;
+    for (int i = r->first_key; i < end; i += 2)
+        if (!open_key(call, r, i, 1, &key) || !set_key(call, r, &key, &r->argv[i + 1], options, MORE_STEPS)) return DECLINED;
     return DONE;
 }
 
-/* Modifying in place ---------------------------------------------------------------------------------------------------- */
-
-/* Fast path for INCR, DECR, INCRBY and DECRBY. Declines on overflow or if the value is not an integer. */
-static int incr_generic(Call *call, Request *r, int64_t amount) {
-    char digits[DIGITS];
-    Slice text;
-    uint64_t *bucket;
-    int64_t number = 0, expire_at = -1;
-    if (!find_for_write(call, r, &bucket)) return DECLINED;
-    if (bucket) {
-        Entry *e = bucket_entry(*bucket);
-        expire_at = entry_expiry(e);
-        if (entry_kind(e) == INTEGER) number = (int64_t)load8(entry_value(e));
-        else if (!get_string(e, digits, &text) || !parse_int64(text.data, text.size, &number)) return DECLINED;
+/* Set the pairs and reply with 1, or reply with 0 if any key fails the condition NX or XX. */
+static int set_pairs_if(Call *call, Request *r, int end, const SetOptions *options) {
+    KeyRef key;
+    for (int i = r->first_key; options->flags & CONDITIONS && i < end; i += 2) {
+        if (!open_key(call, r, i, 1, &key)) return DECLINED;
+        if (!check_condition(&key, options)) return reply_integer(call, 0);
     }
-    if (__builtin_add_overflow(number, amount, &number) || !reply_integer(call, number)) return DECLINED;
-    call->changes = 1;
-    return store_integer(call, r, bucket, number, expire_at);
+    return reply_integer(call, 1) && set_pairs(call, r, end, options);
 }
 
-static int incr_command(Call *call, Request *r) { return r->argc == 2 ? incr_generic(call, r, 1) : DECLINED; }
+/* Fast path for MSET. */
+static int mset_command(Call *call, Request *r) {
+    return journal_end(r->argc & 1 && reply_ok(call) && set_pairs(call, r, r->argc, &NO_OPTIONS));
+}
 
-static int decr_command(Call *call, Request *r) { return r->argc == 2 ? incr_generic(call, r, -1) : DECLINED; }
+/* Fast path for MSETNX. */
+static int msetnx_command(Call *call, Request *r) {
+    return journal_end(r->argc & 1 && set_pairs_if(call, r, r->argc, &(SetOptions){.flags = OPT_NX}));
+}
+
+/* Fast path for MSETEX. Propagated as one SET per key. */
+static int msetex_command(Call *call, Request *r) {
+    SetOptions options;
+    int64_t count;
+    if (is_replicated(call) || !parse_int_arg(r, 1, &count) || count < 1 || count > (r->argc - 2) / 2) return DECLINED;
+    int end = 2 + 2 * (int)count;
+    if (!parse_set_options(call, r, end, OPT_EXPIRY | OPT_KEEPTTL | OPT_NX | OPT_XX, &options)) return DECLINED;
+    int result = set_pairs_if(call, r, end, &options);
+    for (int i = 2; result && call->changes && i < end; i += 2)
+        result = !propagate_set(call, &r->argv[i], &r->argv[i + 1], &options);
+    return journal_end(result);
+}
+
+/* Deleting and expiring ------------------------------------------------------------------------------------------------- */
+
+/* Fast path for GETDEL. */
+static int getdel_command(Call *call, Request *r) {
+    KeyRef key;
+    if (!open_key(call, r, 1, 1, &key) || !reply_old_string(call, &key)) return DECLINED;
+    return journal_end(!key.entry || delete_and_propagate(call, &key, call->limits->lazy_user_del));
+}
+
+/* Run DELEX or DELIFEQ: delete an existing key if it meets the condition of the options. */
+static int delete_if(Call *call, Request *r, const SetOptions *options) {
+    KeyRef key;
+    if (!open_key(call, r, 1, 1, &key)) return DECLINED;
+    int is_met = key.entry ? check_condition(&key, options) : 0;
+    if (is_met < 0 || !reply_integer(call, is_met)) return DECLINED;
+    return journal_end(!is_met || delete_and_propagate(call, &key, call->limits->lazy_user_del));
+}
+
+static int delex_command(Call *call, Request *r) {
+    SetOptions options;
+    return parse_set_options(call, r, 2, COMPARISONS, &options) && delete_if(call, r, &options);
+}
+
+static int delifeq_command(Call *call, Request *r) {
+    return !is_replicated(call) && delete_if(call, r, &(SetOptions){.flags = OPT_IFEQ, .compared = &r->argv[2]});
+}
+
+/* Fast path for GETEX. Propagated as PEXPIREAT, PERSIST or a deletion. */
+static int getex_command(Call *call, Request *r) {
+    char digits[INT64_DIGITS];
+    SetOptions options;
+    KeyRef key;
+    if (!parse_set_options(call, r, 2, OPT_EXPIRY | OPT_PERSIST, &options)) return DECLINED;
+    if (!open_key(call, r, 1, 1, &key) || !reply_old_string(call, &key)) return DECLINED;
+    if (key.entry && options.flags & OPT_EXPIRY) {
+        Slice args[] = {*key.name, {digits, (size_t)format_int64(digits, options.expire_at)}};
+        if (options.expire_at <= call->now_ms)
+            return journal_end(may_expire_keys(call) && delete_and_propagate(call, &key, call->limits->lazy_expire));
+        if (propagate_command(call, "PEXPIREAT", args, 2)) return DECLINED;
+        key_modified(call, key.name, "expire");
+        return journal_end(stage_expiry(&key, options.expire_at));
+    }
+    if (!(options.flags & OPT_PERSIST) || key.expire_at < 0) return DONE;
+    key_modified(call, key.name, "persist");
+    return journal_end(!propagate_command(call, "PERSIST", key.name, 1) && stage_expiry(&key, -1));
+}
+
+/* Counters -------------------------------------------------------------------------------------------------------------- */
+
+/* Run INCR, DECR, INCRBY or DECRBY. */
+static int increment(Call *call, Request *r, int64_t amount) {
+    char digits[INT64_DIGITS];
+    Slice text;
+    KeyRef key;
+    int64_t number = 0;
+    if (!open_key(call, r, 1, 1, &key)) return DECLINED;
+    if (key.entry && entry_kind(key.entry) == INTEGER) number = (int64_t)load8(entry_value(key.entry));
+    else if (key.entry && !(get_string(key.entry, digits, &text) && parse_int64(text.data, text.size, &number)))
+        return DECLINED;
+    if (__builtin_add_overflow(number, amount, &number) || !reply_integer(call, number)) return DECLINED;
+    key_modified(call, key.name, "incrby");
+    return journal_end(store_integer(&key, number, LAST_STEP));
+}
+
+static int incr_command(Call *call, Request *r) { return increment(call, r, 1); }
+
+static int decr_command(Call *call, Request *r) { return increment(call, r, -1); }
 
 static int incrby_command(Call *call, Request *r) {
     int64_t amount;
-    return r->argc == 3 && parse_int64(r->argv[2].data, r->argv[2].size, &amount) ? incr_generic(call, r, amount) : DECLINED;
+    return parse_int_arg(r, 2, &amount) && increment(call, r, amount);
 }
 
 static int decrby_command(Call *call, Request *r) {
     int64_t amount;
-    if (r->argc != 3 || !parse_int64(r->argv[2].data, r->argv[2].size, &amount) || amount == INT64_MIN) return DECLINED;
-    return incr_generic(call, r, -amount);
+    return parse_int_arg(r, 2, &amount) && amount != INT64_MIN && increment(call, r, -amount);
 }
 
-/* Fast path for APPEND. Declines if the result would exceed proto-max-bulk-len. */
-static int append_command(Call *call, Request *r) {
-    char digits[DIGITS];
-    Slice text = {NULL, 0}, *suffix = &r->argv[2];
-    uint64_t *bucket;
-    if (r->argc != 3 || !find_for_write(call, r, &bucket)) return DECLINED;
-    if (bucket && !get_string(bucket_entry(*bucket), digits, &text)) return DECLINED;
-    if (bucket && text.size + suffix->size > (size_t)call->limits->bulk_max) return DECLINED;
-    if (!reply_integer(call, (int64_t)(text.size + suffix->size))) return DECLINED;
-    call->changes = 1;
-    if (!bucket) return store_string(call, r, bucket, suffix, -1);
-    if (entry_kind(bucket_entry(*bucket)) != OBJECT)
-        return store_bytearray(call, r, bucket, &text, suffix, entry_expiry(bucket_entry(*bucket)));
-    /* A bytearray over-allocates, so repeated appends copy little. Resizing fails while Python holds a view of it. */
-    PyObject *buffer = entry_object(bucket_entry(*bucket));
-    if (PyByteArray_Resize(buffer, (Py_ssize_t)(text.size + suffix->size))) {
-        PyErr_Clear();
+/* Fast path for INCRBYFLOAT. Propagated as SET with KEEPTTL. Declines for numbers that add_long_doubles does not cover. */
+static int incrbyfloat_command(Call *call, Request *r) {
+    char digits[LONG_DOUBLE_TEXT_MAX];
+    StringRef string;
+    if (!open_string(call, r, 1, 1, &string)) return DECLINED;
+    Slice old = string.key.entry ? string.text : (Slice){"0", 1};
+    Slice sum = {digits, add_long_doubles(old.data, old.size, r->argv[2].data, r->argv[2].size, digits)};
+    if (!sum.size || !reply_slice(call, &sum)) return DECLINED;
+    if (propagate_set(call, &r->argv[1], &sum, &(SetOptions){.flags = OPT_KEEPTTL})) return DECLINED;
+    key_modified(call, &r->argv[1], "incrbyfloat");
+    return journal_end(store_inline(&string.key, STRING, &sum, LAST_STEP));
+}
+
+/* Modifying in place ---------------------------------------------------------------------------------------------------- */
+
+/* Append to an existing string. A bytearray over-allocates, so repeated appends copy little. */
+static int append_to_string(StringRef *string, const Slice *suffix) {
+    KeyRef *key = &string->key;
+    size_t size = string->text.size + suffix->size;
+    /* A snapshot may be reading the bytearray: appending does not change the bytes that it needs. */
+    if (is_bytearray(key->entry) ? PyByteArray_Resize(entry_object(key->entry), (Py_ssize_t)size)
+                                 : !stage_object(key, create_bytearray(&string->text, size)))
         return DECLINED;
-    }
-    memcpy(PyByteArray_AS_STRING(buffer) + text.size, suffix->data, suffix->size);
+    memcpy(PyByteArray_AS_STRING(entry_object(key->entry)) + string->text.size, suffix->data, suffix->size);
     return DONE;
 }
 
-const HandlerSpec STRING_HANDLERS[] = {
-    {"GET", get_command, 0},           {"MGET", mget_command, 0},     {"STRLEN", strlen_command, 0},
-    {"GETRANGE", getrange_command, 0}, {"SET", set_command, 1},       {"MSET", mset_command, 1},
-    {"SETNX", setnx_command, 1},       {"SETEX", setex_command, 1},   {"PSETEX", psetex_command, 1},
-    {"INCR", incr_command, 1},         {"DECR", decr_command, 1},     {"INCRBY", incrby_command, 1},
-    {"DECRBY", decrby_command, 1},     {"APPEND", append_command, 1}, {0},
+/* Fast path for APPEND. */
+static int append_command(Call *call, Request *r) {
+    StringRef string;
+    const Slice *suffix = &r->argv[2];
+    if (!open_string(call, r, 1, 1, &string)) return DECLINED;
+    int64_t size = (int64_t)(string.text.size + suffix->size);
+    if (size > call->limits->bulk_max || !reply_integer(call, size)) return DECLINED;
+    key_modified(call, &r->argv[1], "append");
+    return journal_end(string.key.entry ? append_to_string(&string, suffix)
+                                        : store_string(call, r, &string.key, suffix, LAST_STEP));
+}
+
+/* Fast path for SETRANGE. */
+static int setrange_command(Call *call, Request *r) {
+    StringRef string;
+    const Slice *text = &r->argv[3];
+    int64_t offset;
+    if (!parse_int_arg(r, 2, &offset) || offset < 0 || !open_string(call, r, 1, 1, &string)) return DECLINED;
+    if (!text->size) return reply_integer(call, (int64_t)string.text.size);
+    if (offset > call->limits->bulk_max - (int64_t)text->size || !buffer_reserve(call->out, 24)) return DECLINED;
+    uint8_t *bytes = stage_string_bytes(&string, (size_t)offset + text->size);
+    if (!bytes) return journal_end(DECLINED);
+    memcpy(bytes + offset, text->data, text->size);
+    key_modified(call, &r->argv[1], "setrange");
+    return journal_end(reply_integer(call, (int64_t)string.text.size));
+}
+
+static const HandlerSpec HANDLERS[] = {
+    {"GET", get_command, CMD_READ},
+    {"MGET", mget_command, CMD_READ},
+    {"STRLEN", strlen_command, CMD_READ},
+    {"GETRANGE", getrange_command, CMD_READ},
+    {"SUBSTR", getrange_command, CMD_READ},
+    {"SET", set_command, CMD_WRITE},
+    {"SETNX", setnx_command, CMD_WRITE},
+    {"SETEX", setex_command, CMD_WRITE},
+    {"PSETEX", psetex_command, CMD_WRITE},
+    {"GETSET", getset_command, CMD_WRITE},
+    {"MSET", mset_command, CMD_WRITE},
+    {"MSETNX", msetnx_command, CMD_WRITE},
+    {"MSETEX", msetex_command, CMD_WRITE},
+    {"GETDEL", getdel_command, CMD_WRITE},
+    {"DELEX", delex_command, CMD_WRITE},
+    {"DELIFEQ", delifeq_command, CMD_WRITE},
+    {"GETEX", getex_command, CMD_WRITE},
+    {"INCR", incr_command, CMD_WRITE},
+    {"DECR", decr_command, CMD_WRITE},
+    {"INCRBY", incrby_command, CMD_WRITE},
+    {"DECRBY", decrby_command, CMD_WRITE},
+    {"INCRBYFLOAT", incrbyfloat_command, CMD_WRITE},
+    {"APPEND", append_command, CMD_WRITE},
+    {"SETRANGE", setrange_command, CMD_WRITE},
+    {0},
 };
+REGISTER_HANDLERS(HANDLERS)

@@ -19,6 +19,13 @@ SlotTables *entry_field_table(const Entry *e) {
     return NULL;
 }
 
+PyObject *new_field_table(void) {
+    PyObject *no_arguments = PyTuple_New(0);
+    PyObject *table = no_arguments ? field_table_type->tp_new(field_table_type, no_arguments, NULL) : NULL;
+    Py_XDECREF(no_arguments);
+    return table;
+}
+
 Entry *field_find(const SlotTables *fields, const Slice *name) {
     uint64_t *bucket = table_find(fields->tables, hash_bytes(name->data, name->size), name->data, name->size);
     return bucket ? bucket_entry(*bucket) : NULL;
@@ -56,6 +63,27 @@ int field_set(SlotTables *fields, const Slice *name, const Slice *value) {
     if (!table_insert(fields, fields->tables, hash, new_entry)) return 1;
     entry_free_memory(new_entry);
     return -1;
+}
+
+/* Look up a field for stage_value. The caller sets `entry` if it has a bucket. */
+static inline KeyRef open_field(SlotTables *fields, const Slice *name) {
+    uint64_t hash = hash_bytes(name->data, name->size);
+    return (KeyRef){fields, fields->tables, hash, name, NULL, table_find(fields->tables, hash, name->data, name->size), -1};
+}
+
+int stage_member(SlotTables *members, const Slice *member) {
+    KeyRef field = open_field(members, member);
+    return field.bucket ? 0 : stage_value(&field, STRING, 0) ? 1 : -1;
+}
+
+int stage_field(SlotTables *fields, const Slice *name, const Slice *value) {
+    KeyRef field = open_field(fields, name);
+    int is_new = !field.bucket;
+    if (!is_new) {
+        if (fields->snapshot_bits) save_for_snapshots(fields, field.bucket);
+        field.entry = bucket_entry(*field.bucket);
+    }
+    return stage_copy(&field, STRING, value) ? is_new : -1;
 }
 
 int field_remove(SlotTables *fields, const Slice *name) {

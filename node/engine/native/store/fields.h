@@ -3,7 +3,7 @@
  * values. */
 #ifndef HASHSLOT_STORE_FIELDS_H
 #define HASHSLOT_STORE_FIELDS_H
-#include "commands/handler.h"
+#include "commands/key_changes.h"
 
 /* The FieldTable type and the offset of SlotTables in its instances. store/fields.pxi sets both at import. */
 extern PyTypeObject *field_table_type;
@@ -17,11 +17,20 @@ static inline SlotTables *as_field_table(PyObject *store) {
 /* Return the table of the large hash or set in an entry, or NULL if the entry holds anything else. */
 SlotTables *entry_field_table(const Entry *e);
 
+/* Return a new, empty FieldTable, or NULL if out of memory. */
+PyObject *new_field_table(void);
+
 /* Return the entry of a field, or NULL if the field does not exist. */
 Entry *field_find(const SlotTables *fields, const Slice *name);
 
 /* Set a field. Return 1 if it is new, 0 if it existed, or -1 if out of memory (nothing is changed). */
 int field_set(SlotTables *fields, const Slice *name, const Slice *value);
+
+/* Like field_set, but as a change in the journal. */
+int stage_field(SlotTables *fields, const Slice *name, const Slice *value);
+
+/* Add a member to a set's table, as a change in the journal. Returns like field_set. */
+int stage_member(SlotTables *members, const Slice *member);
 
 /* Remove a field. Return 1 if it existed, otherwise 0. */
 int field_remove(SlotTables *fields, const Slice *name);

@@ -78,11 +78,3 @@ int draft_splice(size_t offset, size_t size, const char *text, size_t text_size)
     draft.size += text_size - size;
     return 0;
 }
-
-int draft_store(Call *call, const Request *r, uint64_t *bucket, unsigned kind) {
-    int64_t expire_at = bucket ? entry_expiry(bucket_entry(*bucket)) : -1;
-    char *to = store_value(call, r->table, r->hash, &r->argv[1], bucket, kind, draft.size, expire_at, NULL);
-    if (!to) return DECLINED;
-    memcpy(to, draft.data, draft.size);
-    return DONE;
-}

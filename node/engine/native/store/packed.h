@@ -37,8 +37,4 @@ int draft_begin(const char *from, size_t size);
 /* Replace `size` bytes at `offset` in the draft with `text`. Return 0, or -1 if out of memory. */
 int draft_splice(size_t offset, size_t size, const char *text, size_t text_size);
 
-/* Store the draft as the value of the request's key, keeping its expiry time. `bucket` is the result of find_key. Return
- * DONE, or DECLINED if out of memory. */
-int draft_store(Call *call, const Request *r, uint64_t *bucket, unsigned kind);
-
 #endif
