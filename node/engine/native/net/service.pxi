@@ -209,8 +209,9 @@ cdef class NativeService:
     cdef int flush_to_python(self) except -1:
         """Pass the pending writes, counters and invalidations to Python. Call this before Python code runs."""
         self.feed.flush_to_python(self.engine)
-        self.counters.flush_to_python(self.engine)
-        return self.flush_invalidations() if self.engine.tracking.changed.size else 0
+        if self.engine.tracking.changed.size:
+            self.flush_invalidations()
+        return self.counters.flush_to_python(self.engine)
 
     cdef bint end_iteration(self, bint may_continue=False) except -1:
         """Send the replies after all ready clients have been served. Return whether the caller should poll again at once.
