@@ -59,7 +59,8 @@ class RequestGenerator:
         if "x" in self._kinds:  # Most stream commands need a consumer group.
             tables += [templates.GROUP_CREATIONS] * 2 * self._key_count * len(self._tags)
         settings = [self._fill(table) for table in tables]
-        return [templates.LIMITED_USER, *settings, *(lua_templates.LOAD_REQUESTS if self._script_rate else [])]
+        scripts = lua_templates.LOAD_REQUESTS if self._script_rate else []
+        return [*templates.FIRST_REQUESTS, templates.LIMITED_USER, *settings, *scripts]
 
     def generate_ordinary(self) -> list[Args]:
         """Return the next requests of an ordinary client. If state changes are rare, each is undone soon afterwards."""

@@ -173,6 +173,8 @@ CLUSTER SETSLOT {slot} IMPORTING bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb|CLUSTE
 CLUSTER SETSLOT {slot} NODE aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa|CONFIG SET cluster-slot-stats-enabled {yesno}
 """)
 
+FIRST_REQUESTS = [[b"RANDOMKEY"], [b"SET", b"one:s", b"1", b"PX", b"500"], [b"RANDOMKEY"]]
+"""RANDOMKEY has the same reply on both engines only while there is at most one key."""
 LIMITED_USER = b"ACL SETUSER limited on >secret ~[shzxg][0-2]* %R~l* %W~t* &c1 +@all -del -hget -xgroup|create".split()
 
 _TEXTS = (

@@ -65,8 +65,11 @@ def _bad_requests(seed: str) -> Script:
     """Return a script of corrupt requests, each from its own client."""
     random = Random(seed)
     usual = [step for step in generate_script(seed) if step[0] == "send" and step[2]]
-    # Corrupting one of `SINGLE_CANDIDATE` could add a second candidate, which makes replies depend on the engine.
-    usual = [(name, client, [part for part in parts if not re.search(b"one:|ZSCAN", part)]) for name, client, parts in usual]
+    # These are generated with at most one element to return. With more, the replies would depend on the engine.
+    usual = [
+        (name, client, [part for part in parts if not re.search(b"one:|ZSCAN|RANDOMKEY", part)])
+        for name, client, parts in usual
+    ]
     steps: list[Step] = list(_START)
     for client in range(_CASES):
         parts = [random.choice(_KNOWN) for _ in range(random.randrange(3))] + random.choice(usual)[2][:5]
