@@ -7,6 +7,8 @@ Unlike in Redis, a *newcomer* cannot take slots from a healthy owner, whatever i
 owns no slots yet and belongs to a different shard than the owner. It has never won an election, so its epoch proves
 nothing. It can only get slots that are unowned, that their owner has stopped claiming or is migrating to it, or whose
 owner has failed.
+
+Nor can a primary that is outside its synchronous shard's in-sync set take any slot, whatever its epoch.
 """
 
 from __future__ import annotations
@@ -14,7 +16,7 @@ from __future__ import annotations
 from functools import reduce
 from operator import or_
 
-from hashslot.cluster import epochs, lease, roles
+from hashslot.cluster import epochs, lease, roles, sync_state
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level, SlotsLost
 from hashslot.cluster.slotmap import bits_to_slots, slots_to_bits
@@ -107,6 +109,9 @@ def apply_claim(core: ClusterCore, claimant: Member, epoch: int, claimed: int, n
     held = slotmap.bits(claimant.id)
     slotmap.unclaimed = slotmap.unclaimed & ~(held & claimed) | (held & ~claimed)
     contested = claimed & ~held & ~_slots_importing_from_other_shards(core, claimant)
+    if contested and sync_state.is_deposed(core, claimant):
+        _outbid_deposed_primary(core, claimant, epoch, contested)
+        return
     defended = contested & _slots_imported_from(core, claimant)
     if defended:
         _defend_imported_slots(core, claimant, epoch, defended)
@@ -134,6 +139,17 @@ def apply_claim(core: ClusterCore, claimant: Member, epoch: int, claimed: int, n
         roles.replicate(core, new_primary)
     elif lost:
         core.outbox.put(SlotsLost(tuple(bits_to_slots(lost))))
+
+
+def _outbid_deposed_primary(core: ClusterCore, claimant: Member, epoch: int, contested: int) -> None:
+    """Take a config epoch above `epoch` if `claimant`, which is outside its in-sync set, claims this node's slots in it.
+
+    `contested` is the bitmask of its claim. It steps down once it sees the higher epoch.
+    """
+    myself = core.myself
+    if contested & core.slotmap.bits(myself.id) and epoch >= myself.config_epoch and core.can_bump_epoch:
+        epochs.bump_config_epoch(core, f"{claimant.display_name} claims this node's slots without their latest writes")
+        core.gossip.broadcast_pong(core.gossip.ticked_ms)
 
 
 def _slots_importing_from_other_shards(core: ClusterCore, claimant: Member) -> int:

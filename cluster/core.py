@@ -1,25 +1,37 @@
 """The state shared by all parts of a node's cluster state machine, and the operations that keep it consistent.
 
 `machine.py` is the state machine itself. Its rules are functions of this state in `claims.py`, `epochs.py`, `roles.py`,
-`health.py`, `lease.py`, `write_confirmation.py` and the modules listed in `failover_state.py`. `operations.py`
-implements the administrative CLUSTER subcommands.
+`health.py`, `lease.py`, `write_confirmation.py` and the modules listed in `failover_state.py` and `sync_state.py`.
+`operations.py` implements the administrative CLUSTER subcommands.
 """
 
 from __future__ import annotations
 
 from hashslot.cluster.events import Effect, ResumeWrites, RoleChanged
-from hashslot.cluster.failover_state import NO_LINK, Election, ManualFailover, ReplicationLinkState, RestartRecovery, Vote
+from hashslot.cluster.failover_state import (
+    NO_LINK,
+    Challenge,
+    DataHistory,
+    DataOrigin,
+    Election,
+    ManualFailover,
+    RecoveryStage,
+    ReplicationLinkState,
+    RestartRecovery,
+    Succession,
+    Vote,
+)
 from hashslot.cluster.lease import Lease
 from hashslot.cluster.settings import MachineSettings
 from hashslot.cluster.slotmap import SlotMap
+from hashslot.cluster.sync_state import SyncState
 from hashslot.cluster.write_confirmation import WriteConfirmation
-from hashslot.gossip.ids import Address, NodeId, RandomSource, ShardId
+from hashslot.gossip.ids import Address, NodeId, RandomSource
 from hashslot.gossip.machine import Gossip
 from hashslot.gossip.members import LIGHT_HEADER, MIGRATE_TO, NOFAILOVER, Member
 from hashslot.gossip.messages import SLOT_BITMAP_BYTES, SLOT_COUNT, BusHeader, MessageFlag, message_flags, node_flags
 from hashslot.gossip.outbox import Outbox
-
-_EXTENSIONS_FLAG = int(MessageFlag.EXTENSIONS)
+from hashslot.gossip.sync_status import SyncStage
 
 
 class ClusterCore:
@@ -66,18 +78,15 @@ class ClusterCore:
         """The dataset is still being loaded from disk."""
         self.offset_is_comparable = True
         """Whether `offset` reflects how much data this node has."""
-        self.has_foreign_data = False
-        """This replica holds another shard's data, or none. Cleared once it has synced with its primary."""
-        self.last_synced_shard: ShardId | None = None
-        """The shard that this replica last synced with, possibly before a restart.
-
-        None if unknown, as with Redis before 7.2.
-        """
-        self.shared_history_end: int | None = None
-        """The offset up to which this replica's data is known to match its primary's stream. None if all of it does."""
+        self.history = DataHistory()
+        self.capabilities = int(MessageFlag.EXTENSIONS | MessageFlag.HASHSLOT)
+        """The flags that every message carries."""
         self.election = Election()
         self.manual_failover = ManualFailover()
         self.recovery = RestartRecovery()
+        self.challenge = Challenge()
+        self.succession = Succession()
+        self.sync = SyncState(is_in_use=settings.sync_eligible)
         self.lease = Lease(granted_ms=now_ms)
         self.confirmation = WriteConfirmation()
         self.rival_election_epoch = 0
@@ -112,10 +121,10 @@ class ClusterCore:
         """
         if self.myself.is_primary:
             return True
-        shard, synced_shard = self.shard_primary(self.myself).shard_id, self.last_synced_shard
+        shard, synced_shard = self.shard_primary(self.myself).shard_id, self.history.shard
         return (
             self.offset_is_comparable
-            and not self.has_foreign_data
+            and self.history.origin is not DataOrigin.FOREIGN
             and (shard is None or synced_shard is None or shard == synced_shard)
         )
 
@@ -123,15 +132,16 @@ class ClusterCore:
     def advertised_offset(self) -> int:
         """The replication offset that this node sends to other nodes, which use it to rank the replicas in a failover.
 
-        A primary sends its own offset. A replica counts only data from its current primary's stream, because Redis and
-        Valkey nodes compare the offsets too. So the offset is 0 if the data comes from another shard, as in Valkey. If
-        the data has diverged from the primary's in a failover, it is the offset at which they diverged.
+        A primary sends its own offset, or 0 if its files were incomplete. A replica counts only data from its current
+        primary's stream, because Redis and Valkey nodes compare the offsets too. So the offset is 0 if the data comes from
+        another shard, as in Valkey. If the data has diverged from the primary's in a failover, it is the offset at which
+        they diverged.
         """
         if self.myself.is_primary:
-            return self.offset
+            return 0 if self.recovery.lacks_data else self.offset
         if not self.has_shard_data:
             return 0
-        return self.offset if self.shared_history_end is None else min(self.offset, self.shared_history_end)
+        return self.offset if self.history.shared_end is None else min(self.offset, self.history.shared_end)
 
     @property
     def is_failing_over(self) -> bool:
@@ -144,9 +154,10 @@ class ClusterCore:
 
         It may not during a manual failover, while a migration target may be taking over some of its slots, or while it
         is checking that it still owns its slots after its process was suspended. The new epoch could override the other
-        node's claim.
+        node's claim. Nor may a primary that is known to lack acknowledged writes.
         """
-        return not self.is_failing_over and not self.lease.revalidating_since_ms and not self.slotmap.grants
+        is_in_doubt = self.is_failing_over or self.lease.revalidating_since_ms or self.slotmap.grants
+        return not is_in_doubt and self.sync.stage is not SyncStage.FENCED
 
     def shard_primary(self, member: Member) -> Member:
         """Return the primary of `member` if it is a replica whose primary is known, and otherwise `member` itself."""
@@ -183,11 +194,15 @@ class ClusterCore:
 
     @property
     def shard_name(self) -> str:
-        """The name of this node's shard, which survives failovers.
+        """The name of this node's shard."""
+        return self.get_shard_name(self.myself)
+
+    def get_shard_name(self, member: Member) -> str:
+        """Return the name of the shard of `member`, which survives failovers.
 
         This is the shard ID, or the primary's node ID if the primary is a Redis before 7.2, which has no shard IDs.
         """
-        shard_primary = self.shard_primary(self.myself)
+        shard_primary = self.shard_primary(member)
         return shard_primary.shard_id or shard_primary.id
 
     def start_replicating(self, primary: Member) -> None:
@@ -244,7 +259,7 @@ class ClusterCore:
         """
         if self.manual_failover.paused:
             extra_flags |= MessageFlag.PAUSED
-        if self.recovery.waiting_since_ms is not None or (self.loading and self.myself.is_replica):
+        if self.recovery.stage is RecoveryStage.WAITING or (self.loading and self.myself.is_replica):
             extra_flags |= MessageFlag.RECOVERING
         myself, slotmap = self.myself, self.slotmap
         shard_primary = self.shard_primary(myself)
@@ -267,7 +282,7 @@ class ClusterCore:
             primary,
             self.settings.announce_ip,
             self.ok,
-            int(extra_flags),
+            self.capabilities | int(extra_flags),
         )
         if state != self._header_cache_key:
             self._header_cache_key = state
@@ -284,6 +299,6 @@ class ClusterCore:
                 ip=self.settings.announce_ip,
                 secondary_port=address.secondary_port,
                 cluster_ok=self.ok,
-                message_flags=message_flags(_EXTENSIONS_FLAG | int(extra_flags)),
+                message_flags=message_flags(self.capabilities | int(extra_flags)),
             )
         return self._cached_header

@@ -15,14 +15,19 @@ free:
 
 Offsets are comparable only between replicas of the same replication stream. A replica that comes from another shard
 advertises offset 0 (`ClusterCore.advertised_offset`) and does not run until it has this shard's data.
+
+A node that has only loaded a file since it started does not run either. If it won, the failed primary would return as its
+replica and discard every write since that file. The shard waits for the primary or for an operator instead. The exception is
+a primary that is running and asks to be replaced, because it has less data still (`restarts.py`). In a synchronous shard,
+membership of the in-sync set replaces these conditions.
 """
 
 from __future__ import annotations
 
-from hashslot.cluster import epochs, health, restarts, roles, voting
+from hashslot.cluster import epochs, health, restarts, roles, sync_epochs, sync_state, voting
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
-from hashslot.cluster.failover_state import Election, FailoverObstacle
+from hashslot.cluster.failover_state import DataOrigin, Election, ElectionStage, FailoverObstacle
 from hashslot.gossip.detector import quorum
 from hashslot.gossip.members import FAIL, HANDSHAKE, NOFAILOVER, PFAIL, Member
 from hashslot.gossip.messages import BusHeader, Fail, FailoverAuthRequest, MessageFlag, MessageType
@@ -52,22 +57,21 @@ def advance_election(core: ClusterCore, now_ms: int) -> None:
     """
     election, myself, manual = core.election, core.myself, core.manual_failover
     primary = myself.primary
-    if primary is None or not myself.is_replica or not primary.slot_count:
+    if primary is None or not myself.is_replica or not (primary.slot_count or restarts.is_fenced(primary)):
         reset_election(core)
         return
     is_manual = manual.can_start
-    if not (primary.is_failed or is_manual or core.recovery.failover_requested_ms is not None):
+    if not (primary.is_failed or is_manual or core.challenge.is_open):
         reset_election(core)
         return
     if election.primary != primary.id:
         core.election = election = Election(primary.id)
     if core.settings.replica_no_failover and not is_manual:
         return
-    skip_age_check = is_manual or (core.recovery.loaded_from_file and core.recovery.failover_requested_ms is not None)
-    if not skip_age_check and not has_recent_data(core, now_ms):
-        _log_obstacle(core, FailoverObstacle.DATA_AGE if _has_synced_with_shard(core) else FailoverObstacle.NO_DATA, now_ms)
+    if obstacle := find_data_obstacle(core, now_ms):
+        _log_obstacle(core, obstacle, now_ms)
         return
-    if election.due_ms is None:
+    if election.stage is ElectionStage.IDLE:
         _schedule_election(core, primary, is_manual, now_ms)
     if election.epoch:
         _check_vote_timeouts(core, now_ms)
@@ -81,36 +85,39 @@ def reset_election(core: ClusterCore) -> None:
         core.election = Election()
 
 
-def _has_synced_with_shard(core: ClusterCore) -> bool:
-    """Return whether this replica has received its current shard's replication stream, and not just another shard's."""
-    return core.replication_link.last_io_ms is not None and core.has_shard_data
+def find_data_obstacle(core: ClusterCore, now_ms: int) -> FailoverObstacle | None:
+    """Return why this replica's data rules out a failover, or None if it does not.
 
-
-def has_recent_data(core: ClusterCore, now_ms: int) -> bool:
-    """Return whether this replica has its shard's data and that data is recent enough for a failover.
-
-    The age limit comes from `cluster-replica-validity-factor`; 0 means no limit.
+    In a synchronous shard, the replica must be in the in-sync set. Otherwise, unless an operator or its primary asks for
+    the failover, it must hold its shard's data, have been up to date at some time since it started, and have heard from
+    its primary recently. `cluster-replica-validity-factor` defines "recently", and 0 waives the last two conditions.
     """
-    settings = core.settings
-    if not _has_synced_with_shard(core):
-        return False
-    assert core.replication_link.last_io_ms is not None
+    if sync_state.get_required_epoch(core, core.myself):
+        return None if sync_state.is_in_sync(core, core.myself) else FailoverObstacle.NOT_IN_SYNC_SET
+    if core.manual_failover.can_start or (core.challenge.is_open and core.history.synced_with is None):
+        return None
+    settings, last_io_ms = core.settings, core.replication_link.last_io_ms
+    if last_io_ms is None or not core.has_shard_data:
+        return FailoverObstacle.NO_DATA
     if not settings.replica_validity_factor:
-        return True
-    age_ms = now_ms - core.replication_link.last_io_ms
+        return None
+    if core.history.origin is DataOrigin.FILE:
+        return FailoverObstacle.NOT_SYNCED
+    age_ms = now_ms - last_io_ms
     if age_ms > settings.node_timeout_ms:
         age_ms -= settings.node_timeout_ms
-    longest_ms = settings.node_timeout_ms * settings.replica_validity_factor
-    return age_ms <= settings.repl_ping_replica_period_s * 1000 + longest_ms
+    longest_ms = settings.repl_ping_replica_period_s * 1000 + settings.node_timeout_ms * settings.replica_validity_factor
+    return FailoverObstacle.DATA_AGE if age_ms > longest_ms else None
 
 
 # Scheduling -----------------------------------------------------------------------------------------------------------
 
 
 def _eligible_siblings(core: ClusterCore, primary: Member) -> list[Member]:
-    """Return the other replicas of `primary` that could be elected: not FAIL, in handshake or `nofailover`."""
+    """Return the other replicas of `primary` that could be elected: in sync, and not FAIL or `nofailover`."""
     excluded = NOFAILOVER | FAIL | HANDSHAKE
-    return [replica for replica in primary.replicas if replica is not core.myself and not replica.flags & excluded]
+    others = [replica for replica in primary.replicas if replica is not core.myself and not replica.flags & excluded]
+    return [replica for replica in others if sync_state.is_in_sync(core, replica)]
 
 
 def _replica_rank(core: ClusterCore, primary: Member) -> int:
@@ -140,8 +147,7 @@ def _schedule_election(core: ClusterCore, primary: Member, is_manual: bool, now_
     """
     election = core.election
     election.planned_ms = now_ms
-    election.epoch = 0
-    election.voters.clear()
+    election.enter_stage(ElectionStage.SCHEDULED)
     election.rank = 0 if is_manual else _replica_rank(core, primary)
     delay_ms = 0
     if not is_manual:
@@ -187,7 +193,6 @@ def _request_votes_when_due(core: ClusterCore, primary: Member, is_manual: bool,
     by 1 s for each replica newly found to have more data than this one.
     """
     election = core.election
-    assert election.due_ms is not None
     if not is_manual:
         rank = _replica_rank(core, primary)
         if rank > election.rank:
@@ -205,10 +210,9 @@ def _request_votes_when_due(core: ClusterCore, primary: Member, is_manual: bool,
 def _request_votes(core: ClusterCore, primary: Member, now_ms: int) -> None:
     """Start an election in a new epoch, and ask all members to vote for this replica to replace `primary`."""
     election = core.election
-    core.current_epoch = election.epoch = epochs.next_election_epoch(core)
+    core.current_epoch = epochs.next_election_epoch(core)
+    election.enter_stage(ElectionStage.REQUESTED, core.current_epoch)
     election.due_ms = now_ms
-    election.voters.clear()
-    election.expired = False
     election.is_manual = core.manual_failover.can_start  # False if the primary died before it had agreed.
     election.attempts += 1
     if election.attempts <= QUICK_ATTEMPTS:
@@ -239,7 +243,7 @@ def _build_vote_request(core: ClusterCore) -> FailoverAuthRequest:
     flags = MessageFlag.NONE
     if core.election.is_manual:
         flags = MessageFlag.FORCE_VOTE
-    elif core.recovery.failover_requested_ms is not None:
+    elif core.challenge.is_open:
         flags = MessageFlag.FORCE_VOTE | MessageFlag.RECOVERING
     return FailoverAuthRequest(core.build_header(flags))
 
@@ -267,7 +271,6 @@ def _check_vote_timeouts(core: ClusterCore, now_ms: int) -> None:
     election is then scheduled.
     """
     election = core.election
-    assert election.due_ms is not None
     late = now_ms - election.due_ms > voting.vote_validity_ms(core, election.is_manual)
     if core.gossip.caught_up_ms >= election.retry_ms:
         if not late and (election.is_manual or not _has_rivals(core)) and election.epoch == core.current_epoch:
@@ -276,10 +279,9 @@ def _check_vote_timeouts(core: ClusterCore, now_ms: int) -> None:
             election.retry_ms = _next_retry_ms(core, now_ms)
             core.gossip.broadcast(_build_vote_request(core))
         else:
-            election.due_ms = None
-            election.epoch = 0
+            election.enter_stage(ElectionStage.IDLE)
     elif late:
-        election.expired = True
+        election.enter_stage(ElectionStage.EXPIRED, election.epoch)
         _log_obstacle(core, FailoverObstacle.EXPIRED, now_ms)
     else:
         _log_obstacle(core, FailoverObstacle.WAITING_VOTES, now_ms)
@@ -316,7 +318,7 @@ def on_vote(core: ClusterCore, voter: Member, header: BusHeader, now_ms: int) ->
     core.last_minority_ms = None
     # The lease starts at the request, from which no other replica can be elected. The votes may have been read much
     # later.
-    core.lease.granted_ms = max(core.lease.granted_ms, election.due_ms or 0)
+    core.lease.granted_ms = max(core.lease.granted_ms, election.due_ms)
     core.lease.needed = True
     promote(core, primary, now_ms)
 
@@ -328,31 +330,37 @@ def _are_votes_in_time(core: ClusterCore, now_ms: int) -> bool:
     have been elected, or a primary that paused for a manual failover may have resumed writes.
     """
     election, manual = core.election, core.manual_failover
-    if election.expired or now_ms < election.planned_ms:
+    if election.stage is ElectionStage.EXPIRED or now_ms < election.planned_ms:
         return False
     if election.is_manual and now_ms > manual.deadline_ms:
         return False
-    return now_ms - (election.due_ms or 0) <= voting.vote_validity_ms(core, election.is_manual)
+    return now_ms - election.due_ms <= voting.vote_validity_ms(core, election.is_manual)
 
 
-def promote(core: ClusterCore, primary: Member, now_ms: int) -> None:
+def promote(core: ClusterCore, primary: Member, now_ms: int, *, is_takeover: bool = False) -> None:
     """Make this replica a primary, take over the slots of `primary`, and announce that to all nodes.
 
-    The caller must have set the new config epoch.
+    The caller must have set the new config epoch. `is_takeover` means that an operator has skipped the election.
     """
     bits = core.slotmap.bits(primary.id)
-    replaces_restarted_primary = core.recovery.failover_requested_ms is not None and not core.election.is_manual
+    # A manual failover pauses only writes, and in a synchronous shard the former primary's reads must not be stale.
+    is_synchronous = bool(sync_state.get_required_epoch(core, core.myself))
+    former_may_serve = not is_takeover and (is_synchronous if core.election.is_manual else core.challenge.is_open)
     roles.become_primary(core, new_shard=False)
     core.assign_slots(bits, core.myself)
     for member in core.members.values():
         member.last_pong_sent_ms = now_ms  # The former primary may have just renewed this member's lease.
     voting.inherit_votes(core, now_ms)
-    if replaces_restarted_primary:
+    if former_may_serve:
         restarts.on_election_won(core, primary, now_ms)
+    if is_takeover or sync_state.is_foreign(primary):
+        sync_epochs.force(core)
     core.election = Election()
     core.end_manual_failover()
     health.update_cluster_state(core, now_ms)
     core.gossip.broadcast_pong(now_ms)
+    for member in core.gossip.members.others():
+        core.gossip.push_state(member, now_ms)  # This node may be killed after a write, before it can be pinged back.
 
 
 def _log_obstacle(core: ClusterCore, obstacle: FailoverObstacle, now_ms: int) -> None:
@@ -361,4 +369,5 @@ def _log_obstacle(core: ClusterCore, obstacle: FailoverObstacle, now_ms: int) ->
     if obstacle is election.obstacle and now_ms - election.obstacle_logged_ms < _LOG_REPEAT_MS:
         return
     election.obstacle, election.obstacle_logged_ms = obstacle, now_ms
-    core.outbox.log(Level.NOTICE, f"Currently unable to failover: {obstacle.value}")
+    reason = obstacle.value.format(primary=core.shard_primary(core.myself).display_name)
+    core.outbox.log(Level.NOTICE, f"Currently unable to failover: {reason}")

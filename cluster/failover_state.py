@@ -1,9 +1,10 @@
-"""Records of a failover in progress. The rules that update them are in other modules.
+"""The states of failovers, restarts and roles, with their legal transitions. The rules are in other modules.
 
 - `elections.py`: the replica's side of an election.
 - `voting.py`: the voters' side.
 - `manual_failover.py`: CLUSTER FAILOVER.
 - `restarts.py`: a primary that restarts with less data than its replicas.
+- `roles.py`: changes of role, and what they mean for the data.
 - `replica_migration.py`: a replica that moves to a primary without replicas.
 
 These records live in memory only. What must survive a crash (epochs and unresolved votes) is in `saved_state.py`.
@@ -15,17 +16,26 @@ from enum import Enum
 
 from msgspec import Struct, field
 
-from hashslot.gossip.ids import NodeId
+from hashslot.cluster.transitions import checked_transition
+from hashslot.gossip.ids import NodeId, ShardId
 
 
 class FailoverObstacle(Enum):
-    """Why a replica has not failed over yet. The values are log texts, Redis's where it has one."""
+    """Why a replica has not failed over yet. The values are templates of log texts, Redis's where it has one."""
 
     DATA_AGE = (
         "Disconnected from master for longer than allowed. Please check the 'cluster-replica-validity-factor' "
         "configuration option."
     )
     NO_DATA = "This replica has not yet received the data of its shard."
+    NOT_SYNCED = (
+        "This node has not synced with its primary {primary} since it started, so it may lack acknowledged writes. "
+        "Restart that primary, or run CLUSTER FAILOVER FORCE on this node to give up those writes."
+    )
+    NOT_IN_SYNC_SET = (
+        "This replica is not in the in-sync set of its primary {primary}, so it may lack acknowledged writes. "
+        "Restart that primary, or run CLUSTER FAILOVER TAKEOVER on this node to give up those writes."
+    )
     WAITING_DELAY = "Waiting the delay before I can start a new failover."
     EXPIRED = "Failover attempt expired."
     WAITING_VOTES = "Waiting for votes, but majority still not reached."
@@ -44,32 +54,92 @@ class ReplicationLinkState(Struct, frozen=True):
 NO_LINK = ReplicationLinkState(connected=False, last_io_ms=None)
 
 
+class DataOrigin(Enum):
+    """Where a node's data comes from, which decides whether it may be elected."""
+
+    FILE = "file"
+    """It was loaded at startup, or there is none. Any number of writes may have been acknowledged since."""
+    FOREIGN = "foreign"
+    """It belongs to another shard."""
+    LIVE = "live"
+    """Since this process started, it has received its shard's stream or served the shard's slots."""
+
+
+_ORIGIN_TRANSITIONS = {
+    DataOrigin.FILE: (DataOrigin.FOREIGN, DataOrigin.LIVE),
+    DataOrigin.FOREIGN: (DataOrigin.LIVE,),
+    DataOrigin.LIVE: (DataOrigin.FOREIGN,),
+}
+
+
+class DataHistory(Struct):
+    """How a node's data relates to its shard's, across its changes of role."""
+
+    origin: DataOrigin = DataOrigin.FILE
+    """Invariant: never FILE again once it has been anything else, and never FOREIGN on a primary."""
+    shard: ShardId | None = None
+    """The shard that this replica last synced with, possibly before a restart. None if unknown, as before Redis 7.2."""
+    synced_with: NodeId | None = None
+    """The primary whose stream this replica has received since it was assigned to it. Invariant: None unless LIVE."""
+    shared_end: int | None = None
+    """The offset up to which this replica's data is known to match its primary's stream. None if all of it does."""
+
+    def set_origin(self, origin: DataOrigin) -> None:
+        """Record that the data now comes from `origin`."""
+        self.origin = checked_transition(_ORIGIN_TRANSITIONS, self.origin, origin)
+        if origin is not DataOrigin.LIVE:
+            self.synced_with = None
+
+
+class ElectionStage(Enum):
+    """How far a replica's attempt to be elected has come. Winning or giving up discards the `Election`."""
+
+    IDLE = "idle"
+    SCHEDULED = "scheduled"
+    REQUESTED = "votes requested"
+    EXPIRED = "expired"
+    """Votes for this attempt are too late to count."""
+
+
+_ELECTION_TRANSITIONS = {
+    ElectionStage.IDLE: (ElectionStage.SCHEDULED,),
+    ElectionStage.SCHEDULED: (ElectionStage.REQUESTED,),
+    ElectionStage.REQUESTED: (ElectionStage.EXPIRED, ElectionStage.IDLE),
+    ElectionStage.EXPIRED: (ElectionStage.IDLE,),
+}
+
+
 class Election(Struct):
     """A replica's attempts to replace one primary."""
 
     primary: NodeId | None = None
     """The primary to replace. None if there is no election."""
-    due_ms: int | None = None
-    """When votes will be requested or, once `epoch` is set, when they were. None if no attempt is scheduled."""
+    stage: ElectionStage = ElectionStage.IDLE
+    due_ms: int = 0
+    """When votes will be requested or, from REQUESTED on, when they were."""
     planned_ms: int = 0
     """When the attempt was scheduled."""
     rank: int = 0
     """The number of siblings known to have more data."""
     epoch: int = 0
-    """The epoch in which votes were requested. 0 until then."""
+    """The epoch in which votes were requested. Invariant: 0 exactly in the stages IDLE and SCHEDULED."""
     voters: set[NodeId] = field(default_factory=set)
     """The primaries that have voted for this replica in `epoch`."""
     attempts: int = 0
     """Attempts made in quick succession so far."""
     retry_ms: int = 0
     """When to repeat the request or give up the epoch."""
-    expired: bool = False
-    """Votes for `epoch` are too late to count."""
     is_manual: bool = False
     """This is a manual failover, so voters do not require the primary to have failed."""
     obstacle: FailoverObstacle | None = None
     """The last obstacle that was logged, at `obstacle_logged_ms`."""
     obstacle_logged_ms: int = 0
+
+    def enter_stage(self, stage: ElectionStage, epoch: int = 0) -> None:
+        """Change to `stage`, in which votes have been requested for `epoch`."""
+        assert bool(epoch) == (stage in (ElectionStage.REQUESTED, ElectionStage.EXPIRED)), "votes belong to an epoch"
+        self.stage, self.epoch = checked_transition(_ELECTION_TRANSITIONS, self.stage, stage), epoch
+        self.voters.clear()
 
 
 class ManualFailover(Struct):
@@ -89,27 +159,83 @@ class ManualFailover(Struct):
     """On the primary: until when it waits for the replica to report the outcome. 0 before `deadline_ms` has passed."""
 
 
-class RestartRecovery(Struct):
-    """The state of recovery after a primary restarted with less data than its replicas. See `restarts.py`."""
+class RecoveryStage(Enum):
+    """Whether a restarted primary may serve the data that it has loaded. See `restarts.py`."""
 
-    waiting_since_ms: int | None = None
-    """On the primary: when it started waiting for a replica to take over. None if it is not waiting."""
+    CHECKING = "checking"
+    """It has not seen a replica with more data."""
+    WAITING = "waiting"
+    """It waits for a replica with more data to take over."""
+    DONE = "done"
+
+
+_RECOVERY_TRANSITIONS = {
+    RecoveryStage.CHECKING: (RecoveryStage.WAITING, RecoveryStage.DONE),
+    RecoveryStage.WAITING: (RecoveryStage.DONE,),
+    RecoveryStage.DONE: (),
+}
+
+
+class RestartRecovery(Struct):
+    """The state of a primary that may have restarted with less data than its replicas. A change of role ends it."""
+
+    stage: RecoveryStage = RecoveryStage.CHECKING
+    since_ms: int = 0
+    """When the time limit of the stage WAITING began."""
     successor_seen: bool = False
-    """On the primary: another node has claimed its slots during the wait."""
-    finished: bool = False
-    """The primary has stopped waiting, or the replica has stopped trying."""
-    synced_with: NodeId | None = None
-    """On a replica: the primary whose stream this process has received. None if it has not synced yet."""
-    loaded_from_file: bool = False
-    """On a replica: its data comes from a file that names this shard, and it has not synced since."""
-    primary_behind_since_ms: int | None = None
-    """On a replica: since when the primary has advertised a lower offset than its own. None if it does not."""
-    failover_requested_ms: int | None = None
-    """On a replica: when it started requesting a failover. None if it is not requesting one."""
+    """Another node has claimed its slots during the wait."""
+    lacks_data: bool = False
+    """It stopped before its files held its data, so its offset counts as 0. Invariant: false once it is DONE."""
+
+    def enter_stage(self, stage: RecoveryStage, now_ms: int) -> None:
+        """Change to `stage` at `now_ms`."""
+        self.stage, self.since_ms = checked_transition(_RECOVERY_TRANSITIONS, self.stage, stage), now_ms
+        self.lacks_data = self.lacks_data and stage is not RecoveryStage.DONE
+
+
+class ChallengeStage(Enum):
+    """Whether a replica is trying to replace a primary that is running, but has lost data. See `restarts.py`."""
+
+    WATCHING = "watching"
+    SUSPECTING = "suspecting"
+    """The primary has advertised a lower offset than the replica's, perhaps in an old message."""
+    CHALLENGING = "challenging"
+    ABANDONED = "abandoned"
+    """The replica did not win in time, and accepts the primary's data."""
+
+
+_CHALLENGE_TRANSITIONS = {
+    ChallengeStage.WATCHING: (ChallengeStage.SUSPECTING, ChallengeStage.CHALLENGING),
+    ChallengeStage.SUSPECTING: (ChallengeStage.WATCHING, ChallengeStage.CHALLENGING),
+    ChallengeStage.CHALLENGING: (ChallengeStage.WATCHING, ChallengeStage.ABANDONED),
+    ChallengeStage.ABANDONED: (ChallengeStage.WATCHING, ChallengeStage.CHALLENGING),
+}
+
+
+class Challenge(Struct):
+    """A replica's attempt to replace a primary that has lost data. A change of role or of primary ends it."""
+
+    stage: ChallengeStage = ChallengeStage.WATCHING
+    since_ms: int = 0
+    """When the stage began."""
+
+    @property
+    def is_open(self) -> bool:
+        """Whether the replica is requesting a failover."""
+        return self.stage is ChallengeStage.CHALLENGING
+
+    def enter_stage(self, stage: ChallengeStage, now_ms: int = 0) -> None:
+        """Change to `stage` at `now_ms`."""
+        self.stage, self.since_ms = checked_transition(_CHALLENGE_TRANSITIONS, self.stage, stage), now_ms
+
+
+class Succession(Struct):
+    """A new primary's wait for a predecessor that may still be serving."""
+
     former_primary: NodeId | None = None
-    """On the winner: the primary it replaced, as long as that one may still be serving. Otherwise None."""
-    former_lease_end_ms: int = 0
-    """On the winner: when the former primary's lease expires at the latest."""
+    """The primary that it replaced, or None if it need not wait."""
+    lease_end_ms: int = 0
+    """When the former primary's lease expires at the latest."""
 
 
 class Vote(Struct, frozen=True):

@@ -2,7 +2,8 @@
 
 The state is fail while a slot has no working owner (if full coverage is required) or this node cannot reach a majority
 of the voters. A primary also needs a valid lease (`lease.py`). After a restart or a partition, a primary waits before
-it accepts writes again: it may have been replaced, and the other nodes need time to inform it.
+it accepts writes again: it may have been replaced, and the other nodes need time to inform it. A synchronous primary
+also needs a confirmed sync epoch (`sync_epochs.py`).
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from hashslot.cluster.events import Level, StateChanged
 from hashslot.gossip.detector import quorum
 from hashslot.gossip.members import FAIL, HANDSHAKE, MYSELF, NOADDR, PFAIL
 from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.gossip.sync_status import SyncStage
 
 REJOIN_DELAY_MIN_MS = 500
 REJOIN_DELAY_MAX_MS = 5000
@@ -73,6 +75,8 @@ def update_cluster_state(core: ClusterCore, now_ms: int) -> None:
         if core.ok or core.last_minority_ms is not None:
             core.last_minority_ms = now_ms
     if is_primary and restarts.is_waiting_for_former_primary(core, now_ms):
+        ok = False
+    if core.sync.stage in (SyncStage.PENDING, SyncStage.FENCED):
         ok = False
     if ok == core.ok:
         return

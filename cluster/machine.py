@@ -6,26 +6,31 @@ epochs and the cluster state. It uses no socket, file or clock; `node/net/bus.py
 
 from __future__ import annotations
 
+from collections.abc import Collection
+
 from hashslot.cluster import (
     claims,
     elections,
     epochs,
     health,
+    in_sync_set,
     lease,
     manual_failover,
     replica_migration,
     restarts,
     roles,
+    sync_epochs,
     unowned_slots,
     voting,
     write_confirmation,
 )
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import DeliverPublish, Effect, Event, Tick
-from hashslot.cluster.failover_state import ReplicationLinkState
+from hashslot.cluster.failover_state import DataOrigin, ReplicationLinkState
 from hashslot.cluster.operations import ClusterOperations
-from hashslot.cluster.saved_state import SavedNode, SavedState
+from hashslot.cluster.saved_state import SavedNode, SavedState, SavedSync
 from hashslot.cluster.settings import MachineSettings
+from hashslot.cluster.sync_state import INCOMPLETE_STORAGE, NO_STORAGE, is_synchronous_epoch
 from hashslot.cluster.views import BusCounters, ClusterView, NodeView
 from hashslot.gossip.detector import count_reports
 from hashslot.gossip.events import LinkId
@@ -45,6 +50,7 @@ from hashslot.gossip.messages import (
     Update,
     node_flags,
 )
+from hashslot.gossip.sync_status import SyncStatus
 
 
 class ClusterMachine(ClusterCore):
@@ -143,10 +149,22 @@ class ClusterMachine(ClusterCore):
         self.rejoining = self.gossip.had_contact = any(node.pong_received_ms for node in saved.nodes)
         if self.rejoining:
             self.lease.granted_ms = 0  # This node may have been replaced, so a majority must answer first.
+        self._restore_sync(saved)
         self._must_announce_role = self.myself.is_replica
         self.gossip.own_ip_is_restored = True
         self.outbox.needs_persist = self.outbox.needs_fsync = False
         self.outbox.needs_state_update = True
+
+    def _restore_sync(self, saved: SavedState) -> None:
+        """Load from `saved` where the data was stored, and the state of synchronous replication."""
+        sync = self.sync
+        sync.storage = saved.storage
+        self.recovery.lacks_data = saved.storage == INCOMPLETE_STORAGE and self.myself.is_voter
+        if saved.sync is not None:
+            sync.held, sync.won, sync.is_established = saved.sync.held, saved.sync.won, saved.sync.is_established
+            sync.records = {record.shard: record for record in saved.sync.records}
+            sync.is_in_use = sync.is_in_use or any(is_synchronous_epoch(record.accepted) for record in saved.sync.records)
+            sync.is_loaded = False
 
     def _restore_node(self, node: SavedNode, now_ms: int) -> None:
         """Add one saved node to the member table and assign its slots."""
@@ -187,6 +205,7 @@ class ClusterMachine(ClusterCore):
         self.gossip.step(event, now_ms)
         if is_tick:
             self._tick(now_ms)
+        in_sync_set.update_members(self)
         return self._finish_step(now_ms)
 
     def _tick(self, now_ms: int) -> None:
@@ -198,6 +217,9 @@ class ClusterMachine(ClusterCore):
         write_confirmation.request_confirmation(self, now_ms)
         claims.expire_recent_imports(self, now_ms)
         unowned_slots.claim_unowned_slots(self, now_ms)
+        if self.sync.is_in_use:
+            sync_epochs.tick(self, now_ms)
+            in_sync_set.tick(self)
         if self.myself.is_replica:
             replica_migration.migrate_if_needed(self, now_ms)
         if not self.ok:
@@ -207,6 +229,8 @@ class ClusterMachine(ClusterCore):
         """Update the lease, cluster state, election and routing tables after an event, and return the queued effects."""
         lease.after_event(self, now_ms)
         write_confirmation.after_event(self, now_ms)
+        if self.sync.is_in_use:
+            sync_epochs.after_event(self, now_ms)
         if self.outbox.needs_state_update:
             self.outbox.needs_state_update = False
             health.update_cluster_state(self, now_ms)
@@ -214,6 +238,8 @@ class ClusterMachine(ClusterCore):
             self.gossip.unmute(now_ms)
             manual_failover.allow_start_if_caught_up(self)
             elections.advance_election(self, now_ms)
+        elif self.ok and self.history.origin is not DataOrigin.LIVE and self.myself.is_voter:
+            self.history.set_origin(DataOrigin.LIVE)
         self.refresh_slot_tables()
         return self.outbox.finish()
 
@@ -299,6 +325,8 @@ class ClusterMachine(ClusterCore):
         before = (myself.address, myself.hostname, myself.human_nodename, myself.client_address)
         if self.settings.announce_ip and not settings.announce_ip:
             myself.address = type(myself.address)("", 0, 0)  # The IP will be learned again from inbound connections.
+        self.sync.must_announce |= settings.sync_eligible != self.settings.sync_eligible
+        self.sync.is_in_use |= settings.sync_eligible
         self.settings = settings
         self.gossip.timeout_ms = settings.node_timeout_ms
         self.gossip.learns_own_ip = not settings.announce_ip
@@ -342,6 +370,43 @@ class ClusterMachine(ClusterCore):
         """
         self.offset = offset
         restarts.on_data_loaded(self, shard)
+
+    def on_loading_done(self, sources: Collection[str]) -> None:
+        """Record that the data has been loaded at startup. `sources` has the values of `set_storage` that describe it."""
+        sync_epochs.on_loading_done(self, sources)
+
+    def set_storage(self, storage: str, now_ms: int) -> list[Effect]:
+        """Record where this node's data is stored, as a word that `on_loading_done` gets again. Return the effects."""
+        saved, was_incomplete = self._get_storage_to_save(), self.sync.storage == INCOMPLETE_STORAGE
+        self.sync.storage = storage
+        self.sync.must_announce |= was_incomplete != (storage == INCOMPLETE_STORAGE)
+        if self._get_storage_to_save() != saved:
+            self.outbox.mark_changed(update_state=False)
+        return self._finish_step(now_ms)
+
+    def _get_storage_to_save(self) -> str:
+        """Return the storage for nodes.conf. It matters to a primary with incomplete files, and to a synchronous node."""
+        if self.recovery.lacks_data:
+            return INCOMPLETE_STORAGE
+        sync = self.sync
+        return sync.storage if sync.held or (sync.storage == INCOMPLETE_STORAGE and self.myself.is_primary) else NO_STORAGE
+
+    def on_sync_accepted(self, now_ms: int, *, is_full: bool) -> list[Effect]:
+        """Record that this replica is about to resync, fully or partially. Apply the effects before changing any data."""
+        in_sync_set.on_sync_accepted(self, is_full=is_full)
+        return self._finish_step(now_ms)
+
+    def on_sync_link_changed(self, now_ms: int) -> list[Effect]:
+        """Add or remove replicas after `in_sync_set.on_ack` has asked for that, or a link has closed. Return the effects."""
+        in_sync_set.update_members(self)
+        return self._finish_step(now_ms)
+
+    def request_committed_offset(self, now_ms: int) -> list[Effect]:
+        """Ping this replica's primary, whose answer has the committed offset, unless it is awaited. Return the effects."""
+        primary = self.myself.primary
+        if primary is not None and primary.link is not None and primary.link.opened and not primary.link.pending_pings:
+            self.gossip.ping_now(primary, primary.link, now_ms, with_gossip=False)
+        return self._finish_step(now_ms)
 
     def on_stream_started(self, offset: int) -> None:
         """Record that this replica has synced with its primary and is receiving its replication stream from `offset`."""
@@ -394,6 +459,17 @@ class ClusterMachine(ClusterCore):
         """Return the number of primaries that own slots."""
         return self.slotmap.owner_count
 
+    def build_sync_status(self, receiver: Member) -> SyncStatus | None:
+        """Return this node's sync status for a ping to `receiver`, or None if either has no use for it."""
+        if not self.sync.is_in_use or not receiver.is_hashslot:
+            return None
+        return sync_epochs.build_status(self, with_records=receiver.sync is not None and receiver.sync.wants_records)
+
+    def on_verified_sync_status(self, sender: Member, header: BusHeader, status: SyncStatus, now_ms: int) -> None:
+        """Answer the request in the trusted sync `status` of `sender`, and count its answer to this node's request."""
+        sync_epochs.on_status(self, sender, status, header.primary is None, now_ms)
+        restarts.check_primary_offset(self, sender, header, now_ms)
+
     def on_verified_header(self, sender: Member, header: BusHeader, now_ms: int) -> None:
         """Update this node's current epoch and the recorded replication offset of `sender` from a trusted `header`.
 
@@ -412,6 +488,9 @@ class ClusterMachine(ClusterCore):
         epochs.update_config_epoch(self, sender, header)
         roles.update_role(self, sender, header)
         claims.on_verified_ping(self, sender, header)
+        if self.sync.is_in_use:
+            roles.step_down_if_replaced(self, sender)
+            self.sync.must_announce |= sender.verified_header is None  # It has not been sent a status yet.
         if self.votes:
             voting.resolve_votes(self, sender, now_ms)
 
@@ -506,6 +585,7 @@ class ClusterMachine(ClusterCore):
             connected=is_self or member.link is not None,
             slots=tuple(self.slotmap.ranges_of(member.id)),
             offset=self.advertised_offset if is_self else member.offset,
+            in_sync_replicas=in_sync_set.list_in_sync_replicas(self, member) if self.sync.is_in_use else None,
         )
 
     def view(self) -> ClusterView:
@@ -521,6 +601,7 @@ class ClusterMachine(ClusterCore):
 
     def saved_state(self) -> SavedState:
         """Return the state that nodes.conf must currently hold."""
+        sync = self.sync
         return SavedState(
             nodes=tuple([self._build_saved_node(entry) for entry in self.members.values() if not entry.flags & HANDSHAKE]),
             current_epoch=self.current_epoch,
@@ -535,6 +616,8 @@ class ClusterMachine(ClusterCore):
             accepted_grants=tuple(self.slotmap.accepted_grants.values()),
             unclaimed=self.slotmap.unclaimed.to_bytes(SLOT_BITMAP_BYTES, "little"),
             votes=voting.votes_to_save(self),
+            sync=SavedSync(sync.held, sync.won, sync.is_established, tuple(sync.records.values())) if sync.records else None,
+            storage=self._get_storage_to_save(),
         )
 
     def _build_saved_node(self, member: Member) -> SavedNode:

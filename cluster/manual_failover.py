@@ -10,13 +10,14 @@ from __future__ import annotations
 
 from enum import Enum
 
-from hashslot.cluster import elections, epochs
+from hashslot.cluster import elections, epochs, restarts, sync_epochs
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import ClusterError, Level, PauseWrites
 from hashslot.cluster.failover_state import ManualFailover
 from hashslot.gossip import verification
 from hashslot.gossip.members import Member
 from hashslot.gossip.messages import BusHeader, MessageFlag, MessageType, MfStart
+from hashslot.gossip.sync_status import SyncStage
 
 PAUSE_FACTOR = 2
 """Writes are paused for this multiple of the failover timeout: the primary must not resume while its
@@ -38,11 +39,17 @@ def start_failover(core: ClusterCore, mode: FailoverMode, now_ms: int) -> None:
     """Start a CLUSTER FAILOVER on this replica.
 
     By default, ask the primary to pause writes first. With `mode` FORCE, request votes without asking it. With
-    TAKEOVER, become the primary at once, without votes.
+    TAKEOVER, become the primary at once, without votes. TAKEOVER also makes a primary that is waiting for a node with more
+    data serve what it has.
 
     Raises: ClusterError with Redis's message if this node is not a replica, or if `mode` needs a primary that is down.
     """
     primary = core.myself.primary
+    if mode is FailoverMode.TAKEOVER and (core.sync.stage is SyncStage.FENCED or core.recovery.lacks_data):
+        core.outbox.log(Level.WARNING, "Serving this node's data, which may lack acknowledged writes (user request).")
+        restarts.stop_waiting(core, now_ms)
+        sync_epochs.force(core)
+        return
     if core.myself.is_primary:
         raise ClusterError("ERR You should send CLUSTER FAILOVER to a replica")
     if primary is None:
@@ -56,8 +63,7 @@ def start_failover(core: ClusterCore, mode: FailoverMode, now_ms: int) -> None:
         core.outbox.log(Level.NOTICE, "Taking over the master (user request).")
         # Bump even if this node's epoch is the highest: that is its primary's epoch, in which its claim would not win.
         epochs.bump_config_epoch(core, "to take over without votes.")
-        core.election.is_manual = True
-        elections.promote(core, primary, now_ms)
+        elections.promote(core, primary, now_ms, is_takeover=True)
     elif mode is FailoverMode.FORCE:
         core.outbox.log(Level.NOTICE, "Forced failover user request accepted.")
         core.manual_failover.can_start = True

@@ -9,6 +9,7 @@ they may be lost. Here both sides follow these rules, which rely on durations bu
 
 - The target claims the slots under a reserved epoch. Before it requests the grant, the source and a majority already
   know a higher epoch. So a replica elected in the source's place overrides any claim that the voters have not seen.
+- The target requests the grant only once every replica that could replace it has the slots. Otherwise the migration fails.
 - The target takes over at most `TAKEOVER_WINDOW_MS` after it *sent* its request, and refuses a grant that arrives
   later.
 - A node with an unresolved grant of its own takes no slots and does not bump its epoch for any other reason. That would
@@ -37,6 +38,7 @@ from collections.abc import Sequence
 from hashslot.cluster.events import Level
 from hashslot.cluster.migration_events import (
     REPLICA_SYNC_TIMEOUT_MS,
+    SNAPSHOT_REPLICATION_TIMEOUT_MS,
     BacklogDrained,
     CancelRequested,
     Effect,
@@ -71,6 +73,9 @@ RECLAIM_WAIT_MS = 10_000
 
 BEING_REPLACED_ERROR = "This node is being replaced by one of its replicas"
 CANNOT_CLAIM_ERROR = "A failover or slot handover may be in progress on this node: try again"
+REPLICAS_BEHIND_ERROR = (
+    "A replica of the target did not receive the slots in time: wait until it is in sync, or remove it with CLUSTER FORGET"
+)
 _PAUSED_STAGES = frozenset((Stage.FAILOVER_PAUSED, Stage.FAILOVER_GRANTED))
 
 
@@ -317,6 +322,8 @@ class ImportJob(MigrationJob):
         self._paused_ms = 0
         self._polled_ms = 0
         self._replicated = False
+        self._replicas_due_ms = 0
+        """When the wait for this node's replicas fails. 0 if there is no such wait."""
         self._can_bump_epoch = True
         self._claim_known = False
         """Whether the nodes that must know of the claim do: first of its reserved epoch, then of the claim itself."""
@@ -369,8 +376,7 @@ class ImportJob(MigrationJob):
             case PeerMessage(message):
                 self._on_peer_message(message, now_ms)
             case ReplicasSynced():
-                self._replicated = True
-                self._request_failover_if_ready(now_ms)
+                self._on_replicas_synced(now_ms)
             case JobFailure(connection_lost=True) if self.stage is Stage.FAILOVER_GRANTED:
                 self._source_released = True
                 self._resume_writes_if_safe(now_ms)
@@ -386,7 +392,7 @@ class ImportJob(MigrationJob):
     def _on_peer_message(self, message: SyncSlotsMessage, now_ms: int) -> None:
         """Advance the import on a CLUSTER SYNCSLOTS `message` from the source.
 
-        SNAPSHOT-EOF makes this target ask the source to pause writes, PAUSED makes it prepare to claim the slots, and
+        SNAPSHOT-EOF makes this target wait for its replicas, PAUSED makes it prepare to claim the slots, and
         FAILOVER-GRANTED makes it take them. Until the slots are taken, a message that is out of order aborts the job.
         """
         self.acked_ms = now_ms
@@ -396,10 +402,11 @@ class ImportJob(MigrationJob):
                 self._enter_stage(Stage.RECEIVING_SNAPSHOT, now_ms)
         elif message is SyncSlotsMessage.SNAPSHOT_EOF and stage is Stage.RECEIVING_SNAPSHOT:
             self._log(Level.NOTICE, "successfully received slot snapshot. Beginning incremental stream...")
-            self._effects.append(SendToPeer(SyncSlotsMessage.REQUEST_PAUSE))
-            self._enter_stage(Stage.WAITING_FOR_PAUSED, now_ms)
+            self._replicas_due_ms = now_ms + SNAPSHOT_REPLICATION_TIMEOUT_MS
+            self._effects.append(JobAction.SYNC_REPLICAS)
         elif message is SyncSlotsMessage.PAUSED and stage is Stage.WAITING_FOR_PAUSED:
             self._paused_ms = self._polled_ms = now_ms
+            self._replicas_due_ms = now_ms + REPLICA_SYNC_TIMEOUT_MS
             self._effects += [JobAction.RESERVE_EPOCH, JobAction.POLL, JobAction.SYNC_REPLICAS]
         elif message is SyncSlotsMessage.FAILOVER_GRANTED and stage is Stage.FAILOVER_REQUESTED:
             if now_ms - self._requested_ms > TAKEOVER_WINDOW_MS:
@@ -415,6 +422,16 @@ class ImportJob(MigrationJob):
             self._effects += [JobAction.PAUSE, JobAction.TAKE_SLOTS, JobAction.POLL]
         elif stage is not Stage.FAILOVER_GRANTED:
             self.abort(Stage.FAILED, "Unexpected state machine transition", now_ms)
+
+    def _on_replicas_synced(self, now_ms: int) -> None:
+        """Ask the source to pause writes if the replicas now have the snapshot, or for the slots if they have all."""
+        self._replicas_due_ms = 0
+        if self.stage is Stage.RECEIVING_SNAPSHOT:
+            self._effects.append(SendToPeer(SyncSlotsMessage.REQUEST_PAUSE))
+            self._enter_stage(Stage.WAITING_FOR_PAUSED, now_ms)
+        else:
+            self._replicated = True
+            self._request_failover_if_ready(now_ms)
 
     def _on_ownership(self, status: OwnershipStatus, now_ms: int) -> None:
         """Advance or abort the import according to `status`: who owns the slots, and which nodes have answered pings.
@@ -521,7 +538,9 @@ class ImportJob(MigrationJob):
 
         After taking the slots, instead ping the primaries periodically until a majority knows the new owner.
         """
-        if self.stage is Stage.FAILOVER_REQUESTED and now_ms - self._requested_ms > TAKEOVER_WINDOW_MS:
+        if self._replicas_due_ms and now_ms > self._replicas_due_ms:
+            self.abort(Stage.FAILED, REPLICAS_BEHIND_ERROR, now_ms)
+        elif self.stage is Stage.FAILOVER_REQUESTED and now_ms - self._requested_ms > TAKEOVER_WINDOW_MS:
             self.abort(Stage.FAILED, "The source did not grant the takeover in time", now_ms)
         elif (
             self.stage is Stage.WAITING_FOR_PAUSED and self._paused_ms and now_ms - self._paused_ms > 2 * TAKEOVER_WINDOW_MS
@@ -555,7 +574,6 @@ class ImportJob(MigrationJob):
 __all__ = [
     "ACK_INTERVAL_MS",
     "QUERY_INTERVAL_MS",
-    "REPLICA_SYNC_TIMEOUT_MS",
     "FINAL_STAGES",
     "RECLAIM_WAIT_MS",
     "TAKEOVER_WINDOW_MS",

@@ -9,8 +9,10 @@ from msgspec import Struct
 from hashslot.gossip.events import Level
 from hashslot.gossip.ids import NodeId
 
-REPLICA_SYNC_TIMEOUT_MS = 500
-"""How long the target waits for its replicas to catch up before it continues without them."""
+SNAPSHOT_REPLICATION_TIMEOUT_MS = 10_000
+"""How long the target waits for its replicas to store the snapshot before the migration fails."""
+REPLICA_SYNC_TIMEOUT_MS = 1500
+"""The same for the changes since the snapshot. Writes are paused meanwhile."""
 
 
 class Stage(StrEnum):
@@ -86,7 +88,7 @@ class BacklogDrained(Struct, frozen=True):
 
 
 class ReplicasSynced(Struct, frozen=True):
-    """Target: its replicas have everything that was received before PAUSED, or the wait for them has timed out."""
+    """Target: its AOF and every replica that could replace it have everything that it had at `SYNC_REPLICAS`."""
 
 
 class KeysRemoved(Struct, frozen=True):
@@ -178,7 +180,7 @@ class JobAction(StrEnum):
     RECLAIM = "reclaim"
     """Source: take an epoch above any that the target can claim. Invalidates earlier poll answers."""
     SYNC_REPLICAS = "confirm"
-    """Target: report `ReplicasSynced` when the replicas have caught up, or after `REPLICA_SYNC_TIMEOUT_MS`."""
+    """Target: report `ReplicasSynced` when the replicas have caught up."""
     RESERVE_EPOCH = "reserve"
     """Target: choose the epoch for the claim and advertise a higher current epoch. Invalidates earlier poll answers."""
     TAKE_SLOTS = "take"

@@ -15,13 +15,14 @@ from functools import lru_cache
 
 from msgspec import Struct, field
 
-from hashslot.cluster.saved_state import SavedNode, SavedState, SavedVote
+from hashslot.cluster.saved_state import SavedNode, SavedState, SavedSync, SavedVote
 from hashslot.cluster.slotmap import SlotGrant, bits_to_slots, ranges_to_bits
 from hashslot.cluster.slots import SlotRange, bitmap_to_ranges, format_range, ranges_to_bitmap
 from hashslot.cluster.views import FLAG_NAMES, format_flags, format_open_slots
 from hashslot.gossip.fields import is_hostname, is_human_nodename, is_ip, is_ip_of_version
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, ClientAddress, NodeId, ShardId, is_id
 from hashslot.gossip.messages import NO_SLOTS, SLOT_COUNT, NodeFlag
+from hashslot.gossip.sync_status import ShardRecord
 
 _FLAGS_BY_NAME = {name: flag for flag, name in FLAG_NAMES} | {"noflags": NodeFlag.NONE}
 _NUMBER = re.compile(r"[0-9]{1,20}", re.ASCII)
@@ -32,6 +33,9 @@ _ACCEPTED = "accepted"
 _TAKEN = "taken"
 _UNCLAIMED = "unclaimed"
 _VOTES = "votes"
+_SYNC = "sync"
+_STORAGE = "storage"
+_SYNC_EPOCH_MAX = 2**63 - 1
 _EPOCH_MAX = 2**64 - 1
 _TIME_MS_MAX = 2**63 - 1
 _MIN_FIELDS = 8
@@ -70,7 +74,8 @@ def format_nodes_conf(state: SavedState, *, tls_cluster: bool = False) -> bytes:
 def _format_extra_vars(state: SavedState) -> str:
     """Return hashslot's own ` name value` pairs for the `vars` line of nodes.conf, or "" if there are none.
 
-    They record unfinished slot handovers, slots that their owner has stopped claiming, and unresolved failover votes.
+    They record unfinished slot handovers, slots that their owner has stopped claiming, unresolved failover votes, the
+    state of synchronous replication, and where the data is stored.
     """
     # Redis and Valkey skip variables that they do not know.
     unclaimed = bitmap_to_ranges(state.unclaimed)
@@ -80,8 +85,16 @@ def _format_extra_vars(state: SavedState) -> str:
         _TAKEN: [f"{source}:{_format_ranges(bitmap_to_ranges(slots))}" for source, slots in state.recent_imports.items()],
         _UNCLAIMED: [_format_ranges(unclaimed)] if unclaimed else [],
         _VOTES: [f"{primary}:{vote.candidate}:{vote.epoch}" for primary, vote in state.votes.items()],
+        _SYNC: [] if state.sync is None else _format_sync(state.sync),
+        _STORAGE: [state.storage],
     }
     return "".join(f" {name} {text}" for name, texts in variables.items() if (text := ";".join(texts)))
+
+
+def _format_sync(sync: SavedSync) -> list[str]:
+    """Format `sync` as `held:won:established`, followed by `shard:accepted:promised` for each record."""
+    records = [f"{record.shard}:{record.accepted}:{record.promised}" for record in sync.records]
+    return [f"{sync.held}:{sync.won}:{int(sync.is_established)}", *records]
 
 
 def _format_grant(grant: SlotGrant) -> str:
@@ -170,6 +183,8 @@ class _ParsedNodesConf(Struct):
     unclaimed: bytes = NO_SLOTS
     taken: dict[NodeId, bytes] = field(default_factory=dict)
     votes: dict[NodeId, SavedVote] = field(default_factory=dict)
+    sync: SavedSync | None = None
+    storage: str = ""
 
 
 def parse_nodes_conf(data: bytes) -> SavedState:
@@ -211,6 +226,8 @@ def parse_nodes_conf(data: bytes) -> SavedState:
         unclaimed=parsed.unclaimed,
         recent_imports=parsed.taken,
         votes=parsed.votes,
+        sync=parsed.sync,
+        storage=parsed.storage,
     )
 
 
@@ -253,6 +270,8 @@ def _parse_vars(parsed: _ParsedNodesConf, fields: list[str]) -> None:
             raise _LineError(f"the vars line lacks {name}")
         epochs.append(_parse_number(values[name], name, _EPOCH_MAX))
     parsed.vars = epochs[0], epochs[1]
+    parsed.sync = _parse_sync(values[_SYNC]) if _SYNC in values else None
+    parsed.storage = values.get(_STORAGE, "")
     if _GRANTS in values:
         parsed.grants = tuple(map(_parse_grant, values[_GRANTS].split(";")))
     if _ACCEPTED in values:
@@ -270,6 +289,24 @@ def _parse_vars(parsed: _ParsedNodesConf, fields: list[str]) -> None:
         candidate = _parse_id(parts[1], "the candidate of a vote")
         primary = _parse_id(parts[0], "the primary of a vote")
         parsed.votes[primary] = SavedVote(candidate, _parse_number(parts[2], "the epoch of a vote", _EPOCH_MAX))
+
+
+def _parse_sync(text: str) -> SavedSync:
+    """Parse the texts of `_format_sync`, joined by semicolons.
+
+    Raises: _LineError if they are malformed.
+    """
+    own, *others = parts = [part.split(":") for part in text.split(";")]
+    if any(len(part) != 3 for part in parts):
+        raise _LineError(f"the sync state is not a list of triples: {text!r}")
+    held, won, is_established = (_parse_number(number, "a sync epoch", _SYNC_EPOCH_MAX) for number in own)
+    records = [
+        ShardRecord(
+            _parse_id(shard, "a shard"), *(_parse_number(epoch, "a sync epoch", _SYNC_EPOCH_MAX) for epoch in epochs)
+        )
+        for shard, *epochs in others
+    ]
+    return SavedSync(held, won, bool(is_established), tuple(records))
 
 
 def _parse_grant(text: str) -> SlotGrant:

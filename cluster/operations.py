@@ -12,7 +12,7 @@ from ipaddress import ip_address
 
 from msgspec import Struct
 
-from hashslot.cluster import epochs, lease, manual_failover, roles
+from hashslot.cluster import epochs, lease, manual_failover, roles, sync_epochs
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import ClusterError, DataDropped, Effect, Level
 from hashslot.cluster.manual_failover import FailoverMode
@@ -183,6 +183,8 @@ class ClusterOperations:
         core.rejoining = False
         core.votes.clear()
         core.inherited_votes.clear()
+        core.sync.records.clear()
+        sync_epochs.on_role_changed(core, changes_shard=True)
         if hard:
             core.current_epoch = core.last_vote_epoch = myself.config_epoch = 0
             core.gossip.members.rename(myself, random_id(core.random))

@@ -6,7 +6,7 @@ with the most working replicas. It moves once the orphaned primary has had no re
 
 from __future__ import annotations
 
-from hashslot.cluster import roles
+from hashslot.cluster import in_sync_set, roles
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
 from hashslot.gossip.members import FAIL, MIGRATE_TO, PFAIL, Member
@@ -19,6 +19,12 @@ def _count_working_replicas(primary: Member) -> int:
     return sum(not replica.is_failed for replica in primary.replicas)
 
 
+def _is_needed_in_sync(core: ClusterCore, primary: Member) -> bool:
+    """Return whether `primary` is synchronous and has no other replica in its in-sync set than this one."""
+    members = in_sync_set.list_in_sync_replicas(core, primary)
+    return members is not None and all(node == core.myself.id for node in members)
+
+
 def migrate_if_needed(core: ClusterCore, now_ms: int) -> None:
     """Switch this replica to another primary that has had no working replica for five seconds (replica migration).
 
@@ -26,7 +32,12 @@ def migrate_if_needed(core: ClusterCore, now_ms: int) -> None:
     lowest ID. It must leave at least `cluster-migration-barrier` replicas behind. Called on every tick.
     """
     own_primary = core.myself.primary
-    if own_primary is None or not core.ok or not core.settings.allow_replica_migration:
+    if (
+        own_primary is None
+        or not core.ok
+        or not core.settings.allow_replica_migration
+        or _is_needed_in_sync(core, own_primary)
+    ):
         core.orphaned_since_ms.clear()
         return
     primaries = [member for member in core.members.values() if member.is_primary and not member.is_failed]

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from hashslot.cluster import sync_epochs
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level, RoleChanged
-from hashslot.cluster.failover_state import RestartRecovery
+from hashslot.cluster.failover_state import Challenge, DataHistory, DataOrigin, RecoveryStage, RestartRecovery, Succession
 from hashslot.gossip.ids import ShardId, random_id
 from hashslot.gossip.members import MIGRATE_TO, MYSELF, PRIMARY, REPLICA, Member
 from hashslot.gossip.messages import BusHeader
+from hashslot.gossip.sync_status import SyncStage
 
 
 def update_role(core: ClusterCore, sender: Member, header: BusHeader) -> None:
@@ -27,7 +29,9 @@ def update_role(core: ClusterCore, sender: Member, header: BusHeader) -> None:
         if changes_shard:
             sender.foreign_offset, sender.offset = header.offset, 0
             # Its own replicas will follow it there, and hold the same foreign data.
-            core.has_foreign_data = core.has_foreign_data or sender is core.myself.primary
+            if sender is core.myself.primary:
+                core.history.set_origin(DataOrigin.FOREIGN)
+                sync_epochs.on_role_changed(core, changes_shard=True)
             for replica in sender.replicas:
                 if replica.foreign_offset is None:
                     replica.foreign_offset, replica.offset = replica.offset, 0
@@ -132,13 +136,16 @@ def replicate(core: ClusterCore, primary: Member) -> None:
         core.slotmap.close_all_slots()
     myself.flags = myself.flags & ~(PRIMARY | MIGRATE_TO) | REPLICA
     core.end_manual_failover()
-    core.recovery = RestartRecovery()
     myself.lease_blocked_until_ms = 0
-    core.has_foreign_data = core.has_foreign_data or changes_shard
-    core.shared_history_end = primary.offset  # A former primary's stream diverges beyond the offset that its successor had.
+    if changes_shard:
+        core.history.set_origin(DataOrigin.FOREIGN)
+    # A former primary's stream diverges beyond the offset that its successor had. If that offset is unknown, only the
+    # first byte counts as shared, which is enough to keep a successor that restarts empty from overwriting this node.
+    core.history.synced_with, core.history.shared_end = None, max(primary.offset, 1)
     core.gossip.members.set_primary(myself, primary)
     if primary.shard_id is not None:
         set_shard(myself, primary.shard_id)
+    _end_previous_role(core, changes_shard=changes_shard)
     core.start_replicating(primary)
     core.outbox.mark_changed()
 
@@ -146,8 +153,24 @@ def replicate(core: ClusterCore, primary: Member) -> None:
 def become_primary(core: ClusterCore, *, new_shard: bool) -> None:
     """Turn this replica into a primary. If `new_shard` is true, it also takes a new shard ID."""
     set_primary_role(core, core.myself)
-    core.recovery = RestartRecovery(finished=True)
-    core.has_foreign_data, core.shared_history_end, core.last_synced_shard = False, None, None
+    core.history = DataHistory(DataOrigin.LIVE)
     if new_shard:
         core.myself.shard_id = ShardId(random_id(core.random))
+    _end_previous_role(core, changes_shard=new_shard)
     core.outbox.put(RoleChanged(None))
+
+
+def _end_previous_role(core: ClusterCore, *, changes_shard: bool) -> None:
+    """Reset the state machines that belong to one role, or to one primary, after this node's role has been set."""
+    assert core.myself.is_primary or not core.myself.slot_count, "a replica owns no slots"
+    core.recovery, core.challenge, core.succession = RestartRecovery(RecoveryStage.DONE), Challenge(), Succession()
+    sync_epochs.on_role_changed(core, changes_shard=changes_shard)
+
+
+def step_down_if_replaced(core: ClusterCore, sender: Member) -> None:
+    """Replicate `sender` if it has replaced this primary, which owns no slots that it could have lost to `sender`."""
+    myself, status = core.myself, sender.sync
+    if core.sync.stage is not SyncStage.FENCED or myself.slot_count or status is None:
+        return
+    if status.shard == core.shard_name and status.stage in (SyncStage.PENDING, SyncStage.ACTIVE):
+        replicate(core, sender)

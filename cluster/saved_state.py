@@ -12,6 +12,7 @@ from msgspec import Struct, field
 from hashslot.cluster.slotmap import SlotGrant
 from hashslot.gossip.ids import NO_CLIENT_ADDRESS, Address, ClientAddress, NodeId, ShardId
 from hashslot.gossip.messages import NO_SLOTS, NodeFlag
+from hashslot.gossip.sync_status import ShardRecord
 
 
 class SavedNode(Struct, frozen=True):
@@ -44,6 +45,15 @@ class SavedVote(Struct, frozen=True):
     epoch: int
 
 
+class SavedSync(Struct, frozen=True):
+    """The state of synchronous replication that survives a restart. `SyncState` describes the fields."""
+
+    held: int
+    won: int
+    is_established: bool
+    records: tuple[ShardRecord, ...]
+
+
 class SavedState(Struct, frozen=True):
     """The whole content of nodes.conf. `SlotMap` describes the slot migration fields in more detail."""
 
@@ -65,3 +75,7 @@ class SavedState(Struct, frozen=True):
     """Source -> a bitmap of the slots recently imported from it with SETSLOT."""
     votes: Mapping[NodeId, SavedVote] = field(default_factory=dict)
     """Primary to be replaced -> this node's vote, for elections whose outcome is unknown."""
+    sync: SavedSync | None = None
+    """None unless the cluster has used synchronous replication."""
+    storage: str = ""
+    """Where the node's data is stored, if a restart must know that (`SyncState.storage`)."""

@@ -43,6 +43,9 @@ class MachineSettings(Struct, frozen=True):
     repl_ping_replica_period_s: int = 10
     migration_barrier: int = 1
     manual_failover_timeout_ms: int = 5000
+    sync_eligible: bool = False
+    target_sync_replicas: int = -1
+    min_sync_replicas: int = 0
     link_sendbuf_limit: int = 0
     blacklist_ttl_s: int = 60
     """How long a node is banned after CLUSTER FORGET."""

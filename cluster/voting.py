@@ -27,14 +27,15 @@ These are Redis's rules (`clusterSendFailoverAuthIfNeeded`), with the following 
   vote still stops its renewal, and the winner waits before it serves (`restarts.py`).
 - A restarted primary that is waiting for its replica to take over (`restarts.py`) votes for that replica, although the
   primary has not failed.
+- In a synchronous shard, only a member of the in-sync set gets a vote. Any other would fail the fence (`sync_epochs.py`).
 """
 
 from __future__ import annotations
 
-from hashslot.cluster import claims, lease, restarts
+from hashslot.cluster import claims, lease, restarts, sync_state
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
-from hashslot.cluster.failover_state import Vote
+from hashslot.cluster.failover_state import RecoveryStage, Vote
 from hashslot.cluster.saved_state import SavedVote
 from hashslot.cluster.slotmap import bits_to_slots
 from hashslot.gossip import verification
@@ -262,8 +263,14 @@ def _denial_reason(core: ClusterCore, candidate: Member, header: BusHeader, now_
         return "its request names a different master than the one it is known to replicate"
     if primary is not core.myself and lease.may_have_been_replaced(core, now_ms):
         return "this node may have been replaced by a failover"
-    if not primary.is_failed and not forced and not (primary is core.myself and core.recovery.waiting_since_ms is not None):
+    if (
+        not primary.is_failed
+        and not forced
+        and not (primary is core.myself and core.recovery.stage is RecoveryStage.WAITING)
+    ):
         return "its master is up"
+    if not sync_state.is_in_sync(core, candidate):
+        return "it is not in the in-sync set of its shard"
     since_pong_ms = now_ms - primary.last_pong_sent_ms
     if not forced and since_pong_ms <= core.settings.node_timeout_ms:
         return f"its master may hold a lease (this node answered it {since_pong_ms} milliseconds ago)"
@@ -303,6 +310,6 @@ def _better_candidate_reason(core: ClusterCore, candidate: Member, primary: Memb
         return ""
     for sibling in primary.replicas:
         is_live = not sibling.flags & (FAIL | PFAIL | NOFAILOVER) and now_ms - sibling.data_received_ms <= timeout_ms
-        if sibling is not candidate and is_live and sibling.offset > offset:
+        if sibling is not candidate and is_live and sibling.offset > offset and sync_state.is_in_sync(core, sibling):
             return f"replica {sibling.display_name} has more data (offset {sibling.offset} > {offset})"
     return ""

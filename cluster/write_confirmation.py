@@ -30,7 +30,7 @@ unanswered.
 
 Confirmation is not needed when no replica could be elected. That is the case if no replica is both willing and recent
 enough (a failed replica still counts, as it may be back without this node's knowledge), or if the other voters are not
-a majority without this one (two primaries).
+a majority without this one (two primaries). Nor is it needed in a synchronous shard, whose replies wait for the replicas.
 
 On slow networks the window is three round-trip times, since otherwise every writer would wait. The shortest of the last
 three round trips is used, because the first answers of each kind look slow after a brief outage. In large clusters the
@@ -49,6 +49,7 @@ from hashslot.gossip import cron
 from hashslot.gossip.detector import quorum
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.members import HANDSHAKE, NOFAILOVER, Member
+from hashslot.gossip.sync_status import SyncStage
 
 if TYPE_CHECKING:
     from hashslot.cluster.core import ClusterCore
@@ -92,7 +93,7 @@ class WriteConfirmation(Struct):
 def failover_candidates(core: ClusterCore, now_ms: int) -> list[Member]:
     """Return the replicas that could be elected to replace this node.
 
-    Excludes replicas that never fail over, and those that failed so long ago that `elections.has_recent_data` rules
+    Excludes replicas that never fail over, and those that failed so long ago that `elections.find_data_obstacle` rules
     them out.
     """
     settings, excluded = core.settings, HANDSHAKE | NOFAILOVER
@@ -112,7 +113,7 @@ def is_needed(core: ClusterCore, now_ms: int) -> bool:
 
     That is so if it has an electable replica, and the other slot-owning primaries form a majority without it.
     """
-    if not core.myself.replicas or not lease.is_needed(core):
+    if not core.myself.replicas or not lease.is_needed(core) or core.sync.stage is not SyncStage.OFF:
         return False
     owners = core.slotmap.owner_count
     return owners > quorum(owners) and bool(failover_candidates(core, now_ms))

@@ -20,6 +20,7 @@ from hashslot.gossip.fields import (
 )
 from hashslot.gossip.ids import ID_LENGTH, NO_CLIENT_ADDRESS, ClientAddress, NodeId, ShardId
 from hashslot.gossip.messages import Extensions, ExtensionType
+from hashslot.gossip.sync_status import SyncStatus, decode_sync_status, encode_sync_status
 
 MAX_EXTENSIONS = 4096
 """The most extensions accepted in one ping. Each forgotten node adds one for a minute, so no honest peer comes near this."""
@@ -56,6 +57,7 @@ def _decode_uncached(frame: bytes, count: int) -> Extensions:
     hostname: str | None = None
     human_nodename: str | None = None
     shard_id: ShardId | None = None
+    sync: SyncStatus | None = None
     ipv4: str | None = None
     ipv6: str | None = None
     ports = {int(ExtensionType.CLIENT_PORT): 0, int(ExtensionType.CLIENT_TLS_PORT): 0}
@@ -90,11 +92,13 @@ def _decode_uncached(frame: bytes, count: int) -> Extensions:
             ipv6 = ip
         elif kind in ports and len(data) == _PORT.size and not any(data[2:]):
             (ports[kind],) = _PORT.unpack(data)
+        elif kind == ExtensionType.SYNC_STATUS:
+            sync = decode_sync_status(data)
         else:
             unknown.append((kind, data))
     expect_length(frame, offset)
     client_address = ClientAddress(ipv4, ipv6, *ports.values()) if ipv4 or ipv6 or any(ports.values()) else NO_CLIENT_ADDRESS
-    return Extensions(hostname, human_nodename, shard_id, tuple(forgotten), tuple(unknown), client_address)
+    return Extensions(hostname, human_nodename, shard_id, tuple(forgotten), tuple(unknown), client_address, sync)
 
 
 def _decode_name(data: bytes, is_valid: Callable[[str], bool]) -> str | None:
@@ -142,6 +146,8 @@ def encode_extensions(extensions: Extensions) -> tuple[bytes, int]:
     ]
     if extensions.shard_id is not None:
         parts.append(_encode_extension(ExtensionType.SHARD_ID, encode_id(extensions.shard_id)))
+    if extensions.sync is not None:
+        parts.append(_encode_extension(ExtensionType.SYNC_STATUS, encode_sync_status(extensions.sync)))
     if len(parts) > MAX_EXTENSIONS:
         raise CodecError(f"{len(parts)} extensions in one message")
     return b"".join(parts), len(parts)

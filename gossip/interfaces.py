@@ -6,6 +6,7 @@ from typing import Protocol
 
 from hashslot.gossip.members import BusLink, Member
 from hashslot.gossip.messages import BusHeader, Message, Update
+from hashslot.gossip.sync_status import SyncStatus
 
 
 class ClusterLayer(Protocol):
@@ -13,6 +14,12 @@ class ClusterLayer(Protocol):
 
     def build_header(self) -> BusHeader:
         """Return the bus message header that advertises this node's ID, address, role, epochs, offset and slots."""
+
+    def build_sync_status(self, receiver: Member) -> SyncStatus | None:
+        """Return this node's sync status for a ping to `receiver`, or None if the ping needs none."""
+
+    def on_verified_sync_status(self, sender: Member, header: BusHeader, status: SyncStatus, now_ms: int) -> None:
+        """Act on the sync `status` in a trusted ping from `sender`. Called before `on_verified_ping`."""
 
     def voter_count(self) -> int:
         """Return the number of primaries that own slots."""

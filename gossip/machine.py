@@ -12,6 +12,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from msgspec.structs import replace
+
 from hashslot.gossip import cron, gossip_section, handshake, verification
 from hashslot.gossip.detector import can_clear_fail
 from hashslot.gossip.events import (
@@ -230,6 +232,8 @@ class Gossip:
         extensions = NO_EXTENSIONS
         if link.supports_extensions or (receiver is not None and receiver.flags & EXTENSIONS):
             extensions = build_own_extensions(self.members, receiver, now_ms)
+        if receiver is not None and (status := self.cluster.build_sync_status(receiver)) is not None:
+            extensions = replace(build_own_extensions(self.members, receiver, now_ms), sync=status)
         gossip: tuple[GossipEntry, ...] = ()
         if with_gossip:
             gossip = build_gossip_section(self.members, receiver, self.random, self.suspects.values(), self.wall_ahead_ms)
@@ -246,6 +250,14 @@ class Gossip:
         unanswered_ms = member.ping_sent_ms
         self.send_ping(link, MessageType.PING, now_ms, with_gossip=with_gossip, even_if_muted=even_if_muted)
         member.ping_sent_ms = unanswered_ms or member.ping_sent_ms
+
+    def push_state(self, member: Member, now_ms: int) -> None:
+        """Send this node's state to the hashslot node `member` on the link that it opened, where it is trusted at once.
+
+        The message is a PING, because a PONG there would be taken as the answer to one of the member's own pings.
+        """
+        if member.is_hashslot and member.inbound_link is not None:
+            self.send_ping(member.inbound_link, MessageType.PING, now_ms, with_gossip=False)
 
     def unmute(self, now_ms: int) -> None:
         """End this node's deliberate silence on the bus (`muted`), and answer the pings that it ignored meanwhile.
@@ -459,6 +471,8 @@ class Gossip:
         sender.flags = sender.flags & ~SELF_REPORTED_FLAGS | int(header.flags) & SELF_REPORTED_FLAGS
         if kind is MessageType.PONG:
             self._on_pong(sender, link, now_ms)
+        if message.extensions.sync is not None:
+            self.cluster.on_verified_sync_status(sender, header, message.extensions.sync, now_ms)
         self.cluster.on_verified_ping(sender, header, link, now_ms)
         gossip_section.process_gossip(self, sender, message.gossip, now_ms)
         gossip_section.process_extensions(self, sender, message, now_ms)

@@ -17,7 +17,8 @@ from msgspec import Struct, field
 
 from hashslot.gossip.events import LinkId
 from hashslot.gossip.ids import NO_CLIENT_ADDRESS, Address, ClientAddress, NodeId, RandomSource, ShardId
-from hashslot.gossip.messages import BusHeader, GossipEntry, Message, NodeFlag
+from hashslot.gossip.messages import BusHeader, GossipEntry, Message, MessageFlag, NodeFlag
+from hashslot.gossip.sync_status import SyncStatus
 
 PRIMARY = int(NodeFlag.PRIMARY)
 REPLICA = int(NodeFlag.REPLICA)
@@ -36,6 +37,7 @@ SELF_REPORTED_FLAGS = NOFAILOVER | LIGHT_HEADER
 """The flags that a node sets for itself. They are copied from its latest verified header."""
 
 NO_ADDRESS = Address("", 0, 0)
+_HASHSLOT_FLAG = int(MessageFlag.HASHSLOT)
 
 
 def sanitize_flags(flags: int, mask: int) -> int:
@@ -120,6 +122,8 @@ class Member(Struct, eq=False):
     """When MEET was last sent to it. Reset to 0 once it certainly knows this node."""
     verified_header: BusHeader | None = None
     """The header of its last verified ping. None before the first."""
+    sync: SyncStatus | None = None
+    """The last sync status in its verified pings. None if it has sent none."""
     epoch_changed_ms: int = 0
     """When the current epoch in `verified_header` last increased."""
     acked_ping_ms: int = 0
@@ -168,6 +172,11 @@ class Member(Struct, eq=False):
     def is_voter(self) -> bool:
         """Whether the member counts toward majorities: it is a primary that owns slots."""
         return bool(self.flags & PRIMARY) and self.slot_count > 0
+
+    @property
+    def is_hashslot(self) -> bool:
+        """Whether the member is known to understand hashslot's additions to the bus protocol."""
+        return self.verified_header is not None and bool(int(self.verified_header.message_flags) & _HASHSLOT_FLAG)
 
     @property
     def display_name(self) -> str:

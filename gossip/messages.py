@@ -12,6 +12,7 @@ from typing import NamedTuple
 from msgspec import Struct
 
 from hashslot.gossip.ids import NO_CLIENT_ADDRESS, ClientAddress, NodeId, ShardId
+from hashslot.gossip.sync_status import SyncStatus
 
 SLOT_COUNT = 16_384
 SLOT_BITMAP_BYTES = SLOT_COUNT // 8
@@ -64,13 +65,15 @@ def node_flags(value: int) -> NodeFlag:
 class MessageFlag(IntFlag):
     """The first of the header's three message-flag bytes.
 
-    RECOVERING is specific to hashslot (`cluster/restarts.py`), and other servers ignore it.
+    The last two are specific to hashslot, and other servers ignore them. HASHSLOT marks a sender that understands them and
+    the sync status. `cluster/restarts.py` explains RECOVERING.
     """
 
     NONE = 0
     PAUSED = 1
     FORCE_VOTE = 2
     EXTENSIONS = 4
+    HASHSLOT = 64
     RECOVERING = 128
 
 
@@ -83,7 +86,7 @@ def message_flags(value: int) -> MessageFlag:
 class ExtensionType(IntEnum):
     """The ping extension types.
 
-    Redis and Valkey agree on 0 to 3. The rest are Valkey's; Redis 8 uses 4 for its internal secret.
+    Redis and Valkey agree on 0 to 3. 4 to 7 are Valkey's; Redis 8 uses 4 for its internal secret. The last is hashslot's.
     """
 
     HOSTNAME = 0
@@ -94,6 +97,7 @@ class ExtensionType(IntEnum):
     CLIENT_IPV6 = 5
     CLIENT_PORT = 6
     CLIENT_TLS_PORT = 7
+    SYNC_STATUS = 0x4853
 
 
 class BusHeader(Struct, frozen=True):
@@ -148,6 +152,7 @@ class Extensions(Struct, frozen=True):
     """(type, data) for each extension that hashslot does not understand."""
     client_address: ClientAddress = NO_CLIENT_ADDRESS
     """What clients are given instead of the header's address and ports, if they use a different network."""
+    sync: SyncStatus | None = None
 
 
 NO_EXTENSIONS = Extensions()

@@ -65,7 +65,7 @@ VERIFY_RETRY_MS = 1000
 LOG_INTERVAL_MS = 1000
 
 _DOWN = PFAIL | FAIL
-_PAUSED = int(MessageFlag.PAUSED)
+_STATE_FLAGS = int(MessageFlag.PAUSED | MessageFlag.RECOVERING)
 _ROLE_FLAGS = int(PRIMARY | REPLICA | SELF_REPORTED_FLAGS)
 
 
@@ -167,7 +167,7 @@ def has_unverified_changes(member: Member, header: BusHeader) -> bool:
         or header.current_epoch > verified.current_epoch
         or header.primary != verified.primary
         or (int(header.flags) ^ int(verified.flags)) & _ROLE_FLAGS != 0
-        or (int(header.message_flags) ^ int(verified.message_flags)) & _PAUSED != 0
+        or (int(header.message_flags) ^ int(verified.message_flags)) & _STATE_FLAGS != 0
     )
 
 
@@ -260,6 +260,7 @@ def _on_unverified_ping(gossip: Gossip, link: BusLink, sender: Member | None, me
     if (
         has_unverified_changes(sender, header)
         or (extensions is not NO_EXTENSIONS and gossip_section.has_changed_extensions(sender, extensions))
+        or (extensions.sync is not None and extensions.sync.differs_from(sender.sync))
         or (gossip.suspects and _has_new_failure_report(gossip, sender, message))
     ):
         request_verification(gossip, sender, now_ms)

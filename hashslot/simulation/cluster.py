@@ -36,6 +36,7 @@ DEFAULTS: dict[str, Any] = {
     "disk": 0,
     "writes": 50,
     "wait": 0,
+    "sync": 0,
 }
 """The parameters of every simulated cluster, with their defaults. `SimulatedCluster` explains them."""
 
@@ -64,6 +65,7 @@ class SimulatedCluster(World):
         disk: How long a node blocks while it fsyncs nodes.conf.
         writes: The writes per second that clients send to each shard.
         wait: The number of replicas that clients WAIT for after each write.
+        sync: Whether the shards replicate synchronously (`sync-eligible yes`): 1 or 0.
         tells: Whether to record a timeline of events.
 
     Raises: ScenarioError if a parameter is invalid.
@@ -87,13 +89,14 @@ class SimulatedCluster(World):
         disk: Any = 0,
         writes: int = 50,
         wait: int = 0,
+        sync: int = 0,
         tells: bool = True,
     ) -> None:
         """Build a simulated cluster of `nodes` hosts, run it until it has converged, and start its clients' writes.
 
         `seed` makes the run reproducible, and `replicas` is the number per primary. `latency`, `loss` and `disk` set
         the network delay, packet loss and fsync time. Clients send `writes` writes per second to each shard, and WAIT
-        for `wait` replicas. If `tells` is true, a timeline of events is recorded.
+        for `wait` replicas. `sync` turns on synchronous replication. If `tells` is true, a timeline of events is recorded.
 
         Raises: ScenarioError if a parameter is invalid.
         """
@@ -101,6 +104,8 @@ class SimulatedCluster(World):
         if self.timeout_ms < 100:
             raise ScenarioError(f"A node timeout of {self.timeout_ms} ms is too short. Use 100ms or more.")
         limits = {"nodes": (nodes, MAX_NODES), "replicas": (replicas, nodes), "writes": (writes, MAX_WRITE_RATE)}
+        limits["sync"] = sync, 1
+        self.settings = {"sync_eligible": bool(sync)}
         for name, (value, maximum) in limits.items():
             if not 0 <= value <= maximum:
                 raise ScenarioError(f"{name}={value} is out of range. Set {name} from 0 to {maximum}.")

@@ -104,6 +104,7 @@ class SimReplicationLink:
         replica = self.replica
         if self._is_current and len(replica.writes) < until:
             replica.writes += self.log[len(replica.writes) : until]
+            replica.send_sync_ack()
 
 
 @with_old_names
@@ -171,7 +172,6 @@ class SimulatedHost(ServingNode):
     def kill(self) -> None:
         """Kill the process, dropping its queued input. Its peers see the connections close."""
         self.queued, self.held, self._deferred_actions = [], [], []
-        self.replies.values.clear()
         super().kill()
 
     def power_off(self) -> None:
@@ -266,7 +266,7 @@ class SimulatedHost(ServingNode):
         """
         node, ip = self.following
         link = self.stream
-        if link is None or not link.is_up or link.primary.id != node or link.primary.ip != ip:
+        if link is None or not link.is_up or link.primary.id != node or link.primary.ip != ip or self._must_reconnect(link):
             if not super().replicate():
                 return False
             primary = self.world.find_host(ip)
@@ -274,6 +274,10 @@ class SimulatedHost(ServingNode):
             link = self.stream = SimReplicationLink(primary, self)
             primary.followers.append(link)
         return self.world.network.can_connect(self.name, link.primary.name) and link.primary.paused_events is None
+
+    def _must_reconnect(self, link: SimReplicationLink) -> bool:
+        """Return whether `link` has ended for the purposes of synchronous mode, because either side changed its role."""
+        return self.cluster.sync.is_in_use and not self.is_connected_to(link.primary)
 
     def _get_live_links(self) -> list[SimReplicationLink]:
         """Return the links of the replicas that are still connected, dropping the others."""

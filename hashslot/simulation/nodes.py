@@ -13,39 +13,22 @@ from collections.abc import Callable, Sequence
 from random import Random
 from typing import TYPE_CHECKING
 
-from hashslot.cluster import events
-from hashslot.cluster.failover_state import ReplicationLinkState
+from hashslot.cluster import events, in_sync_set, restarts
+from hashslot.cluster.failover_state import ChallengeStage, RecoveryStage, ReplicationLinkState
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
 from hashslot.cluster.saved_state import SavedState
 from hashslot.cluster.settings import MachineSettings
 from hashslot.gossip.codec import decode, encode
 from hashslot.gossip.ids import NodeId
-from hashslot.gossip.messages import LightPublish, Message, Ping
+from hashslot.gossip.messages import LightPublish, Message, MessageFlag, Ping
 from hashslot.simulation.network import ConnectionEnd, SimConnection
 
 if TYPE_CHECKING:
     from hashslot.simulation.world import World
 
 TICK_MS = 100
-
-
-class HeldWriteReplies:
-    """Replies to writes that are withheld until the writes are confirmed. Stands in for a connection waiting at the gate."""
-
-    def __init__(self, answer: Callable[[int, bool], None]) -> None:
-        """Start an empty list of simulated client writes whose replies are withheld until write confirmation.
-
-        On release, `answer` is called for each with the write's ID and whether it was confirmed.
-        """
-        self.values: list[int] = []
-        self._answer = answer
-
-    def on_released(self, confirmed: bool) -> None:
-        """Answer all withheld client writes: with OK if `confirmed`, otherwise by closing the connection."""
-        values, self.values = self.values, []
-        for value in values:
-            self._answer(value, confirmed)
+_STORAGE = "file"
 
 
 class SimNode:
@@ -96,6 +79,9 @@ class SimNode:
         self.current_full_sync: tuple[NodeId | None, int] = (None, 0)
         """The primary that is sending a full sync, and the time at which the sync started."""
         self.link_heard_ms: int | None = None
+        self.role_changes = 0
+        self.sync_connection: tuple[SimNode, int, int] | None = None
+        """In synchronous mode: the primary that this replica is connected to, with its `incarnation` and `role_changes`."""
         self.paused_writes = False
         self.wall_offset_ms = 0
         """The offset of this host's wall clock from the world's clock."""
@@ -129,7 +115,7 @@ class SimNode:
         self.running = True
         self.following = (None, "")
         self.loaded_ms = now_ms
-        self.link_heard_ms = None
+        self.link_heard_ms = self.sync_connection = None
         if self.durable and self.writes:
             self._load_data_file(now_ms)
         else:
@@ -153,6 +139,7 @@ class SimNode:
         self.file_shard, self.file_ms = self.cluster.shard_name, self.world.now_ms
         self.running = False
         self.paused_events = None
+        self._close_sync_connection()
         self.world.forget_unsent(self)
         for connection, end in list(self.ends.values()):
             self.world.close(connection, end)
@@ -277,13 +264,19 @@ class SimNode:
         if not self.world.network.can_connect(self.name, primary.name):
             return False
         primary_writes = primary.writes
+        if restarts.refuses_replicas(primary.cluster) and not self.is_connected_to(primary):
+            return False
         if primary_writes[: len(self.writes)] == self.writes:
+            if not self.connect_to_primary(primary, is_full=False):
+                return False
             self.writes = primary_writes[: max(len(self.writes), len(primary_writes) - self.lag)]
             return True
         if primary.cluster.should_defer_full_sync(len(self.writes)):
             return False
         if not self.behaves_like_redis and not self.cluster.can_accept_full_sync(len(primary_writes)):
             self.apply_effects(self.cluster.on_full_sync_refused(self.now_ms))
+            return False
+        if not self.connect_to_primary(primary, is_full=True):
             return False
         if self.current_full_sync[0] != node:
             self.current_full_sync = (node, self.world.now_ms)
@@ -293,6 +286,54 @@ class SimNode:
         self.writes = list(primary_writes)
         return True
 
+    def is_connected_to(self, primary: SimNode) -> bool:
+        """Return whether this replica has a connection, in synchronous mode, to `primary` in its current role."""
+        return self.sync_connection == (primary, primary.incarnation, primary.role_changes)
+
+    def connect_to_primary(self, primary: SimNode, *, is_full: bool) -> bool:
+        """Return whether the rules of synchronous mode let this replica copy from `primary`, and report a new connection."""
+        if not self.cluster.sync.is_in_use or (self.is_connected_to(primary) and not is_full):
+            return True
+        if restarts.refuses_replicas(primary.cluster) or not in_sync_set.may_sync_from_primary(self.cluster):
+            return False
+        self._close_sync_connection()
+        self.sync_connection = primary, primary.incarnation, primary.role_changes
+        self.apply_effects(self.cluster.on_sync_accepted(self.now_ms, is_full=is_full))
+        return self.running
+
+    def _close_sync_connection(self) -> None:
+        """End this replica's connection in synchronous mode, which its primary notices if it can be reached."""
+        self._send_to_primary(None)
+        self.sync_connection = None
+
+    def send_sync_ack(self) -> None:
+        """In synchronous mode, acknowledge this replica's offset to its primary."""
+        self._send_to_primary(len(self.writes))
+
+    def _send_to_primary(self, offset: int | None) -> None:
+        """Deliver an acknowledgement of `offset` after a network delay, or the end of the connection if it is None."""
+        link = self.cluster.sync.link
+        if self.sync_connection is None or not link:
+            return
+        primary, incarnation, role_changes = self.sync_connection
+
+        def on_arrival() -> None:
+            """Pass the message to the primary, unless it has restarted or changed its role, or cannot be reached."""
+            is_same = primary.running and (primary.incarnation, primary.role_changes) == (incarnation, role_changes)
+            if is_same and primary.paused_events is None and self.world.network.can_connect(self.name, primary.name):
+                primary.on_sync_ack(link, offset)
+
+        self.world.clock.call_later(self.world.network.draw_delay_ms(), on_arrival)
+
+    def on_sync_ack(self, link: int, offset: int | None) -> None:
+        """Record that the replica on `link` has acknowledged `offset` or, if that is None, has disconnected."""
+        cluster = self.cluster
+        cluster.stream_end = len(self.writes)
+        if offset is None:
+            cluster.sync.acks.pop(link, None)
+        if offset is None or in_sync_set.on_ack(cluster, link, offset):
+            self.apply_effects(cluster.on_sync_link_changed(self.now_ms))
+
     def _report_replication_state(self) -> None:
         """Report this node's loading state, replication offset and replication link status to its state machine.
 
@@ -301,7 +342,12 @@ class SimNode:
         self.cluster.loading = self.now_ms < self.loaded_ms
         self.cluster.gossip.wall_ahead_ms = self.wall_offset_ms - self.clock_offset_ms
         if self.behaves_like_redis:
-            self.cluster.recovery.finished = True
+            self.cluster.capabilities = int(MessageFlag.EXTENSIONS)
+            self.cluster.recovery.stage, self.cluster.challenge.stage = RecoveryStage.DONE, ChallengeStage.ABANDONED
+        if self.cluster.sync.is_in_use and not self.cluster.loading:
+            if not self.cluster.sync.is_loaded:
+                self.cluster.on_loading_done([_STORAGE] if self.durable else [])
+            self.cluster.sync.storage = _STORAGE
         data_link = None
         if self.following[0] is not None:
             connected = self.replicate()
@@ -310,6 +356,8 @@ class SimNode:
             data_link = ReplicationLinkState(connected, None if self.reports_stale_data else self.link_heard_ms)
         if self.running:
             self.apply_effects(self.cluster.set_offset(len(self.writes), self.now_ms, data_link))
+        if self.running and data_link is not None and data_link.connected:
+            self.send_sync_ack()
 
     def _pause_writes(self) -> None:
         """Pause client writes for a manual failover, then report the final offset to the state machine."""
@@ -378,7 +426,7 @@ class SimNode:
             case events.Persist():
                 self._persist(effect.durable)
             case events.RoleChanged():
-                self.following = (effect.primary, effect.address.ip if effect.address else "")
+                self.change_role(effect)
             case events.PauseWrites():
                 self._pause_writes()
             case events.RequestReplicaAcks():
@@ -391,6 +439,12 @@ class SimNode:
                 self.delivered.append(effect.message)
             case events.Log():
                 self.logs.append(effect.text)
+
+    def change_role(self, effect: events.RoleChanged) -> None:
+        """Start following the primary that `effect` names, or stop following one."""
+        self.following = (effect.primary, effect.address.ip if effect.address else "")
+        self.sync_connection = None
+        self.role_changes += 1
 
     def _persist(self, lasting: bool) -> None:
         """Save the cluster state as the simulated nodes.conf. `lasting` fsyncs it, so that it survives a power failure."""

@@ -1,4 +1,4 @@
-"""Simulated hosts that serve client writes through the same `LeaseGuard` as real connections (`node/engine/gate.py`).
+"""Simulated hosts that serve client writes through the same `LeaseGuard` and `HeldReplies` as real connections.
 
 A client's write is an integer that encodes its slot. Executing it appends it to the replication log.
 """
@@ -6,14 +6,15 @@ A client's write is an integer that encodes its slot. Executing it appends it to
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
-from hashslot.cluster import events
+from hashslot.cluster import events, in_sync_set
 from hashslot.cluster.saved_state import SavedState
 from hashslot.cluster.settings import MachineSettings
 from hashslot.node.engine.gate import GuardVerdict, LeaseGuard
-from hashslot.simulation.nodes import HeldWriteReplies, SimNode
+from hashslot.node.engine.held_replies import HeldReplies
+from hashslot.simulation.nodes import SimNode
 
 if TYPE_CHECKING:
     from hashslot.simulation.world import World
@@ -30,8 +31,8 @@ class ServingNode(SimNode, ABC):
         super().__init__(world, name, ip, settings)
         self.queued: list[int] = []
         self.held: list[int] = []
-        self.replies = HeldWriteReplies(self.reply_to_client)
-        self._guard = self._create_guard()
+        self.replies = HeldReplies()
+        self._guard = self.replies.guard = self._create_guard()
         self._is_guard_stale = False
         """Whether the state machine has stepped since the guard's last refresh, which is done lazily."""
 
@@ -74,9 +75,35 @@ class ServingNode(SimNode, ABC):
         next used.
         """
         self._is_guard_stale = True
-        if self._guard.has_waiters:
+        if self.cluster.sync.is_in_use:
+            self._refresh_commit()
+        elif self._guard.has_waiters:
             self._is_guard_stale = False
             self._guard.refresh()
+
+    def _refresh_commit(self) -> None:
+        """In synchronous mode, release the replies whose data is committed, or give up on them as a real node does."""
+        cluster = self.cluster
+        is_synchronous = in_sync_set.is_synchronous(cluster)
+        can_commit = not is_synchronous or in_sync_set.can_commit(cluster, self.now_ms)
+        if not can_commit:
+            self.replies.drop_all()
+        self._is_guard_stale = False
+        self._guard.refresh()
+        committed = in_sync_set.get_committed_offset(cluster) if can_commit else 0
+        self.replies.set_committed(committed if is_synchronous else None)
+
+    def on_sync_ack(self, link: int, offset: int | None) -> None:
+        """Record a replica's acknowledgement, and send the replies that it commits."""
+        super().on_sync_ack(link, offset)
+        if self.running and self.replies:
+            self.refresh_guard()
+
+    def change_role(self, effect: events.RoleChanged) -> None:
+        """Change this node's role. In synchronous mode, the outcome of held replies is then unknown."""
+        super().change_role(effect)
+        if self.replies.is_synchronous:
+            self.replies.drop_all()
 
     def _create_guard(self) -> LeaseGuard:
         """Return a new `LeaseGuard` on the simulated clock; it holds back client writes while the lease is in doubt."""
@@ -114,7 +141,8 @@ class ServingNode(SimNode, ABC):
     def start(self, saved: SavedState | None = None) -> None:
         """Start the simulated node from `saved` or its nodes.conf, with a new `LeaseGuard` for its client writes."""
         super().start(saved)
-        self._guard = self._create_guard()
+        self.replies = HeldReplies()
+        self._guard = self.replies.guard = self._create_guard()
         self._is_guard_stale = False
 
     def apply_effects(self, effects: Sequence[events.Effect], cause: events.Event | None = None) -> None:
@@ -145,6 +173,8 @@ class ServingNode(SimNode, ABC):
         if now_ns >= guard.lease_end_ns and guard.decide(self, executed=False) is GuardVerdict.WAIT:
             self.held.append(value)
             return True
+        if in_sync_set.has_too_few_replicas(self.cluster):
+            return False
         if not self.running or not self.accepts_writes(slot) or not self.write(slot, value):
             return False
         self.on_write_logged(slot, value)
@@ -160,14 +190,19 @@ class ServingNode(SimNode, ABC):
         now_ns, incarnation = self.now_ms * 1_000_000, self.incarnation
         if now_ns >= self.guard.report_writes_at_ns:
             self.notify_writes()
-        guard = self.guard
-        verdict = GuardVerdict.PROCEED if now_ns < guard.reply_until_ns else guard.decide(self.replies, executed=True)
-        if not self.running or self.incarnation != incarnation:
-            return
-        if verdict is GuardVerdict.WAIT:
-            self.replies.values.append(value)
-        else:
-            self.reply_to_client(value, verdict is GuardVerdict.PROCEED)
+        if self.running and self.incarnation == incarnation:
+            self.hold_reply(lambda kept: self.reply_to_client(value, kept))
+
+    def hold_reply(self, reply: Callable[[bool], None]) -> None:
+        """Call `reply(True)` once a reply may reveal this node's current data, or `reply(False)` if it never may."""
+        incarnation, self.replies.guard = self.incarnation, self.guard
+
+        def reply_if_alive(kept: bool) -> None:
+            """Reply, unless the process has ended meanwhile."""
+            if self.running and self.incarnation == incarnation:
+                reply(kept)
+
+        self.replies.call_when_released(len(self.writes), reply_if_alive)
 
     def retry_writes(self, values: list[int]) -> None:
         """Call `handle_client_write` again for each of `values`, writes that had to wait for a pause or the lease."""

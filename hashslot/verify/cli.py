@@ -29,7 +29,7 @@ _MAX_OPERATIONS = 20_000_000
 """The history is kept in memory, at about 300 bytes per operation."""
 _LOG_INTERVAL_S = 10
 """Without a terminal, progress is printed as a line this often."""
-_OWN_CLUSTER_OPTIONS = ("faults", "nodes", "replicas", "setting")
+_OWN_CLUSTER_OPTIONS = ("faults", "nodes", "replicas", "setting", "sync")
 _FAULT_LIST = "\b\nFaults:\n" + "\n".join(f"  {name:17}{description}" for name, description in FAULTS.items())
 
 
@@ -44,6 +44,7 @@ _FAULT_LIST = "\b\nFaults:\n" + "\n".join(f"  {name:17}{description}" for name, 
     "--replicas", type=click.IntRange(0), help="Replicas per primary.  [default: 1 with six or more nodes, otherwise 0]"
 )
 @click.option("--setting", multiple=True, metavar="NAME=VALUE", help="A redis.conf setting for those nodes. Repeatable.")
+@click.option("--sync", is_flag=True, default=None, help="Run those nodes with synchronous replication.")
 @click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
 @with_connection_options
 @click.argument("entry", metavar="[CLUSTER]", required=False, callback=parse_host_argument)
@@ -96,7 +97,7 @@ def _build_options(access: ConnectOptions, entry: HostPort | None, flags: dict[s
         faults=_parse_faults(flags["faults"]) if entry is None else [],
         nodes=flags["nodes"] or 6,
         replicas=flags["replicas"],
-        settings=parse_setting_options(flags["setting"]),
+        settings=({"sync-eligible": "yes"} if flags["sync"] else {}) | parse_setting_options(flags["setting"]),
     )
 
 

@@ -13,6 +13,7 @@ import logging
 import os
 from typing import TYPE_CHECKING
 
+from hashslot.cluster.sync_state import INCOMPLETE_STORAGE, NO_STORAGE
 from hashslot.node.aof.directory import AofDirectory
 from hashslot.node.aof.file_format import ReplicationPosition
 from hashslot.node.aof.rewrite import AofRewrite, write_base_blocking
@@ -21,6 +22,7 @@ from hashslot.node.engine import resp
 from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.reply_tracker import UNLIMITED, ReplyPolicy
+from hashslot.node.persistence.storage import FSYNCED_AOF, get_written_aof_storage
 from hashslot.node.runtime.logs import NOTICE
 
 if TYPE_CHECKING:
@@ -56,6 +58,10 @@ class AppendOnlyFile:
         self._is_recording = False
         self._is_complete = False
         """Whether the files on disk hold the whole dataset. False until the first base has been written."""
+        self.lacks_synced_data = False
+        """Whether that is because a full sync has replaced the dataset. Invariant: false if `_is_complete`."""
+        self._last_lazy_position = 0
+        """The end of what was appended under a policy other than `always`."""
         self.write_error = ""
         self.current_rewrite: AofRewrite | None = None
         self.rewrite_scheduled = False
@@ -107,16 +113,44 @@ class AppendOnlyFile:
     def _report_progress(self) -> None:
         """Hold the replies that reveal data which is not safely in the AOF, and release the others.
 
-        A disk error may last long and makes the node refuse new writes, so clients then wait only for their own writes.
+        After a disk error, or while a promoted replica's files lack its data, the wait may be long. Clients then wait only
+        for their own writes.
         """
-        offset, held = self.writer.safe_offset, self._node.replication.held_replies
-        held.tracker.spares_readers = bool(self.writer.error)
-        held.set_limit(ReplyPolicy.ON_DISK, UNLIMITED if offset is None else offset)
+        replication, offset = self._node.replication, self.safe_offset
+        if self.lacks_synced_data and not replication.is_replica:
+            offset = 0
+        replication.held_replies.tracker.spares_readers = bool(self.writer.error) or self.lacks_synced_data
+        replication.held_replies.set_limit(ReplyPolicy.ON_DISK, UNLIMITED if offset is None else offset)
+        if replication.replica_side is not None:
+            replication.replica_side.acknowledge_progress()
+
+    @property
+    def safe_offset(self) -> int | None:
+        """The replication offset up to which the data is as durable as `appendfsync` requires. None if all of it is."""
+        return self.writer.safe_offset
+
+    @property
+    def storage(self) -> str:
+        """The name of what these files guarantee after a restart (`persistence/storage.py`)."""
+        if not self._is_complete:
+            return INCOMPLETE_STORAGE if self.lacks_synced_data else NO_STORAGE
+        config = self._node.config
+        is_always = config.appendfsync == "always" and not config.no_appendfsync_on_rewrite
+        return FSYNCED_AOF if is_always and self.writer.synced >= self._last_lazy_position else get_written_aof_storage()
+
+    def _report_storage(self) -> None:
+        """Tell the cluster what these files guarantee now. Call this before acknowledging writes with less."""
+        if self._node.replication.synchronous is not None and not self._node.shutdown.is_exiting:
+            self._node.replication.synchronous.set_storage(self.storage)
+
+    def on_promoted(self) -> None:
+        """Hold the replies to writes while the files lack the dataset, because this node has become a primary."""
+        self._on_writer_changed()
 
     @property
     def has_unflushed_data(self) -> bool:
         """Whether appended commands are not yet as durable as `appendfsync` requires, so that replies must wait."""
-        return self.writer.is_holding_replies()
+        return self.lacks_synced_data or self.writer.is_holding_replies()
 
     def on_data_discarded(self) -> None:
         """Stop appending to the AOF and abort any rewrite, because a full sync is about to replace this replica's dataset.
@@ -126,7 +160,9 @@ class AppendOnlyFile:
         if self.is_enabled:
             self._abort_rewrite()
             self._is_recording = self._is_complete = False
+            self.lacks_synced_data = True
             self._abandon_writer()
+            self._report_storage()
 
     def on_full_sync_loaded(self) -> None:
         """Start rewriting the AOF from scratch, if it is enabled, because a full sync has replaced the dataset."""
@@ -237,7 +273,8 @@ class AppendOnlyFile:
                 self.writer.switch_file(None)
             else:
                 self._abandon_writer()
-            self._is_complete = False
+            self._is_complete = self.lacks_synced_data = False
+            self._report_storage()
             self._on_writer_changed()
             log.log(NOTICE, "Append-only file disabled; its files are kept on disk")
         return None
@@ -259,7 +296,7 @@ class AppendOnlyFile:
             self.writer.flush_blocking()
         else:
             write_base_blocking(self._node, self.directory)
-            self.writer.gates_replies = False
+            self.writer.gates_replies = self.lacks_synced_data = False
             self._report_progress()
 
     # Settings and writer status ---------------------------------------------------------------------------------------
@@ -271,6 +308,9 @@ class AppendOnlyFile:
         """
         config = self._node.config
         busy = self.current_rewrite is not None or self._node.rdb_saver.in_progress
+        if self.writer.policy != "always":
+            self._last_lazy_position = self.writer.appended
+        self._report_storage()
         self.writer.policy = "no" if config.no_appendfsync_on_rewrite and busy else config.appendfsync
         # After a change to `always`, replies wait for data that the previous policy left unsynced: sync it now.
         self.writer.flush()
@@ -280,6 +320,8 @@ class AppendOnlyFile:
     def _on_writer_changed(self) -> None:
         """Update the MISCONF error and the fsynced offset (WAITAOF) after the writer has synced, failed or recovered."""
         node, error = self._node, self.writer.error if self.is_enabled else ""
+        if self.lacks_synced_data and self.consecutive_failures:
+            error = error or "the rewrite after a full sync has failed"
         self.write_error = f"MISCONF Errors writing to the AOF file: {error}" if error else ""
         node.set_slow_path_flag(SlowPathFlags.AOF_FAILED, bool(error))
         if self._is_complete:
@@ -344,10 +386,13 @@ class AppendOnlyFile:
         if error:
             self.consecutive_failures += 1
             log.warning("Background AOF rewrite failed: %s. The existing files remain in use.", error)
+            self._on_writer_changed()
             return
         self.consecutive_failures = 0
         if self.is_enabled and rewrite.from_scratch:
             self._is_complete = self.writer.gates_replies = True
+            self.lacks_synced_data = False
+            self._report_storage()  # Before any reply, or a restart would not trust the files that have its write.
             self.writer.on_base_written()
         manifest, directory = self.directory.manifest, self.directory
         self._measure_size()

@@ -37,16 +37,18 @@ class HeldReplies:
     Attributes:
         guard: The lease guard of a cluster node, or None on a standalone server.
         is_synchronous: The shard replicates synchronously, so even reads and push messages wait for the commit.
+        on_wait: Called when output starts to wait, if that is what makes the node ask for progress.
         unsent_since_ns: Since when part of the replication stream has not left this host, or 0 if all of it has.
     """
 
-    __slots__ = ("_held", "_ticks_stalled", "guard", "is_synchronous", "tracker", "unsent_since_ns")
+    __slots__ = ("_held", "_ticks_stalled", "guard", "is_synchronous", "on_wait", "tracker", "unsent_since_ns")
 
     def __init__(self) -> None:
         """Create an empty queue with no policy in force."""
         self.tracker = ReplyTracker()
         self.guard: LeaseGuard | None = None
         self.is_synchronous = False
+        self.on_wait: Callable[[], None] | None = None
         self.unsent_since_ns = 0
         self._held: dict[HeldConnection, tuple[int, _HoldReason]] = {}
         self._ticks_stalled = 0
@@ -75,6 +77,8 @@ class HeldReplies:
             self._held[connection] = offset, _HoldReason.DOUBT if in_doubt else _HoldReason.POLICY
             if in_doubt and self.guard is not None:
                 self.guard.recheck_while(lambda: bool(self._held and self.unsent_since_ns))
+            if self.on_wait is not None:
+                self.on_wait()
         return verdict
 
     def call_when_released(self, offset: int, action: Callable[[bool], None]) -> None:

@@ -11,7 +11,7 @@ import logging
 from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Protocol
 
-from hashslot.cluster import migration
+from hashslot.cluster import migration, write_confirmation
 from hashslot.cluster.migration import (
     FINAL_STAGES,
     Event,
@@ -27,6 +27,7 @@ from hashslot.cluster.slots import SlotRange
 from hashslot.gossip.events import Level
 from hashslot.gossip.ids import NodeId, random_id
 from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.gossip.sync_status import SyncStage
 from hashslot.node.engine import resp
 from hashslot.node.engine.client import Client, SlowPathFlags
 from hashslot.node.engine.errors import CommandError
@@ -48,6 +49,7 @@ _LEVELS = {
     Level.NOTICE: NOTICE,
     Level.WARNING: logging.WARNING,
 }
+_REPLICA_POLL_MS = 1
 _PAUSE_FACTOR = 2
 """Before the handover is granted, writes are paused for at most this multiple of cluster-manual-failover-timeout."""
 
@@ -484,8 +486,8 @@ class SlotMigrations:
             cluster = self._node.cluster
             assert cluster is not None
             self._node.io.apply_effects(cluster.operations.revoke_grant(job.name, self._node.io.monotonic_ms()))
+            self._unhide_slots(job)
             if job.tracking or job.stage is not Stage.SUCCESS:
-                self._unhide_slots(job)
                 self._propagate_finish(job, b"failed")
             self._on_job_ended(job)
 
@@ -499,22 +501,40 @@ class SlotMigrations:
         self.tasks.on_job_ended(job)
 
     def _wait_for_replicas(self, job: ImportJob) -> None:
-        """Send `job` a `ReplicasSynced` event once the replicas have the imported data, or after a timeout. Does not block.
+        """Send `job` a `ReplicasSynced` event once the AOF and the replicas have the imported data. Does not block.
 
-        That way the data survives a failover after this node has taken the slots.
+        That way the data survives a restart or a failover after this node has taken the slots. The job has the timeout.
         """
-        node = self._node
-        node.replication.flush()
-        online = len(node.reply_gate.acknowledged)
-        node.replication.request_acks()
-        node.replication.flush()
-        waiting = node.reply_gate.wait(
-            node.replication.offset,
-            lambda: None,
-            replicas=online,
-            deadline_ms=node.io.monotonic_ms() + migration.REPLICA_SYNC_TIMEOUT_MS,
-        )
-        waiting.when_ready(lambda: self.step(job, migration.ReplicasSynced()))
+        node, replication = self._node, self._node.replication
+        replication.request_acks()
+        replication.flush()
+        offset = replication.offset
+
+        def check() -> None:
+            """Report to the job if every replica that could be elected has `offset`, and otherwise check again soon."""
+            if not job.in_progress or job.tracking:
+                return
+            if replication.held_replies.tracker.offset >= offset and self._have_candidates_reached(offset):
+                self.step(job, migration.ReplicasSynced())
+            else:
+                node.io.call_later(_REPLICA_POLL_MS, check)
+
+        check()
+
+    def _have_candidates_reached(self, offset: int) -> bool:
+        """Return whether as many replicas have acknowledged `offset` as could replace this node, and none lags behind it.
+
+        In a synchronous shard only the in-sync set could, and the committed offset accounts for that.
+        """
+        node, cluster = self._node, self._node.cluster
+        assert cluster is not None
+        if node.replication.held_replies.is_synchronous:
+            return cluster.sync.stage is SyncStage.ACTIVE
+        candidates = write_confirmation.failover_candidates(cluster, node.io.monotonic_ms())
+        online = node.replication.primary_side.online_replicas
+        behind = {replica.address for replica in online if replica.acked_offset < offset}
+        is_candidate_behind = any((member.address.ip, member.address.port) in behind for member in candidates)
+        return len(online) - len(behind) >= len(candidates) and not is_candidate_behind
 
     def _reserve_epoch(self, job: ImportJob) -> None:
         """Choose and store the config epoch under which the import `job` will later claim its slots.

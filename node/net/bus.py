@@ -79,6 +79,9 @@ def build_cluster_settings(config: Config) -> MachineSettings:
         repl_ping_replica_period_s=config.repl_ping_replica_period,
         migration_barrier=config.cluster_migration_barrier,
         manual_failover_timeout_ms=config.cluster_manual_failover_timeout,
+        sync_eligible=config.sync_eligible,
+        target_sync_replicas=config.target_sync_replicas,
+        min_sync_replicas=config.min_sync_replicas,
     )
 
 
@@ -171,6 +174,8 @@ class ClusterBus:
         self._loop = transports.loop
         self._nodes_conf = nodes_conf.absolute()
         self._guard = guard
+        assert node.replication.synchronous is not None
+        self._synchronous = node.replication.synchronous
         self._links: dict[int, _BusConnection] = {}
         self._connecting: dict[int, asyncio.Task[None]] = {}
         self._listeners: list[asyncio.Server] = []
@@ -196,8 +201,7 @@ class ClusterBus:
         }
         node.replication.accepts_history = self._can_accept_full_sync
         node.replication.on_replica_ack = self._on_replica_ack
-        # From then on the data is this primary's, which may crash before the next tick and restart without it.
-        node.replication.on_link_up = lambda: self._cluster.on_stream_started(node.replication.offset)
+        node.replication.on_link_up = self._on_replication_link_up
         for name in _WATCHED_SETTINGS:
             node.config.on_change(name, self._on_setting_changed)
 
@@ -258,6 +262,13 @@ class ClusterBus:
         )
         self.apply_effects(cluster.set_offset(offset, monotonic_ms(), data_link))
 
+    def _on_replication_link_up(self) -> None:
+        """Report at once that this replica has its primary's data: the primary may restart before the next tick."""
+        self._cluster.on_stream_started(self._node.replication.offset)
+        if self._cluster.sync.is_in_use:
+            with suppress(OSError):
+                self._report_replication_state()
+
     def step(self, event: events.Event) -> None:
         """Feed one event to the state machine, and apply the resulting effects."""
         if self._cluster.offset:  # Only `set_offset` may report the change from no data to some data.
@@ -302,6 +313,7 @@ class ClusterBus:
             for effect in effects:
                 self._handlers[type(effect)](effect)
             self._node.on_slots_changed()
+            self._synchronous.refresh()
             self._guard.refresh()
             if self._cluster.are_writes_stalled is not self._node.pause.writes_unconfirmed:
                 self._node.pause_while_unconfirmed(self._cluster.are_writes_stalled)
@@ -442,6 +454,8 @@ class ClusterBus:
         Blocked clients whose requests this node can no longer serve are unblocked with an error.
         """
         replication = self._node.replication
+        if replication.held_replies.is_synchronous:
+            replication.held_replies.drop_all()  # Their offsets may belong to a history that ends here.
         if effect.primary is None:
             replication.stop_following()
         elif effect.address is not None and effect.address.ip:
@@ -556,4 +570,7 @@ _WATCHED_SETTINGS = (
     "repl-ping-replica-period",
     "cluster-migration-barrier",
     "cluster-manual-failover-timeout",
+    "sync-eligible",
+    "target-sync-replicas",
+    "min-sync-replicas",
 )

@@ -34,6 +34,8 @@ log = logging.getLogger("hashslot")
 _SUBSCRIBED = int(SlowPathFlags.SUBSCRIBED)
 _READONLY = int(SlowPathFlags.READONLY)
 _USES_DATA = int(Flag.WRITE | Flag.READONLY | Flag.MAY_REPLICATE)
+_REFUSALS = (b"-MOVED ", b"-CLUSTERDOWN ", b"-LOADING ", b"-NOREPLICAS ", b"-MISCONF ", b"-READONLY ")
+"""Replies that say that a request did not run, and reveal nothing about its keys."""
 _CONGESTED_BYTES = 64 * 1024
 _REQUESTS_PER_ITERATION = 256
 """The most requests of one client that run in one event-loop iteration: about a millisecond of work."""
@@ -277,11 +279,15 @@ class Connection(asyncio.Protocol):
         if len(data) >= node.command_log.reply_bytes:
             node.command_log.record_large_replies(self.client, requests, replies)
         is_first_output = self._delayed_output is None and not self._ordered_replies
-        if data and self._held_replies.is_synchronous and is_first_output and not any(map(self._may_use_data, requests)):
+        if data and self._held_replies.is_synchronous and is_first_output and not self._may_reveal_data(requests, replies):
             self._write(data, reveals_data=False)
         else:
             self._delay_output_if_needed()
             self._write_in_order(data)
+
+    def _may_reveal_data(self, requests: list[Args], replies: list[bytes]) -> bool:
+        """Return whether any of the `replies` to `requests` may depend on the keyspace."""
+        return any(map(self._may_use_data, requests)) and not all(reply.startswith(_REFUSALS) for reply in replies)
 
     def _may_use_data(self, request: Args) -> bool:
         """Return whether the reply to `request` may depend on the keyspace. INFO, CLUSTER NODES and the like do not."""

@@ -151,7 +151,8 @@ class MigrationLinks:
         try:
             requests = [[b"CLUSTER", b"GETSLOTMIGRATIONS"], [b"CLUSTER", b"MYID"], [b"CLUSTER", b"NODES"]]
             jobs, target_id, nodes = await self._send_requests(job.target, requests)
-            if target_id == job.target.encode():
+            is_answer = isinstance(jobs, list) and isinstance(nodes, bytes)  # A target that is loading replies with errors.
+            if is_answer and target_id == job.target.encode():
                 taken = _infer_outcome(job, jobs, nodes)
         except (OSError, TimeoutError, ValueError, hiredis.HiredisError) as error:
             log.debug("Failed to query the target of slot migration %s: %s", job.display_name, error)

@@ -44,6 +44,7 @@ from hashslot.node.net.supervision import notify_ready, notify_stopping
 from hashslot.node.net.transports import TransportFactory
 from hashslot.node.persistence.rdb_loader import LoadError, RdbLoader
 from hashslot.node.persistence.snapshot_file import remove_stale_temp_files
+from hashslot.node.persistence.storage import FSYNCED_AOF, get_rdb_storage, get_written_aof_storage
 from hashslot.node.runtime.logs import NOTICE
 from hashslot.node.runtime.node import Node
 from hashslot.node.settings.compound_types import BufferLimit
@@ -105,6 +106,7 @@ class NodeServer:
         self._threads = ThreadPoolExecutor(_THREADS, "disk")
         self._expire_cycle_scheduled = False
         """Whether another active expiry slice is already scheduled."""
+        self._is_loaded_from_aof = False
         self._stopped = asyncio.Event()
         config.on_change("maxclients", self._on_maxclients_changed)
 
@@ -136,6 +138,7 @@ class NodeServer:
         if self.config.appendonly:
             replay = AofLoader(node, node.aof.directory, self._on_data_loaded)
             if replay.prepare():
+                self._is_loaded_from_aof = True
                 return replay
         loading = RdbLoader(node, node.rdb_saver.path, self._on_data_loaded)
         loading.prepare()
@@ -157,6 +160,8 @@ class NodeServer:
             self.shut_down(exit_status=1)
             return
         self.node.rdb_saver.can_save = True
+        if self.node.replication.synchronous is not None:
+            self.node.replication.synchronous.on_loading_done(self._list_data_sources(), self.node.aof.storage)
         self._drop_foreign_slots()
         self.node.replication.on_loading_done()
         gc.freeze()  # Loaded data is not garbage, so the collector need not scan it.
@@ -166,19 +171,28 @@ class NodeServer:
                 log.log(NOTICE, "Ready to accept connections %s", kind)
         notify_ready(self.config.supervised)
 
+    def _list_data_sources(self) -> list[str]:
+        """Return the names of the storage (`persistence/storage.py`) that the data just loaded has all writes of."""
+        node = self.node
+        if self._is_loaded_from_aof:
+            return [FSYNCED_AOF, get_written_aof_storage()]
+        return [get_rdb_storage(node.replication.offset)] if node.rdb_saver.path.exists() else []
+
     def _drop_foreign_slots(self) -> None:
         """On a primary, delete the keys just loaded from disk whose slots other nodes own, as Valkey does.
 
-        Does nothing on a replica, which gets such deletions from its primary.
+        Keeps the keys of slots that it is importing, of which it may have the only copy. Does nothing on a replica, which
+        gets such deletions from its primary.
         """
         cluster = self.node.cluster
         if cluster is None or cluster.myself.is_replica or not len(self.node.databases[0]):
             return
         keys = self.node.databases[0].slots
+        incoming = {*cluster.slotmap.importing, *self.node.databases[0].hidden}
         foreign = [
             slot
             for slot, slot_keys in enumerate(keys)
-            if slot_keys and cluster.slot_owner(slot) not in (None, cluster.myself)
+            if slot_keys and slot not in incoming and cluster.slot_owner(slot) not in (None, cluster.myself)
         ]
         if foreign:
             log.warning("Deleting loaded keys in %d slots that are owned by other nodes.", len(foreign))
@@ -254,7 +268,7 @@ class NodeServer:
 
     async def _close_all(self) -> None:
         """Close all listeners, links and client connections at shutdown."""
-        log.warning("User requested shutdown...")
+        log.warning("Shutting down after an error..." if self.exit_status else "User requested shutdown...")
         notify_stopping(self.config.supervised)
         self._listeners.close()
         self.transports.close()

@@ -79,6 +79,7 @@ class ConnectedReplica:
         "progress_ms",
         "psync_request",
         "streaming",
+        "sync_link",
         "waits_for_ack",
     )
 
@@ -97,6 +98,8 @@ class ConnectedReplica:
         self.streaming = False
         self.waits_for_ack = False
         """The payload was sent without a length, so the stream may follow only after the replica has acknowledged it."""
+        self.sync_link = 0
+        """The name under which it acknowledges in a synchronous shard, or 0."""
         self.acked_offset = 0
         self.acked_ms = now_ms
         self.progress_ms = now_ms

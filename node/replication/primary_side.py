@@ -39,6 +39,7 @@ _CONGESTED_RETRY_MS = 1
 _BUFFERED_BYTES_PER_SLICE = 256 * 1024
 """An amount that takes less than a millisecond to send."""
 _SYNC_DELAY_POLL_MS = 1000
+_INCOMPLETE_AOF_POLL_MS = 50
 _LINGER_MS = 1000
 """How long a client that wanted only the payload has to close the connection. Output sizes are up to date by then."""
 
@@ -89,23 +90,27 @@ class PrimarySide:
         self.refresh()
         self._schedule_serve()
 
-    def on_ack(self, client: Client, offset: int, fsynced_offset: int | None = None) -> None:
+    def on_ack(self, client: Client, offset: int, fsynced_offset: int | None = None, sync_link: int = 0) -> None:
         """Record that the replica on `client` has processed the stream up to `offset` (REPLCONF ACK), which may end a WAIT.
 
-        `fsynced_offset` is how far its AOF is fsynced (FACK), if it has one. The first ACK after a diskless sync also
-        starts sending the stream.
+        `fsynced_offset` is how far its AOF is fsynced (FACK), if it has one. `sync_link` is its name for the connection
+        (SYNC), if the shard is synchronous. The first ACK after a diskless sync also starts sending the stream.
         """
         replica = self.replicas.get(client.id)
         if replica is None:
             return
         replica.acked_ms = self._node.io.monotonic_ms()
-        replica.acked_offset = max(replica.acked_offset, offset)
+        # Only an acknowledgement with a link name says that the replica's AOF has the data too.
+        is_first_sync_ack = sync_link not in (0, replica.sync_link)
+        replica.acked_offset = offset if is_first_sync_ack else max(replica.acked_offset, offset)
         if replica.waits_for_ack:
             self._replication.flush()
             self._send_buffered(replica)
         if replica.phase is ReplicaPhase.ONLINE:
             self._node.reply_gate.acknowledge(client.id, replica.acked_offset, fsynced_offset)
             self._replication.on_replica_ack(replica)
+            if sync_link and self._replication.synchronous is not None:
+                self._replication.synchronous.on_ack(replica, sync_link)
             if self._node.slow_path_flags & SlowPathFlags.TOO_FEW_REPLICAS:
                 self.refresh()
 
@@ -117,6 +122,8 @@ class PrimarySide:
             return
         for sync in self._syncs:
             sync.remove_replica(replica)
+        if self._replication.synchronous is not None:
+            self._replication.synchronous.on_replica_closed(replica)
         self.last_seen_ms = self._node.io.monotonic_ms()
         self._node.reply_gate.remove_replica(client.id)
         self.refresh()
@@ -253,9 +260,13 @@ class PrimarySide:
         """Return whether to postpone the full sync of the `waiting` replicas, so that more replicas can share it.
 
         A diskless sync is postponed until `repl-diskless-sync-delay` has passed or `repl-diskless-sync-max-replicas`
-        are waiting. Returning True also schedules a retry.
+        are waiting. Any full sync is postponed while a new primary's AOF lacks its data, because the replica's files may
+        be the only copy on a disk. Returning True also schedules a retry.
         """
-        config = self._node.config
+        config, recorder = self._node.config, self._replication.recorder
+        if recorder is not None and recorder.lacks_synced_data and not self._replication.is_replica:
+            self._node.io.call_later(_INCOMPLETE_AOF_POLL_MS, self._schedule_serve)
+            return True
         max_replicas = config.repl_diskless_sync_max_replicas
         if not config.repl_diskless_sync or (max_replicas and len(waiting) >= max_replicas):
             return False
@@ -497,7 +508,7 @@ class PrimarySide:
         return [replica for replica in self.replicas.values() if replica.phase is ReplicaPhase.ONLINE]
 
     def refresh(self) -> None:
-        """Recompute whether `min-replicas-to-write` refuses writes, after the replicas, the role or a setting changed.
+        """Recompute whether `min-replicas-to-write` or `min-sync-replicas` refuses writes, after anything changed.
 
         Also stops the native engine from writing straight to the replicas' sockets, until `update_direct_links` allows
         it again.
@@ -510,4 +521,6 @@ class PrimarySide:
             and not self._replication.is_replica
             and self.count_good_replicas(self._node.io.monotonic_ms()) < needed
         )
+        synchronous = self._replication.synchronous
+        too_few = too_few or (synchronous is not None and synchronous.has_too_few_replicas)
         self._node.set_slow_path_flag(SlowPathFlags.TOO_FEW_REPLICAS, too_few)

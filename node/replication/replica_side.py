@@ -12,6 +12,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING
 
+from hashslot.cluster.failover_state import DataOrigin
 from hashslot.node.engine import resp
 from hashslot.node.engine.client import Client, SlowPathFlags
 from hashslot.node.engine.errors import CommandError, ProtocolError
@@ -19,6 +20,7 @@ from hashslot.node.engine.keyspace import Database
 from hashslot.node.persistence.rdb import make_native_key_loader
 from hashslot.node.persistence.records import AuxField, FunctionRecord, KeyRecord, RdbRecord, SlotImport
 from hashslot.node.replication import sync_session
+from hashslot.node.replication.discarded import set_files_aside
 from hashslot.node.replication.disk_load import DiskLoad
 from hashslot.node.replication.stream_parser import StreamParser
 from hashslot.node.replication.sync_session import HandshakeInfo, SyncSession, SyncStep
@@ -85,6 +87,9 @@ class ReplicaSide:
         self._sync_size = 0
         self._stopped = self._draining = False
         self._extra_acks_left = 0
+        self._acked_offset = 0
+        self._set_aside_id = ""
+        """The replication ID whose data was last set aside, so that a repeated full sync does not do that again."""
         self._has_history = replication.backlog is not None
         """Whether the data has a replication ID and offset from which the primary may be able to continue."""
         self._last_io_ms = node.io.monotonic_ms()
@@ -301,28 +306,15 @@ class ReplicaSide:
                     f"refusing a full sync of another history with less data "
                     f"(master offset {offset}, local offset {self._replication.offset})"
                 )
+            case sync_session.FullResync() | sync_session.PartialResync() if not self._accepts_primary(event):
+                self._disconnect("it is not known to be the latest primary of this synchronous shard")
             case sync_session.PayloadBytes(data, read, size):
                 self._sync_read, self._sync_size = read, size
                 disk_load = self._disk_load = self._disk_load or DiskLoad(self._node, self._replication)
                 if error := disk_load.write(data):
                     self._disconnect(f"cannot store the full sync payload in {self._node.config.dir}: {error}")
             case sync_session.FullResync():
-                self._replication.failover.on_psync_accepted()
-                log.log(NOTICE, "Full resync from master: %s:%d", event.replid, event.offset)
-                self.state = "sync"
-                self._sync = event
-                self._sync_read = self._sync_size = 0
-                self._imports, self._library_sources = [], []
-                self._temp_databases = [
-                    Database(database.index, database.clustered, self._node.config, database)
-                    for database in self._node.databases
-                ]
-                if self._session is not None:
-                    self._session.set_bulk_loader(make_native_key_loader(self._temp_databases))
-                self.database = self._node.databases[0]
-                if self._node.config.repl_diskless_load == "flush-before-load":
-                    self._replication.discard_data()
-                    self._has_history = False
+                self._begin_full_sync(event)
             case sync_session.PayloadComplete():
                 if self._disk_load is None:
                     self._swap_in_temp_databases()
@@ -340,6 +332,40 @@ class ReplicaSide:
                     self._replication.failover.on_psync_rejected()
                 if not self._stopped:
                     self._disconnect(reason)
+
+    def _accepts_primary(self, offer: sync_session.FullResync | sync_session.PartialResync) -> bool:
+        """Return whether the rules of synchronous replication let this replica take `offer`, and record that it does."""
+        synchronous = self._replication.synchronous
+        return synchronous is None or synchronous.accept_sync(is_full=isinstance(offer, sync_session.FullResync))
+
+    def _begin_full_sync(self, offer: sync_session.FullResync) -> None:
+        """Prepare to receive the payload of the full sync that the primary has announced in `offer`."""
+        node, replication = self._node, self._replication
+        replication.failover.on_psync_accepted()
+        log.log(NOTICE, "Full resync from master: %s:%d", offer.replid, offer.offset)
+        if self._may_have_unique_writes(offer) and self._set_aside_id != replication.id:
+            self._set_aside_id = replication.id
+            set_files_aside(node.config, replication.offset)
+        self.state = "sync"
+        self._sync = offer
+        self._sync_read = self._sync_size = 0
+        self._imports, self._library_sources = [], []
+        self._temp_databases = [
+            Database(database.index, database.clustered, node.config, database) for database in node.databases
+        ]
+        if self._session is not None:
+            self._session.set_bulk_loader(make_native_key_loader(self._temp_databases))
+        self.database = node.databases[0]
+        if node.config.repl_diskless_load == "flush-before-load":
+            replication.discard_data()
+            self._has_history = False
+
+    def _may_have_unique_writes(self, offer: sync_session.FullResync) -> bool:
+        """Return whether this cluster node has keys of its shard from a history that `offer` may not include."""
+        cluster = self._node.cluster
+        if cluster is None or cluster.history.origin is DataOrigin.FOREIGN or not len(self._node.databases[0]):
+            return False
+        return offer.replid != self._replication.id
 
     def _accepts_full_sync(self, replid: str, offset: int) -> bool:
         """Return whether this replica lets a full sync, offered at `replid` and `offset`, replace its data.
@@ -490,13 +516,41 @@ class ReplicaSide:
             return False
         finally:
             replication.flush()
+            self.acknowledge_progress()
         return True
 
+    def acknowledge_progress(self) -> None:
+        """In a synchronous shard, send an ACK if more of the stream has been applied and stored since the last one."""
+        synchronous = self._replication.synchronous
+        if synchronous is not None and synchronous.link and self._get_stored_offset() > self._acked_offset:
+            self.send_ack()
+
+    def _get_stored_offset(self) -> int:
+        """Return the offset up to which the stream has been applied and, if the AOF is enabled, is safely in it."""
+        recorder = self._replication.recorder
+        if recorder is None:
+            return self._replication.offset
+        self._replication.flush()
+        return self._replication.offset if recorder.safe_offset is None else recorder.safe_offset
+
     def send_ack(self) -> None:
-        """Send REPLCONF ACK with the current offset, and FACK with the fsynced offset if the AOF is enabled."""
-        if self.client is not None and self._send is not None:
-            fack_args = [] if self._replication.recorder is None else [b"FACK", b"%d" % self._node.reply_gate.fsynced_offset]
-            self._send(resp.encode_request([b"REPLCONF", b"ACK", b"%d" % self._replication.offset, *fack_args]))
+        """Send REPLCONF ACK with the current offset, and FACK with the fsynced offset if the AOF is enabled.
+
+        In a synchronous shard, the offset is the stored one, and SYNC with the link's name follows.
+        """
+        replication = self._replication
+        if self.client is None or self._send is None:
+            return
+        link = 0 if replication.synchronous is None else replication.synchronous.link
+        if link and self._node.shutdown.is_exiting:
+            return  # The files have been saved for the last time.
+        self._acked_offset = self._get_stored_offset() if link else replication.offset
+        args = [b"REPLCONF", b"ACK", b"%d" % self._acked_offset]
+        if replication.recorder is not None:
+            args += b"FACK", b"%d" % self._node.reply_gate.fsynced_offset
+        if link:
+            args += b"SYNC", b"%d" % link
+        self._send(resp.encode_request(args))
 
     def send_extra_ack(self) -> None:
         """Resend REPLCONF ACK after a full sync, up to ten times, until the primary starts sending commands.

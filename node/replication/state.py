@@ -27,6 +27,7 @@ from hashslot.node.replication.connected_replica import ConnectedReplica
 from hashslot.node.replication.failover import StandaloneFailover
 from hashslot.node.replication.primary_side import PrimarySide
 from hashslot.node.replication.replica_side import ReplicaSide
+from hashslot.node.replication.synchronous import SynchronousReplication
 from hashslot.node.replication.writable_replica import WritableReplicaExpiry
 from hashslot.node.runtime.logs import NOTICE
 from hashslot.node.runtime.version import REDIS_VERSION
@@ -87,6 +88,7 @@ class Replication:
         """The AOF, while it is enabled."""
         self.held_replies = HeldReplies()
         """The replies that wait until the stream has reached the replicas or the disk."""
+        self.synchronous = None if node.cluster is None else SynchronousReplication(node, self, node.cluster)
         self.primary_side = PrimarySide(node, self)
         """Manages this node's replicas."""
         self.failover = StandaloneFailover(node, self)
@@ -388,6 +390,9 @@ class Replication:
             database = previous.database
         else:
             database = node.databases[max(self._selected, 0)]
+            if node.clustered and self.second_offset == self.offset + 1:
+                # Nothing was written under this node's own ID, so its successor may be able to continue the earlier one.
+                self.id, self.second_id, self.second_offset = self.second_id, NO_ID, -1
         self.is_feeding = False
         self.replica_side = ReplicaSide(node, self, host, port, database)
         node.set_slow_path_flag(SlowPathFlags.REPLICA, True)
@@ -416,6 +421,8 @@ class Replication:
         self._selected = -1
         self.is_feeding = self.backlog is not None
         self.set_recorder(self.recorder)
+        if self.recorder is not None:
+            self.recorder.on_promoted()
         self.primary_side.disconnect_all()
         self.primary_side.last_seen_ms = node.io.monotonic_ms()
         node.set_slow_path_flag(SlowPathFlags.REPLICA, False)
@@ -430,6 +437,7 @@ class Replication:
         self.flush()
         self.primary_side.abort_syncs()
         self.primary_side.disconnect_all()
+        self.held_replies.drop_all()
         self.id, self.offset, self.offset_is_meaningful = replid, offset, True
         self._node.rdb_saver.can_save = True
         self.primary_side.reset_required_levels()
@@ -450,6 +458,7 @@ class Replication:
         self.primary_side.disconnect_all()
         self.backlog = None
         self.offset_is_meaningful = node.rdb_saver.can_save = False
+        self.held_replies.drop_all()
         if self.recorder is not None:
             self.recorder.on_data_discarded()
         for database in node.databases:
@@ -501,6 +510,8 @@ class Replication:
         self.flush()
         self.failover.tick(now_ms)
         self.writable_replica_expiry.tick()
+        if self.synchronous is not None:
+            self.synchronous.tick()
         if self.replica_side is not None:
             self.replica_side.send_extra_ack()
         if now_ms - self._ticked_ms < _TICK_MS and now_ms >= self._ticked_ms:
@@ -571,7 +582,7 @@ class Replication:
             "repl_backlog_first_byte_offset": backlog.first_offset if backlog else 0,
             "repl_backlog_histlen": backlog.length + self._pending_bytes if backlog else 0,
         }
-        return fields
+        return fields if self.synchronous is None else fields | self.synchronous.info()
 
     def role(self) -> list[resp.Reply]:
         """Return the reply to ROLE."""

@@ -270,7 +270,7 @@ class SyncSession:
         +FULLRESYNC gives `FullResync`, and an RDB is expected next. +CONTINUE gives `PartialResync`, and commands are
         expected next. Any other reply gives `SyncFailed`.
         """
-        tokens = text.split()
+        tokens = text.split() or [""]
         if tokens[0] == "+FULLRESYNC" and len(tokens) >= 3 and len(tokens[1]) == 40 and tokens[2].isdigit():
             self.step = SyncStep.HEADER
             events.append(FullResync(tokens[1], int(tokens[2])))

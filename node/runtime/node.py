@@ -498,10 +498,22 @@ class Node:
     def broadcast_message(self, channel: bytes, message: bytes, sharded: bool) -> None:
         """Send a pub/sub `message` over the cluster bus to all other nodes, or only to this shard's nodes if `sharded`.
 
-        Does nothing on a standalone server.
+        In a synchronous shard, the message waits until the writes before it, such as those of its own transaction, are
+        committed. Does nothing on a standalone server.
         """
-        if self.cluster is not None:
-            self.io.apply_effects(self.cluster.publish(channel, message, sharded))
+        cluster, held = self.cluster, self.replication.held_replies
+        if cluster is None:
+            return
+
+        def publish(is_committed: bool) -> None:
+            """Send the message, unless the writes before it may be lost."""
+            if is_committed:
+                self.io.apply_effects(cluster.publish(channel, message, sharded))
+
+        if held.is_synchronous and cluster.myself.is_primary:
+            self.io.call_soon(lambda: held.call_when_released(self.replication.offset, publish))
+        else:
+            publish(True)
 
     def on_slots_changed(self) -> None:
         """Update the subsystems after slot ownership may have changed.

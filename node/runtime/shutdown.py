@@ -13,10 +13,12 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING
 
+from hashslot.cluster import sync_state
 from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.gate import Deferred
 from hashslot.node.engine.resp import NO_REPLY, Reply
+from hashslot.node.persistence.storage import FSYNCED_AOF, get_rdb_storage
 from hashslot.node.text.numbers import LLONG_MAX
 
 if TYPE_CHECKING:
@@ -130,7 +132,7 @@ class ShutdownController:
         if not candidates:
             log.warning("No connected replica is available for a failover before shutting down.")
             return
-        chosen = max(candidates, key=lambda replica: replica.offset)
+        chosen = max(candidates, key=lambda replica: (sync_state.is_in_sync(cluster, replica), replica.offset))
         log.warning("Failing over to replica %s before shutting down.", chosen.display_name)
         self._is_failing_over = True
         self._deadline_ms = node.io.monotonic_ms() + node.config.cluster_manual_failover_timeout
@@ -168,10 +170,12 @@ class ShutdownController:
                 raise CommandError(SHUTDOWN_FAILED)
         saver = node.rdb_saver
         is_loading = bool(node.slow_path_flags & SlowPathFlags.LOADING)
+        storage = FSYNCED_AOF if node.aof.is_enabled and saver.can_save else ""
         if saver.can_save and not is_loading and ("save" in flags or (saver.has_save_points and "nosave" not in flags)):
             log.warning("Saving the final RDB snapshot before exiting.")
             try:
                 saver.save_blocking()
+                storage = storage or get_rdb_storage(node.replication.offset)
             except (OSError, TypeError) as error:
                 log.warning("Error trying to save the DB, can't exit: %s", error)
                 if "force" not in flags:
@@ -179,16 +183,18 @@ class ShutdownController:
                     raise CommandError(SHUTDOWN_FAILED) from error
         else:
             saver.abort_background_save()
-        self._flush_aof()
+        is_flushed = self._flush_aof()
         self.is_exiting = True
+        if storage and is_flushed and not is_loading and node.replication.synchronous is not None:
+            node.replication.synchronous.set_storage(storage)
         node.pause_clients(LLONG_MAX, only_writes=True)
         node.io.shut_down(restart=restart)
         for deferred in self._pending_replies:
             deferred.resolve(NO_REPLY)
         return NO_REPLY
 
-    def _flush_aof(self) -> None:
-        """Write and fsync the rest of the AOF.
+    def _flush_aof(self) -> bool:
+        """Write and fsync the rest of the AOF, and return whether that succeeded.
 
         Raises: CommandError, after cancelling the shutdown, if that fails and "force" is not set.
         """
@@ -200,6 +206,8 @@ class ShutdownController:
             if "force" not in self._flags:
                 self._cancel()
                 raise CommandError(SHUTDOWN_FAILED) from error
+            return False
+        return True
 
     def _cancel(self) -> None:
         """Cancel the shutdown: resume writes, and send an error to the clients that are waiting for it."""

@@ -22,7 +22,7 @@ from hashslot.cluster.events import (
     SendMessage,
     Tick,
 )
-from hashslot.cluster.failover_state import ReplicationLinkState
+from hashslot.cluster.failover_state import DataOrigin, ElectionStage, RecoveryStage, ReplicationLinkState
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.manual_failover import OUTCOME_WAIT_MS, FailoverMode
 from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
@@ -333,7 +333,7 @@ def test_a_primary_that_waits_for_its_replica_votes_for_it() -> None:
     finish(cluster)
     assert request_vote(cluster, D, **header_fields) == (False, f"Failover auth denied to {D} (): its master is up")
     cluster.step(Tick(), NOW)
-    assert cluster.recovery.waiting_since_ms is not None and cluster.build_header().message_flags & MessageFlag.RECOVERING
+    assert cluster.recovery.stage is RecoveryStage.WAITING and cluster.build_header().message_flags & MessageFlag.RECOVERING
     assert request_vote(cluster, D, **header_fields)[0]
 
 
@@ -371,17 +371,17 @@ def test_replica_loaded_from_file_requests_failover_only_while_its_primary_waits
     peer = OutboundPeer(cluster, B)
     waiting = header(B, 2, offset=10, cluster_ok=False, message_flags=MessageFlag.RECOVERING)
     peer.send(ping(replace(waiting, message_flags=MessageFlag.NONE), kind=MessageType.PONG))
-    assert cluster.recovery.failover_requested_ms is None, "without the flag, its data may be a newer history"
+    assert not cluster.challenge.is_open, "without the flag, its data may be a newer history"
     peer.send(ping(replace(waiting, offset=100), kind=MessageType.PONG))
-    assert cluster.recovery.failover_requested_ms is None, "equal offsets need no failover"
+    assert not cluster.challenge.is_open, "equal offsets need no failover"
     peer.send(ping(waiting, kind=MessageType.PONG))
-    assert cluster.recovery.failover_requested_ms is not None and cluster.election.due_ms is not None
+    assert cluster.challenge.is_open and cluster.election.stage is not ElectionStage.IDLE
     peer.send(ping(replace(waiting, message_flags=MessageFlag.NONE), kind=MessageType.PONG))
-    assert cluster.recovery.failover_requested_ms is not None
+    assert cluster.challenge.is_open
     peer.send(ping(replace(waiting, message_flags=MessageFlag.NONE, cluster_ok=True), kind=MessageType.PONG))
-    assert cluster.recovery.failover_requested_ms is None, "the primary has accepted new writes"
+    assert not cluster.challenge.is_open, "the primary has accepted new writes"
     peer.send(ping(waiting, kind=MessageType.PONG))
-    assert cluster.recovery.failover_requested_ms is None
+    assert not cluster.challenge.is_open
 
 
 def test_only_replicas_of_failed_primaries_get_votes_unless_forced() -> None:
@@ -460,7 +460,7 @@ def advance_election(cluster: ClusterMachine, now_ms: int, *, caught_up: bool = 
 
 def due_ms(cluster: ClusterMachine) -> int:
     """Return the election delay, relative to `NOW`."""
-    assert cluster.election.due_ms is not None
+    assert cluster.election.stage is not ElectionStage.IDLE
     return cluster.election.due_ms - NOW
 
 
@@ -609,7 +609,7 @@ def test_replica_with_stale_data_does_not_start_an_election() -> None:
     cluster.replication_link = ReplicationLinkState(False, oldest_ms - 1)
     lines = [effect for effect in advance_election(cluster, NOW) if isinstance(effect, Log)]
     assert "validity-factor" in lines[0].text and lines[0].level is Level.NOTICE
-    assert cluster.election.due_ms is None
+    assert cluster.election.stage is ElectionStage.IDLE
     cluster.replication_link = ReplicationLinkState(False, oldest_ms + 100)
     assert vote_requests(advance_election(cluster, NOW + 100))
 
@@ -619,9 +619,9 @@ def test_replica_with_another_shards_data_does_not_start_an_election() -> None:
     cluster = make_candidate()
     mark_failed(cluster, B)
     mark_failed(cluster, D)
-    cluster.has_foreign_data = True
-    assert not vote_requests(advance_election(cluster, NOW)) and cluster.election.due_ms is None
-    cluster.has_foreign_data = False
+    cluster.history.origin = DataOrigin.FOREIGN
+    assert not vote_requests(advance_election(cluster, NOW)) and cluster.election.stage is ElectionStage.IDLE
+    cluster.history.origin = DataOrigin.LIVE
     assert vote_requests(advance_election(cluster, NOW + 100))
 
 

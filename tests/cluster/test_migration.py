@@ -101,6 +101,7 @@ def import_at(stage: Stage) -> ImportJob:
     events: list[Event] = [
         PeerMessage(SyncSlotsMessage.ACK),
         PeerMessage(SyncSlotsMessage.SNAPSHOT_EOF),
+        migration.ReplicasSynced(),
         PeerMessage(SyncSlotsMessage.PAUSED),
         migration.ReplicasSynced(),
         OwnershipStatus(SOURCE, peer_answered=True, majority_answered=True),
@@ -137,7 +138,8 @@ def test_export_runs_through_all_stages() -> None:
 def test_import_runs_through_all_stages() -> None:
     job = make_import()
     assert receive(job, SyncSlotsMessage.ACK) == []
-    assert receive(job, SyncSlotsMessage.SNAPSHOT_EOF) == [SendToPeer(SyncSlotsMessage.REQUEST_PAUSE)]
+    assert receive(job, SyncSlotsMessage.SNAPSHOT_EOF) == [JobAction.SYNC_REPLICAS]
+    assert step(job, migration.ReplicasSynced()) == [SendToPeer(SyncSlotsMessage.REQUEST_PAUSE)]
     assert receive(job, SyncSlotsMessage.PAUSED) == [JobAction.RESERVE_EPOCH, JobAction.POLL, JobAction.SYNC_REPLICAS]
     assert step(job, migration.ReplicasSynced()) == []
     assert (

@@ -1,6 +1,6 @@
 """Run randomized fault simulations.
 
-Usage: `python -m tests.simulation --seeds N --from S [--faults crash,cut] [--shape 3x3] [--by-kind]`.
+Usage: `python -m tests.simulation --seeds N --from S [--faults crash,cut] [--shape 3x3] [--by-kind] [--sync]`.
 
 Each seed is one fault run. A failed run is printed with the command that reproduces it. The final table counts what
 happened, including lost acknowledged writes. With --by-kind, each kind of fault is run separately. The results do not
@@ -24,8 +24,8 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, T
 from rich.table import Table
 
 from tests.simulation import broken_rules, compiled
-from tests.simulation.fault_schedule import SHAPES, FaultRunOutcome
-from tests.simulation.faults import DEFAULT_KINDS, KINDS
+from tests.simulation.fault_schedule import SHAPES, SYNC_SHAPES, FaultRunOutcome, default_shape
+from tests.simulation.faults import DEFAULT_KINDS, KINDS, SYNC_KINDS
 
 TABLE_WIDTH = 200
 """The table's width in columns when the output is not a terminal."""
@@ -78,7 +78,7 @@ class RunTotals:
 
 
 def _iter_outcomes(
-    pool: ProcessPoolExecutor, seeds: range, shape: str, kinds: tuple[str, ...], rule: str | None
+    pool: ProcessPoolExecutor, seeds: range, shape: str | None, sync: bool, kinds: tuple[str, ...], rule: str | None
 ) -> Iterator[FaultRunOutcome]:
     """Yield the outcomes of `seeds` in order.
 
@@ -87,7 +87,7 @@ def _iter_outcomes(
     waiting = []
     ahead = 4 * (os.cpu_count() or 1)
     for seed in seeds:
-        waiting.append(pool.submit(broken_rules.run, seed, shape, kinds, rule))
+        waiting.append(pool.submit(broken_rules.run, seed, shape or default_shape(seed, sync=sync), kinds, rule))
         if len(waiting) >= ahead:
             yield waiting.pop(0).result()
     for pending_run in waiting:
@@ -145,7 +145,10 @@ def _build_table(sums: dict[str, RunTotals]) -> Table:
 @click.option("--seeds", default=100, show_default=True, help="Number of fault runs (per kind with --by-kind).")
 @click.option("--from", "first", default=0, show_default=True, help="The first seed.")
 @click.option("--faults", default="", help=f"Comma-separated kinds of fault, from: {', '.join(KINDS)}.")
-@click.option("--shape", type=click.Choice(list(SHAPES)), help="Primaries x copies; by default each seed has its own.")
+@click.option(
+    "--shape", type=click.Choice([*SHAPES, *SYNC_SHAPES]), help="Primaries x copies; by default each seed has its own."
+)
+@click.option("--sync", is_flag=True, help="Use synchronous replication, and check the history for linearizability.")
 @click.option("--by-kind", is_flag=True, help="Run each kind of fault separately.")
 @click.option(
     "--break", "rule", type=click.Choice(list(broken_rules.RULES)), help="Break this safety rule; runs should then fail."
@@ -160,6 +163,7 @@ def main(
     first: int,
     faults: str,
     shape: str | None,
+    sync: bool,
     by_kind: bool,
     rule: str | None,
     minutes: float | None,
@@ -168,7 +172,7 @@ def main(
 ) -> None:
     if is_compiled and rule:
         raise click.UsageError("--break cannot patch compiled code. Omit --compiled or --break.")
-    kinds = tuple(faults.split(",")) if faults else DEFAULT_KINDS
+    kinds = tuple(faults.split(",")) if faults else SYNC_KINDS if sync or shape in SYNC_SHAPES else DEFAULT_KINDS
     unknown = set(kinds) - set(KINDS)
     if unknown:
         raise click.BadParameter(f"unknown: {', '.join(sorted(unknown))}", param_hint="--faults")
@@ -191,7 +195,7 @@ def main(
     with workers as pool, Progress(*bars, console=console) as progress:
         task = progress.add_task("runs", total=seeds * len(series))
         for name, chosen in series.items():
-            for outcome in _iter_outcomes(pool, range(first, first + seeds), shape or "", chosen, rule):
+            for outcome in _iter_outcomes(pool, range(first, first + seeds), shape, sync, chosen, rule):
                 is_compared = is_compiled and (outcome.seed - first) % COMPARED_EVERY == 0
                 if is_compared and outcome != broken_rules.run(outcome.seed, outcome.shape, chosen, None):
                     outcome.error = f"has a different outcome when compiled. {outcome.error}"

@@ -14,15 +14,22 @@ import sys
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
-COPIED = ("hashslot/gossip", "hashslot/cluster", "hashslot/node", "hashslot/simulation", "tests/simulation")
+COPIED = (
+    "hashslot/gossip",
+    "hashslot/cluster",
+    "hashslot/node",
+    "hashslot/simulation",
+    "hashslot/verify",
+    "tests/simulation",
+)
 COMPILED = {
     "hashslot/gossip": "cron detector events gossip_section ids machine members messages outbox pings verification",
     "hashslot/cluster": "claims core elections epochs events failover_state health lease machine manual_failover "
     "replica_migration restarts roles saved_state settings slotmap unowned_slots voting "
-    "write_confirmation",
-    "hashslot/node/engine": "gate",
+    "write_confirmation in_sync_set sync_epochs sync_state transitions",
+    "hashslot/node/engine": "gate held_replies reply_tracker",
     "hashslot/simulation": "network nodes serving world",
-    "tests/simulation": "fault_nodes fault_run world",
+    "tests/simulation": "fault_nodes fault_run sync_run world",
 }
 """By directory, the modules in which a fault run spends its time."""
 

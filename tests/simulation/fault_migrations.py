@@ -6,12 +6,13 @@ from collections.abc import Sequence
 from random import Random
 from typing import TYPE_CHECKING
 
-from hashslot.cluster import migration
+from hashslot.cluster import in_sync_set, migration, write_confirmation
 from hashslot.cluster.migration import FINAL_STAGES, ExportJob, JobAction
 from hashslot.cluster.slotmap import bits_to_slots
 from hashslot.cluster.slots import SlotRange, expand_ranges
 from hashslot.gossip.ids import random_id
 from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.gossip.sync_status import SyncStage
 from tests.simulation.migration_hosts import MigrationHost
 
 if TYPE_CHECKING:
@@ -42,11 +43,14 @@ class FaultRunMigrationHost(MigrationHost):
         self.node.drop_slots()
 
     def is_replicated(self) -> bool:
-        node = self.node
+        node, cluster = self.node, self.node.cluster
+        if in_sync_set.is_synchronous(cluster):
+            return node.replies.tracker.offset >= len(node.writes) and cluster.sync.stage is SyncStage.ACTIVE
+        candidates = {member.id for member in write_confirmation.failover_candidates(cluster, node.now_ms)}
         return all(
-            len(other.writes) >= len(node.writes)
+            other.running and other.following[0] == node.id and len(other.writes) >= len(node.writes)
             for other in self.world.hosts
-            if other.following[0] == node.id and other.running and self.world.network.can_connect(node.name, other.name)
+            if other.id in candidates
         )
 
     def before_effect(self, effect: migration.Effect) -> bool:

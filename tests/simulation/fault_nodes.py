@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from random import Random
 from typing import TYPE_CHECKING
 
-from hashslot.cluster import events
+from hashslot.cluster import events, restarts
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.nodes_conf import format_nodes_conf
 from hashslot.cluster.saved_state import SavedState
@@ -97,9 +97,9 @@ class FaultRunNode(ServingNode):
     def kill(self, *, silent: bool = False) -> None:
         """Kill the process. With `silent`, as in a power failure, its peers do not see the connections close."""
         self.scheduled_crash = None
+        self.durable = self.durable or self.fault_run.is_last_copy(self)
         self.close_socket_link()
         self.queued, self.held = [], []
-        self.replies.values.clear()
         self.offsets.clear()
         self.fault_run.forget_unsent(self)
         self.mover.on_process_exit()
@@ -197,6 +197,10 @@ class FaultRunNode(ServingNode):
             return False
         own_count, theirs = len(self.writes), primary.writes
         if theirs[:own_count] == self.writes:
+            if restarts.refuses_replicas(primary.cluster) and not self.is_connected_to(primary):
+                return False
+            if not self.connect_to_primary(primary, is_full=False):
+                return False
             until = len(theirs) if self.rate is None else min(len(theirs), own_count + self.rate)
             if until > own_count:
                 self.writes = self.writes + theirs[own_count:until]
@@ -215,8 +219,9 @@ class FaultRunNode(ServingNode):
 
     def on_primary_write(self) -> None:
         """Replicate the primary's new write at once instead of at the next tick, unless this replica is slowed or paused."""
-        if self.running and self.paused_events is None and self.rate is None and self.link_heard_ms is not None:
-            self.replicate()
+        is_reading = self.running and self.paused_events is None and self.rate is None and self.link_heard_ms is not None
+        if is_reading and self.replicate():
+            self.send_sync_ack()
 
     def drop_slots(self) -> None:
         """Drop the keys of the slots that have moved to another node."""
@@ -224,8 +229,15 @@ class FaultRunNode(ServingNode):
         self.writes = self.writes + [drop_mark(slot) for slot in SLOTS if slot in lost]
 
     def values(self, slot: int) -> list[int]:
-        """Return the sorted client values that `slot` currently holds."""
-        return sorted(contents(self.writes)[slot])
+        """Return the client values that `slot` currently holds, in the order in which they were written."""
+        index = SLOTS.index(slot)
+        values: dict[int, None] = {}
+        for value in self.writes:
+            if value == -1 - index:
+                values.clear()
+            elif value >= 0 and value % len(SLOTS) == index:
+                values[value] = None
+        return list(values)
 
     def _report_replication_state(self) -> None:
         now_ms = self.fault_run.now_ms

@@ -18,10 +18,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
+from hashslot.cluster.failover_state import DataOrigin
 from hashslot.cluster.manual_failover import FailoverMode
 from hashslot.cluster.saved_state import SavedState
 from hashslot.cluster.settings import MachineSettings
 from hashslot.cluster.slotmap import ALL_SLOTS, slots_to_bits
+from hashslot.cluster.sync_state import is_in_sync
 from hashslot.cluster.voting import grace_period_ms
 from hashslot.gossip.detector import quorum
 from hashslot.gossip.ids import NodeId
@@ -125,6 +127,10 @@ class FaultRun(CheckedWorld):
         self.counts.torn += bool(node.disk)
         self.register_fault([node], self.random.choice([50, 500, 2500, 9000]), lambda: self.restart(node))
 
+    def is_last_copy(self, node: FaultRunNode) -> bool:
+        """Return whether `node` must keep its data through a crash, for the run to stay within what the mode promises."""
+        return False
+
     def restart(self, node: FaultRunNode) -> None:
         """Start `node` if it is down."""
         if not node.running:
@@ -140,10 +146,12 @@ class FaultRun(CheckedWorld):
         hosts = self.hosts[:]
         self._clients.shuffle(hosts)
         value = self._written * len(SLOTS) + self._clients.randrange(len(SLOTS))
-        for host in hosts:
-            if host.handle_client_write(value):
-                break
+        self.send_write(hosts, value)
         self.clock.call_later(WRITE_EVERY_MS, self.begin_writing)
+
+    def send_write(self, hosts: list[FaultRunNode], value: int) -> bool:
+        """Offer the write `value` to each of `hosts` in turn, and return whether one has accepted it."""
+        return any(host.handle_client_write(value) for host in hosts)
 
     def on_write_acknowledged(self, node: FaultRunNode, value: int) -> None:
         """Record that `node` has acknowledged the write `value`, and check that it was entitled to."""
@@ -256,6 +264,7 @@ class FaultRun(CheckedWorld):
         is_replica = myself.primary is not None and myself.primary.id == former
         willing = not myself.flags & NOFAILOVER and rival.link_heard_ms is not None and not rival.reports_stale_data
         willing = willing and rival.data_shard == rival.cluster.shard_name
+        willing = willing and rival.cluster.history.origin is DataOrigin.LIVE and is_in_sync(rival.cluster, myself)
         return is_replica and willing and self.now_ms - rival.born_ms >= CALM_MS
 
     # The end of the run -----------------------------------------------------------------------------------------------
@@ -407,7 +416,7 @@ class FaultRun(CheckedWorld):
     def move_keys(self, slot: int, source: FaultRunNode, target: FaultRunNode) -> None:
         """Move all keys of `slot` from `source` to `target`, as MIGRATE does."""
         there = contents(target.writes)[slot]
-        moved = sorted(contents(source.writes)[slot] - there)
+        moved = [value for value in source.values(slot) if value not in there]
         target.writes = target.writes + moved
         source.lost_slots.add(slot)
         source.drop_slots()

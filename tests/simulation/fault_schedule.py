@@ -9,11 +9,14 @@ from dataclasses import dataclass
 from tests.simulation.fault_counts import FaultRunCounts
 from tests.simulation.fault_nodes import new_random
 from tests.simulation.fault_run import FaultRun
-from tests.simulation.faults import DEFAULT_KINDS, KINDS, UNREALISTIC_KINDS
+from tests.simulation.faults import DEFAULT_KINDS, KINDS, SYNC_KINDS, UNREALISTIC_KINDS
+from tests.simulation.sync_run import SyncFaultRun
 from tests.simulation.world import CheckedWorld
 
 SHAPES = {"3x2": (6, 1), "3x3": (9, 2), "5x1": (5, 0)}
 """Shape name (primaries x copies) -> the number of nodes, and of replicas per primary."""
+SYNC_SHAPES = {"sync-3x2": (6, 1), "sync-3x3": (9, 2), "sync-5x2": (10, 1)}
+"""The same for runs in synchronous mode."""
 SETTLE_MS = 4000
 LASTS_MS = (20_000, 90_000)
 GAPS_MS = (50, 300, 1000, 2000, 4000, 8000)
@@ -33,26 +36,31 @@ class FaultRunOutcome:
     @property
     def rerun_command(self) -> str:
         """The shell command that reproduces this run."""
-        kinds = "" if self.kinds == DEFAULT_KINDS else f" --faults {','.join(self.kinds)}"
+        kinds = (
+            ""
+            if self.kinds == (SYNC_KINDS if self.shape in SYNC_SHAPES else DEFAULT_KINDS)
+            else f" --faults {','.join(self.kinds)}"
+        )
         return f"python -m tests.simulation --from {self.seed} --seeds 1 --shape {self.shape}{kinds}"
 
 
-def default_shape(seed: int) -> str:
+def default_shape(seed: int, *, sync: bool = False) -> str:
     """Return the cluster shape that `seed` uses unless another is requested."""
-    return list(SHAPES)[seed % len(SHAPES)]
+    shapes = list(SYNC_SHAPES if sync else SHAPES)
+    return shapes[seed % len(shapes)]
 
 
 def run(seed: int, shape: str = "", kinds: Sequence[str] = DEFAULT_KINDS) -> FaultRunOutcome:
     """Execute the fault run for `seed` with the given `kinds` of fault, until it ends or an invariant is violated."""
     shape = shape or default_shape(seed)
     random = new_random(seed, "faults")
-    fault_run = FaultRun(seed, lenient=bool(UNREALISTIC_KINDS & set(kinds)))
+    fault_run = (SyncFaultRun if shape in SYNC_SHAPES else FaultRun)(seed, lenient=bool(UNREALISTIC_KINDS & set(kinds)))
     CheckedWorld.instances.remove(fault_run)
     if random.random() < 0.5:
-        fault_run.settings = {"require_full_coverage": False}
+        fault_run.settings["require_full_coverage"] = False
     outcome = FaultRunOutcome(seed, shape, tuple(kinds), fault_run.counts, 0)
     try:
-        fault_run.start_planned_cluster(*SHAPES[shape])
+        fault_run.start_planned_cluster(*(SHAPES | SYNC_SHAPES)[shape])
         fault_run.run_until(fault_run.has_converged, 2000, "agreement from the plan")
         fault_run.run(SETTLE_MS)
         fault_run.begin_writing()

@@ -181,6 +181,8 @@ def join(fault_run: FaultRun, random: Random) -> None:
     if not replicas:
         return
     host = random.choice(replicas)
+    if fault_run.is_last_copy(host):
+        return
     heads = [
         first
         for first in _list_running_hosts(fault_run)
@@ -454,3 +456,5 @@ KINDS: dict[str, Fault] = {
 UNREALISTIC_KINDS = frozenset(("lossy",))
 """Faults beyond what the protocol is designed to tolerate. They run only on request, and with fewer checks."""
 DEFAULT_KINDS = tuple(kind for kind in KINDS if kind not in UNREALISTIC_KINDS)
+SYNC_KINDS = tuple(kind for kind in DEFAULT_KINDS if kind not in ("blank", "reshard"))
+"""The faults of synchronous runs. The promise does not cover a lost nodes.conf, or an interrupted key-by-key migration."""

@@ -255,7 +255,7 @@ class MigrationHost:
                 self._epochs[job.name], effects = orders.reserve_epoch(now_ms)
                 self._apply_cluster_effects(effects)
             case JobAction.SYNC_REPLICAS:
-                self._confirm(job, now_ms, self.node.incarnation)
+                self._confirm(job, self.node.incarnation)
             case JobAction.TAKE_SLOTS:
                 self._polled_ms.pop(job.name, None)
                 self._apply_cluster_effects(orders.take_slots(job.grant, self._epochs[job.name], now_ms))
@@ -289,14 +289,14 @@ class MigrationHost:
         else:
             self.step(job, migration.BacklogDrained())
 
-    def _confirm(self, job: ExportJob | ImportJob, since_ms: int, incarnation: int) -> None:
-        """Notify `job` once the replicas have the data, or the wait for them has timed out."""
-        if not self.node.running or self.node.incarnation != incarnation:
+    def _confirm(self, job: ExportJob | ImportJob, incarnation: int) -> None:
+        """Notify `job` once the replicas have the data, unless it ends first."""
+        if not self.node.running or self.node.incarnation != incarnation or not job.in_progress:
             return
-        if self.is_replicated() or self.node.now_ms - since_ms >= migration.REPLICA_SYNC_TIMEOUT_MS:
+        if self.is_up and self.is_replicated():
             self.step(job, migration.ReplicasSynced())
         else:
-            self.world.clock.call_later(10, lambda: self._confirm(job, since_ms, incarnation))
+            self.world.clock.call_later(10, lambda: self._confirm(job, incarnation))
 
     # Querying the target ----------------------------------------------------------------------------------------------
 

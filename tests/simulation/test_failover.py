@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from hashslot.cluster import voting
 from hashslot.cluster.elections import QUICK_ATTEMPTS, attempt_timeout_ms
 from hashslot.cluster.events import Tick
+from hashslot.cluster.failover_state import DataOrigin
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.manual_failover import FailoverMode
 from hashslot.cluster.operations import SetSlotRequest, SlotAction
@@ -440,8 +441,7 @@ def test_replica_with_an_old_file_does_not_replace_a_primary_that_has_its_data()
 
 
 @pytest.mark.parametrize("factor", [10, 0])
-def test_replica_with_an_old_file_is_promoted_only_within_the_validity_factor(factor: int) -> None:
-    """`cluster-replica-validity-factor` counts from when the file was written, not from when it was loaded."""
+def test_replica_with_an_old_file_is_promoted_only_if_the_validity_factor_is_zero(factor: int) -> None:
     world, nodes = start_synced_cluster(2993, replica_validity_factor=factor, repl_ping_replica_period_s=1)
     primary = nodes[0]
     slot, replica = own_slot(primary), replicas_of(nodes, primary)[0]
@@ -453,7 +453,52 @@ def test_replica_with_an_old_file_is_promoted_only_within_the_validity_factor(fa
     world.run(5 * T)
     assert bool(replica.cluster.served_slots[slot]) is (factor == 0)
     if factor:
-        assert any("Disconnected from master for longer than allowed" in line for line in replica.logs)
+        assert any(f"has not synced with its primary {primary.id}" in line for line in replica.logs)
+
+
+def restart_stale_node_while_the_owner_is_down(seed, stale_role):
+    """Kill one node of a shard, write to the other and kill it too, then restart the first from its file."""
+    world, nodes = start_synced_cluster(seed)
+    slot, replica = own_slot(nodes[0]), replicas_of(nodes, nodes[0])[0]
+    stale, owner = (replica, nodes[0]) if stale_role == "replica" else (nodes[0], replica)
+    stale.durable = owner.durable = True
+    stale.kill()
+    wait_for_owner(world, slot, [owner], 3 * T)
+    world.run(T)
+    assert owner.write(slot, 999)
+    owner.kill()
+    stale.start()
+    world.run(5 * T)
+    assert not stale.cluster.served_slots[slot]
+    return world, slot, stale, owner
+
+
+@pytest.mark.parametrize("stale_role", ["replica", "former primary"])
+def test_shard_waits_for_its_owner_instead_of_electing_a_node_with_an_outdated_file(stale_role):
+    world, slot, stale, owner = restart_stale_node_while_the_owner_is_down(2994, stale_role)
+    owner.start()
+    wait_for_owner(world, slot, [owner], 5 * T)
+    world.run_until(lambda: stale.writes == [*WRITES, 999], 3 * T)
+
+    owner.kill()
+    assert wait_for_owner(world, slot, [stale], 3 * T)[0].writes[-1] == 999, "it is electable once it has synced"
+
+
+@pytest.mark.parametrize("stale_role", ["replica", "former primary"])
+def test_node_with_an_outdated_file_takes_over_if_the_owner_returns_empty(stale_role):
+    world, slot, stale, owner = restart_stale_node_while_the_owner_is_down(2996, stale_role)
+    owner.durable = False
+    owner.start()
+    assert wait_for_owner(world, slot, [owner, stale], 5 * T)[0] is stale
+    world.run_until(lambda: owner.writes == list(WRITES), 3 * T)
+
+
+@pytest.mark.parametrize("stale_role", ["replica", "former primary"])
+def test_operator_can_force_a_node_with_an_outdated_file_to_take_over(stale_role):
+    world, slot, stale, _ = restart_stale_node_while_the_owner_is_down(2995, stale_role)
+    assert any("run CLUSTER FAILOVER FORCE" in line for line in stale.logs)
+    stale.apply_effects(stale.cluster.operations.failover(FailoverMode.FORCE, stale.now_ms))
+    assert wait_for_owner(world, slot, [stale], T)[0].writes == list(WRITES)
 
 
 def test_replica_with_a_file_of_another_shard_requests_no_failover() -> None:
@@ -465,9 +510,9 @@ def test_replica_with_a_file_of_another_shard_requests_no_failover() -> None:
     replica.durable, replica.file_shard = True, nodes[1].cluster.shard_name
     replica.start()
     primary.start()
-    assert not replica.cluster.recovery.loaded_from_file
+    assert replica.cluster.history.origin is DataOrigin.FOREIGN
     world.run(1400)
-    assert not primary.cluster.served_slots[slot] and replica.cluster.recovery.failover_requested_ms is None
+    assert not primary.cluster.served_slots[slot] and not replica.cluster.challenge.is_open
 
 
 def test_best_replica_replaces_a_primary_that_restarts_empty() -> None:

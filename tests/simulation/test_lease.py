@@ -6,7 +6,7 @@ clock.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 import pytest
 
@@ -14,12 +14,30 @@ from hashslot.cluster import events, write_confirmation
 from hashslot.gossip.messages import MessageType
 from hashslot.node.engine.gate import GuardVerdict, LeaseGuard
 from hashslot.simulation.network import NetworkFaults
-from hashslot.simulation.nodes import HeldWriteReplies, SimNode
+from hashslot.simulation.nodes import SimNode
 from tests.simulation.test_failover import own_slot, replicas_of
 from tests.simulation.world import CheckedWorld
 
 T = 2000
 BAR_MS = 100
+
+
+class HeldWriteReplies:
+    """Replies to writes that are withheld until the writes are confirmed. Stands in for a connection waiting at the gate."""
+
+    def __init__(self, answer: Callable[[int, bool], None]) -> None:
+        """Start an empty list of simulated client writes whose replies are withheld until write confirmation.
+
+        On release, `answer` is called for each with the write's ID and whether it was confirmed.
+        """
+        self.values: list[int] = []
+        self._answer = answer
+
+    def on_released(self, confirmed: bool) -> None:
+        """Answer all withheld client writes: with OK if `confirmed`, otherwise by closing the connection."""
+        values, self.values = self.values, []
+        for value in values:
+            self._answer(value, confirmed)
 
 
 class GuardedWriter:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import pytest
 
+from hashslot.cluster.failover_state import DataOrigin
 from hashslot.simulation.nodes import SimNode
 from tests.simulation.world import CheckedWorld
 
@@ -43,7 +44,7 @@ def test_replica_that_has_just_joined_a_shard_is_not_elected(seed: int, kind: st
     guest.full_sync_ms = 60_000
     guest.apply_effects(guest.cluster.operations.replicate(primary.id, True, world.now_ms))
     if kind != "ours":
-        guest.cluster.has_foreign_data, guest.cluster.shared_history_end = False, None
+        guest.cluster.history.origin, guest.cluster.history.shared_end = DataOrigin.LIVE, None
     world.run(T // 2)
     assert primary.write(slot_of(primary), 10)
     world.run(200)
@@ -65,7 +66,7 @@ def test_replica_that_follows_its_primary_to_another_shard_is_not_elected_there(
     world.run(500)
     assert taken.cluster.advertised_offset == 0 and taken.writes
     assert {member.offset for member in replica.cluster.members.values() if member.id in (mover.id, taken.id)} == {0}
-    assert taken.cluster.has_foreign_data
+    assert taken.cluster.history.origin is DataOrigin.FOREIGN
 
 
 def test_unsynced_replica_is_not_elected_even_alone_or_after_a_restart() -> None:

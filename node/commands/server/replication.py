@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 
+from hashslot.cluster import restarts
 from hashslot.node.commands.context import Context
 from hashslot.node.engine.errors import NOT_AN_INTEGER, SYNTAX, CommandError
 from hashslot.node.engine.registry import Args, CommandGroup, Flag
@@ -153,7 +154,9 @@ def _accept_psync_failover(ctx: Context, replid: bytes) -> None:
 
 
 def _check_sync_allowed(ctx: Context) -> None:
-    """Reject a SYNC or PSYNC with NOMASTERLINK if this node is failing over, or is a replica whose primary link is down."""
+    """Reject a SYNC or PSYNC with NOMASTERLINK if this node is failing over, or its data may be incomplete or stale."""
+    if ctx.node.cluster is not None and restarts.refuses_replicas(ctx.node.cluster):
+        raise CommandError("NOMASTERLINK Can't SYNC while this node may lack acknowledged writes")
     if ctx.node.replication.failover.state != failover.NONE and not ctx.client.is_replica:
         raise CommandError("NOMASTERLINK Can't SYNC while failing over")
     replica_side = ctx.node.replication.replica_side
@@ -180,10 +183,13 @@ def replconf(ctx: Context, args: Args) -> Reply:
         option, value = args[index].lower(), args[index + 1]
         if option == b"ack":
             if ctx.client.is_replica and (offset := parse_int(value)) is not None:
-                on_disk = (
-                    parse_int(args[index + 3]) if len(args) > index + 3 and args[index + 2].lower() == b"fack" else None
+                extras = {
+                    name.lower(): parse_int(text)
+                    for name, text in zip(args[index + 2 :: 2], args[index + 3 :: 2], strict=True)
+                }
+                ctx.node.replication.primary_side.on_ack(
+                    ctx.client, offset, extras.get(b"fack"), max(0, extras.get(b"sync") or 0)
                 )
-                ctx.node.replication.primary_side.on_ack(ctx.client, offset, on_disk)
             return NO_REPLY
         if option == b"getack":
             if ctx.node.replication.replica_side is not None:

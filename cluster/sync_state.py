@@ -1,0 +1,186 @@
+"""A node's state in synchronous replication, and the questions that other rules ask of it.
+
+`sync_epochs.py` decides which primary may acknowledge writes, and `in_sync_set.py` which replicas it waits for.
+
+A *sync epoch* is a version of a shard's in-sync set. It is one integer that orders by a counter, then by a tag of the node
+that took it, so no two nodes take the same one. Its lowest bit says whether the shard is synchronous in that epoch.
+"""
+
+from __future__ import annotations
+
+from enum import Enum
+from typing import TYPE_CHECKING
+
+from msgspec import Struct, field
+
+from hashslot.cluster.transitions import checked_transition
+from hashslot.gossip.ids import NodeId
+from hashslot.gossip.members import Member
+from hashslot.gossip.sync_status import ShardRecord, SyncStage, SyncStatus
+
+if TYPE_CHECKING:
+    from hashslot.cluster.core import ClusterCore
+
+NO_STORAGE = ""
+"""A restart would not load all of this node's data."""
+INCOMPLETE_STORAGE = "incomplete"
+"""A full sync has replaced this node's data, and its AOF does not have the new data yet."""
+MAX_OFFSET = 2**63 - 1
+
+_TAG_DIGITS = 8
+_COUNTER_SHIFT = 4 * _TAG_DIGITS + 1
+_STAGE_TRANSITIONS = {
+    SyncStage.OFF: (SyncStage.PENDING, SyncStage.ACTIVE, SyncStage.FENCED),
+    SyncStage.PENDING: (SyncStage.OFF, SyncStage.ACTIVE, SyncStage.FENCED),
+    SyncStage.ACTIVE: (SyncStage.OFF, SyncStage.PENDING, SyncStage.FENCED),
+    SyncStage.FENCED: (SyncStage.OFF, SyncStage.PENDING),
+}
+
+
+def next_sync_epoch(above: int, node: NodeId, *, is_synchronous: bool) -> int:
+    """Return the sync epoch that `node` takes next, which is higher than `above`."""
+    return get_epoch_number(above) + 1 << _COUNTER_SHIFT | int(node[:_TAG_DIGITS], 16) << 1 | is_synchronous
+
+
+def get_epoch_number(epoch: int) -> int:
+    """Return the counter of the sync `epoch`, which is how logs and INFO show it."""
+    return epoch >> _COUNTER_SHIFT
+
+
+def is_synchronous_epoch(epoch: int) -> bool:
+    """Return whether a shard replicates synchronously in the sync `epoch`."""
+    return bool(epoch & 1)
+
+
+def was_taken_by(epoch: int, node: NodeId) -> bool:
+    """Return whether `node` is the primary of the sync `epoch`."""
+    return epoch % (1 << _COUNTER_SHIFT) >> 1 == int(node[:_TAG_DIGITS], 16)
+
+
+class RoundPhase(Enum):
+    """How far a primary is in taking a new sync epoch."""
+
+    IDLE = "idle"
+    ELECTION = "waiting for a majority to promise the epoch"
+    CONFIRMATION = "waiting for a majority to save the epoch"
+
+
+class Membership(Enum):
+    """The place of a replica in its primary's in-sync set. The primary waits for it in all three."""
+
+    JOINING = "joining"
+    """It has not been told that it is a member, so it cannot be elected."""
+    IN_SYNC = "in sync"
+    LEAVING = "leaving"
+    """It has stopped acknowledging, and can be elected until a majority has confirmed a later sync epoch."""
+
+
+class CountedReplica(Struct):
+    """A replica that its primary waits for."""
+
+    link: int
+    acked: int
+    """The offset that it has acknowledged on `link`. Invariant: at least the committed offset, unless it is JOINING."""
+    membership: Membership = Membership.JOINING
+    epoch: int = 0
+    """The last sync epoch in which it was named as a member."""
+    stalled_ms: int = 0
+    """How long it has been behind without making progress."""
+
+
+class SyncState(Struct):
+    """A node's state in synchronous replication. The fields up to `storage` are in nodes.conf."""
+
+    records: dict[str, ShardRecord] = field(default_factory=dict)
+    """By shard, what this node has promised and accepted. Invariant: neither epoch of a record ever decreases."""
+    held: int = 0
+    """Invariant: this node has every write that its shard acknowledged in sync epochs up to this one. 0 claims nothing."""
+    won: int = 0
+    """The last sync epoch that this node won."""
+    is_established: bool = False
+    """This node is a voter, and `records` has all that its predecessors answered, so it answers for its shard alone."""
+    storage: str = NO_STORAGE
+    """Where the data is stored. After a restart, `held` stays valid only if the data is loaded from there."""
+    is_in_use: bool = False
+    """Some node of the cluster uses synchronous replication. Until then, this node sends no sync status."""
+    is_loaded: bool = True
+    """False from a restart until the data is loaded and `held` has been checked against `storage`."""
+    stage: SyncStage = SyncStage.OFF
+    is_forced: bool = False
+    """An operator has made this node the primary, whatever its data."""
+    confirmed: int = 0
+    """The last sync epoch that a majority confirmed since this node became a primary. Invariant: at most `won`."""
+    phase: RoundPhase = RoundPhase.IDLE
+    asked: int = 0
+    """The sync epoch of the open round. Invariant: 0 exactly if `phase` is IDLE."""
+    answers: dict[NodeId, SyncStatus] = field(default_factory=dict)
+    """The statuses that agree with the current phase."""
+    retry_ms: int = 0
+    """No round starts before this time."""
+    counted: dict[NodeId, CountedReplica] = field(default_factory=dict)
+    """On a primary. Invariant: it includes every replica that could be elected in the sync epoch `confirmed` or later."""
+    acks: dict[int, int] = field(default_factory=dict)
+    """On a primary: the offset acknowledged on each open link."""
+    committed: int = 0
+    """The offset that the whole in-sync set has, as far as this node knows. A primary without one does not update it."""
+    ticked_offset: int = 0
+    """On a primary: the end of the stream at the last tick."""
+    has_stream: bool = False
+    """On a replica: its data is a prefix of the stream on its latest link."""
+    link: int = 0
+    """On a replica: a random name for that link, which ties its acknowledgements and its membership to the data. Or 0."""
+    must_announce: bool = False
+    """The status has changed in this step, so the other nodes must be sent it."""
+    warned_of_foreign_voters: bool = False
+
+    def enter_stage(self, stage: SyncStage) -> None:
+        """Change to `stage`, and have that announced."""
+        self.must_announce |= stage is not self.stage
+        self.stage = checked_transition(_STAGE_TRANSITIONS, self.stage, stage)
+
+    def get_record(self, shard: str) -> ShardRecord:
+        """Return this node's record of `shard`, which is empty if it has none."""
+        return self.records.get(shard) or ShardRecord(shard)
+
+    def close_round(self) -> None:
+        """End the open round, if any."""
+        self.must_announce |= self.phase is not RoundPhase.IDLE
+        self.phase, self.asked = RoundPhase.IDLE, 0
+        self.answers.clear()
+
+
+def is_wanted(core: ClusterCore) -> bool:
+    """Return whether this node's settings make it replicate synchronously when it is a primary."""
+    return core.settings.sync_eligible and core.settings.target_sync_replicas != 0
+
+
+def is_foreign(member: Member) -> bool:
+    """Return whether `member` is known to be a Redis or Valkey node, or a hashslot node without these rules."""
+    return member.verified_header is not None and not member.is_hashslot
+
+
+def get_required_epoch(core: ClusterCore, member: Member) -> int:
+    """Return the sync epoch that `member` must hold to lead its shard, or 0 if the shard is not known to be synchronous."""
+    if not core.sync.records or is_foreign(core.shard_primary(member)):
+        return 0
+    accepted = core.sync.get_record(core.get_shard_name(member)).accepted
+    return accepted if is_synchronous_epoch(accepted) else 0
+
+
+def is_in_sync(core: ClusterCore, member: Member) -> bool:
+    """Return whether `member` is known to have all acknowledged writes of its shard. Always true in the default mode."""
+    required = get_required_epoch(core, member)
+    if member is core.myself:
+        return not required or (core.sync.is_loaded and core.sync.held >= required)
+    return not required or (member.sync is not None and member.sync.held >= required)
+
+
+def is_deposed(core: ClusterCore, member: Member) -> bool:
+    """Return whether the primary `member` is outside its shard's in-sync set, so that its claims to slots do not count."""
+    required, status = get_required_epoch(core, member), member.sync
+    return status is not None and not status.is_forced and status.held < required and not was_taken_by(required, member.id)
+
+
+def list_foreign_voters(core: ClusterCore) -> list[Member]:
+    """Return the voters that do not follow the rules of synchronous replication, and so void its promise."""
+    return [core.members[node] for node in core.slotmap.owners() if is_foreign(core.members[node])]

@@ -1,0 +1,94 @@
+"""What a hashslot node tells other hashslot nodes about synchronous replication: a ping extension, and its encoding.
+
+`cluster/sync_epochs.py` has the rules. A status describes its sender's whole state, so a lost or repeated one is harmless.
+"""
+
+from __future__ import annotations
+
+from enum import IntEnum
+from typing import Annotated
+
+from msgspec import DecodeError, Meta, Struct, msgpack
+
+from hashslot.gossip.fields import CodecError
+from hashslot.gossip.ids import is_id
+
+_Number = Annotated[int, Meta(ge=0, le=2**63 - 1)]
+_LENGTH_BYTES = 4
+
+
+class SyncStage(IntEnum):
+    """Whether a primary may acknowledge writes, as far as synchronous replication is concerned. A replica is OFF."""
+
+    OFF = 0
+    """It replicates asynchronously."""
+    PENDING = 1
+    """No majority has confirmed it since it started or was promoted. It serves no client and no replica."""
+    ACTIVE = 2
+    """It is confirmed, and its replies wait for its in-sync set."""
+    FENCED = 3
+    """It may lack acknowledged writes. It serves no client and no replica, and waits to be replaced."""
+
+
+class ShardRecord(Struct, frozen=True, array_like=True):
+    """What one node has saved about the sync epochs of a shard. Invariant: `accepted` <= `promised`."""
+
+    shard: str
+    accepted: _Number = 0
+    """The highest sync epoch that it knows to have been won."""
+    promised: _Number = 0
+    """It confirms no lower sync epoch than this."""
+
+
+class SyncStatus(Struct, frozen=True, array_like=True):
+    """A node's state in synchronous replication. `cluster/sync_state.py` describes the fields."""
+
+    shard: str
+    stage: SyncStage = SyncStage.OFF
+    is_eligible: bool = False
+    is_established: bool = False
+    is_forced: bool = False
+    held: _Number = 0
+    won: _Number = 0
+    asked: _Number = 0
+    """The sync epoch that it is trying to win, or 0."""
+    wants_records: bool = False
+    """It is waiting for a majority, and needs the receiver's `records`."""
+    link: _Number = 0
+    members: tuple[tuple[str, _Number], ...] = ()
+    """On a primary: the node ID and link of each replica in its in-sync set."""
+    links: tuple[_Number, ...] = ()
+    """On a primary: the links of all its replicas, to which `committed` applies."""
+    committed: _Number = 0
+    records: tuple[ShardRecord, ...] = ()
+
+    def differs_from(self, other: SyncStatus | None) -> bool:
+        """Return whether this status has news that the receiver must act on, compared with the `other` one."""
+        return other is None or self._summarize() != other._summarize()
+
+    def _summarize(self) -> tuple[object, ...]:
+        """Return the fields that change only with the sender's role in the protocol, and not with each write."""
+        flags = self.is_eligible, self.is_established, self.is_forced, self.wants_records
+        return self.shard, self.stage, flags, self.held, self.won, self.asked, self.link, self.members
+
+
+def encode_sync_status(status: SyncStatus) -> bytes:
+    """Encode `status` as MessagePack after its length, because an extension is padded."""
+    packed = msgpack.encode(status)
+    return len(packed).to_bytes(_LENGTH_BYTES, "big") + packed
+
+
+def decode_sync_status(data: bytes) -> SyncStatus:
+    """Decode the result of `encode_sync_status`, which may be followed by padding.
+
+    Raises: CodecError if it is malformed.
+    """
+    end = _LENGTH_BYTES + int.from_bytes(data[:_LENGTH_BYTES], "big")
+    try:
+        status = msgpack.decode(data[_LENGTH_BYTES:end], type=SyncStatus)
+    except (DecodeError, UnicodeError, RecursionError) as error:
+        raise CodecError(f"an invalid sync status: {error}") from None
+    names = status.shard, *(node for node, _ in status.members), *(record.shard for record in status.records)
+    if not all(map(is_id, names)):
+        raise CodecError("a sync status with an invalid ID")
+    return status

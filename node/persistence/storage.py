@@ -1,0 +1,36 @@
+"""Names for where a node's data is stored, from which a restarted node learns whether it has lost any. Performs I/O.
+
+A cluster node saves the name in nodes.conf. An AOF that is written but not fsynced survives the end of the process and
+not that of the operating system, so its name includes the identity of the current boot.
+"""
+
+from __future__ import annotations
+
+import time
+from functools import cache
+from pathlib import Path
+
+FSYNCED_AOF = "aof-fsynced"
+"""Everything that the node has acknowledged is in the AOF, and fsynced."""
+
+_BOOT_ID_PATH = Path("/proc/sys/kernel/random/boot_id")
+_BOOT_TIME_STEP_S = 10
+
+
+@cache
+def get_written_aof_storage() -> str:
+    """Return the name of an AOF that has everything that the node has acknowledged, unless the machine restarts.
+
+    Outside Linux, the time of the boot stands for its identity. If the wall clock is changed, it may look like another
+    boot, which errs on the safe side.
+    """
+    try:
+        boot = _BOOT_ID_PATH.read_text(encoding="ascii").strip()
+    except OSError:
+        boot = str(int(time.time() - time.monotonic()) // _BOOT_TIME_STEP_S)
+    return f"aof-{boot}"
+
+
+def get_rdb_storage(offset: int) -> str:
+    """Return the name of an RDB file that was saved at shutdown, at the replication `offset`."""
+    return f"rdb-{offset}"

@@ -1,0 +1,43 @@
+"""Set a node's files aside before a full sync replaces writes that no other node may have. Performs I/O: files.
+
+The copy is a directory of hard links, so it costs no time. Only the latest copy is kept.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import shutil
+from pathlib import Path
+
+from hashslot.node.settings.config import Config
+
+log = logging.getLogger("hashslot")
+
+DIRECTORY_NAME = "discarded"
+
+
+def set_files_aside(config: Config, offset: int) -> None:
+    """Warn that the data up to the replication `offset` is about to be discarded, and keep its AOF and RDB files."""
+    directory = Path(config.dir)
+    copy, unfinished = directory / DIRECTORY_NAME, directory / f"{DIRECTORY_NAME}.tmp"
+    aof_files = sorted((directory / config.appenddirname).glob(f"{config.appendfilename}.*"))
+    files = [path for path in (directory / config.dbfilename, *aof_files) if path.is_file()]
+    outcome = "It has no files to keep."
+    try:
+        if files:
+            shutil.rmtree(unfinished, ignore_errors=True)
+            for path in files:
+                link = unfinished / path.relative_to(directory)
+                link.parent.mkdir(parents=True, exist_ok=True)
+                os.link(path, link)
+            shutil.rmtree(copy, ignore_errors=True)
+            unfinished.rename(copy)
+            outcome = f"Its files are kept in {copy.absolute()}: start a standalone node on a copy of that to read them."
+    except OSError as error:
+        outcome = f"Its files cannot be kept in {copy.absolute()}: {error.strerror}."
+    log.warning(
+        "A full sync will replace this node's data (offset %d), which may have writes that its primary lacks. %s",
+        offset,
+        outcome,
+    )

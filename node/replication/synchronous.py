@@ -1,0 +1,167 @@
+"""Connect synchronous replication (`cluster/in_sync_set.py`) to a node's replication links, replies and files.
+
+A replica acknowledges each batch of the stream unasked, as `REPLCONF ACK <offset> SYNC <link>`. With an AOF, it
+acknowledges only what the file has. The primary passes those offsets to the cluster state machine, and lets replies
+reveal data up to the committed offset.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from hashslot.cluster import in_sync_set, sync_state
+from hashslot.cluster.events import Effect
+from hashslot.cluster.machine import ClusterMachine
+from hashslot.gossip.cron import TICK_MS
+from hashslot.gossip.sync_status import SyncStage
+
+if TYPE_CHECKING:
+    from hashslot.node.replication.connected_replica import ConnectedReplica
+    from hashslot.node.replication.interfaces import Node
+    from hashslot.node.replication.state import Replication
+
+HOLD_TIMEOUTS = 2
+"""Held replies become UNCOMMITTED errors after this many node timeouts without a commit."""
+
+
+class SynchronousReplication:
+    """The data path of synchronous replication on a cluster node.
+
+    Attributes:
+        has_too_few_replicas: Writes must be refused because of `min-sync-replicas`.
+        link: On a replica of a synchronous shard, the name with which it acknowledges. Otherwise 0.
+    """
+
+    def __init__(self, node: Node, replication: Replication, cluster: ClusterMachine) -> None:
+        """Attach to the `replication` state and the `cluster` state machine of `node`."""
+        self._node, self._replication, self._cluster = node, replication, cluster
+        self._held = replication.held_replies
+        self.has_too_few_replicas = False
+        self.link = 0
+        self._storage: str | None = None
+        """The storage that the state machine was last given. None until the data is loaded."""
+        self._is_request_scheduled = False
+
+    def refresh(self) -> None:
+        """Bring held replies, write refusals and acknowledgements up to date after a step of the state machine."""
+        cluster, held = self._cluster, self._held
+        if not cluster.sync.is_in_use:
+            return
+        is_synchronous, too_few = in_sync_set.is_synchronous(cluster), in_sync_set.has_too_few_replicas(cluster)
+        can_commit = not is_synchronous or in_sync_set.can_commit(cluster, self._node.io.monotonic_ms())
+        if not can_commit or (too_few and not self.has_too_few_replicas):
+            held.drop_all()
+        if too_few != self.has_too_few_replicas:
+            self.has_too_few_replicas = too_few
+            self._replication.primary_side.refresh()
+        committed = in_sync_set.get_committed_offset(cluster) if can_commit or cluster.myself.is_replica else 0
+        held.set_committed(committed if is_synchronous else None)
+        held.on_wait = self._schedule_commit_request if is_synchronous and cluster.myself.is_replica else None
+        if held and held.on_wait is not None:
+            held.on_wait()
+        link, self.link = self.link, cluster.sync.link if is_synchronous else 0
+        if self.link != link and self._replication.replica_side is not None:
+            self._replication.replica_side.send_ack()
+
+    def tick(self) -> None:
+        """Give up on replies that have waited for too long. Called ten times a second."""
+        self._held.tick(HOLD_TIMEOUTS * self._cluster.settings.node_timeout_ms // TICK_MS)
+
+    def _step(self, transition: Callable[[int], Sequence[Effect]]) -> None:
+        """Call `transition(now_ms)`, a method of the cluster state machine, and apply its effects.
+
+        Raises: OSError if nodes.conf cannot be written. The node is then shutting down.
+        """
+        self._cluster.stream_end = self._replication.offset
+        self._node.io.apply_effects(transition(self._node.io.monotonic_ms()))
+
+    # The primary ------------------------------------------------------------------------------------------------------
+
+    def on_ack(self, replica: ConnectedReplica, link: int) -> None:
+        """Commit what `replica`, which calls its connection `link`, has just acknowledged, if all the others have too."""
+        cluster = self._cluster
+        if replica.sync_link not in (0, link):
+            self.on_replica_closed(replica)
+        replica.sync_link = link
+        if in_sync_set.on_ack(cluster, link, replica.acked_offset):
+            with suppress(OSError):
+                self._step(cluster.on_sync_link_changed)
+        elif cluster.sync.stage is SyncStage.ACTIVE and cluster.ok:
+            self._held.set_committed(in_sync_set.get_committed_offset(cluster))
+        elif self._held:
+            self.refresh()
+
+    def on_replica_closed(self, replica: ConnectedReplica) -> None:
+        """Start removing `replica`, whose connection has closed, from the in-sync set."""
+        if self._cluster.sync.acks.pop(replica.sync_link, None) is not None and not self._node.shutdown.is_exiting:
+            self._node.io.call_soon(self._update_members)
+
+    def _update_members(self) -> None:
+        """Have the state machine review the in-sync set."""
+        with suppress(OSError):
+            self._step(self._cluster.on_sync_link_changed)
+
+    # The replica ------------------------------------------------------------------------------------------------------
+
+    def accept_sync(self, *, is_full: bool) -> bool:
+        """Return whether this replica may take the sync that its primary offers. If so, save what that invalidates."""
+        if not in_sync_set.may_sync_from_primary(self._cluster):
+            return False
+        try:
+            self._step(lambda now_ms: self._cluster.on_sync_accepted(now_ms, is_full=is_full))
+        except OSError:
+            return False
+        return True
+
+    def _schedule_commit_request(self) -> None:
+        """Arrange to ask the primary for the committed offset, for which a read on this replica is waiting."""
+        if not self._is_request_scheduled:
+            self._is_request_scheduled = True
+            self._node.io.call_later(1, self._request_commit)
+
+    def _request_commit(self) -> None:
+        """Ask the primary for the committed offset, if reads are still waiting."""
+        self._is_request_scheduled = False
+        if self._held:
+            with suppress(OSError):
+                self._step(self._cluster.request_committed_offset)
+
+    # Storage ----------------------------------------------------------------------------------------------------------
+
+    def on_loading_done(self, sources: Collection[str], storage: str) -> None:
+        """Record from which `sources` the data was loaded at startup, and in which `storage` it is kept from now on."""
+        self._cluster.on_loading_done(sources)
+        self._storage = storage
+        with suppress(OSError):
+            self._step(lambda now_ms: self._cluster.set_storage(storage, now_ms))
+
+    def set_storage(self, storage: str) -> None:
+        """Record in nodes.conf, if a restart needs to know, that the data is now kept in `storage`."""
+        if self._storage not in (None, storage):
+            self._storage = storage
+            with suppress(OSError):
+                self._step(lambda now_ms: self._cluster.set_storage(storage, now_ms))
+
+    # Reporting --------------------------------------------------------------------------------------------------------
+
+    def info(self) -> dict[str, str | int]:
+        """Return the fields of INFO replication about synchronous replication. There are none unless the node uses it."""
+        cluster = self._cluster
+        if not cluster.settings.sync_eligible and not in_sync_set.is_synchronous(cluster):
+            return {}
+        members = in_sync_set.list_in_sync_replicas(cluster, cluster.shard_primary(cluster.myself))
+        if cluster.myself.is_primary:
+            state = cluster.sync.stage.name.lower()
+        else:
+            state = "off" if members is None else "in-sync" if cluster.myself.id in members else "catching-up"
+        warnings = ["foreign-voters"] if sync_state.list_foreign_voters(cluster) else []
+        return {
+            "sync_state": state,
+            "sync_epoch": sync_state.get_epoch_number(cluster.sync.held),
+            "sync_committed_offset": min(in_sync_set.get_committed_offset(cluster), self._replication.offset),
+            "sync_replicas": len(members or ()),
+            "sync_replica_ids": " ".join(members or ()),
+            "sync_warnings": " ".join(warnings + ["one-copy"] * (members == ())),
+        }
