@@ -309,7 +309,7 @@ def test_flush_copies_nothing_and_old_data_is_freed_incrementally() -> None:
 def test_value_deleted_while_being_written_is_not_retained(kind: type) -> None:
     """A value is freed incrementally only if nothing else refers to it."""
     value = next(one for one in values() if type(one) is kind)
-    store = {Hash: "store", Set: "store", List: "blocks", ZSet: "_scores"}[kind]
+    store = {Hash: "store", Set: "store", List: "blocks", ZSet: "_table"}[kind]
     database = Database(0, False)
     database.store(b"big", value, None)
     freed: list[Any] = []
@@ -318,7 +318,7 @@ def test_value_deleted_while_being_written_is_not_retained(kind: type) -> None:
     assert not walk.finished
     KeyspaceMutator([database]).delete(0, b"big")
     held = getattr(value, store)
-    is_read = NATIVE and kind is Hash  # A native table is read in place, and passed to `free` at the end.
+    is_read = NATIVE and kind in (Hash, ZSet)  # A native table is read in place, and passed to `free` at the end.
     references = getrefcount(held)
     assert is_read or references == 3  # From the value, from `held`, and the argument.
     while not walk.finished:
