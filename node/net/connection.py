@@ -142,7 +142,7 @@ class Connection(asyncio.Protocol):
         self._held_replies.remove(self)
         self._node.replication.on_client_closed(self.client)
         self._node.remove_client(self.client)
-        self.client.send = _discard_output
+        self.client.detach()
         # Break the reference cycles, because the garbage collector may no longer see this connection (`collector.py`).
         self.client.close = self.client.disable_write_buffering = self.client.recheck_fast_path = lambda: None
         self._pending_requests.clear()
@@ -602,8 +602,3 @@ def _authenticate_tls_client(node: Node, client: Client, transport: Any) -> bool
         if names and not any(node.users.authenticate_by_certificate(client, name) for name in names):
             node.users.log_certificate_failure(client, names[-1])
     return client.authenticated
-
-
-def _discard_output(data: bytes) -> None:
-    """Discard `data`. Replaces `Client.send` once the connection is closed."""
-    return None
