@@ -143,8 +143,6 @@ class Connection(asyncio.Protocol):
         self._node.replication.on_client_closed(self.client)
         self._node.remove_client(self.client)
         self.client.detach()
-        # Break the reference cycles, because the garbage collector may no longer see this connection (`collector.py`).
-        self.client.close = self.client.disable_write_buffering = self.client.recheck_fast_path = lambda: None
         self._pending_requests.clear()
         self._ordered_replies.clear()
         self._delayed_output = self._delayed_output and []
