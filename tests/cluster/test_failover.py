@@ -82,6 +82,7 @@ def make_candidate(**settings: object) -> ClusterMachine:
     cluster = ClusterMachine.from_saved(state, replace(SETTINGS, **settings), Random(1), now_ms=NOW)  # type: ignore[arg-type]
     cluster.offset = 100
     cluster.replication_link = ReplicationLinkState(connected=False, last_io_ms=NOW)
+    cluster.history.origin = DataOrigin.LIVE
     for member in cluster.members.values():
         if member is not cluster.myself:
             member.link = BusLink(cluster.new_link_id(), False, NOW, member, opened=True)
