@@ -270,7 +270,7 @@ class List:
                 self.packed = None
                 self.blocks = [ListBlock(rest[::-1] + existing if head else existing + rest, self.size)]
                 return
-            packed = b"\0%b%b" % (value, packed) if head else b"%b%b\0" % (packed, value)
+            packed = b"".join((b"\0", value, packed) if head else (packed, value, b"\0"))
         self.packed = packed
 
     def pop(self, head: bool, limits: ListLimits) -> bytes:

@@ -265,7 +265,7 @@ class Set(RandomSampling):
         store = self.store
         if isinstance(store, bytes):
             if b"\0" not in member:
-                self.store = b"%b%b\0" % (store, member)
+                self.store = b"".join((store, member, b"\0"))
                 return
             store = self.store = dict.fromkeys(self.members())
         assert not isinstance(store, (bytes, array))
