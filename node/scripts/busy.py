@@ -1,12 +1,9 @@
 """Long-running scripts on a single-threaded node: they run in time slices while other clients get a BUSY error.
 
-Such a script runs on its own stack (a greenlet). Lua calls `BusyScript.poll` about once per millisecond. Once the
+Every script runs on its own stack (a greenlet). Lua calls `BusyScript.poll` a few times per millisecond. Once the
 script has run for `busy-reply-threshold`, `poll` switches to the event loop, and a loop callback switches back for the
 next slice. The node's background work is paused meanwhile (the BUSY slow-path flag, `NodeIO.call_later`), so the
 partial effects of a script are never visible.
-
-A script without loops or function definitions always terminates, so it runs directly on the caller's stack at no extra
-cost.
 """
 
 from __future__ import annotations
@@ -71,6 +68,8 @@ class BusyScript:
         self._started_ns = 0
         self._in_worker = False
         self._worker: greenlet | None = None
+        """The greenlet for scripts that Python starts. The native engine has its own."""
+        self._suspended_worker: greenlet | None = None
         self._kill_error: bytes | None = None
         self._slice_ends_ns = 0
         self._load_deadline_ns = 0
@@ -88,24 +87,43 @@ class BusyScript:
         """
         if self._in_worker:
             return work()  # A script inside a transaction: the whole transaction already runs in the worker.
-        node = self._node
-        threshold_ms = node.config.busy_reply_threshold
-        if not threshold_ms:
+        if not self._start_clock(0):
             return work()
         worker = self._worker or self._create_worker()
-        self._started_ns = node.io.ticks_ns()
-        self._slice_ends_ns = self._started_ns + threshold_ms * 1_000_000
-        self._in_worker = True
         result = worker.switch(work)
-        if result is not _SUSPENDED:
-            return self._finish(result)
+        return self.take_over(worker) if result is _SUSPENDED else self._finish(result)
+
+    def _start_clock(self, elapsed_ns: int) -> bool:
+        """Start timing a script that has already run for `elapsed_ns`. Return whether it may ever be suspended."""
+        threshold_ms = self._node.config.busy_reply_threshold
+        self._started_ns = self._node.io.ticks_ns() - elapsed_ns
+        self._slice_ends_ns = self._started_ns + threshold_ms * 1_000_000
+        self._in_worker = threshold_ms > 0
+        return self._in_worker
+
+    def begin_native(self, elapsed_ns: int) -> None:
+        """Supervise a script that has been running in the native engine's greenlet for `elapsed_ns`, until `end`."""
+        self._start_clock(elapsed_ns)
+
+    def end(self) -> None:
+        """Mark the script as ended."""
+        self._in_worker = False
+        self._kill_error = self._suspended_worker = None
+
+    def take_over(self, worker: greenlet) -> Deferred:
+        """Continue the script that has just been suspended in `worker` on the event loop, and return its reply."""
         log.warning(
             "Slow script detected: still in execution after %d milliseconds. You can try killing the script using the "
-            "%s KILL command.", threshold_ms, self.kind.value
+            "%s KILL command.", self._node.config.busy_reply_threshold, self.kind.value
         )  # fmt: skip
+        self._suspended_worker = worker
         self._suspend()
         self._reply = Deferred(blocks_client=True)
         return self._reply
+
+    def close(self) -> None:
+        """Drop the greenlet, which the garbage collector cannot free."""
+        self._worker = None
 
     def _create_worker(self) -> greenlet:
         """Create, store and return the reusable greenlet in which scripts run, so that a slow one can be suspended.
@@ -132,8 +150,7 @@ class BusyScript:
 
     def _finish(self, result: tuple[Reply, Exception | None]) -> Reply:
         """Mark the script as ended. `result` is (reply, exception): raise the exception if any, else return the reply."""
-        self._in_worker = False
-        self._kill_error = None
+        self.end()
         reply, error = result
         if error is not None:
             raise error
@@ -157,7 +174,7 @@ class BusyScript:
 
         If it ends, deliver its reply to the waiting client, and schedule the callbacks given to `call_after_script`.
         """
-        node, context, worker = self._node, self._node.context, self._worker
+        node, context, worker = self._node, self._node.context, self._suspended_worker
         assert worker is not None
         now_ms = context.now_ms  # The script keeps seeing the time at which it started.
         for name, value in zip(_CONTEXT_FIELDS, self._saved_context, strict=True):
@@ -194,7 +211,7 @@ class BusyScript:
     # Called from Lua --------------------------------------------------------------------------------------------------
 
     def poll(self) -> bytes | None:
-        """Yield to the event loop if the script's time slice is over. Lua calls this about once per millisecond.
+        """Yield to the event loop if the script's time slice is over. Lua calls this a few times per millisecond.
 
         Returns: None if the script may continue, otherwise the error with which it must end.
         """

@@ -77,7 +77,6 @@ class Debugger:
     Args:
         text: the script's source.
         call: the implementation of `redis.call`, for the `redis` command.
-        is_out_of_memory: returns whether Lua has exceeded its memory limit.
         refresh_clock: updates the node's time, which is frozen during a script but advances while the client is idle.
         ticks_ns: a monotonic clock.
         timeout_ns: how long the script may run without a stop before it is suspected of an infinite loop.
@@ -87,23 +86,20 @@ class Debugger:
         self,
         text: bytes,
         connection: DebuggerConnection,
-        call: Callable[..., Any],
-        is_out_of_memory: Callable[[], bool],
+        call: Callable[[Args], object],
         refresh_clock: Callable[[], object],
         ticks_ns: Callable[[], int],
         timeout_ns: int,
     ) -> None:
         """Create a debugger for the Lua script `text` that takes commands from `connection` and stops at the first line.
 
-        `call` implements `redis.call`, and `is_out_of_memory` checks Lua's memory limit. `refresh_clock` updates the
-        node's time after a stop. A script that runs for `timeout_ns` on the clock `ticks_ns` is stopped as a suspected
-        infinite loop.
+        `call` runs a command for the script. `refresh_clock` updates the node's time after a stop. A script that runs for
+        `timeout_ns` on the clock `ticks_ns` is stopped as a suspected infinite loop.
         """
         text = text.rstrip(b"\r\n")
         self._lines = text.split(b"\n") if text else []
         self._connection = connection
         self._call = call
-        self._is_out_of_memory = is_out_of_memory
         self._refresh_clock = refresh_clock
         self._ticks_ns = ticks_ns
         self._timeout_ns = timeout_ns
@@ -130,8 +126,6 @@ class Debugger:
         `trace` or `eval` and pass the result to `on_result`.
         """
         self._line = line
-        if self._is_out_of_memory():
-            return FAIL, b"not enough memory"
         reason = self._find_stop_reason()
         if not reason:
             return self._continue_script()
@@ -351,7 +345,7 @@ class Debugger:
     def _redis(self, args: Args) -> None:
         """Handle `redis <command>`: run a Redis command and print its reply."""
         self._stepping = True
-        self._call(*args[1:])
+        self._call(args[1:])
         self._stepping = False
 
     def _maxlen(self, args: Args) -> None:

@@ -1,34 +1,71 @@
 """The embedded Lua interpreter. Performs I/O: reads its own Lua source files, once.
 
 lupa provides Lua 5.1. `lua/sandbox.lua` builds the scripts' environment from functions and plain values only, because a
-script could reach every Python object through any one of them.
-
-Memory has two limits. When Lua allocates more than `MEMORY_MAX + MEMORY_RESERVE`, the allocation fails and so does the
-script. But if an allocation failed while Python passes a value to Lua, the process would abort. The lower limit
-prevents that: a script that holds more than `MEMORY_MAX` gets an error at its next `redis.call` or clock check.
+script could reach every Python object through any one of them. The libraries in that environment are C functions on the
+native engine (`engine/native/lua/`). On the Python engine, or if lupa does not export Lua's C API, they are the modules
+that `lua/libraries.lua` lists.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+import logging
+import os
+from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lupa import lua51
 
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.scripts.calls import MEMORY_MAX, OUT_OF_MEMORY
+from hashslot.node.engine.choice import NATIVE
+from hashslot.node.engine.registry import Args
+from hashslot.node.scripts import limits
+from hashslot.node.scripts.rewriting import prepare_source
 
-MEMORY_RESERVE = 1 << 30
-ARGS_ON_STACK = 1000
+if NATIVE or TYPE_CHECKING:
+    from hashslot.node.engine.native import core
 
-Outcome = Any
-"""The result of a script: bytes, int, float, bool or None; (bytes, True) for a RESP-encoded reply; or (message, source
-or False, line) for an error.
-"""
+log = logging.getLogger("hashslot")
 
+Failure = tuple[bytes, bytes | None, int, bool]
+"""The error that has ended a script: its text, the source name (if known) and line, and whether INFO has counted it."""
+Outcome = bytes | Failure
+"""The result of a script: its RESP-encoded reply, or its error."""
+
+LUA_OUT_OF_MEMORY = b"ERR not enough memory"
+"""The text of the `Failure` after Lua has reached a memory limit."""
+
+_ARGS_ON_STACK = 1000
+_GARBAGE_MIN = 8 << 20
 _LUA_DIRECTORY = Path(__file__).parent / "lua"
-_LUA_MODULES = ("replies", "random", "bit", "cjson", "cmsgpack", "struct")
+_LIBRARY_MODULES = (
+    "libraries", "limits", "standard", "patterns", "replies", "random", "binary", "bit", "cjson", "cmsgpack", "struct",
+)  # fmt: skip
+_CONSTANTS = {
+    "MEMORY_MAX": limits.MEMORY_MAX,
+    "RESULTS_MAX": limits.RESULTS_MAX,
+    "SHARED_VALUES_MAX": limits.SHARED_VALUES_MAX,
+    "SHIFT_MAX": limits.SHIFT_MAX,
+    "SOURCE_MAX": limits.SOURCE_MAX,
+    "SOURCE_TOO_LONG": limits.SOURCE_TOO_LONG.encode(),
+}
+
+
+class CompileError(Exception):
+    """A script or library is not valid Lua, or exceeds a limit."""
+
+
+class RegistrationError(Exception):
+    """The code of a library has raised an error."""
+
+
+class RegisteredFunction(NamedTuple):
+    """A function that a library has registered. `body` keeps it alive, and `body_index` identifies it for `run`."""
+
+    name: bytes
+    body: Any
+    body_index: int
+    description: bytes | bool
+    flags: bytes
 
 
 def _deny_attribute_access(*_: object) -> None:
@@ -36,18 +73,19 @@ def _deny_attribute_access(*_: object) -> None:
     raise AttributeError("scripts cannot access attributes of Python objects")
 
 
-def _read_lua_source(name: str) -> bytes:
-    """Return the contents of `lua/<name>.lua`."""
-    return (_LUA_DIRECTORY / f"{name}.lua").read_bytes()
+def _decode_message(message: bytes) -> str:
+    """Return an error message from Lua as text."""
+    return limits.OUT_OF_MEMORY if message == LUA_OUT_OF_MEMORY else message.decode("utf-8", "surrogateescape")
 
 
 class Interpreter:
-    """One sandboxed Lua state. `host` maps names to the Python functions and constants that implement the Lua API."""
+    """One sandboxed Lua state."""
 
-    def __init__(self, host: Mapping[str, object]) -> None:
+    def __init__(self, host: Mapping[str, object], runner: object) -> None:
         """Start a sandboxed Lua 5.1 interpreter with a memory limit and Redis's script libraries.
 
-        `host` maps names to the Python functions and constants that implement the `redis` API.
+        `host` maps names to the Python functions and constants that implement the `redis` API. The native libraries also
+        call `runner`, the node's `ScriptRunner`.
         """
         self._lua = lua = lua51.LuaRuntime(
             encoding=None,
@@ -55,91 +93,144 @@ class Interpreter:
             register_builtins=False,
             unpack_returned_tuples=True,
             attribute_handlers=(_deny_attribute_access, _deny_attribute_access),
-            max_memory=MEMORY_MAX + MEMORY_RESERVE,
+            max_memory=limits.ALLOCATION_MAX,
         )
-        self.memory_used: Callable[[], int] = lua.get_memory_used
-        self.make_table: Callable[[Sequence[object]], object] = lua.table_from
-        modules = {module.encode(): lua.compile(_read_lua_source(module), name="=hashslot") for module in _LUA_MODULES}
-        functions = lua.table_from({name.encode(): value for name, value in host.items()})
-        build = lua.compile(_read_lua_source("sandbox"), name="=hashslot")
-        exports = build(functions, lua.table_from(modules))
-        self._compile, self.run_on_stack, self._run_on_tables, self._load_library, self._end_loading = exports[:5]
-        """`run_on_stack(body, protocol, count, *args)` is `run` for few arguments, without the memory check."""
-        self.run_with_reused_tables, self._write_reply, self._set_debugger = exports[5:]
-        """`run_with_reused_tables(body, count, *args)` avoids allocating KEYS and ARGV; see `lua/sandbox.lua`."""
+        open_native = self._find_native_libraries() if NATIVE and hasattr(core, "NativeLua") else None
+        names = ("checks",) if open_native else ("checks", *_LIBRARY_MODULES)
+        modules = self._make_table({name: self._compile_module(name) for name in names})
+        values = self._make_table({**host, **_CONSTANTS, "prepare_source": prepare_source})
+        self._exports = exports = self._compile_module("sandbox")(values, modules, open_native)
+        self._run, self._run_with_tables = exports[b"run"], exports[b"run_with_tables"]
+        self.native = core.NativeLua(lua, exports[b"native_address"], runner) if open_native else None
+        """The native side of the state, or None if the libraries are those written in Lua."""
+        self.get_memory_used = self.native.get_memory_used if self.native else lua.get_memory_used
         # Replace the thread's global environment, so that code that inherits it finds only an empty table.
         lua.execute(b"setfenv(0, {})")
+        self.garbage_threshold = 0
+        """The memory use above which much of it is probably the garbage of a large script."""
+        self.set_garbage_threshold(_GARBAGE_MIN)
 
-    def compile(self, text: bytes) -> Any:
-        """Compile a script. Return the function to pass to `run`, or the error message as bytes."""
-        return self._compile(text)
+    def _find_native_libraries(self) -> Any:
+        """Return the Lua function that opens the native libraries, or None if they cannot be used."""
+        if core.prepare_native_lua(os.fsencode(lua51.__file__)):
+            found = self._lua.execute(b"return (package.loadlib(..., 'hashslot_open_lua'))", os.fsencode(core.__file__))
+            if found is not None:
+                return found
+        log.warning("This build of lupa does not give access to Lua's C API, so scripts take the slow path")
+        return None
+
+    def _compile_module(self, name: str) -> Any:
+        """Return the compiled `lua/<name>.lua`."""
+        return self._lua.compile((_LUA_DIRECTORY / f"{name}.lua").read_bytes(), name="=hashslot")
+
+    def _make_table(self, values: Mapping[str, object]) -> Any:
+        """Return a Lua table with the given fields."""
+        return self._lua.table_from({name.encode(): value for name, value in values.items()})
+
+    # Loading ----------------------------------------------------------------------------------------------------------
+
+    def _prepare(self, text: bytes) -> bytes:
+        """Return the source `text` as Lua must get it.
+
+        Raises: CompileError if it is too long, or does not fit into Lua's memory.
+        """
+        if len(text) > limits.SOURCE_MAX:
+            raise CompileError(limits.SOURCE_TOO_LONG)
+        text = prepare_source(text, keep_callers=self.native is None)
+        if not self.has_space(len(text)):
+            raise CompileError(limits.OUT_OF_MEMORY)
+        return text
+
+    def compile(self, text: bytes) -> tuple[Any, int]:
+        """Compile a script. Return an object that keeps it alive, and the index to pass to `run`.
+
+        Raises: CompileError.
+        """
+        try:
+            compiled: tuple[Any, int] | bytes = self._exports[b"compile"](self._prepare(text))
+        except lua51.LuaMemoryError:
+            raise CompileError(limits.OUT_OF_MEMORY) from None
+        if isinstance(compiled, bytes):
+            raise CompileError(_decode_message(compiled))
+        return compiled
+
+    def load_library(self, text: bytes) -> list[RegisteredFunction]:
+        """Run the code of a library, and return the functions that it has registered.
+
+        Raises: CompileError, or RegistrationError if the code fails.
+        """
+        try:
+            ok, *result = self._exports[b"load_library"](self._prepare(text))
+        except lua51.LuaError as error:
+            raise RegistrationError(_decode_message(self._recover_from(error))) from None
+        if not ok:
+            raise (CompileError if result[0] else RegistrationError)(_decode_message(result[1]))
+        values = [result[0][index] for index in range(1, len(result[0]) + 1)]
+        return [RegisteredFunction(*values[start : start + 5]) for start in range(0, len(values), 5)]
+
+    # Running ----------------------------------------------------------------------------------------------------------
 
     def set_debugger(self, functions: Mapping[str, object]) -> None:
         """Run all later scripts under the debugger whose callbacks are `functions` (see `lua/debugger.lua`).
 
         An empty mapping removes the debugger.
         """
-        if functions:
-            setup = self._lua.compile(_read_lua_source("debugger"), name="=hashslot")
-            self._set_debugger(
-                setup, self._lua.table_from({name.encode(): function for name, function in functions.items()})
-            )
-        else:
-            self._set_debugger(None)
+        self._exports[b"set_debugger"](self._compile_module("debugger") if functions else None, self._make_table(functions))
 
-    def load_library(self, text: bytes) -> tuple[Any, ...]:
-        """Run the code of a library, which registers its functions.
+    def run(self, index: int, protocol: int, count: int, request: Args) -> Outcome | None:
+        """Run the script with the given `index` for a client that uses RESP version `protocol`.
 
-        Returns: on success True, followed by four values per function: name, body, description or False, and flags. On
-            failure (False, whether it is a compile error, message).
+        From index 3, `request` holds `count` keys and then the other arguments. Returns None if out of memory.
         """
+        if self.native is not None:
+            return self.native.run(index, protocol, count, request)
+        args = request[3:]
+        if not self.has_space(sum(map(len, args)) + 64 * len(args)):
+            return None
+        outcome: Outcome
         try:
-            loaded = self._load_library(text)
+            if len(args) <= _ARGS_ON_STACK:
+                outcome = self._run(index, protocol, count, *args)
+            else:
+                keys, others = self._lua.table_from(args[:count]), self._lua.table_from(args[count:])
+                outcome = self._run_with_tables(index, protocol, keys, others)
         except lua51.LuaError as error:
-            self._end_loading()
-            return False, False, str(error).partition("\n")[0].encode()
-        return loaded if type(loaded) is tuple else (loaded,)
+            outcome = self._recover_from(error), None, 0, False
+        return outcome
 
-    def encode_reply(self, value: object, protocol: int) -> bytes | None:
-        """Encode a Lua table or userdata as a reply in RESP version `protocol`. Return None for any other `value`."""
-        return self._write_reply(value, protocol) if lua51.lua_type(value) in ("table", "userdata") else None
+    def _recover_from(self, error: Exception) -> bytes:
+        """Reset the sandbox after a limit has interrupted its own code with `error`, and return the message for that."""
+        self._exports[b"stop"]()
+        return LUA_OUT_OF_MEMORY if isinstance(error, MemoryError) else b"ERR Script aborted"
 
-    def convert_exception(self, error: Exception) -> Outcome:
-        """Return the Python exception `error` that ended a script as the (message, source, line) tuple of a Lua error.
+    # Memory -----------------------------------------------------------------------------------------------------------
 
-        The source is False and the line is 0, which mean unknown.
-        """
-        text = OUT_OF_MEMORY if isinstance(error, MemoryError) else str(error).partition("\n")[0].encode()
-        return text, False, 0
+    def has_space(self, size: int) -> bool:
+        """Return whether Lua may hold `size` more bytes, collecting garbage if necessary."""
+        if self.get_memory_used() + size > limits.MEMORY_MAX:
+            self._collect_once()
+        return bool(self.get_memory_used() + size <= limits.MEMORY_MAX)
 
-    def is_out_of_memory(self) -> bool:
-        """Return whether Lua holds more than `MEMORY_MAX` bytes even after a garbage collection."""
-        if self.memory_used() <= MEMORY_MAX:
-            return False
-        self._lua.gccollect()
-        return self.memory_used() > MEMORY_MAX
+    def _collect_once(self) -> None:
+        """Run one full garbage collection. The collector allocates too, and that must not fail outside Lua code."""
+        if self.native is not None:
+            self.native.collect_garbage()
+        else:
+            self._lua.set_max_memory(0)
+            self._lua.gccollect()
+            self._lua.set_max_memory(limits.ALLOCATION_MAX)
 
     def collect_garbage(self) -> None:
-        """Run a full Lua garbage collection."""
-        self._lua.gccollect()
+        """Free everything that earlier scripts have left behind. Call this only between scripts."""
+        self._exports[b"clear_arguments"]()
+        before = 2 * self.get_memory_used()
+        while self.get_memory_used() < before * 0.9:  # Each collection only halves Lua's string table and buffer.
+            before = self.get_memory_used()
+            self._collect_once()
+        self.set_garbage_threshold(2 * self.get_memory_used() + _GARBAGE_MIN)
 
-    def run(self, body: Any, protocol: int, count: int, args: Sequence[bytes]) -> Outcome:
-        """Run the compiled script `body` and return its result.
-
-        The first `count` of `args` are KEYS and the rest are ARGV. `protocol` is the RESP version of the client.
-
-        Returns: a plain value, (RESP bytes, True) for a table, or (message, source, line) if the script raised an
-            error.
-
-        Raises: CommandError if the script was killed or ran out of memory.
-        """
-        try:
-            if len(args) <= ARGS_ON_STACK:
-                outcome = self.run_on_stack(body, protocol, count, *args)
-            else:
-                outcome = self._run_on_tables(body, protocol, self.make_table(args[:count]), self.make_table(args[count:]))
-        except lua51.LuaError as error:
-            raise CommandError(self.convert_exception(error)[0].decode("utf-8", "replace")) from None
-        if self.memory_used() > MEMORY_MAX:
-            self._lua.gccollect()
-        return outcome
+    def set_garbage_threshold(self, size: int) -> None:
+        """Set `garbage_threshold`, here and for the native engine."""
+        self.garbage_threshold = size
+        if self.native is not None:
+            self.native.set_garbage_threshold(size)

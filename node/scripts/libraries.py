@@ -21,10 +21,11 @@ class LibraryFunction(Struct, eq=False):
 
     name: bytes
     body: Any
+    """Keeps the compiled function alive."""
+    index: int
     description: bytes | None
     flag_names: list[str]
     flags: ScriptFlag | None
-    is_loop_free: bool = False
 
 
 class Library(Struct, eq=False):
@@ -65,6 +66,8 @@ class Libraries:
         """Create a node's empty store of function libraries (FUNCTION LOAD), which `runner` compiles and runs."""
         self._runner = runner
         self._library_set = LibrarySet()
+        self.functions: dict[bytes, LibraryFunction] = {}
+        """The functions by lower-case name. The native engine holds this dict, so it is never replaced."""
 
     @property
     def by_name(self) -> dict[str, Library]:
@@ -74,7 +77,7 @@ class Libraries:
     @property
     def functions_count(self) -> int:
         """The number of functions in all libraries."""
-        return len(self._library_set.functions)
+        return len(self.functions)
 
     def load(self, code: bytes, *, replace: bool) -> str:
         """Load a library from its source (FUNCTION LOAD) and return its name. `replace` allows overwriting one of that
@@ -87,7 +90,7 @@ class Libraries:
             raise CommandError(f"ERR Library '{name}' already exists")
         library_set = LibrarySet(library for library in self.by_name.values() if library.name != name)
         library_set.add(self._compile_library(code))
-        self._library_set = library_set
+        self.replace_all(library_set)
         return name
 
     def _compile_library(self, code: bytes) -> Library:
@@ -96,15 +99,12 @@ class Libraries:
         Raises: CommandError if the code is invalid or registers no function.
         """
         name, text = parse_library_header(code)
-        loaded = self._runner.load_library(text)
-        if not loaded[0]:
-            phase = "compiling function" if loaded[1] else "registering functions"
-            raise CommandError(f"ERR Error {phase}: {loaded[2].decode('utf-8', 'surrogateescape')}")
         functions = []
-        for index in range(1, len(loaded), 4):
-            flag_names = loaded[index + 3].decode().split()
+        for function_name, body, index, description, flag_text in self._runner.load_library(text):
+            flag_names = flag_text.decode().split()
             flags = parse_flags(flag_names, "unknown flag given: ")
-            functions.append(LibraryFunction(loaded[index], loaded[index + 1], loaded[index + 2] or None, flag_names, flags))
+            description_text = description if isinstance(description, bytes) and description else None
+            functions.append(LibraryFunction(function_name, body, index, description_text, flag_names, flags))
         if not functions:
             raise CommandError("ERR No functions registered")
         return Library(name, code, functions)
@@ -116,11 +116,11 @@ class Libraries:
         """
         if name not in self.by_name:
             raise CommandError("ERR Library not found")
-        self._library_set = LibrarySet(library for library in self.by_name.values() if library.name != name)
+        self.replace_all(LibrarySet(library for library in self.by_name.values() if library.name != name))
 
     def clear(self) -> None:
         """Delete all libraries (FUNCTION FLUSH)."""
-        self._library_set = LibrarySet()
+        self.replace_all(LibrarySet())
         self._runner.collect_garbage()
 
     def run(self, client: Client, args: Args, *, read_only: bool) -> Reply:
@@ -128,7 +128,7 @@ class Libraries:
 
         Raises: CommandError if the function does not exist, the number of keys is invalid, or the function fails.
         """
-        function = self._library_set.functions.get(args[1].lower())
+        function = self.functions.get(args[1].lower())
         if function is None:
             raise CommandError("ERR Function not found")
         count = parse_int(args[2])
@@ -158,6 +158,8 @@ class Libraries:
     def replace_all(self, library_set: LibrarySet) -> None:
         """Replace the node's libraries with `library_set`."""
         self._library_set = library_set
+        self.functions.clear()
+        self.functions.update(library_set.functions)
 
     def restore(self, sources: Iterable[bytes], policy: bytes) -> None:
         """Install the libraries in `sources` (FUNCTION RESTORE). `policy` is append, replace or flush.
@@ -166,7 +168,7 @@ class Libraries:
         """
         new = self.compile_all(sources)
         if policy == b"flush":
-            self._library_set = new
+            self.replace_all(new)
             return
         existing = dict(self.by_name)
         for name in new.libraries:
@@ -174,4 +176,4 @@ class Libraries:
                 if policy == b"append":
                     raise CommandError(f"ERR Library {name} already exists")
                 del existing[name]
-        self._library_set = LibrarySet([*existing.values(), *new.libraries.values()])
+        self.replace_all(LibrarySet([*existing.values(), *new.libraries.values()]))

@@ -1,4 +1,8 @@
-"""Runs one script from admission to reply: checks its flags, propagates its effects atomically and formats its errors."""
+"""Runs one script from admission to reply: checks its flags, propagates its effects atomically and formats its errors.
+
+On the native engine, most scripts are started by `engine/native/lua/runner.c` instead. It calls the methods under "For the
+native engine" only if the script needs Python: for a command without a native handler, after an error, or when it is slow.
+"""
 
 from __future__ import annotations
 
@@ -9,18 +13,21 @@ from typing import TYPE_CHECKING, Any, Protocol
 from hashslot.node.engine import errors
 from hashslot.node.engine.client import Client, SlowPathFlags
 from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.gate import Deferred
 from hashslot.node.engine.registry import Args
 from hashslot.node.engine.resp import EncodedReply, Reply
+from hashslot.node.scripts import limits
 from hashslot.node.scripts.busy import BusyScript, ScriptKind
-from hashslot.node.scripts.calls import MEMORY_MAX, OUT_OF_MEMORY, NativeCalls, ScriptCalls
-from hashslot.node.scripts.source import ScriptFlag, disable_tail_calls
+from hashslot.node.scripts.calls import ScriptCalls
+from hashslot.node.scripts.source import ScriptFlag
 
 if TYPE_CHECKING:
+    from greenlet import greenlet
+
     from hashslot.node.scripts.debugger import DebuggerConnection
     from hashslot.node.scripts.interfaces import Node
-    from hashslot.node.scripts.interpreter import Interpreter
+    from hashslot.node.scripts.interpreter import Failure, Interpreter, Outcome, RegisteredFunction
 
-_TRACKED = int(SlowPathFlags.TRACKED)
 _RESTRICTING_STATES = int(
     SlowPathFlags.REPLICA
     | SlowPathFlags.STALE
@@ -28,11 +35,10 @@ _RESTRICTING_STATES = int(
     | SlowPathFlags.AOF_FAILED
     | SlowPathFlags.TOO_FEW_REPLICAS
 )
-_CHECKED_CLIENT = int(SlowPathFlags.RESTRICTED | SlowPathFlags.DEBUGGED)
-"""Client states in which every command of a script must be checked or reported individually."""
-FAST_PATH_ARGS_MAX = 100
 _DEBUG_TIMEOUT_MS = 5000
-_LLONG_MIN = -(1 << 63)
+_COLLECT_DELAY_MS = 1000
+_DELAYED_GARBAGE_MAX = 32 << 20
+"""Less garbage than this waits for `_COLLECT_DELAY_MS`, so that a series of large scripts shares one collection."""
 STALE = (
     "MASTERDOWN Link with MASTER is down, replica-serve-stale-data is set to 'no' and 'allow-stale' flag is not set on the "
     "script."
@@ -43,77 +49,22 @@ class Runnable(Protocol):
     """A script or a library function. `name` appears in error messages; `flags` is None if it declares none."""
 
     name: bytes
-    body: Any
+    index: int
+    """Identifies its compiled body for `Interpreter.run`."""
     flags: ScriptFlag | None
-    is_loop_free: bool
-    """Whether it has no loops and therefore always terminates."""
 
 
 class ScriptRunner:
-    """Runs scripts, one at a time. Lua is imported and initialized when the first script runs."""
+    """Runs scripts, one at a time. Lua is imported and initialized when the first script is compiled."""
 
     def __init__(self, node: Node) -> None:
         """Create the object that runs `node`'s Lua scripts and functions. Lua itself is started on first use."""
         self._node = node
         self.busy = BusyScript(node)
-        self._calls = ScriptCalls(node, self.busy)
+        self.calls = ScriptCalls(node, self.busy)
         self._interpreter: Interpreter | None = None
-        self._database, self._protocol = node.context.database, 2
-
-    # For the native engine, which runs fast-path scripts itself -------------------------------------------------------
-
-    memory_max = MEMORY_MAX
-
-    def install_native_call(self, native: NativeCalls) -> Callable[..., Any]:
-        """Register `native`, the native engine's `redis.call`, and return the Python `redis.call` for it to fall back on."""
-        self._calls.native = native
-        return self._calls.call
-
-    def enter_from_native(self, client: Client, slot: int) -> None:
-        """Prepare the Python execution context for a script that the native engine is running for `client`.
-
-        Called before the script's first command that needs a Python handler. `slot` is the hash slot of the script's
-        keys.
-        """
-        context = self._node.context
-        context.client = client
-        context.select_slot(client.database, slot)
-        context.may_block = False
-        self._calls.client, self._calls.slot = client, slot
-        self._database, self._protocol = client.database, client.resp
-        client.resp = 2  # RESP2 until the script calls `redis.setresp`; some handlers check this.
-
-    def finish_native_script(self, client: Client, script: Runnable, outcome: Any, entered: bool) -> Any:
-        """Clean up after the native engine ran `script`, and return the reply for `outcome`, its result or exception.
-
-        `entered` says that `enter_from_native` was called; its changes to `client` and the execution context are then
-        undone.
-
-        Returns: bytes or an integer as they are; any other reply RESP-encoded, in a list of one.
-        """
-        node = self._node
-        if entered:
-            client.database, client.resp = self._database, self._protocol
-        if isinstance(outcome, Exception):
-            outcome = self.interpreter.convert_exception(outcome)
-        elif outcome is not None and type(outcome) not in (bytes, int, float, bool, tuple):
-            outcome = self.interpreter.encode_reply(outcome, client.resp)
-            outcome = outcome and (outcome, True)
-        try:
-            reply = self._convert_outcome(outcome, script.name)
-        except CommandError as error:
-            node.stats.record_error(error.code)
-            node.executor.record_failure(node.commands.by_name[b"evalsha"])
-            reply = error
-        if entered:
-            node.context.may_block = True
-            if self._calls.needs_reset:
-                self._calls.end()
-            if node.blocking.ready_keys:
-                node.blocking.serve_ready_keys()
-        return reply if type(reply) is bytes or type(reply) is int else [client.encode(reply)]
-
-    # ----------------------------------------------------------------------------------------------------------------
+        self._set_native_lua: Callable[[Any], None] = lambda native: None
+        self._is_collection_scheduled = False
 
     @property
     def interpreter(self) -> Interpreter:
@@ -121,20 +72,97 @@ class ScriptRunner:
         if self._interpreter is None:
             from hashslot.node.scripts.interpreter import Interpreter
 
-            self._interpreter = interpreter = Interpreter(self._calls.build_host_api(self._poll))
-            self._calls.is_out_of_memory, self._calls.make_table = interpreter.is_out_of_memory, interpreter.make_table
+            self._interpreter = interpreter = Interpreter({**self.calls.build_host_api(), "poll": self.poll}, self)
+            self.calls.has_space = interpreter.has_space
+            self._set_native_lua(interpreter.native)
         return self._interpreter
 
-    def _poll(self) -> bytes | None:
-        """Let a long script yield to the event loop, and return the error that must end it (killed, out of memory) or None.
+    def close(self) -> None:
+        """Drop the Lua state and the greenlets, which would keep the node from being garbage collected."""
+        self._set_native_lua(None)
+        self._interpreter, self.calls.has_space = None, bool
+        self.busy.close()
 
-        Lua calls this about once per millisecond.
+    @property
+    def is_running(self) -> bool:
+        """Whether the command that Python is executing comes from a script."""
+        return self.calls.is_executing
+
+    def poll(self, has_written: bool) -> bytes | None:
+        """Let a long script yield to the event loop, and return the error that must end it, or None.
+
+        Lua calls this a few times per millisecond. `has_written` says whether the script has written on the fast path.
         """
-        return self.busy.poll() or (OUT_OF_MEMORY if self._calls.is_out_of_memory() else None)
+        if has_written:
+            self.busy.has_written = True
+        return self.busy.poll() if self.calls.debugger is None else None
 
-    def compile(self, text: bytes) -> Any:
-        """Compile the Lua script `text`. Return the Lua function, or the error message as bytes."""
-        return self.interpreter.compile(disable_tail_calls(text))
+    # Loading ----------------------------------------------------------------------------------------------------------
+
+    def compile(self, text: bytes) -> tuple[Any, int]:
+        """Compile the Lua script `text`. Return an object that keeps it alive, and its `Runnable.index`.
+
+        Raises: CommandError if it does not compile.
+        """
+        from hashslot.node.scripts.interpreter import CompileError
+
+        try:
+            return self.interpreter.compile(text)
+        except CompileError as error:
+            raise CommandError(f"ERR Error compiling script (new function): {error}") from None
+        finally:
+            self._release_garbage()
+
+    def load_library(self, text: bytes) -> list[RegisteredFunction]:
+        """Run the function library source `text` under the FUNCTION LOAD time limit, and return what it registered.
+
+        Raises: CommandError if it does not compile or fails.
+        """
+        from hashslot.node.scripts.interpreter import CompileError, RegistrationError
+
+        try:
+            with self.busy.limit_load_time():
+                return self.interpreter.load_library(text)
+        except CompileError as error:
+            raise CommandError(f"ERR Error compiling function: {error}") from None
+        except RegistrationError as error:
+            raise CommandError(f"ERR Error registering functions: {error}") from None
+        finally:
+            self._release_garbage()
+
+    # Memory -----------------------------------------------------------------------------------------------------------
+
+    @property
+    def memory_used(self) -> int:
+        """The number of bytes that Lua has allocated."""
+        return self._interpreter.get_memory_used() if self._interpreter is not None else 0
+
+    def collect_garbage(self) -> None:
+        """Run a Lua garbage collection if Lua has been started, to free scripts that were flushed."""
+        if self._interpreter is not None:
+            self._interpreter.collect_garbage()
+
+    def _release_garbage(self) -> None:
+        """Give back the memory of a large script that has ended. Lua collects garbage only while scripts allocate."""
+        interpreter = self.interpreter
+        used = interpreter.get_memory_used()
+        if used <= interpreter.garbage_threshold:
+            return
+        if self._is_collection_scheduled or used > interpreter.garbage_threshold + _DELAYED_GARBAGE_MAX:
+            interpreter.collect_garbage()
+        else:
+            interpreter.set_garbage_threshold(used + _DELAYED_GARBAGE_MAX)
+        if not self._is_collection_scheduled:
+            self._is_collection_scheduled = True
+            self._node.io.call_later(_COLLECT_DELAY_MS, self._return_memory)
+
+    def _return_memory(self) -> None:
+        """Collect Lua's garbage and return the free memory to the system."""
+        self._is_collection_scheduled = False
+        self.collect_garbage()
+        self._node.io.release_unused_memory()
+
+    # Debugging and killing --------------------------------------------------------------------------------------------
 
     @contextmanager
     def attach_debugger(self, text: bytes, connection: DebuggerConnection) -> Iterator[None]:
@@ -144,10 +172,9 @@ class ScriptRunner:
         """
         from hashslot.node.scripts.debugger import Debugger
 
-        interpreter, calls, io = self.interpreter, self._calls, self._node.io
+        interpreter, calls, io = self.interpreter, self.calls, self._node.io
         timeout_ns = (self._node.config.busy_reply_threshold or _DEBUG_TIMEOUT_MS) * 1_000_000
-        debugger = Debugger(text, connection, calls.call, interpreter.is_out_of_memory, io.clock_ms, io.ticks_ns, timeout_ns)
-        calls.debugger = debugger
+        calls.debugger = debugger = Debugger(text, connection, calls.execute, io.clock_ms, io.ticks_ns, timeout_ns)
         interpreter.set_debugger(
             {
                 "come": debugger.on_line,
@@ -165,25 +192,6 @@ class ScriptRunner:
             debugger.end()
 
     @property
-    def memory_used(self) -> int:
-        """The number of bytes that Lua has allocated."""
-        return self._interpreter.memory_used() if self._interpreter is not None else 0
-
-    def load_library(self, text: bytes) -> tuple[Any, ...]:
-        """Run the function library source `text` under the FUNCTION LOAD time limit, and return what it registered.
-
-        Returns: on success True, followed by each function's name, body, description and flags. On failure (False,
-            whether it is a compile error, message).
-        """
-        with self.busy.limit_load_time():
-            return self.interpreter.load_library(disable_tail_calls(text))
-
-    def collect_garbage(self) -> None:
-        """Run a Lua garbage collection if Lua has been started, to free scripts that were flushed."""
-        if self._interpreter is not None:
-            self._interpreter.collect_garbage()
-
-    @property
     def busy_error(self) -> str:
         """The BUSY error that other clients get while a script is suspended."""
         return self.busy.busy_error
@@ -195,76 +203,37 @@ class ScriptRunner:
         """
         self.busy.kill(kind)
 
+    # Running ----------------------------------------------------------------------------------------------------------
+
     def run(self, client: Client, script: Runnable, count: int, request: Args, *, read_only: bool) -> Reply:
         """Run `script` for `client` and return its reply. With `read_only`, the script may not write.
 
-        `request` is the whole EVAL or FCALL request: from index 3 it holds `count` keys, then the other arguments. The
-        common case, a loop-free script without flags on keys that this node serves, takes a fast path.
+        `request` is the whole EVAL or FCALL request: from index 3 it holds `count` keys, then the other arguments.
 
         Raises: CommandError if the script is rejected or fails.
         """
+        if script.flags is not None:
+            self._check_flags(client, script.flags, read_only)
+        self.busy.name, self.busy.request = script.name, request
+        return self.busy.run(lambda: self._run_admitted(client, script, count, request, read_only))
+
+    def _run_admitted(self, client: Client, script: Runnable, count: int, request: Args, read_only: bool) -> Reply:
+        """Do the work of `run` after its checks, propagating the script's writes as one transaction."""
         node, context = self._node, self._node.context
-        args = request[3:]
-        if not script.is_loop_free:
-            self.busy.name, self.busy.request = script.name, request
-            return self.busy.run(lambda: self._run_slow_path(client, script, count, args, read_only))
-        if (
-            script.flags is not None
-            or read_only
-            or node.slow_path_flags
-            or client.slow_path_flags & _CHECKED_CLIENT
-            or client.resp != 2
-            or client.slow_path_flags & _TRACKED
-            or node.replication.is_feeding
-            or (node.clustered and not (count and node.executor.serves_slot(context.slot)))
-            or len(args) > FAST_PATH_ARGS_MAX
-        ):
-            return self._run_slow_path(client, script, count, args, read_only)
-        calls, may_block, database = self._calls, context.may_block, client.database
-        calls.client, calls.slot = client, context.slot
-        context.may_block = False
-        try:
-            outcome = self.interpreter.run_on_stack(script.body, 2, count, *args)
-            if self.interpreter.memory_used() > MEMORY_MAX:
-                self.interpreter.collect_garbage()
-            kind = outcome.__class__
-            if kind is not bytes and kind is not int:
-                outcome = self._convert_outcome(outcome, script.name)
-        finally:
-            context.may_block = may_block
-            if calls.needs_reset:
-                calls.end()
-                client.database, client.resp = database, 2
-        if node.blocking.ready_keys and may_block:
-            node.blocking.serve_ready_keys()
-        return outcome
-
-    def _run_slow_path(self, client: Client, script: Runnable, count: int, args: Args, read_only: bool) -> Reply:
-        """Run `script` for `client` with all checks and return its reply, propagating its writes as one transaction.
-
-        The first `count` of `args` are KEYS and the rest are ARGV. With `read_only`, the script may not write.
-        """
-        node, interpreter = self._node, self.interpreter
-        context, calls, flags = node.context, self._calls, script.flags
-        if flags is not None:
-            self._check_flags(client, flags, read_only)
-            read_only = read_only or bool(flags & ScriptFlag.NO_WRITES)
-        single_slot = node.clustered and flags is not None and not flags & ScriptFlag.ALLOW_CROSS_SLOT_KEYS
-        allow_oom = flags is not None and bool(flags & ScriptFlag.ALLOW_OOM)
-        slot = -1 if node.clustered and not count else context.slot
-        calls.begin(client, slot, read_only=read_only, single_slot=single_slot, allow_oom=allow_oom)
-        may_block, protocol, database = context.may_block, client.resp, client.database
-        context.may_block, client.resp = False, 2
+        self.calls.begin(client, -1 if node.clustered and not count else context.slot, script.flags, read_only=read_only)
+        may_block, context.may_block = context.may_block, False
         try:
             with node.propagate_atomically():
-                outcome = interpreter.run(script.body, protocol, count, args)
-            reply = self._convert_outcome(outcome, script.name)
+                outcome = self.interpreter.run(script.index, client.resp, count, request)
         finally:
-            context.may_block, client.resp, client.database = may_block, protocol, database
-            calls.end()
+            context.may_block = may_block
+            self.calls.end()
+        self._release_garbage()
         if node.blocking.ready_keys and may_block:
             node.blocking.serve_ready_keys()
-        return reply
+        if not isinstance(outcome, bytes):
+            raise self._make_error(outcome, script.name)
+        return _decode_reply(outcome)
 
     def _check_flags(self, client: Client, flags: ScriptFlag, read_only: bool) -> None:
         """Check that a script with the declared `flags` may run in the node's current state, such as out of memory.
@@ -294,34 +263,63 @@ class ScriptRunner:
         if state & SlowPathFlags.TOO_FEW_REPLICAS:
             raise CommandError(errors.NO_REPLICAS)
 
-    def _convert_outcome(self, outcome: Any, name: bytes) -> Reply:
-        """Convert `outcome`, the value or error with which a Lua script ended, to a reply.
+    def _make_error(self, failure: Failure | None, name: bytes) -> CommandError:
+        """Return the error reply of the script called `name`. A `failure` of None means that it ran out of memory."""
+        from hashslot.node.scripts.interpreter import LUA_OUT_OF_MEMORY
 
-        `name` identifies the script in error messages.
+        if failure is None or failure[0] == LUA_OUT_OF_MEMORY:
+            return CommandError(limits.OUT_OF_MEMORY)
+        text, source, line, is_counted = failure
+        if source:
+            text = text.partition(b"\0")[0] + b" script: %b, on %b:%d." % (name, source, line)
+        error = CommandError(text.decode("utf-8", "surrogateescape"))
+        if is_counted:
+            self._node.stats.undo_error(error.code)  # Sending it counts it again.
+        return error
 
-        Raises: CommandError if the script raised or returned an error.
-        """
-        kind = outcome.__class__
-        if kind is bytes or kind is int:
-            return outcome
-        if kind is tuple:
-            if len(outcome) == 2:
-                if outcome[0].startswith(b"-"):  # Returning an error counts as a failure, like raising one.
-                    raise CommandError(outcome[0][1:-2].decode("utf-8", "surrogateescape"))
-                return EncodedReply(outcome[0])
-            text, source, line = outcome
-            text = text.partition(b"\0")[0]
-            if source:
-                text += b" script: %b, on %b:%d." % (name, source, line)
-            raise CommandError(text.decode("utf-8", "surrogateescape"))
-        if kind is bool:
-            return self._convert_boolean(outcome)
-        if kind is float:
-            return int(outcome) if -(2.0**63) <= outcome < 2.0**63 else _LLONG_MIN
-        return None  # nil, and values that have no reply form: functions and coroutines
+    # For the native engine --------------------------------------------------------------------------------------------
 
-    def _convert_boolean(self, value: bool) -> Reply:
-        """Convert a Lua boolean to a reply: a boolean if the script chose RESP3, otherwise 1 or null."""
-        if self._calls.protocol == 3:
-            return value
-        return 1 if value else None
+    def attach_fast_path(self, set_native_lua: Callable[[Any], None]) -> None:
+        """Register the function that gives the native handlers `Interpreter.native` once it exists, or takes it away."""
+        self._set_native_lua = set_native_lua
+        if self._interpreter is not None:
+            set_native_lua(self._interpreter.native)
+
+    def enter_from_native(self, client: Client, script: Runnable, slot: int, read_only: int, elapsed_ns: int) -> None:
+        """Take note of a script that a native handler has been running for `elapsed_ns`, before it first calls Python."""
+        self.calls.begin(client, slot, script.flags, read_only=bool(read_only))
+        self.busy.begin_native(elapsed_ns)
+
+    def finish_native(self, script: Runnable, failure: Failure | bool | None) -> bytes | None:
+        """Undo `enter_from_native`. Unless `failure` is False, return the text of the script's error, on one line."""
+        self.calls.end()
+        self.busy.end()
+        self._release_garbage()
+        if isinstance(failure, bool):
+            return None
+        text = self._make_error(failure, script.name).text
+        return text.replace("\r", " ").replace("\n", " ").encode("utf-8", "surrogateescape")
+
+    def suspend_native(self, worker: greenlet, script: Runnable, request: Args) -> Deferred:
+        """Take over a slow script that a native handler has started in the greenlet `worker`, and return its reply."""
+        self.busy.name, self.busy.request = script.name, request
+        return self.busy.take_over(worker)
+
+    def finish_suspended(self, script: Runnable, outcome: Outcome | None) -> tuple[Reply, CommandError | None]:
+        """Clean up after a script that `suspend_native` has taken over, and return its reply or its error."""
+        self.calls.end()
+        self._release_garbage()
+        return (
+            (_decode_reply(outcome), None) if isinstance(outcome, bytes) else (None, self._make_error(outcome, script.name))
+        )
+
+
+def _decode_reply(encoded: bytes) -> Reply:
+    """Return an encoded reply as a handler would: integers, strings and null as plain values."""
+    if encoded.startswith(b":"):
+        return int(encoded[1:])
+    if encoded.startswith((b"$-", b"_")):
+        return None
+    if encoded.startswith(b"$"):
+        return encoded[encoded.index(b"\n") + 1 : -2]
+    return EncodedReply(encoded)

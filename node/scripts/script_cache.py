@@ -13,7 +13,7 @@ from hashslot.node.engine.registry import Args
 from hashslot.node.engine.resp import Reply
 from hashslot.node.engine.stats import Stats
 from hashslot.node.scripts.runner import ScriptRunner
-from hashslot.node.scripts.source import ScriptFlag, has_only_constant_indexes, is_loop_free, parse_shebang
+from hashslot.node.scripts.source import ScriptFlag, parse_shebang
 from hashslot.node.text.numbers import parse_int
 
 NO_SCRIPT = "NOSCRIPT No matching script. Please use EVAL."
@@ -31,14 +31,9 @@ class Script:
     name: bytes
     text: bytes
     body: Any
+    """Keeps the compiled script alive."""
+    index: int
     flags: ScriptFlag | None
-    is_loop_free: bool
-    can_run_natively: bool
-    """Whether it has no flags and no loops, so that the native engine may run it without checks."""
-    can_reuse_tables: bool
-    """Whether it can run natively and uses only small constant indexes of KEYS and ARGV; see
-    `Interpreter.run_with_reused_tables`.
-    """
     recently_used: bool = False
     """Whether it was used since eviction last considered it. The native engine sets this too."""
 
@@ -52,6 +47,8 @@ class ScriptCache:
         """
         self._runner, self._stats = runner, stats
         self.by_name: dict[bytes, Script] = {}
+        self.by_text: dict[bytes, Script] = {}
+        """The same scripts by source, which saves EVAL the SHA-1. The native engine reads both dicts."""
         self._evictable: dict[bytes, Script] = {}
         """The scripts that came from EVAL and may be evicted, oldest first."""
 
@@ -62,24 +59,18 @@ class ScriptCache:
 
         Raises: CommandError if it does not compile.
         """
-        name = hashlib.sha1(text).hexdigest().encode()
-        script = self.by_name.get(name)
+        script = self.by_text.get(text)
         if script is None:
             flags, source = parse_shebang(text)
-            body = self._runner.compile(source)
-            if type(body) is bytes:
-                reason = body.decode("utf-8", "surrogateescape")
-                raise CommandError(f"ERR Error compiling script (new function): {reason}")
-            loop_free = is_loop_free(source)
-            native = flags is None and loop_free
-            reuse_tables = native and has_only_constant_indexes(source)
+            body, index = self._runner.compile(source)
+            script = Script(hashlib.sha1(text).hexdigest().encode(), text, body, index, flags)
             if not keep and len(self._evictable) >= EVICTABLE_MAX:
                 self._evict()
-            script = self.by_name[name] = Script(name, text, body, flags, loop_free, native, reuse_tables)
+            self.by_name[script.name] = self.by_text[text] = script
             if not keep:
-                self._evictable[name] = script
+                self._evictable[script.name] = script
         elif keep:
-            self._evictable.pop(name, None)
+            self._evictable.pop(script.name, None)
         else:
             script.recently_used = True
         return script
@@ -96,7 +87,7 @@ class ScriptCache:
             if not script.recently_used:
                 break
             script.recently_used, self._evictable[name] = False, script
-        del self.by_name[name]
+        del self.by_name[name], self.by_text[script.text]
         self._stats.evicted_scripts += 1
 
     def find_by_sha(self, name: bytes) -> Script:
@@ -113,6 +104,7 @@ class ScriptCache:
     def flush(self) -> None:
         """Remove all scripts (SCRIPT FLUSH)."""
         self.by_name.clear()
+        self.by_text.clear()
         self._evictable.clear()
         self._runner.collect_garbage()
 

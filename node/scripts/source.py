@@ -1,4 +1,4 @@
-"""Static analysis of script source: the shebang line (`#!lua flags=no-writes`), loops, and the use of KEYS and ARGV."""
+"""Parses the shebang line of a script or library, such as `#!lua flags=no-writes`."""
 
 from __future__ import annotations
 
@@ -98,39 +98,3 @@ def parse_library_header(text: bytes) -> tuple[str, bytes]:
             "ERR Library names can only contain letters, numbers, or underscores(_) and must be at least one character long"
         )
     return names[0], rest
-
-
-_LOOP_KEYWORDS = re.compile(rb"\b(?:for|while|repeat|function|load|loadstring|_G|coroutine)\b")
-
-
-def is_loop_free(text: bytes) -> bool:
-    """Return whether a script is short and has no loops or function definitions, so that its running time is bounded."""
-    return len(text) < 1 << 16 and _LOOP_KEYWORDS.search(text) is None
-
-
-_ARGUMENTS = re.compile(rb"\b(?:KEYS|ARGV)\b(?P<one>(?:(?<=S)\s*\[\s*[12]|(?<=V)\s*\[\s*[1-6])\s*\])?")
-
-
-def has_only_constant_indexes(text: bytes) -> bool:
-    """Return whether every use of KEYS and ARGV in the script `text` is a literal KEYS[1..2] or ARGV[1..6].
-
-    The Lua tables for KEYS and ARGV can then be reused between runs.
-    """
-    return all(match["one"] for match in _ARGUMENTS.finditer(text))
-
-
-_TOKENS = re.compile(
-    rb"""--\[(?P<a>=*)\[.*?\](?P=a)\] | --[^\n]* | \[(?P<b>=*)\[.*?\](?P=b)\] | '(?:\\.|[^'\\])*' | "(?:\\.|[^"\\])*"
-    | (?P<tail>\breturn(?=\s+(?:(?:redis|server|bit)\s*\.\s*\w+|cjson\s*\.\s*(?:en|de)code|cmsgpack\s*\.\s*pack
-        |struct\s*\.\s*(?:pack|size)|math\s*\.\s*random|setmetatable|rawset|rawget)\s*\())""",
-    re.DOTALL | re.VERBOSE,
-)
-"""Matches comments and strings first, to skip them, then `return` before a call to a single-result API function."""
-
-
-def disable_tail_calls(text: bytes) -> bytes:
-    """Rewrite `return redis.call(...)` and similar statements so that they are not tail calls.
-
-    Lua drops the caller's frame in a tail call, so an error would have no line number.
-    """
-    return _TOKENS.sub(lambda match: b"return nil or" if match["tail"] else match[0], text)

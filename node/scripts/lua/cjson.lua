@@ -1,13 +1,15 @@
 -- The `cjson` library, with the limits, options and errors of lua-cjson 2.1 (https://kyne.au/~mark/software/lua-cjson-manual.html).
 
-local host, raise_error = ...
+local checks, limits, null = ...
 
 local byte, char, concat, find, floor, format, gsub, lower, next, rawget, select, sub, tonumber, tostring, type = string.byte,
   string.char, table.concat, string.find, math.floor, string.format, string.gsub, string.lower, next, rawget, select,
   string.sub, tonumber, tostring, type
 
-local null = host.null
-local new
+local argument_error, getmetatable, match, raise_error = checks.argument_error, debug.getmetatable, string.match, checks.raise_error
+
+local NESTING_MAX = 3000 -- whatever the options allow
+local ARRAY_MARK = '__is_cjson_array'
 
 -- Encoding --------------------------------------------------------------------------------------------------------------
 
@@ -28,9 +30,10 @@ end
 
 -- Return the length of `tbl` if it is encoded as an array, or nil if it is encoded as an object.
 local function get_array_length(tbl, options)
-  local count, max_index = 0, 0
+  local count, max_index, meta = 0, 0, getmetatable(tbl)
+  if meta and rawget(meta, ARRAY_MARK) then return #tbl end
   for key in next, tbl do
-    if type(key) ~= 'number' or key <= 0 or key % 1 ~= 0 then return nil end
+    if type(key) ~= 'number' or key <= 0 or key >= 2 ^ 31 or key % 1 ~= 0 then return nil end
     if key > max_index then max_index = key end
     count = count + 1
   end
@@ -38,7 +41,7 @@ local function get_array_length(tbl, options)
     if not options.sparse_convert then raise_encode_error(tbl, 'excessively sparse array') end
     return nil
   end
-  return max_index
+  return count > 0 and max_index or nil
 end
 
 local encode_value
@@ -49,7 +52,7 @@ local function format_number(number, options)
     if not options.encode_invalid then raise_encode_error(number, 'must not be NaN or Inf') end
     return number ~= number and 'nan' or number > 0 and 'inf' or '-inf'
   end
-  return format(options.number_format, number)
+  return format('%.' .. options.precision .. 'g', number)
 end
 
 local function encode_array(out, tbl, count, options, depth)
@@ -79,15 +82,18 @@ end
 
 function encode_value(out, value, options, depth)
   local kind = type(value)
+  out.count_value()
   if kind == 'string' then
     out[#out + 1] = quote_string(value)
   elseif kind == 'number' then
     out[#out + 1] = format_number(value, options)
   elseif kind == 'table' then
     depth = depth + 1
-    if depth > options.encode_depth then raise_error('Cannot serialise, excessive nesting (' .. depth .. ')') end
+    if depth > options.encode_depth or depth > NESTING_MAX then
+      raise_error('Cannot serialise, excessive nesting (' .. depth .. ')')
+    end
     local count = get_array_length(value, options)
-    if count and count > 0 then
+    if count then
       encode_array(out, value, count, options, depth)
     else
       encode_object(out, value, options, depth)
@@ -157,31 +163,29 @@ local function is_nonstandard_number(text, pos)
 end
 
 -- Read the number at `pos` as C's strtod does. Return it and the next position, or nothing if it is invalid.
-local read_number
-function read_number(text, pos)
-  if byte(text, pos) == 43 and find(text, '^[^+-]', pos + 1) then return read_number(text, pos + 1) end
-  local _, stop = find(text, '^%-?%d+%.?%d*[eE][+-]?%d+', pos)
-  if not stop then _, stop = find(text, '^%-?%d+%.?%d*', pos) end
-  local _, hex = find(text, '^%-?0[xX]%x+', pos)
-  if hex then
-    local digits = sub(text, pos, hex)
-    local number = tonumber((gsub(digits, '^%-', '')), 16)
-    return byte(digits) == 45 and -number or number, hex + 1
+local function read_number(text, pos)
+  local start = match(text, '^[+-]?()', pos)
+  local word = lower(sub(text, start, start + 7))
+  local stop
+  if find(word, '^inf') then
+    stop = start + (word == 'infinity' and 8 or 3)
+  elseif find(word, '^nan') then
+    stop = match(text, '^%([%w_]*%)()', start + 3) or start + 3
+    return tonumber(sub(text, pos, start + 2)), stop
+  elseif find(word, '^0x%.?%x') then
+    stop = match(text, '^%x*%.?%x*()', start + 2)
+    stop = match(text, '^[pP][+-]?%d+()', stop) or stop
+  elseif find(word, '^%.?%d') then
+    stop = match(text, '^%d*%.?%d*()', start)
+    stop = match(text, '^[eE][+-]?%d+()', stop) or stop
   end
-  if stop then return tonumber(sub(text, pos, stop)), stop + 1 end
-  local word = lower(sub(text, pos, pos + 8))
-  local minus, kind = word:match('^([+-]?)(%a%a%a)')
-  if kind == 'inf' then
-    local size = #minus + (find(word, 'infinity', 1, true) and 8 or 3)
-    return minus == '-' and -1 / 0 or 1 / 0, pos + size
-  end
-  if kind == 'nan' then return 0 / 0, pos + #minus + 3 end
+  if stop then return tonumber(sub(text, pos, stop - 1)), stop end
 end
 
 -- Return the name of the token at `pos` for an error message, and for an invalid string the position of the error.
 local function describe_token(text, pos, options)
   local character = sub(text, pos, pos)
-  if character == '' then return 'T_END' end
+  if character == '' or character == '\0' then return 'T_END' end
   if character == '"' then
     local value, message, error_pos = read_string(text, pos)
     if value then return 'T_STRING' end
@@ -194,7 +198,9 @@ local function describe_token(text, pos, options)
   end
   if find(text, '^true', pos) or find(text, '^false', pos) then return 'T_BOOLEAN' end
   if find(text, '^null', pos) then return 'T_NULL' end
-  if options.decode_invalid and is_nonstandard_number(text, pos) then return 'T_NUMBER' end
+  if options.decode_invalid and is_nonstandard_number(text, pos) then
+    return read_number(text, pos) and 'T_NUMBER' or 'invalid number'
+  end
   return 'invalid token'
 end
 
@@ -207,7 +213,7 @@ end
 local read_value
 
 local function check_depth(pos, options, depth)
-  if depth > options.decode_depth then
+  if depth > options.decode_depth or depth > NESTING_MAX then
     raise_error('Found too many nested data structures (' .. depth .. ') at character ' .. pos)
   end
 end
@@ -235,7 +241,7 @@ end
 
 local function read_array(text, pos, options, depth)
   check_depth(pos, options, depth)
-  local items, count = {}, 0
+  local items, count = setmetatable({}, options.array_metatable), 0
   pos = find(text, '[^ \t\r\n]', pos + 1) or #text + 1
   if byte(text, pos) == 93 then return items, pos + 1 end
   while true do
@@ -276,90 +282,85 @@ end
 
 -- The module ------------------------------------------------------------------------------------------------------------
 
-local function argument_error(pos, name, what)
-  raise_error('bad argument #' .. pos .. " to '" .. name .. "' (" .. what .. ')')
-end
+local SWITCHES = {off = false, on = true, null = 'null'}
 
-function new()
+-- Return the functions of a library with the default options.
+return function()
   local options = {
     sparse_convert = false, sparse_ratio = 2, sparse_safe = 10, encode_depth = 1000, decode_depth = 1000, precision = 14,
-    number_format = '%.14g', encode_invalid = false, decode_invalid = true, keep_buffer = true,
+    encode_invalid = false, decode_invalid = true, keep_buffer = true, marks_arrays = false,
   }
-  local module = {_NAME = 'cjson', _VERSION = '2.1.0', null = null, new = function() return new() end}
+  local module = {}
 
   function module.encode(...)
-    if select('#', ...) ~= 1 then argument_error(1, 'encode', 'expected 1 argument') end
-    local out = {}
+    if select('#', ...) ~= 1 then argument_error('encode', 1, 'expected 1 argument') end
+    local out = {count_value = limits.new_value_counter()}
     encode_value(out, (...), options, 0)
     return concat(out)
   end
 
   function module.decode(...)
-    if select('#', ...) ~= 1 then argument_error(1, 'decode', 'expected 1 argument') end
-    local text = (...)
-    if type(text) == 'number' then text = tostring(text) end
-    if type(text) ~= 'string' then argument_error(1, 'decode', 'string expected, got ' .. type(text)) end
+    if select('#', ...) ~= 1 then argument_error('decode', 1, 'expected 1 argument') end
+    local text = checks.string('decode', 1, ...)
     if #text >= 2 and (byte(text, 1) == 0 or byte(text, 2) == 0) then
       raise_error('JSON parser does not support UTF-16 or UTF-32')
     end
+    -- A new metatable, so that a script that changes it affects no other.
+    options.array_metatable = options.marks_arrays and {[ARRAY_MARK] = true} or nil
     local value, pos = read_value(text, 1, options, 0)
     pos = find(text, '[^ \t\r\n]', pos)
-    if pos then raise_expected('the end', text, pos, options) end
+    if pos and byte(text, pos) ~= 0 then raise_expected('the end', text, pos, options) end
     return value
   end
 
-  -- Set the integer option `field` if `value` is given, and return its current value.
-  local function number_option(name, field, low, high, pos, value)
-    if value ~= nil then
-      value = tonumber(value)
-      if not value then argument_error(pos, name, 'number expected, got ' .. type(value)) end
-      if value < low or value > high then argument_error(pos, name, 'expected integer between ' .. low .. ' and ' .. high) end
-      options[field] = floor(value)
-    end
-    return options[field]
+  local function check_count(name, count, ...)
+    if select('#', ...) > count then argument_error(name, count + 1, 'found too many arguments') end
   end
 
-  function module.encode_max_depth(depth)
-    return number_option('encode_max_depth', 'encode_depth', 1, 2147483647, 1, depth)
+  -- Set the option `field` to an argument unless that is nil, and return the option's value.
+  local function integer_option(field, low, high, name, position, ...)
+    local value = checks.int32(options[field], name, position, ...)
+    if value < low or value > high then argument_error(name, 1, 'expected integer between ' .. low .. ' and ' .. high) end
+    options[field] = value
+    return value
   end
 
-  function module.decode_max_depth(depth)
-    return number_option('decode_max_depth', 'decode_depth', 1, 2147483647, 1, depth)
-  end
-
-  function module.encode_number_precision(digits)
-    local precision = number_option('encode_number_precision', 'precision', 1, 14, 1, digits)
-    options.number_format = '%.' .. precision .. 'g'
-    return precision
-  end
-
-  local choices = {off = false, on = true, null = 'null'}
-
-  local function enum_option(name, field, value, with_null)
-    if value ~= nil then
-      if type(value) == 'string' then
-        if choices[value] == nil or value == 'null' and not with_null then argument_error(1, name, "invalid option '" .. value .. "'") end
-        value = choices[value]
-      elseif type(value) ~= 'boolean' then
-        argument_error(1, name, 'string expected, got ' .. type(value))
+  -- Like integer_option, for a first argument that is a boolean, "on", "off", or for one option "null".
+  local function switch_option(field, name, value)
+    if value ~= nil and type(value) ~= 'boolean' then
+      local text = match(checks.string(name, 1, value), '^[^%z]*')
+      value = SWITCHES[text]
+      if value == nil or value == 'null' and field ~= 'encode_invalid' then
+        argument_error(name, 1, "invalid option '" .. text .. "'")
       end
-      options[field] = value
     end
+    if value ~= nil then options[field] = value end
     return options[field]
   end
 
-  function module.encode_keep_buffer(value) return enum_option('encode_keep_buffer', 'keep_buffer', value) end
-  function module.encode_invalid_numbers(value) return enum_option('encode_invalid_numbers', 'encode_invalid', value, true) end
-  function module.decode_invalid_numbers(value) return enum_option('decode_invalid_numbers', 'decode_invalid', value) end
+  for name, field in next, {encode_max_depth = 'encode_depth', decode_max_depth = 'decode_depth', encode_number_precision = 'precision'} do
+    module[name] = function(...)
+      check_count(name, 1, ...)
+      return (integer_option(field, 1, field == 'precision' and 14 or 2 ^ 31 - 1, name, 1, ...))
+    end
+  end
 
-  function module.encode_sparse_array(convert, ratio, safe)
-    enum_option('encode_sparse_array', 'sparse_convert', convert)
-    number_option('encode_sparse_array', 'sparse_ratio', 0, 2147483647, 2, ratio)
-    number_option('encode_sparse_array', 'sparse_safe', 0, 2147483647, 3, safe)
-    return options.sparse_convert, options.sparse_ratio, options.sparse_safe
+  for name, field in next, {
+    encode_keep_buffer = 'keep_buffer', encode_invalid_numbers = 'encode_invalid', decode_invalid_numbers = 'decode_invalid',
+    decode_array_with_array_mt = 'marks_arrays',
+  } do
+    module[name] = function(...)
+      check_count(name, 1, ...)
+      return (switch_option(field, name, ...))
+    end
+  end
+
+  function module.encode_sparse_array(...)
+    local name = 'encode_sparse_array'
+    check_count(name, 3, ...)
+    return switch_option('sparse_convert', name, ...), integer_option('sparse_ratio', 0, 2 ^ 31 - 1, name, 2, ...),
+      (integer_option('sparse_safe', 0, 2 ^ 31 - 1, name, 3, ...))
   end
 
   return module
 end
-
-return new()

@@ -1,24 +1,14 @@
 -- The `cmsgpack` library: MessagePack (https://github.com/msgpack/msgpack/blob/master/spec.md), as lua-cmsgpack encodes it.
 
-local host, raise_error = ...
+local host, checks, limits, binary = ...
 
-local byte, char, concat, floor, next, select, sub, type, unpack = string.byte, string.char, table.concat, math.floor, next,
-  select, string.sub, type, unpack
+local byte, char, concat, next, rawget, rawset, select, sub, type, unpack = string.byte, string.char, table.concat, next, rawget,
+  rawset, select, string.sub, type, unpack
+local encode_big_endian, raise_error = binary.encode_integer, checks.raise_error
 
 local MAX_DEPTH = 16
 
 -- Packing ---------------------------------------------------------------------------------------------------------------
-
--- Encode an unsigned `number` as `size` big-endian bytes.
-local function encode_big_endian(number, size)
-  if size == 1 then return char(number) end
-  local bytes = {}
-  for pos = size, 1, -1 do
-    bytes[pos] = number % 256
-    number = floor(number / 256)
-  end
-  return char(unpack(bytes))
-end
 
 local function encode_integer(out, number)
   local text
@@ -32,7 +22,7 @@ local function encode_integer(out, number)
   elseif number >= -2 ^ 7 then text = '\208' .. char(256 + number)
   elseif number >= -2 ^ 15 then text = '\209' .. encode_big_endian(2 ^ 16 + number, 2)
   elseif number >= -2 ^ 31 then text = '\210' .. encode_big_endian(2 ^ 32 + number, 4)
-  else text = '\211' .. host.signed_bytes(number) end
+  else text = '\211' .. encode_big_endian(number, 8) end
   out[#out + 1] = text
 end
 
@@ -64,7 +54,7 @@ local function encode_table(out, tbl, depth)
   local items, pairs_count = get_array_length(tbl)
   if items then
     encode_header(out, items, 0x90, 16, nil, 0xDC, 0xDD)
-    for pos = 1, items do encode_value(out, tbl[pos], depth) end
+    for pos = 1, items do encode_value(out, rawget(tbl, pos), depth) end
   else
     encode_header(out, pairs_count, 0x80, 16, nil, 0xDE, 0xDF)
     for key, value in next, tbl do
@@ -76,6 +66,7 @@ end
 
 function encode_value(out, value, depth)
   local kind = type(value)
+  out.count_value()
   if kind == 'string' then
     encode_header(out, #value, 0xA0, 32, 0xD9, 0xDA, 0xDB)
     out[#out + 1] = value
@@ -83,7 +74,8 @@ function encode_value(out, value, depth)
     if value % 1 == 0 and value >= -2 ^ 63 and value < 2 ^ 63 then
       encode_integer(out, value)
     else
-      out[#out + 1] = host.float_bytes(value)
+      local single = binary.encode_float(value, 4)
+      out[#out + 1] = binary.decode_float(single) == value and '\202' .. single or '\203' .. binary.encode_float(value, 8)
     end
   elseif kind == 'boolean' then
     out[#out + 1] = value and '\195' or '\194'
@@ -95,10 +87,10 @@ function encode_value(out, value, depth)
 end
 
 local function pack(...)
-  local count = select('#', ...)
-  if count == 0 then raise_error("bad argument #0 to 'pack' (MessagePack pack needs input.)") end
-  local out = {}
-  for pos = 1, count do encode_value(out, (select(pos, ...)), 0) end
+  local values, count = {...}, select('#', ...)
+  if count == 0 then checks.argument_error('pack', 0, 'MessagePack pack needs input.') end
+  local out = {count_value = limits.new_value_counter()}
+  for pos = 1, count do encode_value(out, values[pos], 0) end
   return concat(out)
 end
 
@@ -122,81 +114,65 @@ local function read_string(text, pos, size)
   return sub(text, pos, pos + size - 1), pos + size
 end
 
-local function read_array(text, pos, count)
+local function read_array(text, pos, count, slots)
   local items = {}
-  for index = 1, count do items[index], pos = read_value(text, pos) end
+  for index = 1, count do items[index], pos = read_value(text, pos, slots + 1) end
   return items, pos
 end
 
-local function read_map(text, pos, count)
+local function read_map(text, pos, count, slots)
   local map, key, value = {}, nil, nil
   for _ = 1, count do
-    key, pos = read_value(text, pos)
-    value, pos = read_value(text, pos)
-    if key == nil then raise_error('table index is nil') end
-    map[key] = value
+    key, pos = read_value(text, pos, slots + 2)
+    value, pos = read_value(text, pos, slots + 2)
+    rawset(map, key, value) -- a C function, so that the error for an invalid key names no position
   end
   return map, pos
 end
 
-local function make_unsigned_reader(size)
-  return function(text, pos) return read_unsigned(text, pos, size), pos + size end
-end
-
-local function make_signed_reader(size)
+-- Return a reader for a number of `size` bytes, which `decode` converts with the given `option`.
+local function make_number_reader(size, decode, option)
   return function(text, pos)
     check_available(text, pos, size)
-    return host.number_from(sub(text, pos, pos + size - 1), 'i'), pos + size
-  end
-end
-
-local function make_float_reader(size)
-  return function(text, pos)
-    check_available(text, pos, size)
-    return host.number_from(sub(text, pos, pos + size - 1), 'f'), pos + size
+    return decode(sub(text, pos, pos + size - 1), option), pos + size
   end
 end
 
 local function make_sized_reader(size, read_body)
-  return function(text, pos) return read_body(text, pos + size, read_unsigned(text, pos, size)) end
+  return function(text, pos, slots) return read_body(text, pos + size, read_unsigned(text, pos, size), slots) end
 end
 
 local readers = {
   [0xC0] = function(_, pos) return nil, pos end,
   [0xC2] = function(_, pos) return false, pos end,
   [0xC3] = function(_, pos) return true, pos end,
-  [0xCA] = make_float_reader(4), [0xCB] = make_float_reader(8),
-  [0xCC] = make_unsigned_reader(1), [0xCD] = make_unsigned_reader(2), [0xCE] = make_unsigned_reader(4),
-  [0xCF] = function(text, pos)
-    check_available(text, pos, 8)
-    return host.number_from(sub(text, pos, pos + 7), 'u'), pos + 8
-  end,
-  [0xD0] = make_signed_reader(1), [0xD1] = make_signed_reader(2), [0xD2] = make_signed_reader(4), [0xD3] = make_signed_reader(8),
+  [0xCA] = make_number_reader(4, binary.decode_float), [0xCB] = make_number_reader(8, binary.decode_float),
   [0xD9] = make_sized_reader(1, read_string), [0xDA] = make_sized_reader(2, read_string), [0xDB] = make_sized_reader(4, read_string),
   [0xDC] = make_sized_reader(2, read_array), [0xDD] = make_sized_reader(4, read_array),
   [0xDE] = make_sized_reader(2, read_map), [0xDF] = make_sized_reader(4, read_map),
 }
 
--- Read the value at `pos`. Return it and the next position.
-function read_value(text, pos)
+for width = 0, 3 do
+  readers[0xCC + width] = make_number_reader(2 ^ width, binary.decode_integer, false)
+  readers[0xD0 + width] = make_number_reader(2 ^ width, binary.decode_integer, true)
+end
+
+-- Read the value at `pos`. Return it and the next position. `slots` is the number of slots that earlier results and
+-- enclosing tables need on the native engine's stack.
+function read_value(text, pos, slots)
+  if slots >= host.RESULTS_MAX then
+    raise_error('stack overflow (too many values or nested tables; use unpack_limit for many values)')
+  end
   local head = byte(text, pos)
   if not head then raise_error('Missing bytes in input.') end
   if head < 0x80 then return head, pos + 1 end
   if head >= 0xE0 then return head - 256, pos + 1 end
-  if head < 0x90 then return read_map(text, pos + 1, head - 0x80) end
-  if head < 0xA0 then return read_array(text, pos + 1, head - 0x90) end
+  if head < 0x90 then return read_map(text, pos + 1, head - 0x80, slots) end
+  if head < 0xA0 then return read_array(text, pos + 1, head - 0x90, slots) end
   if head < 0xC0 then return read_string(text, pos + 1, head - 0xA0) end
   local reader = readers[head]
   if not reader then raise_error('Bad data format in input.') end
-  return reader(text, pos + 1)
-end
-
-local function check_string(text, name)
-  if type(text) == 'number' then return text .. '' end
-  if type(text) ~= 'string' then
-    raise_error("bad argument #1 to '" .. name .. "' (string expected, got " .. (text == nil and 'no value' or type(text)) .. ')')
-  end
-  return text
+  return reader(text, pos + 1, slots)
 end
 
 -- Unpack up to `limit` values, skipping `offset` bytes. Return the next offset (-1 at the end), then the values.
@@ -209,16 +185,20 @@ local function unpack_values(text, limit, offset)
   local results, count, pos, all = {}, 0, offset + 1, limit == 0 and offset == 0
   while pos <= #text and (all or count < limit) do
     count = count + 1
-    results[count], pos = read_value(text, pos)
+    results[count], pos = read_value(text, pos, count - 1)
   end
   if all then return unpack(results, 1, count) end
   return pos > #text and -1 or pos - 1, unpack(results, 1, count)
 end
 
 return {
-  _NAME = 'cmsgpack', _VERSION = 'lua-cmsgpack 0.4.0', _COPYRIGHT = '', _DESCRIPTION = 'MessagePack for Lua',
   pack = pack,
-  unpack = function(text) return unpack_values(check_string(text, 'unpack'), 0, 0) end,
-  unpack_one = function(text, offset) return unpack_values(check_string(text, 'unpack_one'), 1, offset or 0) end,
-  unpack_limit = function(text, limit, offset) return unpack_values(check_string(text, 'unpack_limit'), limit, offset or 0) end,
+  unpack = function(...) return unpack_values(checks.string('unpack', 1, ...), 0, 0) end,
+  unpack_one = function(...)
+    return unpack_values(checks.string('unpack_one', 1, ...), 1, checks.int32(0, 'unpack_one', 2, ...))
+  end,
+  unpack_limit = function(...)
+    local name = 'unpack_limit'
+    return unpack_values(checks.string(name, 1, ...), checks.int32(nil, name, 2, ...), checks.int32(0, name, 3, ...))
+  end,
 }

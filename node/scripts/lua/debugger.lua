@@ -7,7 +7,7 @@ local create, resume = lua.coroutine.create, lua.coroutine.resume
 local error, next, tostring, type, unpack, concat, format = lua.error, lua.next, lua.tostring, lua.type, lua.unpack, lua.table.concat,
   lua.string.format
 
-local MAX_DEPTH = 10
+local MAX_DEPTH, INSTRUCTIONS_PER_CHECK = 10, 100000
 local TOO_DEEP = '<max recursion level reached! Nested table?>'
 
 local escapes = {['\\'] = '\\\\', ['"'] = '\\"', ['\n'] = '\\n', ['\r'] = '\\r', ['\t'] = '\\t', ['\a'] = '\\a', ['\b'] = '\\b'}
@@ -32,13 +32,13 @@ end
 function format_value(value, depth)
   local kind = type(value)
   if depth == MAX_DEPTH then return TOO_DEEP end
-  if kind == 'string' then return '"' .. value:gsub('[%c"\\\127-\255]', escape_character) .. '"' end
+  if kind == 'string' then return '"' .. lua.string.gsub(value, '[%c"\\\127-\255]', escape_character) .. '"' end
   if kind == 'number' then return format('%g', value) end
   if kind == 'nil' or kind == 'boolean' then return tostring(value) end
   value = sandbox.contents[value] or value
   if type(value) == 'table' then return format_table(value, depth + 1) end
   if kind == 'userdata' then kind = 'light-userdata' end
-  return '"' .. kind .. '@' .. tostring(value):match(': (.*)') .. '"'
+  return '"' .. kind .. '@' .. lua.string.match(tostring(value), ': (.*)') .. '"'
 end
 
 -- The inspections that Python can request. `hook` calls them, so the script's own function is at stack level 3.
@@ -72,7 +72,7 @@ function inspectors.variables()
 end
 
 local function is_script(info)
-  return info.short_src:find('user_script', 1, true)
+  return lua.string.find(info.short_src, 'user_script', 1, true)
 end
 
 function inspectors.calls()
@@ -87,16 +87,16 @@ end
 
 -- Evaluate `code`. It runs in a coroutine, because hooks are disabled inside a hook and could not stop it.
 function inspectors.value(code)
-  local body = sandbox.compile('return ' .. code, '@ldb_eval')
-  if type(body) == 'string' then body = sandbox.compile(code, '@ldb_eval') end
-  if type(body) == 'string' then return false, body end
+  local body, problem = sandbox.compile('return ' .. code, '@ldb_eval')
+  if not body then body, problem = sandbox.compile(code, '@ldb_eval') end
+  if not body then return false, problem end
   local thread = create(body)
   local function check_timeout()
     if not debugger.is_late() then return end
     sethook(check_timeout, '', 1)
     error('evaluation timed out', 0)
   end
-  sethook(thread, check_timeout, '', sandbox.instructions)
+  sethook(thread, check_timeout, '', INSTRUCTIONS_PER_CHECK)
   local ok, value = resume(thread)
   if ok then return true, format_value(value, 0) end
   return false, (type(value) == 'string' or type(value) == 'number') and tostring(value) or '(error object is not a string)'

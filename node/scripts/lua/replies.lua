@@ -1,7 +1,9 @@
 -- Converts between RESP and Lua: a command's reply becomes a Lua value, and a script's result becomes a reply.
 
-local concat, find, gsub, sub, tonumber = table.concat, string.find, string.gsub, string.sub, tonumber
-local type, rawget, next, ipairs = type, rawget, next, ipairs
+local limits = ...
+
+local byte, concat, find, gsub, sub, tonumber = string.byte, table.concat, string.find, string.gsub, string.sub, tonumber
+local type, rawget, next = type, rawget, next
 local format = string.format
 
 -- Reading ---------------------------------------------------------------------------------------------------------------
@@ -26,8 +28,7 @@ local readers = {
   ['_'] = function(_, pos) return nil, pos end,
   ['#'] = function(_, pos, line) return line == 't', pos end,
   [','] = function(_, pos, line)
-    local special = {inf = 1 / 0, ['-inf'] = -1 / 0, nan = 0 / 0}
-    return {double = special[line] or tonumber(line)}, pos
+    return {double = tonumber(line)}, pos
   end,
   ['('] = function(_, pos, line) return {big_number = line}, pos end,
   ['='] = function(text, pos, line)
@@ -72,6 +73,7 @@ end
 -- Writing ---------------------------------------------------------------------------------------------------------------
 
 local MAX_DEPTH = 4000
+local MAPPING_DEPTH = 3 -- a map or set counts as this many levels, because it needs more of the native engine's stack
 
 local function format_integer(number)
   if number ~= number or number >= 9223372036854775808 or number < -9223372036854775808 then return '-9223372036854775808' end
@@ -92,6 +94,12 @@ local function to_single_line(text)
   return (gsub(text, '[\r\n]', ' '))
 end
 
+local function trim_line_breaks(text)
+  local last = #text
+  while last > 0 and (byte(text, last) == 10 or byte(text, last) == 13) do last = last - 1 end
+  return sub(text, 1, last)
+end
+
 local function write_bulk(out, text)
   out[#out + 1] = '$' .. #text .. '\r\n' .. text .. '\r\n'
 end
@@ -100,7 +108,7 @@ local write_value
 
 -- Tables with a special field, in the order in which Redis checks them: {field name, writer, required type of the field}.
 local typed_tables = {
-  {'err', function(out, text) out[#out + 1] = '-' .. to_single_line(gsub(text, '[\r\n]+$', '')) .. '\r\n' end, 'string'},
+  {'err', function(out, text) out[#out + 1] = '-' .. to_single_line(trim_line_breaks(text)) .. '\r\n' end, 'string'},
   {'ok', function(out, text) out[#out + 1] = '+' .. to_single_line(text) .. '\r\n' end, 'string'},
   {'double', function(out, number, protocol)
     if protocol == 3 then out[#out + 1] = ',' .. format_double(number) .. '\r\n' else write_bulk(out, format_double(number)) end
@@ -109,8 +117,8 @@ local typed_tables = {
     local head, count = #out + 1, 0
     out[head] = ''
     for key, value in next, map do
-      write_value(out, key, protocol, script_protocol, depth)
-      write_value(out, value, protocol, script_protocol, depth)
+      write_value(out, key, protocol, script_protocol, depth + MAPPING_DEPTH)
+      write_value(out, value, protocol, script_protocol, depth + MAPPING_DEPTH)
       count = count + 1
     end
     out[head] = protocol == 3 and '%' .. count .. '\r\n' or '*' .. 2 * count .. '\r\n'
@@ -119,7 +127,7 @@ local typed_tables = {
     local head, count = #out + 1, 0
     out[head] = ''
     for member in next, members do
-      write_value(out, member, protocol, script_protocol, depth)
+      write_value(out, member, protocol, script_protocol, depth + MAPPING_DEPTH)
       count = count + 1
     end
     out[head] = (protocol == 3 and '~' or '*') .. count .. '\r\n'
@@ -142,14 +150,12 @@ local function write_table(out, tbl, protocol, script_protocol, depth)
     out[#out + 1] = '-ERR reached lua stack limit\r\n'
     return
   end
-  local size = #tbl
-  if size == 0 or next(tbl, size) ~= nil then -- otherwise it is a plain list
-    for _, kind in ipairs(typed_tables) do
-      local value = rawget(tbl, kind[1])
-      if type(value) == kind[3] and (kind[1] ~= 'verbatim_string' or type(rawget(value, 'string')) == 'string'
-          and type(rawget(value, 'format')) == 'string') then
-        return kind[2](out, value, protocol, script_protocol, depth + 1)
-      end
+  for index = 1, #typed_tables do
+    local kind = typed_tables[index]
+    local value = rawget(tbl, kind[1])
+    if value and type(value) == kind[3] and (kind[1] ~= 'verbatim_string' or type(rawget(value, 'string')) == 'string'
+        and type(rawget(value, 'format')) == 'string') then
+      return kind[2](out, value, protocol, script_protocol, depth)
     end
   end
   local head, count = #out + 1, 0
@@ -166,6 +172,7 @@ end
 -- Append `value` to `out`. `protocol` is the client's RESP version, and `script_protocol` the one set by redis.setresp.
 function write_value(out, value, protocol, script_protocol, depth)
   local kind = type(value)
+  out.count_value()
   if kind == 'string' then
     out[#out + 1] = '$' .. #value .. '\r\n' .. value .. '\r\n'
   elseif kind == 'number' then
@@ -184,7 +191,7 @@ function write_value(out, value, protocol, script_protocol, depth)
 end
 
 local function encode_reply(value, protocol, script_protocol)
-  local out = {}
+  local out = {count_value = limits.new_value_counter()}
   write_value(out, value, protocol, script_protocol, 1)
   return concat(out)
 end

@@ -1,0 +1,117 @@
+# The Python side of lua/: the native libraries of a Lua state, and the fast path for the commands that run scripts.
+
+cdef extern from "lua/runner.h":
+    ctypedef struct LuaMemory:
+        void *main
+        size_t used
+
+    ctypedef struct ScriptState:
+        int slot, resp, has_written
+
+    ctypedef struct RunningScript:
+        ScriptState state
+
+    ctypedef struct Sandbox:
+        LuaMemory memory
+        RunningScript running
+        size_t garbage_threshold
+        PyObject *runner
+        PyObject *worker
+        PyObject *switch_to_worker
+        PyObject *python_call
+
+    ctypedef struct ScriptTables:
+        Sandbox *sandbox
+        PyObject *scripts_by_name
+        PyObject *scripts_by_text
+        PyObject *functions
+
+    bint resolve_lua_api(const char *path)
+    void collect_garbage(void *state, LuaMemory *memory)
+    object run_script_for_python(Sandbox *sandbox, int index, int resp, int key_count, object request)
+    object serve_scripts(Sandbox *sandbox, object switch_back)
+    int announce_script(Sandbox *sandbox) except -1
+
+cdef extern from "commands/doubles.h":
+    bint load_powers_of_ten "init_double_formatting"()
+
+
+def prepare_native_lua(bytes path):
+    """Look up Lua's C API in lupa's module at `path`. Return whether the native libraries can be used."""
+    return resolve_lua_api(path) and load_powers_of_ten()
+
+
+cdef Sandbox *unpack_sandbox(bytes address) noexcept:
+    cdef Sandbox *sandbox
+    memcpy(&sandbox, PyBytes_AS_STRING(address), sizeof(sandbox))
+    return sandbox
+
+
+def _serve_scripts(bytes address):
+    """Run the greenlet of a `NativeLua`. It holds no reference to that, because a waiting greenlet is never collected."""
+    from greenlet import getcurrent
+    serve_scripts(unpack_sandbox(address), getcurrent().parent.switch)
+
+
+cdef class NativeLua:
+    """The native side of a Lua state. `address` comes from hashslot_open_lua, and is valid as long as `runtime` exists."""
+
+    cdef Sandbox *sandbox
+    cdef object runtime, runner, worker, switch_to_worker, python_call
+
+    def __cinit__(self, runtime, bytes address, runner):
+        from functools import partial
+        from greenlet import getcurrent, greenlet
+        root = getcurrent()
+        while root.parent is not None:
+            root = root.parent
+        self.runtime, self.runner, self.sandbox = runtime, runner, unpack_sandbox(address)
+        self.worker = greenlet(partial(_serve_scripts, address), root)
+        self.switch_to_worker, self.python_call = self.worker.switch, self._call_python
+        self.sandbox.runner, self.sandbox.python_call = <PyObject *>runner, <PyObject *>self.python_call
+        self.sandbox.worker, self.sandbox.switch_to_worker = <PyObject *>self.worker, <PyObject *>self.switch_to_worker
+
+    def _call_python(self, args):
+        """Run a command of the running script in Python, and return its encoded reply."""
+        cdef ScriptState *state = &self.sandbox.running.state
+        announce_script(self.sandbox)
+        calls = self.runner.calls
+        reply = calls.call_encoded(args, state.resp, state.has_written)
+        state.slot = calls.slot
+        return reply
+
+    def run(self, int index, int resp, int key_count, request):
+        return run_script_for_python(self.sandbox, index, resp, key_count, list(request))
+
+    def get_memory_used(self):
+        return self.sandbox.memory.used
+
+    def collect_garbage(self):
+        collect_garbage(self.sandbox.memory.main, &self.sandbox.memory)
+
+    def set_garbage_threshold(self, size_t size):
+        self.sandbox.garbage_threshold = size
+
+
+cdef class ScriptFastPath:
+    """Gives the handlers of lua/runner.c the node's Lua state, scripts and functions."""
+
+    cdef NativeService service
+    cdef NativeLua lua
+    cdef tuple dicts
+    cdef ScriptTables tables
+
+    def __cinit__(self, NativeService service, node):
+        self.service = service
+        self.dicts = by_name, by_text, functions = node.scripts.by_name, node.scripts.by_text, node.libraries.functions
+        self.tables.scripts_by_name, self.tables.scripts_by_text = <PyObject *>by_name, <PyObject *>by_text
+        self.tables.functions = <PyObject *>functions
+        node.script_runner.attach_fast_path(self.set_lua)
+
+    def set_lua(self, NativeLua lua):
+        """Run scripts in `lua`, or leave them to Python if it is None."""
+        self.lua = lua
+        self.service.engine.call.scripting = NULL
+        if lua is not None:
+            self.tables.sandbox = lua.sandbox
+            self.service.engine.call.scripting = &self.tables
