@@ -67,7 +67,7 @@ class HandlerComparison:
             effects = effects[1:-1]
         as_sent = resp.encode_request(list(args)) if changes and rewritten is not None else b""
         assert (rewritten or as_sent) == b"".join(map(resp.encode_request, effects)), story
-        assert events in (None, self.observer.seen), story
+        assert events == self.observer.seen, story
         return True
 
 

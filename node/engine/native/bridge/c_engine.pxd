@@ -78,7 +78,7 @@ cdef extern from "store/heap.h" nogil:
 
 cdef extern from "commands/handler.h":
     int DECLINED, DONE, BLOCKED, SUSPENDED
-    int CMD_WRITE, CMD_WRITE_BIT, CMD_SCRIPT
+    int CMD_WRITE, CMD_SCRIPT
     ctypedef struct Slice:
         const char *data
         size_t size

@@ -13,13 +13,7 @@ static inline PyObject *entry_object(const Entry *e) {
 /* Return whether an entry holds a string in the form of a bytearray. */
 static inline int is_bytearray(const Entry *e) { return entry_kind(e) == OBJECT && PyByteArray_CheckExact(entry_object(e)); }
 
-/* Return a new bytearray of `text` followed by `suffix`, or NULL if out of memory. */
-PyObject *bytearray_concat(const Slice *text, const Slice *suffix);
-
 /* After a request whose input chunk has become a value, trim the chunk to that value. */
 void trim_adopted_chunk(Call *call);
-
-/* Return whether a value can be freed at once. Python frees the others, incrementally if they are large. */
-static inline int is_quick_to_free(const Entry *e) { return entry_kind(e) != OBJECT || is_bytearray(e); }
 
 #endif

@@ -130,11 +130,9 @@ typedef int (*Handler)(Call *call, Request *request);
 /* The flags of a HandlerSpec. */
 enum {
     CMD_READ = 0,
-    CMD_WRITE_BIT = 1,
-    CMD_REPORTS_EVENTS = 2,
-    CMD_WRITE = CMD_WRITE_BIT | CMD_REPORTS_EVENTS, /* may modify data, and reports every change with key_modified */
-    CMD_HAS_FIELD = 4, /* argv[2] is a field or member, which is prefetched if the key holds a field table */
-    CMD_SCRIPT = 8,    /* runs other commands with dispatch_script_call (net/dispatch.h) */
+    CMD_WRITE = 1,     /* may modify data, and reports every change with key_modified */
+    CMD_HAS_FIELD = 2, /* argv[2] is a field or member, which is prefetched if the key holds a field table */
+    CMD_SCRIPT = 4,    /* runs other commands with dispatch_script_call (net/dispatch.h) */
 };
 
 /* Binds an upper-case command name, such as "GET" or "XGROUP|CREATE", to its handler. The arity and the key positions
@@ -187,9 +185,6 @@ static inline int find_key_at(Call *call, Request *r, int index, int writes, uin
     return find_key(call, r->table, key_hash_at(r, index), &r->argv[index], writes, bucket);
 }
 
-/* The dispatcher has checked this. */
-static inline int keys_share_slot(const Call *call, const Request *r, int step) { return 1; }
-
 /* Give a key a value of `size` bytes and return where the caller must write it. Return NULL if out of memory (nothing is
  * changed).
  *
@@ -198,7 +193,7 @@ static inline int keys_share_slot(const Call *call, const Request *r, int step) 
  * old_entry: if given, receives the previous entry, which the caller frees with entry_free after reading it. Otherwise
  *   the previous entry is freed here.
  *
- * Do not use this to replace a value that is slow to free: see is_quick_to_free. */
+ * Do not use this to replace a value that is slow to free: see is_cheap_to_free. */
 char *store_value(Call *call, Table *table, uint64_t hash, const Slice *key, uint64_t *bucket, unsigned kind, size_t size,
                   int64_t expire_at, Entry **old_entry);
 

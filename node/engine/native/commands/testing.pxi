@@ -32,7 +32,7 @@ def run_handler(Keyspace keyspace, list args, int64_t now_ms=0, int resp=2, dict
         locate_first_key(call.slots, request)
         if not can_run_alone(call, request) or request.command.handler(call, request) == DECLINED:
             return None
-        return describe_call(call, request.command)
+        return describe_call(call)
     finally:
         free(out.data)
         free_call_buffers(call)
@@ -47,7 +47,7 @@ cdef bint can_run_alone(Call *call, Request *request) noexcept:
     return not command.key_index or (request.table != NULL and has_single_slot(call.slots, request))
 
 
-cdef tuple describe_call(Call *call, Command *command):
+cdef tuple describe_call(Call *call):
     """Return the result of `run_handler` for a call that has completed."""
     cdef KeyEvent *events = <KeyEvent *>call.events.data
     cdef size_t i
@@ -55,5 +55,5 @@ cdef tuple describe_call(Call *call, Command *command):
     reported = [
         (events[i].name.decode(), events[i].key.data[:events[i].key.size])
         for i in range(call.events.size // sizeof(KeyEvent)) if events[i].name != NULL
-    ] if command.flags & CMD_WRITE != CMD_WRITE_BIT else None
+    ]
     return call.out.data[:call.out.size], call.changes, rewritten, call.hits, call.misses, reported

@@ -1,6 +1,6 @@
 /* What follows a change of the data: propagation and keyspace events. Also the changes that no client asks for, expiry and
  * eviction. net/execute.h documents the public functions. */
-#include "bridge/pyvalue.h"
+#include "commands/key_values.h"
 #include "net/execute.h"
 #include "rdb/rdb.h"
 #include "store/eviction.h"
@@ -89,7 +89,7 @@ int delete_expired_key(Engine *engine, const Request *r) {
     FOR_EACH_KEY (r, i) key_count++;
     if (!engine->may_expire || engine->is_tracked || key_count != 1 || engine->call.expired_key.data != key->data) return 0;
     uint64_t *bucket = table_find(r->table, r->hash, key->data, key->size);
-    if (!is_quick_to_free(bucket_entry(*bucket))) return 0;
+    if (!is_cheap_to_free(bucket_entry(*bucket))) return 0;
     if (!drop_key(engine, r->table, r->hash, bucket, (int)engine->call.limits->lazy_expire, "expired")) return 0;
     engine->expired++;
     return 1;

@@ -42,11 +42,10 @@ static void count_slot_cost(Engine *engine, const Request *r, RequestCost cost, 
 
 static inline int check_admission(const Engine *engine, const Request *r) {
     const Command *command = r->command;
-    int writes = command->flags & CMD_WRITE_BIT;
+    int writes = command->flags & CMD_WRITE;
     if (!(writes ? engine->writes_allowed : engine->reads_allowed) || command->traits & engine->excluded_traits) return 0;
     if (r->argc < command->args_min || r->argc > command->args_max) return 0;
     if (engine->acl && !acl_allows(engine->acl, r)) return 0;
-    if (engine->call.is_observed && (command->flags & CMD_WRITE) == CMD_WRITE_BIT) return 0;
     if (!r->table) return !command->key_index || command->flags & CMD_SCRIPT;
     ptrdiff_t slot = r->table - engine->call.slots->tables;
     if (!engine->served[slot] && (!engine->readonly || writes || !engine->readable[slot])) return 0;
@@ -140,7 +139,7 @@ void relocate_keys(const Engine *engine, const Table **tables, Request *requests
 /* Execute a client's request, evicting first if needed. Return the handler's result. */
 static inline int execute_top_level(Engine *engine, Request *r, const char *chunk) {
     if (!r->command->handler || !check_admission(engine, r)) return DECLINED;
-    if (r->command->flags & CMD_WRITE_BIT) {
+    if (r->command->flags & CMD_WRITE) {
         if (heap_live > engine->heap_max && !make_room_for_write(engine)) return DECLINED;
         /* If the memory for a large request is refused, Python can still report that. */
         if (engine->call.propagates && !buffer_reserve(&engine->stream, r->end - r->start + 64)) return DECLINED;
@@ -192,7 +191,7 @@ static int execute_timing_group(Engine *engine, int from, const char *chunk, uin
 static inline int execute_step(Engine *engine, int from, const char *chunk, uint64_t *start_ticks) {
     const Request *r = &engine->batch.requests[from];
     if (engine->is_queueing && !(r->command->traits & ENDS_TRANSACTION)) {
-        int may_queue = can_queue(engine, r) && (!(r->command->flags & CMD_WRITE_BIT) || make_room_for_write(engine));
+        int may_queue = can_queue(engine, r) && (!(r->command->flags & CMD_WRITE) || make_room_for_write(engine));
         return from + (may_queue && engine->hooks.queue_request(engine, r));
     }
     if (r->command->traits & IS_MULTI) {
@@ -247,7 +246,7 @@ int suspend_script(Call *call, PyObject *deferred) {
 
 /* Return whether a script's command may be tried natively. */
 static int may_call_natively(const Engine *engine, const ScriptState *script, const Request *r) {
-    if (r->command->traits & IS_NOSCRIPT || (script->read_only && r->command->flags & CMD_WRITE_BIT)) return 0;
+    if (r->command->traits & IS_NOSCRIPT || (script->read_only && r->command->flags & CMD_WRITE)) return 0;
     return (!r->table || r->table - engine->call.slots->tables == script->slot) && !needs_slow_path(engine, r);
 }
 
@@ -286,7 +285,7 @@ int dispatch_script_call(Call *call, ScriptState *script, int argc, Slice *argv,
         call->out = client_out;
         call->resp = client_resp;
         if (status != DECLINED) {
-            script->has_written |= r.command->flags & CMD_WRITE_BIT;
+            script->has_written |= r.command->flags & CMD_WRITE;
             return 0;
         }
     }

@@ -2,17 +2,6 @@
 #include "net/requests.h"
 #include "store/fields.h"
 
-/* Tables that do not register themselves. */
-extern __attribute__((weak)) const HandlerSpec STRING_HANDLERS[], KEY_HANDLERS[], HASH_HANDLERS[], LIST_HANDLERS[],
-    SET_HANDLERS[], SORTED_SET_HANDLERS[], STREAM_HANDLERS[];
-
-__attribute__((constructor)) static void register_listed_handlers(void) {
-    const HandlerSpec *tables[] = {STRING_HANDLERS, KEY_HANDLERS,        HASH_HANDLERS,  LIST_HANDLERS,
-                                   SET_HANDLERS,    SORTED_SET_HANDLERS, STREAM_HANDLERS};
-    for (size_t i = 0; i < sizeof tables / sizeof *tables; i++)
-        if (tables[i]) register_handlers(tables[i]);
-}
-
 /* Return whether CRLF is at `ptr`. */
 static inline int is_crlf(const char *ptr) { return !memcmp(ptr, "\r\n", 2); }
 

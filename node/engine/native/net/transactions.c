@@ -21,7 +21,7 @@ int prepare_transaction(Engine *engine, const Request *requests, int count) {
         if (r->table) table = r->table;
         flags |= r->command->flags;
     }
-    return !(flags & CMD_WRITE_BIT) || make_room_for_write(engine);
+    return !(flags & CMD_WRITE) || make_room_for_write(engine);
 }
 
 int run_transaction(Engine *engine, Request *requests, int count, const char *chunk) {
