@@ -33,7 +33,6 @@ from hashslot.node.engine import resp
 from hashslot.node.engine.native import core
 from hashslot.node.persistence import payload
 from hashslot.node.runtime.node import COMMANDS, Node
-from hashslot.node.scripts.interpreter import Interpreter
 from hashslot.node.types import field_tables, get_encoding
 from hashslot.node.types.json import Json
 from hashslot.node.types.stream import Stream
@@ -75,7 +74,7 @@ class ScriptPlayer:
                 _CALLS[command.name] += command.calls
                 _NATIVE_CALLS[command.name] += command.native_calls
         if self.stage is not None:
-            self.stage.node.script_runner.busy._worker = None
+            self.stage.node.script_runner.close()
 
     def standalone(self, number: int, data: list[bytes]) -> None:
         """Start a standalone node. `number` is the native engine's time slice factor."""
@@ -258,34 +257,12 @@ class ErrorCollector(logging.Handler):
             self.texts.append("".join(traceback.format_exception(*record.exc_info))[-_TRACE:])
 
 
-def _detach_lua_from_nodes() -> list[Callable[..., object]]:
-    """Make Lua call Python through the list that is returned.
-
-    The garbage collector cannot see cycles that pass through Lua, so a node that has run a script is freed only after
-    the list is cleared.
-    """
-    functions: list[Callable[..., object]] = []
-    create = Interpreter.__init__
-
-    def forward(function: Callable[..., object]) -> Callable[..., object]:
-        index = len(functions)
-        functions.append(function)
-        return lambda *args: functions[index](*args)
-
-    def create_detached(self: Interpreter, host: dict[str, Any], *args: Any) -> None:
-        create(self, {name: forward(value) if callable(value) else value for name, value in host.items()}, *args)
-
-    Interpreter.__init__ = create_detached  # type: ignore[assignment, method-assign]
-    return functions
-
-
 def main() -> None:
     errors = ErrorCollector()
     logging.getLogger("hashslot").addHandler(errors)
     logging.getLogger("hashslot").propagate = False
     sys.unraisablehook = lambda event: errors.texts.append(f"ignored in {event.object}: {event.exc_value!r}")
     field_tables.set_table_class(core.FieldTable)
-    lua_callbacks = _detach_lua_from_nodes()
     gc.freeze()
     while True:
         try:
@@ -303,7 +280,6 @@ def main() -> None:
         pickle.dump((outputs, errors.texts), sys.stdout.buffer)
         sys.stdout.buffer.flush()
         errors.texts.clear()
-        lua_callbacks.clear()
         player.close()
 
 
