@@ -27,7 +27,7 @@ class NativeScoreTable(ZsetTable, Mapping[bytes, float]):
 
     def __init__(self, scores: dict[bytes, float]) -> None:
         """Create a table with a copy of `scores`."""
-        self.load_batch(scores)
+        self.load_batch(scores, True)
 
     def __getitem__(self, member: bytes) -> float:
         score: float | None = self.get(member)
@@ -65,13 +65,10 @@ class NativeScoreTable(ZsetTable, Mapping[bytes, float]):
     def snapshot(self) -> _NativeScoreSnapshot:
         return _NativeScoreSnapshot(self)
 
-    def load_batch(self, scores: dict[bytes, float]) -> None:
+    def load_batch(self, scores: dict[bytes, float], is_last: bool) -> None:
         put = self.put
         for member, score in scores.items():
             put(member, score)
-
-    def finish_loading(self) -> None:
-        """Do nothing: the table is usable after every batch."""
 
 
 class _ScoreItems(ItemsView[bytes, float]):
@@ -91,6 +88,8 @@ class _NativeScoreSnapshot:
 
     __slots__ = ("_snapshot", "retained")
 
+    detach = None
+
     def __init__(self, table: NativeScoreTable) -> None:
         """Start at the highest score of `table`."""
         self._snapshot = ZsetTableSnapshot(table, -1)
@@ -98,9 +97,6 @@ class _NativeScoreSnapshot:
 
     def take(self, count: int) -> list[tuple[bytes, float]] | None:
         return self._snapshot.take(False, count)
-
-    def detach(self) -> None:
-        """Do nothing: the table saves each unread member before it changes."""
 
 
 class NativePendingEntries(ZsetTable):

@@ -20,13 +20,14 @@ class ScoreSnapshot(Protocol):
 
     @property
     def retained(self) -> object:
-        """Data that the snapshot keeps alive after `detach`, which its reader must free incrementally, or None."""
+        """Data that the snapshot keeps alive while the table changes, which its reader must free incrementally, or None."""
 
     def take(self, count: int) -> Iterable[tuple[bytes, float]] | None:
         """Return about `count` more (member, score) pairs, or None at the end. Changed members may be out of order."""
 
-    def detach(self) -> None:
-        """Make the snapshot independent of the table. Call this before the table changes."""
+    @property
+    def detach(self) -> Callable[[], None] | None:
+        """The function to call before the table changes, or None if the table saves unread members itself."""
 
 
 class ScoreTable(Protocol):
@@ -70,11 +71,8 @@ class ScoreTable(Protocol):
     def snapshot(self) -> ScoreSnapshot:
         """Start a snapshot of the current members."""
 
-    def load_batch(self, scores: dict[bytes, float], /) -> None:
-        """Add members from an RDB file. Until `finish_loading` is called, only `len` may be used."""
-
-    def finish_loading(self) -> None:
-        """Make the table usable after the last `load_batch`."""
+    def load_batch(self, scores: dict[bytes, float], is_last: bool, /) -> None:
+        """Add members from an RDB file. Before the last batch, only `len` may be used."""
 
 
 class DictScoreTable:
@@ -154,13 +152,11 @@ class DictScoreTable:
     def snapshot(self) -> ScoreSnapshot:
         return _IndexSnapshot(self._ensure_index())
 
-    def load_batch(self, scores: dict[bytes, float]) -> None:
+    def load_batch(self, scores: dict[bytes, float], is_last: bool) -> None:
         self._builder = self._builder or SortedIndexBuilder()
         self._scores.update(scores)
         self._builder.add_new_members(self._scores)
-
-    def finish_loading(self) -> None:
-        if self._builder is not None:
+        if is_last:
             self._index, self._builder = self._builder.finish(), None
 
 

@@ -217,3 +217,18 @@ def test_random_members_are_uniform_and_distinct_for_a_positive_count(size: int,
         seen.update(members)
     assert seen.keys() == engines.python_value(b"k").as_mapping().keys()
     assert 40 < min(seen.values()) <= max(seen.values()) < 180  # The mean is 100, and the standard deviation at most 10.
+
+
+@pytest.mark.parametrize("size", [0, 20, 300])
+@pytest.mark.parametrize("options", ["", "COUNT 50 MATCH m1*", "NOSCORES"])
+def test_every_page_of_a_scan_matches_the_python_handler(size: int, options: str) -> None:
+    engines = OrderedValueComparison(seeded_random("scans"))
+    _fill(engines, size)
+    for at, score in enumerate((*_SCORES[:15], b"1e17", b"1e-7") if size else ()):
+        assert engines.run(b"ZADD", b"k", score, b"m1:%d" % at)
+    cursor, reader = None, Reader()
+    while cursor != b"0":
+        request = [b"ZSCAN", b"k", cursor or b"0", *options.encode().split()]
+        assert engines.run(*request), request
+        reader.feed(engines.propagated.reply)
+        cursor = reader.gets()[0]

@@ -82,11 +82,10 @@ def _make_skiplist_loader(read_score: Callable[[RdbCursor], float]) -> ValueLoad
         while (start := len(table)) < partial.count:
             size = min(BLOCK_SIZE, partial.count - start)
             _read_members(cursor, partial.batch, size, read_score)
-            table.load_batch(partial.batch)
+            table.load_batch(partial.batch, start + size == partial.count)
             partial.batch = {}
             if len(table) != start + size:
                 raise RdbError("a sorted set has the same member twice")
-        table.finish_loading()
         return ZSet.from_loaded_table(table)
 
     return load
@@ -172,7 +171,10 @@ def save_chunked(value: ZSet, options: SaveOptions) -> ValueChunks:
     if value.is_compact:
         return ValueChunks([b"\x11" + _encode_listpack(value, options)])
     snapshot = value.snapshot()
-    return ValueChunks(_encode_skiplist_chunks(len(value), snapshot, options), snapshot.detach, snapshot.retained)
+    chunks = _encode_skiplist_chunks(len(value), snapshot, options)
+    return (
+        ValueChunks(chunks, retained=snapshot.retained) if snapshot.detach is None else ValueChunks(chunks, snapshot.detach)
+    )
 
 
 ENCODING = RdbEncoding(

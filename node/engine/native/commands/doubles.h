@@ -16,6 +16,9 @@ int init_double_formatting(void);
 /* Format a number as it appears in replies. Return its length, or 0 if Python must format it. */
 int format_double(char *to, double number);
 
+/* Like format_double, but with 17 significant digits, as in ZSCAN of a large sorted set. */
+int format_double_17g(char *to, double number);
+
 /* Reply with a score: a double in RESP3, a bulk string in RESP2. */
 int reply_double(Call *call, double number);
 

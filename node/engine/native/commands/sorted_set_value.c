@@ -111,9 +111,7 @@ int reply_members(Call *call, const Zset *set, int64_t rank, int64_t count, int 
     for (; count; count--) {
         Slice member;
         double score = zset_next(&it, &member);
-        if (format == PAIRED_SCORES && !reply_raw(call, "*2\r\n", 4)) return DECLINED;
-        if (!reply_element(call, member.data, member.size)) return DECLINED;
-        if (format != MEMBERS_ONLY && !reply_double(call, score)) return DECLINED;
+        if (!reply_member(call, member, score, format)) return DECLINED;
     }
     return DONE;
 }

@@ -54,7 +54,7 @@ typedef struct {
     TreeCursor cursor;
 } ZsetIterator;
 
-/* Position *it at `rank`, which must exist. */
+/* Position *it at `rank`, which must exist unless the set is packed and empty. */
 void zset_seek(const Zset *set, int64_t rank, int step, ZsetIterator *it);
 
 /* Set *member to the next member and return its score. */
@@ -89,6 +89,12 @@ static inline enum MemberFormat member_format(const Call *call, int with_scores)
 /* Write the header of an array of `count` members. */
 static inline int reply_members_header(Call *call, int64_t count, enum MemberFormat format) {
     return reply_array(call, format == FLAT_SCORES ? 2 * count : count);
+}
+
+/* Write one member. */
+static inline int reply_member(Call *call, Slice member, double score, enum MemberFormat format) {
+    if (format == PAIRED_SCORES && !reply_raw(call, "*2\r\n", 4)) return DECLINED;
+    return reply_element(call, member.data, member.size) && (format == MEMBERS_ONLY || reply_double(call, score));
 }
 
 /* Write `count` members without a header, starting at `rank` and moving by `step`. */

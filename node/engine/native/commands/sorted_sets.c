@@ -1,8 +1,8 @@
 /* Fast paths for the sorted set commands that add, remove, pop and read members. node/commands/sorted_sets/commands.py and
  * node/commands/sorted_sets/blocking.py define them. commands/handler.h lists the cases in which every handler declines. */
+#include "commands/sampling.h"
+#include "commands/scan.h"
 #include "commands/sorted_set_value.h"
-
-#define RANDOM_REPEATS_MAX (1 << 16) /* larger replies of ZRANDMEMBER are left to Python, which limits their size */
 
 /* Adding and removing --------------------------------------------------------------------------------------------------- */
 
@@ -151,58 +151,73 @@ static int zrank_command(Call *call, Request *r) { return zrank_generic(call, r,
 
 static int zrevrank_command(Call *call, Request *r) { return zrank_generic(call, r, 1); }
 
-/* Random members -------------------------------------------------------------------------------------------------------- */
+/* Random members and scanning ------------------------------------------------------------------------------------------- */
 
-/* Add `rank` to a hash set with `mask` + 1 slots, in which 0 marks a free slot. Return false if it was there already. */
-static int add_rank(int64_t *slots, size_t mask, int64_t rank) {
-    size_t index = (size_t)((uint64_t)rank * 0x9e3779b97f4a7c15ull >> 32) & mask;
-    for (; slots[index]; index = (index + 1) & mask)
-        if (slots[index] == rank + 1) return 0;
-    slots[index] = rank + 1;
+/* Choose members of a set that is not empty. A handle is an entry of a table, or a rank in a packed set. */
+static int sample_members(Sample *sample, const Zset *set, int64_t count) {
+    if (set->table) return sample_table(sample, set->table->members, count);
+    if (!begin_sample(sample, set->count, count)) return 0;
+    for (int64_t rank = 0; rank < set->count; rank++) sample->handles[rank] = (uintptr_t)rank;
+    choose_sample(sample, count);
     return 1;
 }
 
-/* Write `count` distinct random members, fewer than the set has, in random order and without a header. */
-static int reply_distinct_members(Call *call, const Zset *set, int64_t count, enum MemberFormat format) {
-    size_t size = 4;
-    while (size < 2 * (size_t)count) size *= 2;
-    int64_t *slots = calloc(size + (size_t)count, sizeof *slots);
-    if (!slots) return DECLINED;
-    int64_t *ranks = slots + size;
-    for (int64_t i = 0; i < count; i++) { /* Floyd's sampling algorithm, with a shuffle */
-        int64_t last = set->count - count + i, rank = (int64_t)random_below((uint64_t)last + 1);
-        if (!add_rank(slots, size - 1, rank)) add_rank(slots, size - 1, rank = last);
-        uint64_t other = random_below((uint64_t)i + 1);
-        ranks[i] = ranks[other];
-        ranks[other] = rank;
-    }
-    int ok = DONE;
-    for (int64_t i = 0; ok && i < count; i++) ok = reply_members(call, set, ranks[i], 1, 1, format);
-    free(slots);
-    return ok;
-}
-
-/* Write one random member of a set that is not empty. */
-static int reply_random_member(Call *call, const Zset *set, enum MemberFormat format) {
-    return reply_members(call, set, (int64_t)random_below((uint64_t)set->count), 1, 1, format);
-}
-
-/* Fast path for ZRANDMEMBER. Declines for very large counts. */
+/* Fast path for ZRANDMEMBER. */
 static int zrandmember_command(Call *call, Request *r) {
     Zset set;
-    int64_t count = 0;
-    int with_scores = r->argc == 4 && is_keyword(r->argv + 3, "WITHSCORES");
-    if (r->argc > 3 + with_scores || (r->argc > 2 && !parse_int_arg(r, 2, &count))) return DECLINED;
-    if (count < -RANDOM_REPEATS_MAX || count > INT32_MAX || !zset_open(call, r, 1, 0, &set)) return DECLINED;
+    Sample sample;
+    int64_t count = -1;
+    int with_scores = r->argc == 4 && is_keyword(r->argv + 3, "WITHSCORES"), is_single = r->argc == 2;
+    if (r->argc > 3 + with_scores || (!is_single && !parse_sample_count(r, 2, &count))) return DECLINED;
+    if (!zset_open(call, r, 1, 0, &set)) return DECLINED;
     enum MemberFormat format = member_format(call, with_scores);
-    if (r->argc == 2) return set.count ? reply_random_member(call, &set, format) : reply_nil(call);
-    if (!set.count || count >= set.count)
+    if (!set.count || !count) return is_single ? reply_nil(call) : reply_array(call, 0);
+    if (count >= set.count)
         return reply_members_header(call, set.count, format)
                && reply_members(call, &set, set.count - 1, set.count, -1, format);
-    int ok = reply_members_header(call, count < 0 ? -count : count, format);
-    if (count > 0) return ok && reply_distinct_members(call, &set, count, format);
-    for (; ok && count; count++) ok = reply_random_member(call, &set, format);
+    int ok = sample_members(&sample, &set, count) && (is_single || reply_members_header(call, sample.count, format));
+    for (int64_t i = 0; ok && i < sample.count; i++) {
+        const Entry *e = (const Entry *)sample.handles[i];
+        ok = set.table ? reply_member(call, entry_member(e), entry_score(e), format)
+                       : reply_members(call, &set, (int64_t)sample.handles[i], 1, 1, format);
+    }
     return ok;
+}
+
+/* Write a member of a ZSCAN page and, unless NOSCORES is given, its score as a string. */
+static int reply_scanned_member(Call *call, const Zset *set, const ScanOptions *options, Slice member, double score) {
+    char text[DOUBLE_TEXT_MAX];
+    if (!reply_slice(call, &member)) return DECLINED;
+    if (options->names_only) return DONE;
+    int size = set->is_listpack ? format_double(text, score) : format_double_17g(text, score);
+    return size && reply_bulk(call, text, (size_t)size);
+}
+
+/* Fast path for ZSCAN. Declines if the encoding has not been chosen yet. */
+static int zscan_command(Call *call, Request *r) {
+    ScanOptions options;
+    Zset set;
+    size_t count = 0, mark;
+    if (!parse_scan_options(r, "NOSCORES", &options) || !zset_open(call, r, 1, 0, &set) || set.needs_encoding)
+        return DECLINED;
+    if (set.is_listpack) {
+        ZsetIterator it;
+        if (!reply_scan_begin(call, 0, &mark)) return DECLINED;
+        zset_seek(&set, 0, 1, &it);
+        for (int64_t rank = 0; rank < set.count; rank++) {
+            Slice member;
+            double score = zset_next(&it, &member);
+            if (!scan_matches(&options, &member)) continue;
+            if (!reply_scanned_member(call, &set, &options, member, score)) return DECLINED;
+            count++;
+        }
+    } else {
+        const Entry **page = scan_table(set.table->members, &options, &count);
+        if (!page || !reply_scan_begin(call, options.cursor, &mark)) return DECLINED;
+        for (size_t i = 0; i < count; i++)
+            if (!reply_scanned_member(call, &set, &options, entry_member(page[i]), entry_score(page[i]))) return DECLINED;
+    }
+    return reply_deferred_end(call, mark, reply_array, (int64_t)(options.names_only ? count : 2 * count));
 }
 
 static const HandlerSpec HANDLERS[] = {
@@ -221,6 +236,7 @@ static const HandlerSpec HANDLERS[] = {
     {"ZRANK", zrank_command, CMD_READ},
     {"ZREVRANK", zrevrank_command, CMD_READ},
     {"ZRANDMEMBER", zrandmember_command, CMD_READ},
+    {"ZSCAN", zscan_command, CMD_READ},
     {0},
 };
 REGISTER_HANDLERS(HANDLERS)
