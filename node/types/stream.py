@@ -192,9 +192,9 @@ class Stream:
 
         The nodes used to be those from index `start` up to `end`, and the removed ones must still be in the list.
         """
-        if self._radix is None:
-            if self.node_count() >= _RADIX_TRACKED_FROM:
-                self._radix = RadixNodeCounter([node.first for node in self.nodes()])
+        if self._radix is None or self._start - start > self.node_count():  # Counting the rest again is then cheaper.
+            is_long = self.node_count() >= _RADIX_TRACKED_FROM
+            self._radix = RadixNodeCounter([node.first for node in self.nodes()]) if is_long else None
             return
         if end < len(self._nodes):
             first_ids = self._get_first_ids(end - 2, end + 2, start)

@@ -285,10 +285,13 @@ class ZSet:
 
         On a set that was loaded from a file, call `normalize_encoding` first.
         """
-        old_score = self.get(member)
+        old_score = self._table.get(member) if self.skiplist else self.get(member)
         if old_score == score:
             return None
-        self.put(member, old_score, score, limits)
+        if self.skiplist:  # A hot path on the Python engine.
+            self._table.put(member, score)
+        else:
+            self.put(member, old_score, score, limits)
         return old_score is None
 
     def put(self, member: bytes, old_score: float | None, score: float, limits: ZSetLimits) -> None:
