@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from tests.engine.handler_comparison import HandlerComparison, one_of, random_request, seeded_random, some_of
-from tests.engine.strict_comparison import StrictComparison
+from tests.engine.strict_comparison import StrictComparison, run_native
 
 _KEYS = (b"a", b"b", b"a longer key", b"k" * 300, b"")
 _NUMBERS = (b"0", b"1", b"-1", b"10", b"-7", b"100", b"9223372036854775807", b"-9223372036854775808", b"9223372036854775808")
@@ -174,6 +174,13 @@ def test_patterns_match_the_same_keys() -> None:
     for _ in range(2000):
         pattern = bytes(random.choices(b"ab**?[[]^-\\\xff", k=random.randint(0, 7)))
         engines.check(b"SCAN", b"0", b"COUNT", b"99", b"MATCH", pattern)
+
+
+def test_randomkey_returns_every_key() -> None:
+    engines = StrictComparison(seeded_random("random keys"), ())
+    engines.check(b"RANDOMKEY")
+    engines.check(b"MSET", b"a", b"1", b"b", b"1", b"c", b"1")
+    assert {run_native(engines, b"RANDOMKEY") for _ in range(200)} == {b"a", b"b", b"c"}
 
 
 _FAST_PATH_REQUESTS = """

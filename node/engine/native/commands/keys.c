@@ -35,6 +35,14 @@ static int dbsize_command(Call *call, Request *r) {
     return !call->has_hidden_slots && reply_integer(call, (int64_t)call->slots->key_count);
 }
 
+/* Fast path for RANDOMKEY. Declines if it picks an expired key. */
+static int randomkey_command(Call *call, Request *r) {
+    if (call->has_hidden_slots) return DECLINED;
+    if (!call->slots->key_count) return reply_nil(call);
+    const Entry *e = slots_nth(call->slots, random_below(call->slots->key_count));
+    return !is_entry_expired(call, e) && reply_bulk(call, entry_key(e), entry_key_size(e));
+}
+
 /* Deletion and renaming ------------------------------------------------------------------------------------------------- */
 
 /* Fast path for DEL and UNLINK. All keys are checked, and space for the reply is reserved, before the first is deleted. */
@@ -164,6 +172,7 @@ static const HandlerSpec HANDLERS[] = {
     {"TOUCH", touch_command, CMD_READ},
     {"TYPE", type_command, CMD_READ},
     {"DBSIZE", dbsize_command, CMD_READ},
+    {"RANDOMKEY", randomkey_command, CMD_READ},
     {"DEL", del_command, CMD_WRITE},
     {"UNLINK", del_command, CMD_WRITE},
     {"RENAME", rename_command, CMD_WRITE},
