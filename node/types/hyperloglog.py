@@ -17,6 +17,7 @@ from __future__ import annotations
 import math
 from binascii import a2b_base64, b2a_base64
 
+from hashslot.node.text.numbers import LLONG_MAX
 from hashslot.node.types.murmur import murmur64
 
 REGISTERS = 16384
@@ -378,7 +379,8 @@ def _estimate(histogram: list[int]) -> int:
         total += histogram[value]
         total *= 0.5
     total += size * _sigma(histogram[0] / size)
-    return math.floor(_ALPHA * size * size / total + 0.5)
+    # Registers that were written directly can give any estimate, even an infinite one.
+    return min(math.floor(_ALPHA * size * size / total + 0.5), LLONG_MAX) if total else LLONG_MAX
 
 
 def _sigma(fraction: float) -> float:

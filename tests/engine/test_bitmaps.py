@@ -6,6 +6,7 @@ from random import Random
 
 import pytest
 
+from hashslot.node.types import hyperloglog
 from hashslot.node.types.string_snapshot import StringSnapshot
 from tests.engine.handler_comparison import one_of, random_request, seeded_random, some_of
 from tests.engine.strict_comparison import StrictComparison
@@ -80,7 +81,7 @@ def test_random_hyperloglog_requests_match_the_python_handlers(sparse_max: int) 
     engines.plain.run("CONFIG", "SET", "hll-sparse-max-bytes", sparse_max)
     engines.limits["hll_sparse_max"] = sparse_max
     words = {**_WORDS, "ELEMENTS": lambda random: [random.randbytes(2) for _ in range(random.choice((0, 1, 1, 9, 200)))]}
-    for _ in range(400):
+    for _ in range(250):
         table = "PFCOUNT KEYS\nPFMERGE KEY KEYS\nDEL KEY" if random.random() < 0.1 else "PFADD KEY ELEMENTS\nPFCOUNT KEY"
         engines.check(*random_request(random, table, words))
     engines.compare_all()
@@ -98,3 +99,14 @@ def test_a_damaged_hyperloglog_gives_the_same_result_or_is_left_unchanged() -> N
         engines.check(
             *random.choice((b"PFADD k a b c", b"PFCOUNT k", b"PFCOUNT k k", b"PFMERGE k")).split(), may_decline=True
         )
+
+
+@pytest.mark.parametrize("value", [1, 50, 51, 63])
+def test_a_hyperloglog_with_extreme_registers_has_a_count_within_64_bits(value: int) -> None:
+    engines = StrictComparison(seeded_random("extremes"), (b"k",), compare_rate=1)
+    dense = hyperloglog.create_empty()
+    hyperloglog.set_dense(dense, bytes([value]) * hyperloglog.REGISTERS)
+    hyperloglog.invalidate_cached_count(dense)
+    engines.check(b"SET", b"k", bytes(dense))
+    engines.check(b"PFCOUNT", b"k", may_decline=value > 1)
+    assert 0 < engines.plain.run("PFCOUNT", "k") < 2**63

@@ -87,14 +87,42 @@ static void merge_runs(uint8_t *ptr, uint8_t *hll, size_t *size) {
     }
 }
 
-/* Return the registers that one byte of the sparse encoding adds to its run. *is_second says whether the byte is the
- * second of an XZERO opcode, and is updated for the next byte. Opcodes come in no predictable order, so this avoids
- * branches. */
-static inline unsigned count_covered(unsigned byte, unsigned *is_second) {
-    static const uint8_t masks[] = {63, 63, 3, 3, 255, 255, 255, 255};
-    unsigned kind = byte >> 6 | *is_second << 2, is_first_of_two = kind == 1;
-    *is_second = is_first_of_two;
-    return ((byte & masks[kind]) << 8 * is_first_of_two) + !is_first_of_two;
+/* Decoding opcodes one by one mispredicts a branch for every few of them, so long stretches are read a block at a time. */
+enum { BLOCK = 16 };
+
+typedef uint8_t ByteVector __attribute__((vector_size(BLOCK)));
+typedef uint16_t PairVector __attribute__((vector_size(BLOCK)));
+typedef uint64_t HalfVector __attribute__((vector_size(BLOCK)));
+
+static inline ByteVector load_block(const uint8_t *ptr) {
+    ByteVector bytes;
+    memcpy(&bytes, ptr, BLOCK);
+    return bytes;
+}
+
+static inline PairVector add_pairs(ByteVector bytes) { return ((PairVector)bytes & 255) + ((PairVector)bytes >> 8); }
+
+static inline int looks_like_xzero(uint8_t byte) { return byte >> 6 == 1; }
+
+/* Return how many registers the block at `ptr` covers, and set *values to its VAL opcodes, with 0 for all other bytes. Of an
+ * XZERO opcode, the first byte counts for the multiple of 256 and the second for the rest.
+ *
+ * The second byte of an XZERO can look like a first, but the two bytes before a byte tell which it is, as long as no three
+ * in a row look like one. Return -1 if they do, which updating registers never causes. */
+static inline int decode_block(const uint8_t *ptr, ByteVector *values) {
+    ByteVector bytes = load_block(ptr), here = (ByteVector)((bytes & 0xc0) == 0x40);
+    ByteVector previous = (ByteVector)((load_block(ptr - 1) & 0xc0) == 0x40);
+    ByteVector earlier = (ByteVector)((load_block(ptr - 2) & 0xc0) == 0x40);
+    HalfVector ambiguous = (HalfVector)(here & previous & earlier);
+    if (ambiguous[0] | ambiguous[1]) return -1;
+    ByteVector is_first = here & ~previous, is_second = previous & ~earlier;
+    ByteVector is_value = (ByteVector)((bytes & 0x80) == 0x80) & ~is_second;
+    *values = bytes & is_value;
+    ByteVector low = bytes & ~is_first & ~(is_value & 0xfc);
+    HalfVector sums = (HalfVector)(add_pairs(low) + add_pairs(~is_first & 1) + (add_pairs(bytes & is_first & 63) << 8));
+    uint64_t sum = sums[0] + sums[1];
+    sum = (sum & 0x0000ffff0000ffffull) + (sum >> 16 & 0x0000ffff0000ffffull);
+    return (int)(uint32_t)(sum + (sum >> 32));
 }
 
 /* A position in a sparse HyperLogLog: the offset of an opcode, and the first register that it covers. */
@@ -103,19 +131,18 @@ typedef struct {
     unsigned first;
 } RunPosition;
 
-/* Advance *at by many opcodes at a time, but keep it before the opcode that covers register `index`. */
+/* Advance *at by whole blocks, but keep it a few opcodes before the one that covers register `index`. */
 static void skip_runs(const uint8_t *hll, size_t size, RunPosition *at, unsigned index) {
-    enum { STEP = 16 };
-
-    for (RunPosition next = *at; next.offset + STEP < size;) {
-        RunPosition start = next;
-        unsigned is_second = 0;
-#pragma GCC unroll 16
-        for (int i = 0; i < STEP; i++) next.first += count_covered(hll[next.offset++], &is_second);
-        if (is_second) next.first += count_covered(hll[next.offset++], &is_second);
-        if (next.first > index) return;
-        *at = start;
+    ByteVector values;
+    RunPosition next = *at;
+    if (looks_like_xzero(hll[HLL_HEADER - 1])) return;
+    for (; next.offset + BLOCK <= size; next.offset += BLOCK) {
+        int covered = decode_block(hll + next.offset, &values);
+        if (covered < 0 || next.first + (unsigned)covered > index) break;
+        *at = next;
+        next.first += (unsigned)covered;
     }
+    if (looks_like_xzero(hll[at->offset - 1]) && !looks_like_xzero(hll[at->offset - 2])) at->first += hll[at->offset++] + 1u;
 }
 
 /* Raise a register of a sparse HyperLogLog to `value`, converting it to dense if needed. Returns like hll_add.
@@ -166,15 +193,10 @@ static double sigma(double fraction) {
     }
 }
 
-/* Return the estimate for a HyperLogLog in which histogram[v] registers have the value v. Return -1 if a register is above
- * HASH_BITS, which adding elements causes once in 2^50, and leave the correction for that to Python. */
-static int64_t estimate(const unsigned *histogram) {
+/* Return the estimate for `zeros` registers of 0, where `total` is the sum of 2^-value over all others. */
+static int64_t estimate(double total, unsigned zeros) {
     const double size = HLL_REGISTERS;
-    double total = 0;
-    for (int value = HASH_BITS + 1; value < 64; value++)
-        if (histogram[value]) return -1;
-    for (int value = HASH_BITS; value > 0; value--) total = (total + histogram[value]) * 0.5;
-    total += size * sigma(histogram[0] / size);
+    total += size * sigma(zeros / size);
     double count = 0.721347520444481703680 * size * size / total + 0.5;
     return count < 0x1p63 ? (int64_t)count : -1;
 }
@@ -182,27 +204,53 @@ static int64_t estimate(const unsigned *histogram) {
 /* Return the four registers of a dense HyperLogLog that start at `ptr`, the first in the lowest six bits. */
 static inline uint32_t load_four_registers(const uint8_t *ptr) { return ptr[0] | ptr[1] << 8 | (uint32_t)ptr[2] << 16; }
 
-/* Return the estimate from four partial histograms. Neighbouring registers are counted in different ones, so that
- * increments of the same counter do not wait for each other. */
+/* Return the estimate from four partial histograms of the registers' values. Neighbouring registers are counted in
+ * different ones, so that increments of the same counter do not wait for each other.
+ *
+ * A value above HASH_BITS arises once in 2^50 elements and needs a correction, which is left to Python. */
 static int64_t estimate_from_parts(unsigned parts[4][64]) {
-    for (int value = 0; value < 64; value++) parts[0][value] += parts[1][value] + parts[2][value] + parts[3][value];
-    return estimate(parts[0]);
+    double total = 0;
+    for (int value = 63; value > 0; value--) {
+        unsigned count = parts[0][value] + parts[1][value] + parts[2][value] + parts[3][value];
+        if (count && value > HASH_BITS) return -1;
+        total = (total + count) * 0.5;
+    }
+    return estimate(total, parts[0][0] + parts[1][0] + parts[2][0] + parts[3][0]);
 }
 
-/* Implement hll_count for the sparse encoding. */
-static int64_t count_sparse(const uint8_t *hll, size_t size) {
-    unsigned histogram[64] = {0}, by_high_bits[64] = {0}, is_second = 0;
-    uint64_t total = 0;
-    for (size_t pos = HLL_HEADER; pos < size; pos++) {
-        /* Runs of values land in the upper half, and all other bytes in the lower half, which is ignored. */
-        unsigned *counter = &by_high_bits[hll[pos] >> 2 & (63 >> is_second)], span = count_covered(hll[pos], &is_second);
-        *counter += span;
-        total += span;
+/* For each VAL opcode: its number of registers from bit SPAN_SHIFT on, and their sum of 2^(32 - value) below. */
+enum { SPAN_SHIFT = 48 };
+
+static uint64_t opcode_weights[256];
+
+__attribute__((constructor)) static void init_opcode_weights(void) {
+    for (uint8_t opcode = 0x80; opcode; opcode++) {
+        Run run = decode_run(&opcode, &opcode + 1);
+        opcode_weights[opcode] = (uint64_t)run.span << SPAN_SHIFT | (uint64_t)run.span << (SPARSE_VALUE_MAX - run.value);
     }
-    if (total != HLL_REGISTERS || is_second) return -1;
-    histogram[0] = HLL_REGISTERS;
-    for (int value = 1; value <= SPARSE_VALUE_MAX; value++) histogram[0] -= histogram[value] = by_high_bits[31 + value];
-    return estimate(histogram);
+}
+
+/* Implement hll_count for the sparse encoding. Its sum of powers is exact in a double, so the order does not matter. */
+static int64_t count_sparse(const uint8_t *hll, size_t size) {
+    uint8_t padded[2 + BLOCK] = {0}, opcodes[BLOCK];
+    size_t tail = (size - HLL_HEADER) % BLOCK, end = size - tail;
+    int64_t total = (int64_t)tail - BLOCK; /* each byte of padding covers one register */
+    uint64_t weights = 0;
+    if (looks_like_xzero(hll[HLL_HEADER - 1]) || (looks_like_xzero(hll[size - 1]) && !looks_like_xzero(hll[size - 2])))
+        return -1;
+    memcpy(padded, hll + end - 2, 2 + tail);
+    for (size_t pos = HLL_HEADER; pos <= end; pos += BLOCK) {
+        ByteVector values;
+        int covered = decode_block(pos < end ? hll + pos : padded + 2, &values);
+        if (covered < 0) return -1;
+        total += covered;
+        memcpy(opcodes, &values, BLOCK);
+#pragma GCC unroll 16
+        for (int i = 0; i < BLOCK; i++) weights += opcode_weights[opcodes[i]];
+    }
+    if (total != HLL_REGISTERS) return -1;
+    return estimate((double)(weights & ((1ull << SPAN_SHIFT) - 1)) * 0x1p-32,
+                    HLL_REGISTERS - (unsigned)(weights >> SPAN_SHIFT));
 }
 
 int64_t hll_count(const uint8_t *hll, size_t size) {

@@ -23,7 +23,8 @@ int hll_is_valid(const uint8_t *hll, size_t size);
  * Return 1 if a register changed, 0 if none did, or -1 if the HyperLogLog is corrupt. */
 int hll_add(uint8_t *hll, size_t *size, const char *element, size_t length, size_t sparse_max);
 
-/* Return the estimated cardinality of a valid HyperLogLog, or -1 if it is corrupt or the estimate exceeds 63 bits. */
+/* Return the estimated cardinality of a valid HyperLogLog, or -1 if it is corrupt or so unusual that Python must count it.
+ */
 int64_t hll_count(const uint8_t *hll, size_t size);
 
 /* Raise each of `registers`, which take one byte each, to its value in a valid HyperLogLog. Return false if that is
