@@ -313,6 +313,10 @@ class ScriptRunnerHooks(Protocol):
     def busy_error(self) -> str:
         """The text of the BUSY error that other clients get while a script is running too long."""
 
+    @property
+    def is_running(self) -> bool:
+        """Whether the command that is being executed comes from a script."""
+
 
 class ScriptDebuggerHooks(Protocol):
     """Runs scripts under the Lua debugger. Implemented in `node/scripts/debug_mode.py`."""

@@ -218,6 +218,21 @@ class NativeService:
     def set_tracked_prefixes(self, prefixes: list[bytes]) -> None:
         """Set the BCAST prefixes: every change to a key that starts with one of them is reported."""
 
+def prepare_native_lua(path: bytes) -> bool:
+    """Look up Lua's C API in lupa's module at `path`. Return whether the native libraries can be used."""
+
+class NativeLua:
+    """The native side of a Lua state. `address` comes from hashslot_open_lua, and is valid as long as `runtime` exists."""
+
+    def __init__(self, runtime: object, address: bytes, runner: object) -> None: ...
+    def run(
+        self, index: int, resp: int, key_count: int, request: list[bytes]
+    ) -> bytes | tuple[bytes, bytes | None, int, bool] | None:
+        """Do the work of `Interpreter.run`."""
+    def get_memory_used(self) -> int: ...
+    def collect_garbage(self) -> None: ...
+    def set_garbage_threshold(self, size: int) -> None: ...
+
 class ReplicationApplier:
     """Applies the primary's commands that have a fast path. Replies are discarded, and slot ownership is not checked."""
 

@@ -24,6 +24,7 @@ cdef class NativeService:
     cdef ReplicationFeed feed
     cdef NativeSettings settings
     cdef Dispatcher dispatcher
+    cdef ScriptFastPath scripting
     cdef object node, context, observers, loop, guard, send_stream
     cdef object database  # the database that `engine` points to; None if it must be selected again
     cdef object database_index  # the index of `database`, as a Python int
@@ -80,6 +81,7 @@ cdef class NativeService:
         self.settings = NativeSettings(node.config)
         self.engine.call.limits = &self.settings.limits
         self.dispatcher = Dispatcher(self, node)
+        self.scripting = ScriptFastPath(self, node)
         from hashslot.node.engine.client import SlowPathFlags
         self.readonly_flag, self.queueing_flag = int(SlowPathFlags.READONLY), int(SlowPathFlags.QUEUEING)
         self.subscribed_flag, self.tracked_flag = int(SlowPathFlags.SUBSCRIBED), int(SlowPathFlags.TRACKED)
