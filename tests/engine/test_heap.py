@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import random
+from itertools import pairwise
 
 from hashslot.node.engine.resp import encode_request
 from tests.engine.connections import ServedNode, SocketClient, core
@@ -41,6 +42,19 @@ def test_defragmentation_frees_memory_and_preserves_values() -> None:
     assert len(keys.expiry_times) == sum(int(key[1:]) % 2 == 0 for key in kept)
     del keys, fields
     assert core.heap_usage()[0] < after
+
+
+def test_defragmentation_returns_memory_a_few_megabytes_at_a_time() -> None:
+    keys = core.Keyspace(1).by_slot[0]
+    for number in range(150_000):
+        keys[b"%d" % number] = b"v" * 200
+    for number in range(0, 150_000, 2):
+        del keys[b"%d" % number]
+    resident = [core.heap_usage()[1]]
+    while core.defrag_step(10_000):
+        resident.append(core.heap_usage()[1])
+    assert resident[0] - core.heap_usage()[1] > 10 << 20
+    assert max(before - after for before, after in pairwise(resident)) <= 2 << 20
 
 
 def start_nearly_full_node(policy: str) -> tuple[ServedNode, SocketClient, int]:

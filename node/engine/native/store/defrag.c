@@ -82,6 +82,7 @@ static int64_t count_wasted_bytes(void) { return heap_resident - (heap_live - he
 
 int defrag_tables(int64_t max_buckets) {
     static int64_t remaining_waste; /* in chunks that the last pass could not empty; another pass would not either */
+    if (heap_release_evacuated()) return 1;
     if (!progress.slots) {
         int64_t wasted = count_wasted_bytes();
         if (wasted < remaining_waste) remaining_waste = wasted;
@@ -98,5 +99,5 @@ int defrag_tables(int64_t max_buckets) {
     }
     if (progress.slots) return 1;
     remaining_waste = heap_end_defrag();
-    return 0;
+    return heap_release_evacuated();
 }

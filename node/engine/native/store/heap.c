@@ -140,6 +140,8 @@ int heap_begin_defrag(void) { return evacuating = 1; }
 
 int heap_should_move(const void *block, size_t size) { return evacuating && size <= BLOCK_MAX; }
 
+int heap_release_evacuated(void) { return 0; }
+
 int64_t heap_end_defrag(void) { return evacuating = 0; }
 
 #else
@@ -164,6 +166,7 @@ typedef char chunk_header_fits[sizeof(Chunk) <= CHUNK_HEADER ? 1 : -1];
 /* Per size class, the chunks that have a free block. The class of a pinned chunk is its size class plus CLASSES. */
 static Chunk *open_chunks[2 * CLASSES];
 static Chunk *evacuating; /* the chunks that defragmentation is emptying */
+static Chunk *evacuated;  /* those that it has emptied; they are unmapped a few at a time */
 
 /* Return the chunk that contains a block. */
 static inline Chunk *containing_chunk(const void *block) {
@@ -276,7 +279,7 @@ static void release_chunk(Chunk *chunk) {
         chunk->touched = CHUNK_HEADER;
         return;
     }
-    chunk_list_remove(chunk->is_evacuating ? &evacuating : &open_chunks[chunk->class], chunk);
+    chunk_list_remove(chunk->is_evacuating ? &evacuated : &open_chunks[chunk->class], chunk);
     if (chunk->class >= CLASSES) set_pinned(chunk, 0);
     unmap_pages(chunk, CHUNK_SIZE);
 }
@@ -291,7 +294,11 @@ void heap_free(void *block, size_t size) {
     }
     Chunk *chunk = containing_chunk(block);
     return_block(chunk, block);
-    if (!chunk->live) release_chunk(chunk);
+    if (chunk->live) return;
+    if (chunk->is_evacuating) {
+        chunk_list_remove(&evacuating, chunk);
+        chunk_list_add(&evacuated, chunk);
+    } else release_chunk(chunk);
 }
 
 /* Pinned blocks --------------------------------------------------------------------------------------------------------- */
@@ -358,6 +365,14 @@ int heap_begin_defrag(void) {
 }
 
 int heap_should_move(const void *block, size_t size) { return size <= BLOCK_MAX && containing_chunk(block)->is_evacuating; }
+
+int heap_release_evacuated(void) {
+    enum { CHUNKS_PER_STEP = 8 };
+
+    if (!evacuated) return 0;
+    for (int count = 0; evacuated && count < CHUNKS_PER_STEP; count++) release_chunk(evacuated);
+    return 1;
+}
 
 int64_t heap_end_defrag(void) {
     int64_t free_bytes = 0;

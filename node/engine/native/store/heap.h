@@ -32,9 +32,6 @@ void *heap_alloc_zeroed(size_t size);
 /* Free a block. `size` is the size that was requested for it. Does nothing for NULL. */
 void heap_free(void *block, size_t size);
 
-/* Does nothing: Python's allocations are counted by store/python_allocator.c. */
-static inline void heap_add_external(size_t size) {}
-
 /* Allocate a block of at most BLOCK_MAX bytes for Python. Return NULL if out of memory. Requires HEAP_HAS_CHUNKS. */
 void *heap_alloc_pinned(size_t size);
 
@@ -67,6 +64,12 @@ int heap_begin_defrag(void);
 
 /* Return whether a block is in a chunk that is being evacuated. */
 int heap_should_move(const void *block, size_t size);
+
+/* Unmap a few of the chunks that evacuation has emptied. Return whether there were any.
+ *
+ * Entries are moved in hash order, so every chunk keeps some until the very end of a pass, and then all become empty at
+ * once. Unmapping them there would stall the event loop in proportion to the memory recovered. */
+int heap_release_evacuated(void);
 
 /* Make the selected chunks that are not empty yet available for allocation again. Return their free bytes. */
 int64_t heap_end_defrag(void);
