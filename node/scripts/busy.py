@@ -1,6 +1,6 @@
 """Long-running scripts on a single-threaded node: they run in time slices while other clients get a BUSY error.
 
-Every script runs on its own stack (a greenlet). Lua calls `BusyScript.poll` a few times per millisecond. Once the
+A script runs on its own stack (a greenlet). Lua calls `BusyScript.poll` a few times per millisecond. Once the
 script has run for `busy-reply-threshold`, `poll` switches to the event loop, and a loop callback switches back for the
 next slice. The node's background work is paused meanwhile (the BUSY slow-path flag, `NodeIO.call_later`), so the
 partial effects of a script are never visible.

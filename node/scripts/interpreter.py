@@ -95,7 +95,7 @@ class Interpreter:
             attribute_handlers=(_deny_attribute_access, _deny_attribute_access),
             max_memory=limits.ALLOCATION_MAX,
         )
-        open_native = self._find_native_libraries() if NATIVE and hasattr(core, "NativeLua") else None
+        open_native = self._find_native_libraries() if NATIVE else None
         names = ("checks",) if open_native else ("checks", *_LIBRARY_MODULES)
         modules = self._make_table({name: self._compile_module(name) for name in names})
         values = self._make_table({**host, **_CONSTANTS, "prepare_source": prepare_source})

@@ -26,6 +26,8 @@ class LibraryFunction(Struct, eq=False):
     description: bytes | None
     flag_names: list[str]
     flags: ScriptFlag | None
+    is_short: bool = False
+    """Like `Script.is_short`, but never true: it can call any function of its library."""
 
 
 class Library(Struct, eq=False):

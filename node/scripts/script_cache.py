@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import re
 from dataclasses import dataclass
 from typing import Any
 
@@ -23,6 +24,9 @@ EVICTABLE_MAX = 500
 Some applications embed values in their scripts, so that every request adds a new one.
 """
 
+_SHORT_SOURCE_MAX = 8192
+_SLOW_CONSTRUCTS = re.compile(rb"(?<![A-Za-z])(?:for|while|repeat|function|load|loadstring|g?find|g?match|gsub|sort)\b")
+
 
 @dataclass(slots=True, eq=False)
 class Script:
@@ -34,6 +38,11 @@ class Script:
     """Keeps the compiled script alive."""
     index: int
     flags: ScriptFlag | None
+    is_short: bool
+    """Whether it looks as if it always ends soon, so that the native engine need not be able to suspend it.
+
+    A script can hide slow work from this test. It then gets an error after 5 s, not counting its commands in Python.
+    """
     recently_used: bool = False
     """Whether it was used since eviction last considered it. The native engine sets this too."""
 
@@ -63,7 +72,8 @@ class ScriptCache:
         if script is None:
             flags, source = parse_shebang(text)
             body, index = self._runner.compile(source)
-            script = Script(hashlib.sha1(text).hexdigest().encode(), text, body, index, flags)
+            is_short = len(source) <= _SHORT_SOURCE_MAX and not _SLOW_CONSTRUCTS.search(source)
+            script = Script(hashlib.sha1(text).hexdigest().encode(), text, body, index, flags, is_short)
             if not keep and len(self._evictable) >= EVICTABLE_MAX:
                 self._evict()
             self.by_name[script.name] = self.by_text[text] = script

@@ -4,6 +4,8 @@
 
 enum { TICKS_PER_POLL = 100, SLOW_TICK_NS = 100000000, INSTRUCTIONS_WHEN_SLOW = 16 };
 
+static const int64_t DIRECT_NS_MAX = 5000000000; /* see `is_short` in node/scripts/script_cache.py */
+
 static const char OUT_OF_MEMORY[] = "not enough memory"; /* Lua's own message for a failed allocation */
 
 void raise_out_of_memory(lua_State *L) {
@@ -67,6 +69,13 @@ static void check_limits(lua_State *L, Sandbox *sandbox) {
     if (!sandbox->started_ns) sandbox->started_ns = sandbox->polled_ns = now_ns;
     if (sandbox->memory.used > MEMORY_MAX) collect_garbage(L, &sandbox->memory);
     if (sandbox->memory.used > MEMORY_MAX) strcpy(sandbox->kill_error, OUT_OF_MEMORY);
+    if (sandbox->running.is_direct) {
+        if (sandbox->ticked_ns) sandbox->own_ns += now_ns - sandbox->ticked_ns;
+        sandbox->ticked_ns = now_ns;
+        if (sandbox->own_ns > DIRECT_NS_MAX)
+            strcpy(sandbox->kill_error, "ERR a script without loops may compute for at most 5 s");
+        return;
+    }
     int is_slow = now_ns - sandbox->polled_ns >= SLOW_TICK_NS;
     if (sandbox->kill_error[0] || (++sandbox->ticks < TICKS_PER_POLL && !is_slow)) return;
     sandbox->running.elapsed_ns = now_ns - sandbox->started_ns;
@@ -97,6 +106,7 @@ void reset_limits(Sandbox *sandbox) {
     lua_State *L = sandbox->memory.main;
     lua_Hook hook = lua.gethook(L);
     sandbox->work = sandbox->ticks = sandbox->started_ns = sandbox->kill_error[0] = 0;
+    sandbox->ticked_ns = sandbox->own_ns = 0;
     sandbox->hook_interval = WORK_PER_TICK;
     sandbox->memory.on_large_block = on_large_block;
     if (!hook || hook == limits_hook) lua.sethook(L, limits_hook, LUA_MASKCOUNT, WORK_PER_TICK);

@@ -14,6 +14,7 @@ cdef extern from "lua/runner.h":
     ctypedef struct Sandbox:
         LuaMemory memory
         RunningScript running
+        int64_t ticked_ns
         size_t garbage_threshold
         PyObject *runner
         PyObject *worker
@@ -77,7 +78,7 @@ cdef class NativeLua:
         announce_script(self.sandbox)
         calls = self.runner.calls
         reply = calls.call_encoded(args, state.resp, state.has_written)
-        state.slot = calls.slot
+        state.slot, self.sandbox.ticked_ns = calls.slot, 0
         return reply
 
     def run(self, int index, int resp, int key_count, request):

@@ -95,6 +95,7 @@ static void forget_script(Sandbox *sandbox) {
     Py_CLEAR(running->script);
     Py_CLEAR(running->error);
     running->call = NULL;
+    running->is_direct = 0;
     release_large_buffer(&sandbox->output);
 }
 
@@ -230,13 +231,14 @@ static long get_integer_attribute(PyObject *script, PyObject **name, const char 
 
 /* Run `script`, a `Script` or `LibraryFunction`. Declines if it is NULL or if its flags forbid the request. */
 static int run_request(Call *call, Request *r, PyObject *script) {
-    static PyObject *flags_name, *index_name;
+    static PyObject *flags_name, *index_name, *short_name;
     int64_t key_count;
     if (!script || !parse_int_arg(r, 2, &key_count) || key_count < 0 || key_count > r->argc - FIRST_SCRIPT_ARG)
         return DECLINED;
     long flags = get_integer_attribute(script, &flags_name, "flags"),
          index = get_integer_attribute(script, &index_name, "index");
-    int is_clustered = call->slots->count > 1, read_only = !(r->command->flags & CMD_WRITE_BIT);
+    int is_short = get_integer_attribute(script, &short_name, "is_short") > 0;
+    int is_clustered = call->slots->count > 1, read_only = !(r->command->flags & CMD_WRITE);
     if (PyErr_Occurred()) {
         PyErr_Clear();
         return DECLINED;
@@ -257,7 +259,12 @@ static int run_request(Call *call, Request *r, PyObject *script) {
                   .python_call = sandbox->python_call},
         .call = call,
         .script = script,
+        .is_direct = is_short,
     };
+    if (is_short) {
+        run_script(sandbox);
+        return finish_request(call, sandbox);
+    }
     PyObject *result = PyObject_CallNoArgs(sandbox->switch_to_worker);
     if (!result) Py_FatalError("cannot switch to the greenlet that runs scripts");
     int has_ended = PyTuple_Check(result); /* a switch without arguments gives an empty tuple */

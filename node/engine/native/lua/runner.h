@@ -1,7 +1,8 @@
 /* Runs scripts: the handlers of EVAL, EVALSHA, FCALL and their read-only forms, and the entry points for Python.
  *
  * A handler runs its script in a greenlet, so that `BusyScript` (node/scripts/busy.py) can take over one that is slow.
- * Switching to a greenlet moves the handler's C stack out of the way, so the script must not use pointers into it. */
+ * Switching to a greenlet moves the handler's C stack out of the way, so the script must not use pointers into it. A short
+ * script without loops runs directly instead, because the switch would be a quarter of its cost. */
 #ifndef HASHSLOT_LUA_RUNNER_H
 #define HASHSLOT_LUA_RUNNER_H
 #include "lua/sandbox.h"

@@ -45,6 +45,7 @@ typedef struct {
     Call *call;         /* NULL if Python started the script or has taken it over, so that its commands run there */
     PyObject *script;   /* its Python object if it was started natively; owned */
     int64_t elapsed_ns; /* as of the last poll */
+    int is_direct;      /* whether it runs on its handler's stack, so that it cannot be suspended */
     int has_entered;    /* whether `ScriptRunner.enter_from_native` has been called */
     int is_counted;     /* whether it has ended with LAST_COMMAND_ERROR */
     PyObject *error;    /* the `Failure` (node/scripts/interpreter.py) that it has ended with, or NULL; owned */
@@ -67,6 +68,7 @@ typedef struct {
     int64_t work;                  /* since the last tick */
     int ticks;                     /* since the last poll */
     int64_t started_ns, polled_ns; /* 0 before the first tick */
+    int64_t ticked_ns, own_ns;     /* the last tick (0 after a command in Python), and the time between ticks in total */
     char kill_error[128];          /* if not empty: the script must end with this error */
 
     size_t garbage_threshold; /* `Interpreter.garbage_threshold` */
