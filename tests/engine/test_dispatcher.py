@@ -65,7 +65,12 @@ BLOCKING = {
         "b: XREADGROUP GROUP g b BLOCK 0 STREAMS x >\nc: XADD x 1-1 a 1\nc: XADD x 2-1 a 2"),
     "a value of another type": ("", "a: BLPOP q 0\nb: SET q 1\nb: DEL q; RPUSH q x"),
     "timeout": ("blmove", "a: BLMOVE q r LEFT LEFT 0.1\nb: BLPOP q 1\n+200\na: BRPOP j 0\nc: RPUSH j 1; RPUSH q 2"),
-    "requests behind the blocked one": ("blpop get", "a: BLPOP q 0; GET k\nb: SET k 1; RPUSH q x\na: PING"),
+    "requests behind the blocked one": ("",
+        "a: BLPOP q 0; GET k\na: BLPOP q 0; BLPOP q 0\nb: SET k 1; RPUSH q x y\nb: RPUSH q z"),
+    "requests behind one that times out": ("blpop", "a: BLPOP q 0.1; INCR n; BLPOP q 0.1; INCR n\n+150\n+150"),
+    "much input behind the blocked one": ("blpop set", f"a: BLPOP q 0\na: SET k {'x' * 70_000}\nb: RPUSH q x"),
+    "a tracked key changed by a woken client": ("client|tracking", "a: BRPOPLPUSH q r 0\n"
+        "b: HELLO 3; CLIENT TRACKING ON NOLOOP; LLEN r; RPUSH q x; PING"),
     "woken by Python": ("blpop sort", "a: BLPOP q 0\nb: RPUSH l x; SORT l ALPHA STORE q\na: PING"),
     "woken by Python inside EXEC": ("sort", "a: BLPOP q 0\nb: MULTI; RPUSH l x; SORT l ALPHA STORE q; EXEC"),
     "unblocked": ("blpop client|unblock", "a: BLPOP q 0\nb: CLIENT UNBLOCK 2 ERROR; RPUSH q x\na: LLEN q"),

@@ -1,5 +1,5 @@
 # Blocking and waking clients on the fast path. node/clients/blocking.py defines the behaviour and the state, and handles
-# timeouts, CLIENT UNBLOCK and redirects. A client that Python has blocked, or that has sent more since, is woken by Python.
+# timeouts, CLIENT UNBLOCK and redirects. A client that Python has blocked, or that has sent much since, is woken by Python.
 
 cdef enum:
     RETRY_ARGS_MAX = 64  # longer blocked requests are retried by Python
@@ -63,7 +63,7 @@ cdef class NativeBlocking:
         """Return a new Deferred that the client's connection waits for, like `Connection._defer`."""
         connection, deferred = link.connection, self.deferred_class.__new__(self.deferred_class)
         deferred.blocks_client, deferred.ready, deferred.value = True, False, None
-        deferred._listener = connection._flush_ready_replies
+        deferred._listener = link.on_unblocked
         connection._ordered_replies.append(deferred)
         connection._blocked_on = link.client.blocked_on = link.blocked_on = deferred
         link.fast_path_allowed = False
@@ -151,4 +151,6 @@ cdef class NativeBlocking:
         connection._ordered_replies.clear()
         connection._blocked_on = client.blocked_on = link.blocked_on = None
         link.fast_path_allowed = True
+        if link.input.size:
+            link.serve_after_wake()
         return 0 if self.by_client else self.dispatcher.set_observing(self.registry, False)

@@ -122,6 +122,17 @@ cdef class NativeTransport:
         """Schedule the buffered requests to be executed after the other clients have been served."""
         raise NotImplementedError
 
+    cdef int serve_after_wake(self) except -1:
+        """Schedule the requests that a client has sent while it was blocked."""
+        return self.serve_later()
+
+    def on_unblocked(self):
+        """Send the reply with which Python has ended a request that was blocked natively, and go on with the next."""
+        self.blocked_on = None
+        self.connection._flush_ready_replies()
+        if self.input.size and self.reading:
+            self.serve_later()
+
     cdef int resume_after_hold(self) except -1:
         """Resume receiving if the link was held and has been released."""
         return 0

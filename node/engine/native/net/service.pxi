@@ -3,6 +3,7 @@
 cdef enum:
     SPARE_BUFFERS_MAX = 64  # reply buffers retained for reuse
     SPARE_BYTES_MAX = 1 << 22  # their total size. A new large buffer costs more in page faults than filling it
+    BLOCKED_INPUT_MAX = 1 << 16  # Python queues more input of a blocked client, and enforces the query buffer limit
     EARLY_SEND_BYTES = 1 << 17  # this much output is sent before the next client is served
 
 cdef int64_t NO_LIMIT = 0x7fffffffffffffff
@@ -513,9 +514,11 @@ cdef class NativeService:
         link.missing = 0
         Py_INCREF(self.now)
         attr_set(link.client, &CLIENT, LAST_SEEN, self.now)
-        if not link.fast_path_allowed and link.connection is not None:  # it may have been woken or released since
-            link.refresh_client(link.connection.can_use_fast_path)
+        if not link.fast_path_allowed and link.connection is not None and link.blocked_on is None:
+            link.refresh_client(link.connection.can_use_fast_path)  # it may have been woken or released since
         while consumed < size and not link.closing and not self.out_of_time:
+            if link.blocked_on is not None and size - consumed <= BLOCKED_INPUT_MAX:
+                break  # its further requests stay in the input buffer until it is woken
             if not (has_lease and self.fast_path_allowed and link.fast_path_allowed):
                 return consumed + self.pass_bytes_to_python(link, chunk + consumed, size - consumed)
             self.select_client(link)
@@ -555,15 +558,18 @@ cdef class NativeService:
     cdef int execute_requests(self, NativeTransport link, int first, const char *chunk) except -1:
         """Call `execute_batch`, account for the requests that it has executed, and return its result."""
         cdef Engine *engine = self.engine
-        cdef size_t reply_start = link.out.size
         cdef bint is_buffering = engine.receives_pushes
         if is_buffering:
             self.dispatcher.pubsub.begin_buffering(link)
+        cdef size_t reply_start = link.out.size
         cdef int index = execute_batch(engine, first, chunk)
         cdef Command *last = engine.batch.requests[index - 1].command if index > first else NULL
-        if is_buffering:
-            self.dispatcher.pubsub.end_buffering(link, last)
         self.record_writes()
+        if is_buffering:
+            if engine.has_ready_keys and engine.deferred == NULL:  # what the woken clients change counts as its own change
+                self.dispatcher.blocking.serve_ready_keys()
+                self.select_client(link)
+            self.dispatcher.pubsub.end_buffering(link, last)
         link.total_requests += index - first
         if link.out.size > reply_start:
             self.record_replies(link, reply_start)

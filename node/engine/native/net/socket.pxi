@@ -193,6 +193,12 @@ cdef class SocketTransport(NativeTransport):
             self.poller.deferred.append(self)
         return 0
 
+    cdef int serve_after_wake(self) except -1:
+        if self.poller.woken is None:
+            return self.serve_later()
+        self.poller.woken.append(self)
+        return 0
+
     def pause_reading(self):
         self.reading = self.fast_path_allowed = False
         self.update_epoll()
@@ -223,6 +229,7 @@ cdef class SocketPoller:
     cdef int epoll
     cdef set sockets
     cdef list deferred  # links that used up their time slice and have buffered requests
+    cdef list woken  # links that have been unblocked and have buffered requests; None unless `serve_ready` is running
     cdef ReadBatcher batcher
     cdef RequestPace pace
     cdef int timer  # ends a wait in `linger`; -1 if the poller never lingers
@@ -308,11 +315,16 @@ cdef class SocketPoller:
         else:
             deferred = NO_LINKS
         self.service.begin_iteration(count + len(deferred))
+        self.woken = []
         while i < count and self.service.check_after_bytes >= 0:  # else the rest waits for the memory check
             i += self.serve_group(i, min(count - i, READ_AHEAD_CLIENTS))
         for link in deferred:
             link.is_deferred = False
             self.handle_events(link, 0)
+        woken, self.woken = self.woken, None
+        for link in <list>woken:
+            if link.input.size:
+                self.handle_events(link, 0)
         self.served_ticks = ticks_now()
         cdef bint expects_more = count > 1 or self.pace.is_steady()
         return self.service.end_iteration(expects_more and not self.deferred and self.served_ticks < until)

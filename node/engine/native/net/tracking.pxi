@@ -55,43 +55,60 @@ cdef class NativeTracking:
         return 0
 
     cdef int invalidate(self, const Slice *text) except -1:
-        """Send the invalidation messages for a key that the fast path has changed."""
+        """Send the invalidation messages for a key that the fast path has changed, like `ClientTracking.on_key_written`."""
         cdef NativeService service = self.dispatcher.service
         key, writer = text.data[: text.size], self.dispatcher.pubsub.buffering_client
-        cdef PyObject *readers = PyDict_GetItem(self.readers, key)
-        if service.engine.tracking.prefixes.size or (readers != NULL and not self.invalidate_directly(key, <object>readers)):
+        if service.engine.tracking.prefixes.size:
             service.needs_event_loop = True
             self.registry.on_key_written(key, writer)
+            return 0
+        if PyDict_GetItem(self.readers, key) == NULL:
+            return 0
+        for reader_id in self.pop_readers(key):
+            reader = self.clients.get(reader_id)
+            if reader is None or (reader is writer and reader.tracking.noloop):
+                continue
+            if not self.send_invalidation(reader, key, writer):
+                service.needs_event_loop = True
+                self.registry._send_or_defer(reader, [key])
         return 0
 
-    cdef bint invalidate_directly(self, bytes key, reader_id) except -1:
-        """Invalidate a key with a single reader that receives its own messages in RESP3. Otherwise return False."""
+    cdef object pop_readers(self, bytes key):
+        """Stop tracking `key` and return the IDs of its readers, like `TrackingTable.pop_readers`."""
+        cdef dict by_slot = self.table.slots
+        cdef set slot_keys
+        readers = <object>PyDict_GetItem(self.readers, key)
+        del self.readers[key]
+        tracking_count_key(&self.dispatcher.engine.tracking, key, len(key), -1)
+        if by_slot:
+            slot = key_hash_slot(key, len(key))
+            slot_keys = by_slot[slot]
+            slot_keys.discard(key)
+            if not slot_keys:
+                del by_slot[slot]
+        if not isinstance(readers, set):
+            readers = (readers,)
+        self.table.pair_count -= len(readers)
+        return readers
+
+    cdef bint send_invalidation(self, reader, bytes key, writer) except -1:
+        """Send `reader` an invalidation of `key` if it receives its own in RESP3. Return False if Python must send it."""
         cdef NativeService service = self.dispatcher.service
         cdef Buffer *message = &self.dispatcher.pubsub.message
-        cdef Call to
-        cdef set slot_keys
-        reader = None if isinstance(reader_id, set) else self.clients.get(reader_id)
-        if reader is None or reader.tracking.redirect or reader.tracking.prefixes is not None:
-            return False
         cdef NativeTransport link = reader.native_transport
-        if link is None or link.resp != 3 or not link.fast_path_allowed:
-            return False
-        if reader is self.dispatcher.pubsub.registry.buffering_client:
+        cdef Call to
+        if link is None or link.resp != 3 or not link.fast_path_allowed or reader.tracking.redirect:
             return False
         to.out, message.size = message, 0
         if not (reply_raw(&to, b">2\r\n$10\r\ninvalidate\r\n*1\r\n", 25) and reply_bulk(&to, key, len(key))):
             return False
-        if not service.push(link, message.data, message.size):
+        pubsub = self.dispatcher.pubsub.registry
+        if reader is not pubsub.buffering_client:
+            return service.push(link, message.data, message.size)
+        # A client's own invalidations follow its own pub/sub messages, and keep their order.
+        if reader is not writer or link.flags & service.subscribed_flag or self.registry._own_invalidations:
             return False
-        tracking_count_key(&service.engine.tracking, key, len(key), -1)
-        del self.readers[key]
-        self.table.pair_count -= 1
-        if self.table.slots:
-            slot = key_hash_slot(key, len(key))
-            slot_keys = self.table.slots[slot]
-            slot_keys.discard(key)
-            if not slot_keys:
-                del self.table.slots[slot]
+        (<list>pubsub._buffered).append(message.data[: message.size])
         return True
 
     cdef int end_request(self, NativeTransport link, const Command *command) except -1:

@@ -10,6 +10,7 @@ cdef class NativeTransactions:
     cdef object manager, transaction_class
     cdef dict watchers  # `TransactionManager.observed_keys`
     cdef object spare  # an empty Transaction for the next client that needs one, or None
+    cdef set spare_set  # the same for the watchers of a key
 
     def __cinit__(self, Dispatcher dispatcher, node):
         from hashslot.node.engine.client import Transaction
@@ -37,9 +38,9 @@ cdef class NativeTransactions:
             watched[key] = has_key_expired(&self.dispatcher.engine.call, self.dispatcher.engine.call.slots, &r.argv[i])
             clients = self.watchers.get(key)
             if clients is None:
-                self.watchers[key] = {link.client}
-            else:
-                clients.add(link.client)
+                clients, self.spare_set = set() if self.spare_set is None else self.spare_set, None
+                self.watchers[key] = clients
+            clients.add(link.client)
         return self.dispatcher.set_observing(self.manager, True)
 
     cdef int unwatch(self, client, transaction) except -1:
@@ -54,19 +55,23 @@ cdef class NativeTransactions:
             clients.discard(client)
             if not clients:
                 del self.watchers[key]
+                self.spare_set = clients
         watched.clear()
         return 0 if self.watchers else self.dispatcher.set_observing(self.manager, False)
 
     cdef bint has_watched_key_changed(self, transaction) except -1:
         """Return whether a watched key has been modified or has expired since WATCH."""
         cdef Call *call = &self.dispatcher.engine.call
+        cdef SlotTables *slots
         cdef Slice text
         cdef bytes key
         if transaction.touched:
             return True
         for (index, key), was_expired in (<dict>transaction.watched).items():
-            text = Slice(PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key))
-            if not was_expired and has_key_expired(call, database_tables(self.dispatcher.node.databases[index]), &text):
+            text, slots = Slice(PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key)), call.slots
+            if index is not self.dispatcher.service.database_index:
+                slots = database_tables(self.dispatcher.node.databases[index])
+            if not was_expired and has_key_expired(call, slots, &text):
                 return True
         return False
 
@@ -75,9 +80,12 @@ cdef class NativeTransactions:
         transaction = link.client.transaction
         self.unwatch(link.client, transaction)
         link.client.transaction, link.has_transaction = None, False
+        self.spare = transaction
+        if not link.flags & self.dispatcher.service.queueing_flag:
+            self.dispatcher.engine.has_transaction = False
+            return 0
         transaction.queued = transaction.selected = None
         transaction.queued_bytes, transaction.aborted = 0, False
-        self.spare = transaction
         return self.dispatcher.service.set_client_flag(link, self.dispatcher.service.queueing_flag, False)
 
     cdef int on_key_changed(self, tuple key, const Slice *text) except -1:
