@@ -95,6 +95,7 @@ SCRIPTS = {
         return {xpcall(function() error('x') end, function(e) return 'H' .. e end)}
         return {xpcall(function() redis.call('lpush', 'x', 1) end, function(e) return type(e) .. e.err end)}
         return redis.call('incr', 'l')
+        local t = {} for i = 1, 7997 do t[i] = i end return redis.call('rpush', 'long', unpack(t))
         return redis.call('xadd', 'st', '1-1', 'a', 'b') and redis.call('xrange', 'st', '-', '+')
     """,
     "errors": r"""
@@ -162,6 +163,10 @@ SCRIPTS = {
         return {redis.LOG_DEBUG, redis.LOG_VERBOSE, redis.LOG_NOTICE, redis.LOG_WARNING}
         math.randomseed(5) return {math.random(1, 1000000), math.random(1000000), tostring(math.random())}
         math.randomseed(-5) return {math.random(1, 1000000), math.random(-7, 1000000)}
+        math.randomseed('7') return {math.random('10'), math.random('5', '10')}
+        return type(next(redis))
+        return [[a[[b]] --[[ c [[ d ]]
+        return loadstring('return [[a[[b]]')()
         return #redis
         return type(redis) .. type(getmetatable(_G)) .. type(getmetatable('').__index)
         return rawget(_G, 'nope') == nil and rawget(string, 'rep') ~= nil
@@ -173,6 +178,7 @@ SCRIPTS = {
         return cjson.encode({[1]=1, [3]=3})
         return cjson.encode({[1]=1, [30]=3})
         return cjson.encode({[0]=1})
+        return cjson.encode({[1700000000000]=1}) .. cjson.encode({[3000000000]=1})
         return cjson.encode({[1.5]=1})
         return cjson.encode({[true]=1})
         return cjson.encode(function() end)
@@ -266,6 +272,7 @@ SCRIPTS = {
         return {cmsgpack.unpack_limit('\1\2\3', 0, 1)}
         return {cmsgpack.unpack_limit('\1\2\3', -1, 1)}
         local x = cmsgpack.unpack({})
+        return cmsgpack.unpack(redis.call('get', 'none'))
         local x = cmsgpack.unpack()
         return cmsgpack._NAME
     """,

@@ -10,6 +10,7 @@ from hashslot.node.engine.gate import Deferred
 from hashslot.node.engine.resp import Reply
 from tests.commands.harness import Harness, encode_argument
 from tests.oracle.oracle import PropagationRecorder
+from tests.scripts.libraries import start_lua
 
 FOREVER = "while true do end"
 SLOW = "for i = 1, 2e6 do local x = i end"
@@ -53,8 +54,8 @@ class FastClockHarness(Harness):
 
 
 @pytest.fixture
-def redis() -> FastClockHarness:
-    return FastClockHarness()
+def redis(libraries: str) -> FastClockHarness:
+    return start_lua(FastClockHarness(), libraries)
 
 
 def test_other_clients_get_busy_while_the_script_continues(redis: FastClockHarness) -> None:
@@ -94,6 +95,13 @@ def test_zero_threshold_disables_suspension() -> None:
         "local function f() pcall(f) f() end f() while true do end",
         "while true do pcall(loadstring('while true do end')) end",
         "while true do pcall(table.sort, {3, 2, 1}, function() while true do end end) end",
+        "while true do pcall(loadstring('while true do end', '=hashslot')) end",
+        "local function f() string.gsub('x', 'x', function() pcall(f) while true do end end) end while true do pcall(f) end",
+        "return string.find(string.rep('a', 60), string.rep('a*', 30) .. 'b')",
+        "return string.rep('a', 1e6):gsub('.-b', '')",
+        "for _ in string.gmatch(string.rep('(', 1e6), '%b()') do end",
+        "return string.find(string.rep('a', 2e6), string.rep('a', 1e6) .. 'b', 1, true)",
+        "local t = {} for i = 1, 1e5 do t[i] = 1 end while true do table.insert(t, 1, table.remove(t, 1)) end",
     ],
 )
 def test_any_script_can_be_killed(redis: FastClockHarness, script: str) -> None:

@@ -1,4 +1,4 @@
-"""EVALSHA on a real node, where the native engine runs simple scripts, behaves like EVAL, which runs in Python."""
+"""EVALSHA on a real node behaves like EVAL, and its writes reach observers and replicas."""
 
 from __future__ import annotations
 

@@ -8,6 +8,7 @@ import hiredis
 import pytest
 
 from tests.commands.harness import Harness
+from tests.scripts.libraries import start_lua
 
 FORBIDDEN_GLOBALS = [
     "python",
@@ -29,8 +30,8 @@ FORBIDDEN_GLOBALS = [
 
 
 @pytest.fixture
-def redis() -> Harness:
-    return Harness()
+def redis(libraries: str) -> Harness:
+    return start_lua(Harness(), libraries)
 
 
 @pytest.mark.parametrize("name", FORBIDDEN_GLOBALS)
@@ -76,7 +77,7 @@ def test_compiled_code_is_refused(redis: Harness, script: str) -> None:
         "getmetatable(redis).__newindex = nil",
         "for _, t in pairs(_G) do if type(t) == 'table' then rawset(t, 'x', 1) end end",
         "local _, t = pairs(string) t.x = 1",
-        "next(string)",
+        "local _, t = next(_G) rawset(t, 'x', 1)",
         "loadstring('x = 1')()",
         "coroutine.wrap(function() x = 1 end)()",
     ],

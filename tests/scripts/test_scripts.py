@@ -63,6 +63,29 @@ def test_blocked_clients_are_served_after_the_script(redis: Harness) -> None:
     assert waiting.value == [b"l", b"a"]
 
 
+def test_blocked_clients_are_served_after_a_script_that_fails(redis: Harness) -> None:
+    waiting = redis.node.run(redis.connect(), [b"BLPOP", b"l", b"0"])
+    redis.error("EVAL", "redis.call('rpush', 'l', 'a') error('x')", 0)
+    assert waiting.value == [b"l", b"a"]
+
+
+def test_each_subcommand_runs_its_own_handler(redis: Harness) -> None:
+    redis.run("EVAL", "return redis.call('xgroup', 'create', 's', 'g', '0', 'mkstream')", 0)
+    assert redis.error("EVAL", "return redis.call('xgroup', 'setid', 's', 'other', '0')", 0).startswith("NOGROUP")
+
+
+def test_register_function_works_only_while_loading(redis: Harness) -> None:
+    library = "#!lua name=l\nlocal add = redis.register_function add('f', function() add('g', function() end) end)"
+    redis.run("FUNCTION", "LOAD", library)
+    assert "can only be called on FUNCTION LOAD" in redis.error("FCALL", "f", 0)
+
+
+def test_cjson_can_keep_empty_arrays(redis: Harness) -> None:
+    script = "cjson.decode_array_with_array_mt(ARGV[1] == 'on') return cjson.encode(cjson.decode('{\"a\":[]}'))"
+    assert redis.run("EVAL", script, 0, "on") == b'{"a":[]}'
+    assert redis.run("EVAL", script, 0, "off") == b'{"a":{}}'
+
+
 def test_blocking_commands_do_not_wait(redis: Harness) -> None:
     assert redis.run("EVAL", "return redis.call('blpop', 'l', 0)", 0) is None
     assert redis.run("EVAL", "return type(redis.call('xread', 'block', 0, 'streams', 's', '$'))", 0) == b"boolean"
@@ -168,6 +191,8 @@ def test_pcall_error_is_counted_once(redis: Harness) -> None:
         ("redis.pcall('LPUSH', 'a', 1) return {err = 'WRONGTYPE of its own'}", 2),
         ("redis.pcall('LPUSH', 'a', 1) return redis.pcall('LPUSH', 'a', 1)", 2),
         ("return {err = 'WRONGTYPE of its own'}", 1),
+        ("redis.call('LPUSH', 'a', 1)", 1),
+        ("pcall(redis.call, 'LPUSH', 'a', 1)", 1),
     ):
         stats.reset()
         redis.wire("EVAL", script, 1, "a")
