@@ -238,8 +238,7 @@ class Client:
         """The peer's IP, or "" for a Unix socket. It can determine which node addresses the client is given."""
         self.fd = -1
         self.unix = self.tls = False
-        self.name = b""
-        self.lib_name = self.lib_version = b""
+        self.name = self.lib_name = self.lib_version = b""
         self.user = "default"
         self.authenticated = True
         self.protocol = 2
@@ -262,8 +261,7 @@ class Client:
         """Whether the client follows -REDIRECT to the primary (CLIENT CAPA REDIRECT)."""
         self.is_primary = False
         """Whether this is the link from our primary, whose commands bypass all checks."""
-        self.is_replica = False
-        self.is_monitor = False
+        self.is_replica = self.is_monitor = False
         self.blocked_on: Deferred | None = None
         """The deferred reply of a blocking command. No further request of this client runs until it is resolved."""
         self.postponed = False

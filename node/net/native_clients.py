@@ -31,6 +31,8 @@ _ACCEPTS_PER_ITERATION = 32
 """The maximum number of connections accepted per event-loop iteration."""
 _RESOURCE_ERRORS = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
 _ACCEPT_RETRY_S = 1.0
+_COUNTERS_LAG_MS = 20
+"""Flushing statistics after every request would be a noticeable part of its cost when requests come one at a time."""
 
 PROTECTED_MODE_ERROR = (
     "DENIED Redis is running in protected mode because protected mode is enabled and no password is set for the "
@@ -71,6 +73,7 @@ class NativeClients:
     def listen(self, sock: socket.socket, backlog: int) -> SocketAcceptor:
         """Start accepting clients for the native engine on the bound socket `sock`."""
         sock.listen(backlog)
+        self._service.counters_lag_ms = _COUNTERS_LAG_MS
         return SocketAcceptor(self._server.loop, sock, lambda client: self._poller.add(client, Connection(self._server)))
 
     def adopt_tls_client(self, sock: socket.socket, tls: TlsSession, received: bytes, unsent: bytes) -> None:

@@ -199,6 +199,7 @@ class NativeService:
     fixed_time_ms: int
     check_after_bytes: int
     time_slice_factor: int
+    counters_lag_ms: int
     def __init__(
         self,
         node: object,

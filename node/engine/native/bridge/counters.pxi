@@ -46,12 +46,17 @@ cdef class NativeCounters:
         for attr in range(STATS_ATTRS):
             attr_add_int(self.stats, &STATS, attr, self.pending[attr])
             self.pending[attr] = 0
-        if engine.changes:
-            self.node.dirty += engine.changes
-            engine.changes = 0
+        self.flush_changes(engine)
         while engine.unflushed_commands != NULL:
             self.flush_command(engine, engine.unflushed_commands)
             engine.unflushed_commands = engine.unflushed_commands.next
+        return 0
+
+    cdef int flush_changes(self, Engine *engine) except -1:
+        """Add the pending number of changes, which decides when to save, to the node's."""
+        if engine.changes:
+            self.node.dirty += engine.changes
+            engine.changes = 0
         return 0
 
     cdef int flush_command(self, Engine *engine, Command *command) except -1:

@@ -1,4 +1,4 @@
-# Decides when to wait briefly for more requests (`client-gather-us`).
+# Decides when to wait briefly for more requests (`client-gather-us`), and where to wait for the next one.
 #
 # A node that is faster than its clients sleeps after each request and is woken for the next, which costs both sides about as
 # much as the request itself. One short uninterrupted sleep yields a dozen requests at once. That must not slow down clients

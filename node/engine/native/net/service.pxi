@@ -35,6 +35,8 @@ cdef class NativeService:
     cdef public int64_t fixed_time_ms  # wall-clock time set by a test; 0 uses the system clock
     cdef int64_t time_offset_ms  # what a test has added to the system clock
     cdef public int64_t time_slice_factor  # multiplies each client's time slice: 1, except in tests (0 gives the minimum)
+    cdef public int64_t counters_lag_ms  # how long statistics may stay unflushed between iterations
+    cdef int64_t counters_flushed_ms
     cdef int clock  # ID of the system clock that the guard uses
     cdef bint fast_path_allowed  # whether the node's state allows the fast path at all
     cdef int64_t readonly_flag, queueing_flag, subscribed_flag, tracked_flag  # members of SlowPathFlags
@@ -209,12 +211,22 @@ cdef class NativeService:
             self.lease_end_ticks = ticks_now() + <uint64_t>(min(left_ns, LEASE_MAX_NS) / self.counters.ns_per_tick)
         return 0
 
-    cdef int flush_to_python(self) except -1:
+    cdef int flush_to_python(self, bint with_counters=True) except -1:
         """Pass the pending writes, counters and invalidations to Python. Call this before Python code runs."""
         self.feed.flush_to_python(self.engine)
         if self.engine.tracking.changed.size:
             self.flush_invalidations()
-        return self.counters.flush_to_python(self.engine)
+        return self.counters.flush_to_python(self.engine) if with_counters else self.counters.flush_changes(self.engine)
+
+    cdef bint must_flush_counters(self) noexcept:
+        """Return whether the statistics must be flushed at the end of this iteration.
+
+        They are always flushed before Python executes a request, so only the samples for INFO's rates can lag.
+        """
+        if 0 <= self.engine.call.now_ms - self.counters_flushed_ms < self.counters_lag_ms and not self.needs_event_loop:
+            return False
+        self.counters_flushed_ms = self.engine.call.now_ms
+        return True
 
     cdef bint end_iteration(self, bint may_continue=False) except -1:
         """Send the replies after all ready clients have been served. Return whether the caller should poll again at once.
@@ -228,7 +240,7 @@ cdef class NativeService:
             self.sender.send_or_hold(self.take_pending_links())
             if not self.needs_event_loop:
                 return True
-        self.flush_to_python()
+        self.flush_to_python(self.must_flush_counters())
         if self.engine.tracking.prefixes.size:
             self.node.tracking.flush_broadcasts()
             self.prioritize_invalidations(earlier_count)
