@@ -11,7 +11,8 @@ cdef class Dispatcher:
 
     cdef NativeService service
     cdef Engine *engine
-    cdef object node, context
+    cdef readonly object node  # commands/hash_expiry.c reads it
+    cdef object context
     cdef list observers
     cdef NativeTransactions transactions
     cdef NativeBlocking blocking
