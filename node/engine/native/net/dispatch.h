@@ -7,8 +7,6 @@
 #define HASHSLOT_NET_DISPATCH_H
 #include "commands/handler.h"
 
-enum { CMD_WRITE_BIT = CMD_WRITE };
-
 /* The state of a running script. Its handler fills in all fields. */
 typedef struct {
     int slot;        /* the only slot that native handlers may access (0 outside cluster mode), or -1 for none */
