@@ -22,7 +22,9 @@ cdef int client_setinfo_command(Call *call, Request *r) noexcept:
 
 cdef int client_maint_notifications_command(Call *call, Request *r) noexcept:
     """Fast path for CLIENT MAINT_NOTIFICATIONS ON MOVING-ENDPOINT-TYPE. Python registers the client."""
-    if r.argc != 5 or call.resp != 3 or not is_keyword(&r.argv[2], b"ON") or not is_keyword(&r.argv[3], b"MOVING-ENDPOINT-TYPE"):
+    if r.argc != 5 or call.resp != 3:
+        return DECLINED
+    if not is_keyword(&r.argv[2], b"ON") or not is_keyword(&r.argv[3], b"MOVING-ENDPOINT-TYPE"):
         return DECLINED
     cdef Dispatcher dispatcher = get_dispatcher(call)
     endpoint_type = r.argv[4].data[: r.argv[4].size].decode("latin-1")

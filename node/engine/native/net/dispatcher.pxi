@@ -192,7 +192,7 @@ cdef int run_queued_in_python(Engine *engine, const Request *request) noexcept:
 
 
 cdef void postpone_transaction(Engine *engine, size_t reply_start, const Request *rest, int count) noexcept:
-    """Set aside the reply of a suspended EXEC, from offset `reply_start` of the output, and its `count` remaining requests."""
+    """Set aside the reply of a suspended EXEC, which begins at `reply_start`, and its `count` remaining requests."""
     cdef Dispatcher self = <Dispatcher>engine.dispatcher
     cdef int i
     self.reply_so_far = engine.call.out.data[reply_start : engine.call.out.size]

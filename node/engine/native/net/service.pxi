@@ -151,7 +151,7 @@ cdef class NativeService:
         return self.refresh() if must_refresh else self.refresh_lease()
 
     cdef int send_early(self, int clients) except -1:
-        """Send large replies now, while they are in the CPU's cache, so that the next of `clients` can reuse their buffers."""
+        """Send large replies while they are in the CPU's cache, so that the next of `clients` can reuse their buffers."""
         if self.new_output_bytes < EARLY_SEND_BYTES or self.check_after_bytes < 0:
             return 0
         cdef bint needs_event_loop = not self.end_iteration(True)
@@ -466,7 +466,8 @@ cdef class NativeService:
 
     cdef int set_client_flag(self, NativeTransport link, int64_t flag, bint enabled) except -1:
         """Set or clear one of the SlowPathFlags of the current client."""
-        link.flags = link.flags | flag if enabled else link.flags & ~flag
+        cdef int64_t flags = attr_get_int(link.client, &CLIENT, SLOW_PATH_FLAGS)  # a slot migration may have unsubscribed it
+        link.flags = flags | flag if enabled else flags & ~flag
         attr_set_int(link.client, &CLIENT, SLOW_PATH_FLAGS, link.flags)
         self.load_client_flags(link.flags)
         self.engine.has_transaction = link.has_transaction
@@ -639,7 +640,9 @@ cdef class NativeService:
         cdef list requests = [request_to_list(&engine.batch.requests[index])]
         self.needs_event_loop = True
         index += 1
-        while index < engine.batch.count and not engine.is_queueing and needs_slow_path(engine, &engine.batch.requests[index]):
+        while index < engine.batch.count and not engine.is_queueing:
+            if not needs_slow_path(engine, &engine.batch.requests[index]):
+                break
             requests.append(request_to_list(&engine.batch.requests[index]))
             index += 1
         self.flush_to_python()

@@ -147,7 +147,7 @@ cdef class SocketTransport(NativeTransport):
         return self.on_empty_read(size, errno)
 
     cdef int receive_after_partial_request(self) except -1:
-        """Read into the shared buffer, after a copy of the input buffer. That spares each client a large buffer of its own."""
+        """Read into the shared buffer, after a copy of the input buffer, so that the client needs no large one."""
         cdef size_t carried = self.input.size
         cdef ssize_t size = recv(self.fd, self.poller.chunk + carried, READ_SIZE, 0)
         if size <= 0:

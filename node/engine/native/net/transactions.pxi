@@ -1,5 +1,5 @@
-# Fast paths for MULTI, EXEC, DISCARD, WATCH and UNWATCH. node/clients/transactions.py defines the state that they change, and
-# net/transactions.c runs the commands. Every case that ends in an error is left to Python.
+# Fast paths for MULTI, EXEC, DISCARD, WATCH and UNWATCH. node/clients/transactions.py defines the state that they change,
+# and net/transactions.c runs the commands. Every case that ends in an error is left to Python.
 
 
 @cython.final
