@@ -252,13 +252,18 @@ class Context:
 
     def discard(self, key: bytes) -> None:
         """Delete an existing key, expired or not, without propagating or notifying. A large value is freed incrementally."""
-        if self.database.walkers:
-            self._notify_snapshots(key)
-        value = self.keys.pop(key)
+        value = self.take(key)
         if type(value) is not bytes and is_slow_to_free(value):
             self.node.io.free_later([value])
             self.node.stats.lazyfreed_objects += 1
+
+    def take(self, key: bytes) -> Value:
+        """Like `discard`, but return the value instead of freeing it, so that it can be stored under another key."""
+        if self.database.walkers:
+            self._notify_snapshots(key)
+        value: Value = self.keys.pop(key)
         self.expires.pop(key, None)
+        return value
 
     def set_expiry(self, key: bytes, deadline_ms: int | None) -> None:
         """Set the expiry time of an existing key, as Unix time in ms. None removes it."""

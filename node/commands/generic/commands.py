@@ -297,7 +297,7 @@ def _rename_key(ctx: Context, source: bytes, target: bytes, replace: bool) -> bo
     if source == target or (not replace and ctx.peek(target) is not None):
         return False
     expiry_ms = ctx.get_expiry_ms(source)
-    ctx.discard(source)
+    ctx.take(source)
     overwritten = ctx.peek(target)
     ctx.delete(target)
     store_value(ctx, target, value, expiry_ms)

@@ -62,7 +62,7 @@ def move(ctx: Context, args: Args) -> Reply:
         return 0
     store_value(ctx, key, value, expiry_ms)
     ctx.select_slot(source, 0)
-    ctx.discard(key)
+    ctx.take(key)
     ctx.modified("move_from", key)
     ctx.node.notify_observers(target, "move_to", key)
     return 1
