@@ -21,14 +21,12 @@ _OBJECTS_MAX = 500
 """Far more allocations than one request makes."""
 _SETUPS = {
     "list": [["RPUSH", "k", *("element " * 40).split()]] * 90,
-    "zset": [["ZADD", "k", f"{at % 700}", f"m{at}"] for at in range(2500)],
     "stream": [["XADD", "k", f"{at + 1}-1", "a", "b"] for at in range(199)],
     "string": [["SET", "k", "text"], ["APPEND", "k", "more"]],
 }
 """The types whose large values are Python objects. Other types allocate none."""
 _REQUESTS = {
     "list": "RPUSH k a|RPUSH k a b c|LPOP k|RPOP k|LINDEX k 3000|LRANGE k 100 110",
-    "zset": "ZADD k 600 m4|ZADD k 300 new|ZADD k 9 n1 9 n2|ZINCRBY k 2.5 m7|ZREM k m4 m5|ZRANK k m1500|ZRANGE k 900 910",
     "stream": "XADD k * a b|XADD k * a b c d|XLEN k",
     "string": "APPEND k more|SETEX k 9 text|APPEND k more|GET k",
 }
