@@ -232,11 +232,12 @@ def _run_sort(ctx: Context, args: Args, options: _SortOptions) -> Sequence[bytes
     """
     value = ctx.read(args[1])
     elements = _list_elements(ctx, value)
-    if options.skip_sort and not (isinstance(value, Set) and options.store is not None):
+    must_be_ordered = isinstance(value, Set) and (options.store is not None or ctx.node.script_runner.is_running)
+    if options.skip_sort and not must_be_ordered:
         if options.descending and not isinstance(value, Set):
             elements.reverse()
     elif options.skip_sort:
-        # The stored result must not depend on the set's internal order.
+        # A stored result, and what a script does with it, must not depend on the set's internal order.
         elements = _sort_elements(ctx, elements, options, None, alpha=True)
     else:
         elements = _sort_elements(ctx, elements, options, options.by, alpha=options.alpha)
