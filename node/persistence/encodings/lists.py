@@ -145,21 +145,31 @@ def save(value: List, options: SaveOptions) -> tuple[bytes, bytes]:
     return b"\x12", encode_length(len(nodes)) + b"".join([_encode_node(node, options.compress) for node in nodes])
 
 
-def _encode_chunks(remaining: RemainingItems[ListBlock], count: int, compress: bool) -> Iterator[bytes]:
+def _copy_node(node: ListBlock | bytes) -> ListBlock | bytes:
+    """Return what a snapshot must keep of `node` when its list changes. For a sealed node, that is its immutable bytes."""
+    if isinstance(node, bytes):
+        return node
+    return node.packed if node.items is None else node.copy()
+
+
+def _encode_chunks(remaining: RemainingItems[ListBlock | bytes], count: int, compress: bool) -> Iterator[bytes]:
     """Yield the RDB encoding of a list, one chunk for each of its `count` quicklist nodes in `remaining`.
 
     The first chunk starts with the type byte and `count`.
     """
     head = b"\x12" + encode_length(count)
     while nodes := remaining.take(1):
-        yield head + _encode_node(nodes[0], compress)
+        node = nodes[0]
+        if isinstance(node, bytes):
+            node = ListBlock(node[1:-1].split(b"\0"), len(node))
+        yield head + _encode_node(node, compress)
         head = b""
 
 
 def save_chunked(value: List, options: SaveOptions) -> ValueChunks:
     """Return an iterator over the RDB encoding of the list `value`, one quicklist node per chunk, type byte first."""
     nodes = value.nodes()
-    remaining = RemainingItems(nodes, ListBlock.copy)
+    remaining = RemainingItems[ListBlock | bytes](nodes, _copy_node)
     return ValueChunks(_encode_chunks(remaining, len(nodes), options.compress), remaining.detach)
 
 
