@@ -70,6 +70,8 @@ class SimNode:
         self.file_shard = ""
         self.file_ms = 0
         self.durable = False
+        self.has_lost_data = False
+        """Whether it has restarted without its data, and has not saved that in nodes.conf yet."""
         self.load_ms = 0
         self.loaded_ms = 0
         self.lag = 0
@@ -116,6 +118,7 @@ class SimNode:
         self.following = (None, "")
         self.loaded_ms = now_ms
         self.link_heard_ms = self.sync_connection = None
+        self.has_lost_data = self.has_lost_data or not self.durable
         if self.durable and self.writes:
             self._load_data_file(now_ms)
         else:
@@ -346,7 +349,7 @@ class SimNode:
             self.cluster.recovery.stage, self.cluster.challenge.stage = RecoveryStage.DONE, ChallengeStage.ABANDONED
         if self.cluster.sync.is_in_use and not self.cluster.loading:
             if not self.cluster.sync.is_loaded:
-                self.cluster.on_loading_done([_STORAGE] if self.durable else [])
+                self.cluster.on_loading_done([] if self.has_lost_data else [_STORAGE])
             self.cluster.sync.storage = _STORAGE
         data_link = None
         if self.following[0] is not None:
@@ -450,6 +453,7 @@ class SimNode:
         """Save the cluster state as the simulated nodes.conf. `lasting` fsyncs it, so that it survives a power failure."""
         self.saved = self.cluster.saved_state()
         self.synced = self.saved if lasting else self.synced
+        self.has_lost_data = self.has_lost_data and not (lasting and self.cluster.sync.is_loaded)
 
     def _send(self, link: int, message: Message) -> None:
         """Send `message` over the bus `link`, or queue it if the link is still connecting."""

@@ -80,6 +80,9 @@ class FaultRunNode(ServingNode):
         self.born_ms = 0
         self.data_shard = ""
         self.stream: SocketReplicationLink | None = None
+        self._replayed: list[int] = []
+        """The prefix of the log whose result `_values` caches for each slot."""
+        self._values: list[dict[int, None]] = [{} for _ in SLOTS]
         self.mover = FaultRunMigrationHost(world, self, world.movers)
 
     # Lifecycle --------------------------------------------------------------------------------------------------------
@@ -230,14 +233,16 @@ class FaultRunNode(ServingNode):
 
     def values(self, slot: int) -> list[int]:
         """Return the client values that `slot` currently holds, in the order in which they were written."""
-        index = SLOTS.index(slot)
-        values: dict[int, None] = {}
-        for value in self.writes:
-            if value == -1 - index:
-                values.clear()
-            elif value >= 0 and value % len(SLOTS) == index:
-                values[value] = None
-        return list(values)
+        done = len(self._replayed)
+        if self.writes[:done] != self._replayed:
+            done, self._replayed, self._values = 0, [], [{} for _ in SLOTS]
+        for value in self.writes[done:]:
+            self._replayed.append(value)
+            if value < 0:
+                self._values[-1 - value].clear()
+            else:
+                self._values[value % len(SLOTS)][value] = None
+        return list(self._values[SLOTS.index(slot)])
 
     def _report_replication_state(self) -> None:
         now_ms = self.fault_run.now_ms

@@ -43,7 +43,7 @@ class SyncFaultRun(FaultRun):
         """Return whether `host` holds the sync `epoch`, and still will once it runs and has loaded its data."""
         saved = host.synced
         is_saved = saved is not None and saved.sync is not None and saved.sync.held >= epoch
-        return is_saved and (host.durable or (host.running and host.cluster.sync.is_loaded))
+        return is_saved and not host.has_lost_data and (host.durable or host.running)
 
     # The history ------------------------------------------------------------------------------------------------------
 
