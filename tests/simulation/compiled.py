@@ -26,7 +26,7 @@ COMPILED = {
     "hashslot/gossip": "cron detector events gossip_section ids machine members messages outbox pings verification",
     "hashslot/cluster": "claims core elections epochs events failover_state health lease machine manual_failover "
     "replica_migration restarts roles saved_state settings slotmap unowned_slots voting "
-    "write_confirmation in_sync_set sync_epochs sync_state transitions",
+    "write_confirmation idle in_sync_set sync_epochs sync_state transitions",
     "hashslot/node/engine": "gate held_replies reply_tracker",
     "hashslot/simulation": "network nodes serving world",
     "tests/simulation": "fault_nodes fault_run sync_run world",
@@ -90,7 +90,7 @@ def _prepare_for_mypyc(source: str) -> str:
                 fields = [item for item in statement.body if isinstance(item, ast.AnnAssign)]
                 options = {item.arg: ast.literal_eval(item.value) for item in statement.keywords}
                 methods = ast.parse(_generate_struct_methods(statement.name, fields, options)).body
-                statement.body = [item for item in statement.body if item not in fields] + methods
+                statement.body = methods + [item for item in statement.body if item not in fields]
                 statement.bases, statement.keywords = [], []
     return ast.unparse(ast.Module(body, []))
 
