@@ -6,6 +6,7 @@
 # container on this file's network. Nodes announce HASHSLOT_ADDRESS to clients that connect through a published port, and
 # their own address to other containers (see deploy/README.md). To serve other machines too, set this host's external
 # address, and consider setting HASHSLOT_PASSWORD: HASHSLOT_ADDRESS=192.0.2.7 docker compose up
+# HASHSLOT_SYNC=yes turns on synchronous replication and the AOF (docs/durability.md).
 # The topology is stored in volumes; `docker compose down -v` deletes it. For more options, see docs/containers.md.
 
 x-build: &build
@@ -14,7 +15,7 @@ x-build: &build
 
 x-node: &node
   image: hashslot
-  command: ["--cluster-node-timeout", "5000"]
+  command: ["--cluster-node-timeout", "5000", "--sync-eligible", "${HASHSLOT_SYNC:-no}", "--appendonly", "${HASHSLOT_SYNC:-no}"]
   environment:
     HASHSLOT_MEMBERS: node-0:7000 node-1:7001 node-2:7002 node-3:7003 node-4:7004 node-5:7005
     HASHSLOT_REPLICAS: "1"

@@ -68,6 +68,7 @@ def find_problems(observed: ObservedCluster, keys: KeyCounts | None = None) -> l
         *_check_cluster_state(observed),
         *_check_epochs(observed),
         *_check_replicas(observed),
+        *_check_in_sync_sets(observed),
         *(_check_stray_keys(observed, keys) if keys is not None else ()),
     ]
     return sorted(found, key=lambda problem: problem.severity is not Severity.ERROR)
@@ -211,6 +212,23 @@ def _check_replicas(observed: ObservedCluster) -> Iterator[Problem]:
             text = f"{member.name} has no link to its primary {primary.name}"
             advice = "see its log; common causes are a wrong masterauth or an unreachable address"
             yield Problem("link", text, advice, nodes=(member.id,))
+
+
+def _check_in_sync_sets(observed: ObservedCluster) -> Iterator[Problem]:
+    """Yield the problems of synchronous shards: a fenced primary, a single copy, and voters that void the guarantee."""
+    primaries = [member for member in observed.members.values() if member.is_primary and member.sync_state]
+    for primary in primaries:
+        if primary.sync_state == "fenced":
+            text = f"{primary.name} may lack acknowledged writes, and waits for a member of its in-sync set"
+            advice = "start that node; if its data is gone, run CLUSTER FAILOVER TAKEOVER on the node with the best data"
+            yield Problem("fenced", text, advice, nodes=(primary.id,))
+        elif "one-copy" in primary.sync_warnings and primary.entry.slots:
+            text = f"{primary.name} has no replica in sync, so its latest writes have one copy"
+            advice = "start its replica, or add one with `sync-eligible yes`"
+            yield Problem("one-copy", text, advice, Severity.WARNING, nodes=(primary.id,))
+    if any("foreign-voters" in primary.sync_warnings for primary in primaries):
+        text = "synchronous replication guarantees nothing while Redis, Valkey or older hashslot nodes own slots"
+        yield Problem("foreign-voters", text, "move their slots to current hashslot nodes", Severity.WARNING)
 
 
 # Slots --------------------------------------------------------------------------------------------------------------

@@ -171,6 +171,10 @@ class ObservedNode(Struct, frozen=True):
     nodename: str = ""
     server: str = ""
     """The server's name and version, such as "valkey 9.1.2"."""
+    sync_state: str = ""
+    """Its `sync_state` in INFO replication, such as "active" or "in-sync". "" unless it replicates synchronously."""
+    sync_warnings: tuple[str, ...] = ()
+    """Its `sync_warnings` in INFO replication."""
 
     @property
     def id(self) -> NodeId:

@@ -76,6 +76,8 @@ def query_node(connection: AdminConnection) -> ObservedNode:
         link_status=_replication_link_status(replication_info),
         nodename=reply_to_text(nodename_reply[1]),
         server=_server_name_and_version(version),
+        sync_state=replication_info.get("sync_state", "").replace("off", ""),
+        sync_warnings=tuple(replication_info.get("sync_warnings", "").split()),
         offset=int(replication_info.get("slave_repl_offset") or replication_info.get("master_repl_offset") or 0),
     )
 

@@ -23,6 +23,9 @@ if TYPE_CHECKING:
     from hashslot.cluster.admin.observed import HostPort
     from hashslot.lab.metrics import Frame
 
+_SYNC_SETTINGS = {"sync-eligible": "yes", "appendonly": "yes"}
+"""Without an AOF, a shard whose only in-sync node is killed would wait for an operator."""
+
 
 @click.command("lab", context_settings={"help_option_names": ["-h", "--help"]})
 @click.option("--nodes", type=click.IntRange(1), default=6, show_default=True, help="Number of nodes to start.")
@@ -54,6 +57,7 @@ if TYPE_CHECKING:
     metavar="NAME=VALUE",
     help="A redis.conf setting for the nodes that the lab starts. Repeatable.",
 )
+@click.option("--sync", is_flag=True, help="Run the nodes that the lab starts with synchronous replication.")
 @with_connection_options
 @click.argument("entry", metavar="[CLUSTER]", required=False, callback=parse_host_argument)
 def lab(access: ConnectOptions, entry: HostPort | None, recording: Path | None, **flags: Any) -> None:
@@ -97,7 +101,7 @@ def lab(access: ConnectOptions, entry: HostPort | None, recording: Path | None, 
                 nodes=flags["nodes"],
                 replicas=flags["replicas"],
                 port=flags["port"],
-                settings=parse_setting_options(flags["settings"]),
+                settings=(_SYNC_SETTINGS if flags["sync"] else {}) | parse_setting_options(flags["settings"]),
                 load=default_load if flags["load"] is None else parse_load(flags["load"]),
                 page=page,
                 open_browser=open_browser,
