@@ -13,6 +13,7 @@ from hashslot.cluster import (
     elections,
     epochs,
     health,
+    idle,
     in_sync_set,
     lease,
     manual_failover,
@@ -25,7 +26,7 @@ from hashslot.cluster import (
     write_confirmation,
 )
 from hashslot.cluster.core import ClusterCore
-from hashslot.cluster.events import DeliverPublish, Effect, Event, Tick
+from hashslot.cluster.events import DeliverPublish, Effect, Event, MessageReceived, Tick
 from hashslot.cluster.failover_state import DataOrigin, ReplicationLinkState
 from hashslot.cluster.operations import ClusterOperations
 from hashslot.cluster.saved_state import SavedNode, SavedState, SavedSync
@@ -96,6 +97,8 @@ class ClusterMachine(ClusterCore):
         """The administrative CLUSTER subcommands."""
         self.links_limit_exceeded = 0
         """How many links were closed for exceeding `cluster-link-sendbuf-limit`. The caller counts them."""
+        self.idle_until_ms = 0
+        """The caller may skip the ticks before this time (`idle.py`)."""
         self._must_announce_role = False
         self._had_data = False
         """Whether this node was a replica with data at the last `set_offset`."""
@@ -206,7 +209,12 @@ class ClusterMachine(ClusterCore):
         if is_tick:
             self._tick(now_ms)
         in_sync_set.update_members(self)
-        return self._finish_step(now_ms)
+        effects = self._finish_step(now_ms)
+        if is_tick:
+            self.idle_until_ms = idle.find_idle_until_ms(self, now_ms)
+        elif not isinstance(event, MessageReceived):
+            self.idle_until_ms = 0
+        return effects
 
     def _tick(self, now_ms: int) -> None:
         """Run the periodic checks: failover and vote timeouts, lease renewal, write confirmation and migrations."""
@@ -232,7 +240,7 @@ class ClusterMachine(ClusterCore):
         if self.sync.is_in_use:
             sync_epochs.after_event(self, now_ms)
         if self.outbox.needs_state_update:
-            self.outbox.needs_state_update = False
+            self.outbox.needs_state_update, self.idle_until_ms = False, 0
             health.update_cluster_state(self, now_ms)
         if self.myself.is_replica:
             self.gossip.unmute(now_ms)
@@ -241,6 +249,8 @@ class ClusterMachine(ClusterCore):
         elif self.ok and self.history.origin is not DataOrigin.LIVE and self.myself.is_voter:
             self.history.set_origin(DataOrigin.LIVE)
         self.refresh_slot_tables()
+        if self.idle_until_ms and (self.outbox.needs_persist or idle.is_waiting(self)):
+            self.idle_until_ms = 0
         return self.outbox.finish()
 
     def check_lease(self, now_ms: int) -> list[Effect]:
@@ -327,7 +337,7 @@ class ClusterMachine(ClusterCore):
             myself.address = type(myself.address)("", 0, 0)  # The IP will be learned again from inbound connections.
         self.sync.must_announce |= settings.sync_eligible != self.settings.sync_eligible
         self.sync.is_in_use |= settings.sync_eligible
-        self.settings = settings
+        self.settings, self.idle_until_ms = settings, 0
         self.gossip.timeout_ms = settings.node_timeout_ms
         self.gossip.learns_own_ip = not settings.announce_ip
         self.refresh_myself()

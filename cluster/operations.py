@@ -87,6 +87,7 @@ class ClusterOperations:
         if not normalized_ip or not 0 < port <= _PORT_MAX or not 0 < bus_port <= _PORT_MAX:
             raise ClusterError(f"ERR Invalid node address specified: {ip}:{port}")
         handshake.start_handshake(self._core.gossip, Address(normalized_ip, port, bus_port), now_ms, send_meet=True)
+        self._core.outbox.needs_state_update = True
         return self._finish_step(now_ms)
 
     def forget(self, node: str, now_ms: int) -> list[Effect]:

@@ -84,6 +84,11 @@ class ReplyGate:
         self.fsynced_offset = 0
         self._waiting: list[_OffsetWaiter] = []
 
+    @property
+    def has_waiters(self) -> bool:
+        """Whether any WAIT or WAITAOF is pending."""
+        return bool(self._waiting)
+
     def count_replicas_at(self, offset: int, *, on_disk: bool = False) -> int:
         """Return how many replicas have acknowledged `offset`, or with `on_disk`, have fsynced it."""
         return sum(reached >= offset for reached in (self.on_disk if on_disk else self.acknowledged).values())

@@ -229,6 +229,15 @@ class ClusterBus:
         for link in list(self._links.values()):
             link.abort()
 
+    def is_tick_due(self) -> bool:
+        """Return whether the state machine needs the current tick, or has news from replication or nodes.conf to act on."""
+        cluster, replication = self._cluster, self._node.replication
+        if monotonic_ms() >= cluster.idle_until_ms or self._unsynced_ms is not None:
+            return True
+        if replication.replica_side is None:
+            return cluster.sync.is_in_use and cluster.sync.ticked_offset != replication.offset
+        return replication.replica_side.is_connected != cluster.replication_link.connected or not cluster.offset
+
     def tick(self) -> None:
         """Run the cluster state machine's periodic work, such as pings and failure detection. Called ten times per second.
 

@@ -547,7 +547,7 @@ class Connection(asyncio.Protocol):
     def tick(self, now_ms: int) -> None:
         """Update buffer sizes for CLIENT LIST, and enforce the output limit and idle timeout.
 
-        Called ten times per second.
+        Called up to ten times per second (`housekeeping.py`).
         """
         client = self.client
         client.query_bytes = self._parser.pending_bytes + self._pending_bytes + get_native_input_bytes(self.transport)

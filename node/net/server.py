@@ -34,6 +34,7 @@ from hashslot.node.net.bus import ClusterBus
 from hashslot.node.net.clock import EPOCH_NS, monotonic_ms, ticks_ns
 from hashslot.node.net.connection import Connection
 from hashslot.node.net.debug_sessions import DebugSessions
+from hashslot.node.net.housekeeping import Housekeeping
 from hashslot.node.net.listeners import ClientListeners
 from hashslot.node.net.migrate_pool import MigrateConnectionPool
 from hashslot.node.net.migration_link import MigrationLinks
@@ -54,6 +55,7 @@ from hashslot.node.settings.process import ProcessIdentity
 log = logging.getLogger("hashslot")
 
 CRON_S = 0.1
+_CRON_LATE_S = 0.01
 _THREADS = 4
 """Threads for blocking disk operations: one can write the AOF while another fsyncs it and a third writes a new base file."""
 _FREE_SLICE = 4000
@@ -107,6 +109,8 @@ class NodeServer:
         self._expire_cycle_scheduled = False
         """Whether another active expiry slice is already scheduled."""
         self._is_loaded_from_aof = False
+        self._cron_due_s = 0.0
+        self._housekeeping = Housekeeping(self.node, self.connections)
         self._stopped = asyncio.Event()
         config.on_change("maxclients", self._on_maxclients_changed)
 
@@ -461,27 +465,34 @@ class NodeServer:
     # Timers -------------------------------------------------------------------------------------------------------
 
     def _on_cron_timer(self) -> None:
-        """Schedule the periodic tasks to run after pending socket input has been read.
+        """Run the periodic tasks that are due, after pending socket input has been read if the timer is late.
 
         On a busy machine the timer can fire late, with peers' replies unread in the sockets. Running the tasks first
         would count those peers as unresponsive.
         """
-        self.loop.call_soon(self.loop.call_soon, self._run_cron)
+        if time.monotonic() - self._cron_due_s > _CRON_LATE_S:
+            self.loop.call_soon(self.loop.call_soon, self._run_cron)
+        else:
+            self._run_cron()
 
     def _run_cron(self) -> None:
-        """Run the periodic tasks, log any exception, and schedule the next run."""
-        began = time.monotonic()
+        """Run the periodic tasks that are due, log any exception, and schedule the next run."""
+        self._cron_due_s = time.monotonic() + CRON_S
         try:
             if not self.node.debug.pause_cron:
-                self._run_periodic_tasks()
+                if self._housekeeping.is_due():
+                    self._run_periodic_tasks()
+                if self.bus is not None and self.bus.is_tick_due():
+                    self.bus.tick()
+                    self.node.replication.flush()
         except Exception:
             log.exception("Internal error in the node's periodic tasks")
-        self.loop.call_later(max(0.0, CRON_S - (time.monotonic() - began)), self._on_cron_timer)
+        self.loop.call_later(max(0.0, self._cron_due_s - time.monotonic()), self._on_cron_timer)
 
     def _run_periodic_tasks(self) -> None:
-        """Run all time-driven work: timeouts, expiry, eviction, persistence, replication and the bus.
+        """Run all time-driven work: timeouts, expiry, eviction, persistence and replication.
 
-        Called ten times per second.
+        Called ten times per second, or once per second on an idle node (`housekeeping.py`).
         """
         node = self.node
         now_ms = self.clock_ms()
@@ -503,10 +514,7 @@ class NodeServer:
         node.hotkeys.tick()
         node.maint_notifications.poll()
         node.stats.sample(node.commands.count_calls(), now_ms)
-        for connection in list(self.connections.values()):
-            connection.tick(now_ms)
-        if self.bus is not None:
-            self.bus.tick()
+        self._housekeeping.check_connections(now_ms)
         node.replication.flush()
 
     def flush_after_stream(self, connection: Connection) -> None:

@@ -43,7 +43,8 @@ NO_ID = "0" * 40
 _BATCH_BYTES = 256 * 1024
 _GETACK = resp.encode_request([b"REPLCONF", b"GETACK", b"*"])
 _PING = resp.encode_request([b"PING"])
-_TICK_MS = 1000
+_TICK_MS = 950
+"""The period of the work that is done once a second. An idle node's ticks are a second apart, and may be a little early."""
 
 
 class Replication:

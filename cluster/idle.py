@@ -1,0 +1,54 @@
+"""Decide for how long a healthy cluster's node can do without ticks, which are most of what an idle node costs.
+
+A tick only sends pings that are due and ends waits. While there is no wait, the caller may skip ticks until
+`ClusterMachine.idle_until_ms`. Any event that starts one resets that time.
+"""
+
+from __future__ import annotations
+
+from hashslot.cluster.core import ClusterCore
+from hashslot.cluster.failover_state import ChallengeStage
+from hashslot.cluster.sync_state import RoundPhase
+from hashslot.gossip import cron
+from hashslot.gossip.members import FAIL, HANDSHAKE, MYSELF, NOADDR, PFAIL
+
+MAX_IDLE_MS = 1000
+TIMEOUT_DIVISOR = 15
+"""Ticks are at most the node timeout divided by this apart, so that no timeout is noticeably late."""
+
+
+def is_waiting(core: ClusterCore) -> bool:
+    """Return whether this node is in any state that a tick may have to end. Takes constant time."""
+    slotmap, gossip, sync = core.slotmap, core.gossip, core.sync
+    is_failing_over = core.election.primary or core.manual_failover.deadline_ms or core.succession.former_primary
+    is_moving_slots = slotmap.importing or slotmap.recent_imports or slotmap.recent_exports or core.orphaned_since_ms
+    is_verifying = gossip.suspects or gossip.pending_fails or gossip.address_claims or core.lease.revalidating_since_ms
+    is_replicating = sync.phase is not RoundPhase.IDLE or (sync.is_in_use and sync.ticked_offset != core.stream_end)
+    is_challenging = core.challenge.stage is not ChallengeStage.WATCHING
+    return not core.ok or bool(is_failing_over or is_moving_slots or is_verifying or is_replicating or is_challenging)
+
+
+def find_idle_until_ms(core: ClusterCore, now_ms: int) -> int:
+    """Return the time until which no tick is needed, given that one has just been processed. 0 if the next one is."""
+    members, timeout_ms = core.gossip.members.all_members, core.settings.node_timeout_ms
+    if is_waiting(core) or len(members) >= cron.LARGE_CLUSTER_SIZE or _awaits_replica(core):
+        return 0
+    until_ms, period_ms = now_ms + min(MAX_IDLE_MS, timeout_ms // TIMEOUT_DIVISOR), cron.ping_period_ms(core.gossip)
+    # In a small cluster, the time of each ping decides how soon a vanished host is noticed.
+    keeps_schedule = period_ms == timeout_ms // cron.PINGS_PER_TIMEOUT
+    for member in members:
+        if member.flags & MYSELF:
+            continue
+        is_unanswered = 0 < member.ping_sent_ms < now_ms or member.meet_sent_ms or member.lease_blocked_until_ms
+        if is_unanswered or member.flags & (HANDSHAKE | NOADDR | PFAIL | FAIL) or member.link is None:
+            return 0
+        if keeps_schedule and not member.ping_sent_ms:
+            until_ms = min(until_ms, member.pong_received_ms + period_ms)
+    return until_ms
+
+
+def _awaits_replica(core: ClusterCore) -> bool:
+    """Return whether this primary is timing a replica that is behind, or has a sync epoch to take."""
+    sync = core.sync
+    is_behind = any(offset < core.stream_end for offset in sync.acks.values())
+    return sync.is_in_use and core.myself.is_primary and (is_behind or sync.confirmed != sync.won or not sync.confirmed)
