@@ -330,7 +330,7 @@ def wait(ctx: Context, args: Args) -> Reply:
     offset = ctx.client.write_offset
     replication.flush()
     reached = node.reply_gate.count_replicas_at(offset)
-    if reached >= required:
+    if reached >= required or not ctx.may_block:
         return reached
     replication.request_acks()
     deadline_ms = node.io.monotonic_ms() + timeout_ms if timeout_ms else None
@@ -389,7 +389,8 @@ def waitaof(ctx: Context, args: Args) -> Reply:
         """Return WAITAOF's reply: 1 or 0 for whether the local AOF has fsynced the writes, and how many replicas have."""
         return [int(node.aof.is_enabled and gate.fsynced_offset >= offset), gate.count_replicas_at(offset, on_disk=True)]
 
-    if gate.count_replicas_at(offset, on_disk=True) >= required and (not local or gate.fsynced_offset >= offset):
+    is_reached = gate.count_replicas_at(offset, on_disk=True) >= required and (not local or gate.fsynced_offset >= offset)
+    if is_reached or not ctx.may_block:
         return reply()
     if local:
         tail.request_sync()
