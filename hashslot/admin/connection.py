@@ -147,6 +147,8 @@ class AdminConnection:
         """
         import redis
 
+        if redis.VERSION < (4, 1):  # The test fixtures support older versions, so they can be installed.
+            raise NodeUnreachable(self.host, "this command needs redis-py 4.1 or later: pip install --upgrade redis")
         try:
             connection = self._ensure_connected()
             connection.send_packed_command(connection.pack_commands(requests))
@@ -166,7 +168,7 @@ class AdminConnection:
         import redis
 
         try:
-            return connection.read_response(disconnect_on_error=False)
+            return connection.read_response(**({"disconnect_on_error": False} if redis.VERSION >= (5,) else {}))
         except redis.AuthenticationError:
             raise
         except redis.exceptions.BusyLoadingError as error:  # redis-py treats this as a connection error.
@@ -177,6 +179,7 @@ class AdminConnection:
     def _ensure_connected(self) -> Any:
         """Return the redis-py connection, connecting first if necessary."""
         if self._connection is None:
+            from redis import VERSION
             from redis.backoff import NoBackoff
             from redis.connection import Connection, SSLConnection
             from redis.retry import Retry
@@ -185,7 +188,7 @@ class AdminConnection:
             options: dict[str, Any] = {
                 "host": self.host.name,
                 "port": self.host.port,
-                "protocol": 2,
+                **({"protocol": 2} if VERSION >= (5,) else {}),
                 "retry": Retry(NoBackoff(), 0),
                 "socket_timeout": connect_options.timeout_s,
                 "socket_connect_timeout": connect_options.timeout_s,
