@@ -67,7 +67,7 @@ def _format_node_state(observed: ObservedCluster, member: ObservedNode) -> str:
     """Return the "state" cell for `member` in the node table, as rich markup.
 
     It shows "unreachable", a failure flag or a replication link that is not up, and otherwise the node's
-    `cluster_state`.
+    `cluster_state`, followed by its `sync_state` in a synchronous shard.
     """
     if not member.is_reachable:
         return "[red]unreachable[/]"
@@ -76,7 +76,7 @@ def _format_node_state(observed: ObservedCluster, member: ObservedNode) -> str:
         return "[red]failed[/]" if "fail" in flags else "[yellow]fail?[/]"
     if not member.is_primary and member.link_status != "up":
         return f"[yellow]link {member.link_status or 'unknown'}[/]"
-    return member.state or "unknown"
+    return ", ".join([member.state or "unknown", *filter(None, [member.sync_state])])
 
 
 def print_nodes(observed: ObservedCluster) -> None:
@@ -158,6 +158,7 @@ def cluster_to_json(observed: ObservedCluster) -> dict[str, Any]:
                 "trouble": member.error,
                 "cluster_state": member.state,
                 "link": member.link_status,
+                "sync_state": member.sync_state,
                 "offset": member.offset,
                 "flags": sorted((member.entry.flags | observed.reported_flags(member.id)) - {"myself"}),
             }

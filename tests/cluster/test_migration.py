@@ -429,6 +429,17 @@ def test_aborted_import_removes_its_keys_before_it_ends(stage: Stage, event: Eve
     assert job.stage is end
 
 
+@pytest.mark.parametrize("behind", ["the snapshot", "the last writes"])
+def test_migration_fails_cleanly_while_a_replica_of_the_target_is_behind(behind: str) -> None:
+    job = import_at(Stage.RECEIVING_SNAPSHOT if behind == "the snapshot" else Stage.WAITING_FOR_PAUSED)
+    receive(job, SyncSlotsMessage.SNAPSHOT_EOF if behind == "the snapshot" else SyncSlotsMessage.PAUSED)
+    effects = step(job, OwnershipStatus(SOURCE, peer_answered=True, majority_answered=True))
+    for at_ms in range(START, START + 11_000, 100):
+        effects += receive(job, SyncSlotsMessage.ACK, at_ms) + step(job, JobTick(), at_ms)
+    assert SendToPeer(SyncSlotsMessage.REQUEST_FAILOVER) not in effects and JobAction.REMOVE_KEYS in effects
+    assert "A replica of the target did not receive the slots" in job.message
+
+
 @pytest.mark.parametrize("stage", [Stage.SNAPSHOTTING, Stage.WAITING_TO_PAUSE])
 def test_unexpected_message_fails_the_export(stage: Stage) -> None:
     job = export_at(stage)

@@ -82,7 +82,7 @@ class SyncFaultRun(FaultRun):
 
     # The end of the run -----------------------------------------------------------------------------------------------
 
-    def _are_all_replicas_in_sync(self) -> bool:
+    def are_all_replicas_in_sync(self) -> bool:
         owners = [host.cluster for host in self.hosts if host.cluster.myself.is_voter]
         return self.has_converged(self.hosts) and all(
             owner.sync.stage is SyncStage.ACTIVE and len(in_sync_set.list_members(owner)) == len(owner.myself.replicas)
@@ -91,7 +91,7 @@ class SyncFaultRun(FaultRun):
 
     def check_end(self) -> None:
         """Check that every shard serves with all its replicas in sync, and that the history is linearizable."""
-        self.run_until(self._are_all_replicas_in_sync, AGREED_WITHIN_MS, "complete in-sync sets")
+        self.run_until(self.are_all_replicas_in_sync, AGREED_WITHIN_MS, "complete in-sync sets")
         super().check_end()
         for slot in SLOTS:
             self._read(self.owner_of(slot), slot)

@@ -16,6 +16,7 @@ from hashslot.cluster.manual_failover import FailoverMode
 from hashslot.cluster.operations import SetSlotRequest, SlotAction
 from hashslot.cluster.replica_migration import DELAY_MS as MIGRATION_DELAY_MS
 from hashslot.cluster.restarts import max_wait_ms
+from hashslot.cluster.sync_state import INCOMPLETE_STORAGE
 from hashslot.cluster.voting import grace_period_ms
 from hashslot.simulation.network import NetworkFaults
 from hashslot.simulation.nodes import SimNode
@@ -491,6 +492,23 @@ def test_node_with_an_outdated_file_takes_over_if_the_owner_returns_empty(stale_
     owner.start()
     assert wait_for_owner(world, slot, [owner, stale], 5 * T)[0] is stale
     world.run_until(lambda: owner.writes == list(WRITES), 3 * T)
+
+
+def test_primary_with_incomplete_files_waits_for_its_shard():
+    world, nodes = start_synced_cluster(2997)
+    primary = nodes[0]
+    slot, replica = own_slot(primary), replicas_of(nodes, primary)[0]
+    primary.apply_effects(primary.cluster.set_storage(INCOMPLETE_STORAGE, primary.now_ms))
+    replica.durable = True
+    replica.kill()
+    primary.kill()
+    primary.start()
+    world.run(10 * T)
+    assert not primary.cluster.served_slots[slot]
+    assert any(replica.id in line and "CLUSTER FAILOVER TAKEOVER" in line for line in primary.logs)
+    replica.start()
+    assert wait_for_owner(world, slot, [primary, replica], 5 * T)[0] is replica
+    world.run_until(lambda: primary.writes == list(WRITES), 3 * T)
 
 
 @pytest.mark.parametrize("stale_role", ["replica", "former primary"])

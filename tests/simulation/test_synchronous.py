@@ -1,0 +1,296 @@
+"""The rules of synchronous replication, on simulated time. `test_rules.py` checks that each fails without its rule."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from hashslot.cluster import in_sync_set, sync_epochs, sync_state
+from hashslot.cluster.manual_failover import FailoverMode
+from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
+from hashslot.cluster.sync_state import Membership, RoundPhase
+from hashslot.gossip.sync_status import ShardRecord, SyncStage, SyncStatus
+from tests.simulation.fault_migrations import SLOTS
+from tests.simulation.fault_nodes import FaultRunNode
+from tests.simulation.fault_schedule import SYNC_SHAPES, default_shape, run
+from tests.simulation.faults import SYNC_KINDS
+from tests.simulation.sync_run import SyncFaultRun
+
+TIMEOUT_MS = 2000
+LONG_MS = 30_000
+"""Longer than every bounded wait of the default mode."""
+
+
+class Shard:
+    """A synchronous cluster of three shards, with the first shard's nodes at hand."""
+
+    def __init__(self, replicas: int = 1, **settings: object) -> None:
+        self.world = world = SyncFaultRun(1)
+        world.settings.update(settings)
+        world.is_last_copy = lambda node: False
+        world.start_planned_cluster(3 * (1 + replicas), replicas)
+        world.run_until(world.are_all_replicas_in_sync, 10_000)
+        self.primary = world.owner_of(SLOTS[0])
+        self.replica, *self.siblings = [host for host in world.hosts if host.following[0] == self.primary.id]
+        self.others = [host for host in world.hosts if host.cluster.shard_name != self.primary.cluster.shard_name]
+        self.voters = [host for host in self.others if host.cluster.myself.is_voter]
+        self._value = 0
+        assert self.write(self.primary)
+
+    def write(self, host: FaultRunNode, wait_ms: int = 200) -> bool:
+        """Send `host` a write, and return whether it is acknowledged within `wait_ms`."""
+        self._value += len(SLOTS)
+        self.world.send_write([host], self._value)
+        self.world.run(wait_ms)
+        return self.world.acks[-1][2] == self._value if self.world.acks else False
+
+    def isolate(self, *hosts: FaultRunNode) -> None:
+        names = {host.name for host in hosts}
+        self.world.network.partition(names, {host.name for host in self.world.hosts} - names)
+
+    def drop_replica(self) -> None:
+        """Pause the replica until the primary has acknowledged a write without it."""
+        self.replica.pause()
+        assert self.write(self.primary, TIMEOUT_MS)
+
+    def has_all_acknowledged(self, host: FaultRunNode) -> bool:
+        return {value for _, _, value in self.world.acks} <= set(host.writes)
+
+    def next_epoch(self, host: FaultRunNode, above: int = 0) -> int:
+        return sync_state.next_sync_epoch(above or self.primary.cluster.sync.won, host.id, is_synchronous=True)
+
+    def tell(self, host: FaultRunNode, sender: FaultRunNode, **fields: object) -> ShardRecord:
+        """Give `host` a status with `fields` from the primary `sender`, and return its record of the first shard."""
+        cluster, status = host.cluster, SyncStatus(sender.cluster.shard_name, is_eligible=True, **fields)
+        sync_epochs.on_status(cluster, cluster.members[sender.id], status, True, host.now_ms)
+        sync_epochs.after_event(cluster, host.now_ms)
+        return cluster.sync.get_record(self.primary.cluster.shard_name)
+
+    def open_round(self) -> ShardRecord:
+        """Make the isolated primary ask for a new sync epoch, and return the record of a node that promises it."""
+        self.isolate(self.primary)
+        sync = self.primary.cluster.sync
+        sync.counted[self.replica.id].membership = Membership.LEAVING
+        sync_epochs.after_event(self.primary.cluster, self.primary.now_ms)
+        assert sync.phase is RoundPhase.ELECTION
+        return ShardRecord(self.primary.cluster.shard_name, sync.won, sync.asked)
+
+
+def serves(host: FaultRunNode) -> bool:
+    return host.running and bool(host.cluster.served_slots[SLOTS[0]])
+
+
+@pytest.fixture
+def shard() -> Shard:
+    return Shard()
+
+
+# Safety ---------------------------------------------------------------------------------------------------------------
+
+
+def test_reply_waits_for_the_in_sync_set(shard: Shard) -> None:
+    shard.replica.pause()
+    assert not shard.write(shard.primary, 50)
+    shard.replica.resume()
+    shard.world.run(300)
+    assert len(shard.world.acks) == 2 and shard.has_all_acknowledged(shard.replica)
+
+
+def test_replica_is_waited_for_until_a_majority_has_removed_it(shard: Shard) -> None:
+    shard.isolate(shard.primary)
+    shard.primary.on_sync_ack(shard.replica.cluster.sync.link, None)
+    assert not shard.write(shard.primary, LONG_MS)
+    assert serves(shard.replica) and shard.has_all_acknowledged(shard.replica)
+
+
+def test_replica_joins_only_with_the_committed_data(shard: Shard) -> None:
+    cluster = shard.primary.cluster
+    link = cluster.sync.counted.pop(shard.replica.id).link
+    cluster.stream_end += 1  # A write that the primary has committed alone since the last tick.
+    in_sync_set.update_members(cluster)
+    assert shard.replica.id in cluster.sync.counted and not in_sync_set.list_members(cluster)
+    in_sync_set.on_ack(cluster, link, cluster.stream_end)
+    in_sync_set.update_members(cluster)
+    assert in_sync_set.list_members(cluster) == ((shard.replica.id, link),)
+
+
+def test_removed_replica_is_not_elected(shard: Shard) -> None:
+    shard.drop_replica()
+    shard.primary.durable = True
+    shard.primary.kill()
+    shard.replica.resume()
+    shard.world.run(LONG_MS)
+    assert shard.replica.cluster.myself.is_replica
+    shard.primary.start()
+    shard.world.run_until(shard.world.are_all_replicas_in_sync, 10_000)
+    assert shard.has_all_acknowledged(shard.primary) and shard.has_all_acknowledged(shard.replica)
+
+
+def test_primary_that_lost_its_data_waits_without_limit(shard: Shard) -> None:
+    shard.replica.pause()
+    shard.primary.kill()
+    shard.primary.start()
+    shard.world.run(LONG_MS)
+    assert not serves(shard.primary) and "CLUSTER FAILOVER TAKEOVER" in "".join(shard.primary.logs)
+    shard.replica.resume()
+    shard.world.run_until(shard.world.are_all_replicas_in_sync, 20_000)
+    assert serves(shard.replica) and shard.has_all_acknowledged(shard.primary)
+
+
+def test_node_that_restarts_without_its_data_leaves_the_set(shard: Shard) -> None:
+    shard.primary.kill()
+    shard.replica.kill()
+    shard.replica.start()
+    shard.world.run(LONG_MS)
+    assert shard.replica.cluster.myself.is_replica
+
+
+def test_replica_does_not_copy_a_primary_of_an_earlier_epoch(shard: Shard) -> None:
+    assert in_sync_set.may_sync_from_primary(shard.replica.cluster)
+    shard.replica.cluster.sync.held = shard.next_epoch(shard.replica)
+    assert not shard.replica.connect_to_primary(shard.primary, is_full=True)
+
+
+def test_replica_in_a_full_sync_is_not_elected(shard: Shard) -> None:
+    assert shard.replica.connect_to_primary(shard.primary, is_full=True)
+    shard.primary.kill()
+    shard.world.run(LONG_MS)
+    assert shard.replica.cluster.myself.is_replica
+
+
+def test_membership_is_bound_to_one_link(shard: Shard) -> None:
+    cluster = shard.replica.cluster
+    late_status = sync_epochs.build_status(shard.primary.cluster, with_records=False)
+    assert shard.replica.connect_to_primary(shard.primary, is_full=True)
+    in_sync_set.name_link(cluster)
+    in_sync_set.on_primary_status(cluster, late_status)
+    assert not sync_state.is_in_sync(cluster, cluster.myself)
+
+
+def test_promise_binds_the_voter(shard: Shard) -> None:
+    lower = shard.next_epoch(shard.primary)
+    higher = shard.next_epoch(shard.primary, lower)
+    won = shard.primary.cluster.sync.won
+    assert shard.tell(shard.voters[0], shard.primary, held=won, won=won, asked=higher).promised == higher
+    assert shard.tell(shard.voters[0], shard.primary, held=lower, won=lower).accepted == won
+
+
+def test_promises_survive_a_restart(shard: Shard) -> None:
+    voter, won = shard.voters[0], shard.primary.cluster.sync.won
+    record = shard.tell(voter, shard.primary, held=won, won=won, asked=shard.next_epoch(shard.primary))
+    voter.apply_effects(voter.cluster.outbox.finish())
+    voter.kill(silent=True)
+    voter.start()
+    assert voter.cluster.sync.get_record(record.shard) == record
+    assert parse_nodes_conf(format_nodes_conf(voter.synced)).sync == voter.synced.sync
+
+
+def test_new_voter_takes_over_the_records_of_others(shard: Shard) -> None:
+    late = next(host for host in shard.others if host.following[0] == shard.voters[0].id)
+    name, cluster = shard.primary.cluster.shard_name, late.cluster
+    shard.voters[0].kill()
+    shard.world.run_until(lambda: cluster.sync.is_established, 10_000)
+    record = ShardRecord(name, shard.primary.cluster.sync.won, shard.next_epoch(shard.primary))
+    cluster.sync.is_established = False
+    sync_epochs.after_event(cluster, late.now_ms)
+    assert shard.tell(late, shard.voters[1], records=(record,)) == record
+
+
+def test_answer_of_a_primary_that_is_not_established_does_not_count(shard: Shard) -> None:
+    promise, voter = shard.open_round(), shard.voters[0]
+    answer = {"won": voter.cluster.sync.won, "records": (promise,)}
+    shard.tell(shard.primary, voter, **answer)
+    assert shard.primary.cluster.sync.phase is RoundPhase.ELECTION
+    shard.tell(shard.primary, voter, is_established=True, **answer)
+    assert shard.primary.cluster.sync.phase is RoundPhase.CONFIRMATION
+
+
+def test_answer_of_a_replaced_voter_does_not_count(shard: Shard) -> None:
+    promise, voter = shard.open_round(), shard.voters[0]
+    name, won = voter.cluster.shard_name, voter.cluster.sync.won
+    later = shard.next_epoch(shard.replica, won)
+    shard.tell(shard.primary, shard.voters[1], records=(promise, ShardRecord(name, later, later)))
+    shard.tell(shard.primary, voter, is_established=True, won=won, records=(promise,))
+    assert shard.primary.cluster.sync.phase is RoundPhase.ELECTION
+
+
+def test_new_primary_waits_for_the_lease_of_one_that_may_still_serve_reads(shard: Shard) -> None:
+    shard.replica.apply_effects(shard.replica.cluster.operations.failover(FailoverMode.DEFAULT, shard.replica.now_ms))
+    while not shard.replica.cluster.election.primary:
+        shard.world.run(1)
+    shard.isolate(shard.primary)
+    shard.world.run_until(lambda: serves(shard.replica), 3 * TIMEOUT_MS)
+    assert shard.primary.now_ms * 1_000_000 >= shard.primary.guard.lease_end_ns or not serves(shard.primary)
+
+
+def test_deposed_primary_wins_no_slot_back(shard: Shard) -> None:
+    shard.isolate(shard.primary)
+    shard.world.run_until(lambda: shard.write(shard.replica), 2 * TIMEOUT_MS)
+    cluster, role_changes = shard.primary.cluster, shard.replica.role_changes
+    cluster.current_epoch = cluster.myself.config_epoch = shard.replica.cluster.myself.config_epoch + 100
+    cluster.outbox.mark_changed()
+    shard.primary.apply_effects(cluster.outbox.finish())
+    shard.world.network.heal()
+    shard.world.run(LONG_MS)
+    assert serves(shard.replica) and shard.replica.role_changes == role_changes
+
+
+# Liveness and settings ------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("victim", ["primary", "replica"])
+def test_writes_resume_within_the_timeout_and_the_copy_returns(shard: Shard, victim: str) -> None:
+    dead, survivor = (shard.primary, shard.replica) if victim == "primary" else (shard.replica, shard.primary)
+    dead.kill(silent=True)
+    shard.world.run(TIMEOUT_MS + 800)
+    assert shard.write(survivor)
+    dead.start()
+    shard.world.run_until(shard.world.are_all_replicas_in_sync, 10_000)
+    assert shard.has_all_acknowledged(dead)
+
+
+def test_whole_cluster_restarts_unaided(shard: Shard) -> None:
+    for host in shard.world.hosts:
+        host.durable = True
+        host.kill(silent=True)
+    for host in shard.world.hosts:
+        host.start()
+    shard.world.run_until(shard.world.are_all_replicas_in_sync, 10_000)
+    assert shard.has_all_acknowledged(shard.world.owner_of(SLOTS[0]))
+
+
+def test_takeover_revives_a_shard_whose_in_sync_set_is_gone(shard: Shard) -> None:
+    shard.drop_replica()
+    shard.primary.kill()
+    shard.replica.resume()
+    shard.replica.replica_of = None  # This promotion is not an election.
+    shard.replica.apply_effects(shard.replica.cluster.operations.failover(FailoverMode.TAKEOVER, shard.replica.now_ms))
+    shard.world.run(2 * TIMEOUT_MS)
+    assert shard.write(shard.replica) and shard.replica.cluster.sync.stage is SyncStage.ACTIVE
+
+
+def test_min_sync_replicas_refuses_writes() -> None:
+    shard = Shard(min_sync_replicas=1)
+    shard.replica.kill()
+    shard.world.run(500)
+    before = len(shard.primary.writes)
+    assert not shard.write(shard.primary) and len(shard.primary.writes) == before
+
+
+def test_spare_replica_fills_the_target() -> None:
+    shard = Shard(replicas=2)
+    for host in shard.world.hosts:
+        host.apply_effects(host.cluster.reconfigure(replace(host.settings, target_sync_replicas=1), host.now_ms))
+    shard.world.run(1000)
+    ((member, _),) = in_sync_set.list_members(shard.primary.cluster)
+    next(host for host in shard.world.hosts if host.id == member).kill()
+    shard.world.run(1000)
+    ((successor, _),) = in_sync_set.list_members(shard.primary.cluster)
+    assert successor != member
+
+
+@pytest.mark.parametrize("seed", range(2 * len(SYNC_SHAPES)))
+def test_histories_are_linearizable_under_random_faults(seed: int) -> None:
+    outcome = run(seed, default_shape(seed, sync=True), SYNC_KINDS)
+    assert not outcome.error, f"{outcome.error}: {outcome.rerun_command}"
+    assert outcome.counts.acknowledged
