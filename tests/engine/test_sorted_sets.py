@@ -232,3 +232,13 @@ def test_every_page_of_a_scan_matches_the_python_handler(size: int, options: str
         assert engines.run(*request), request
         reader.feed(engines.propagated.reply)
         cursor = reader.gets()[0]
+
+
+@pytest.mark.parametrize("request_text", ["ZADD k 0 m0", "ZADD k -0 m1", "ZINCRBY k 1 m1", "ZADD k NX 1 m1"])
+def test_update_converts_a_listpack_after_the_limit_is_lowered_to_zero(request_text: str) -> None:
+    engines = OrderedValueComparison(seeded_random("lowered limit"))
+    _fill(engines, 20)
+    engines.plain.run("CONFIG", "SET", "zset-max-listpack-entries", 0)
+    engines.limits["zset_entries"] = 0
+    engines.serve_natively(request_text)
+    assert engines.python_value(b"k").skiplist

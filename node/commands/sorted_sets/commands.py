@@ -134,7 +134,7 @@ def zadd(ctx: Context, args: Args) -> Reply:
 
     With CH, updated members count too. With INCR, the reply is the new score.
     """
-    if len(args) != 4:
+    if len(args) != 4 or not ctx.node.config.zset_max_listpack_entries:  # With a limit of 0, any ZADD converts a listpack.
         return _execute_zadd(ctx, args, increment=False)
     _, key, text, member = args
     if text.isdigit() and len(text) < _FAST_SCORE_DIGITS_MAX:
@@ -171,7 +171,7 @@ _ZADD_OPTIONS = frozenset((b"NX", b"XX", b"GT", b"LT", b"CH", b"INCR"))
 def zincrby(ctx: Context, args: Args) -> Reply:
     """Run ZINCRBY: add to a member's score (0 if the member is missing), and reply with the new score."""
     _, key, text, member = args
-    if not text.isdigit() or len(text) >= _FAST_SCORE_DIGITS_MAX:
+    if not text.isdigit() or len(text) >= _FAST_SCORE_DIGITS_MAX or not ctx.node.config.zset_max_listpack_entries:
         return _execute_zadd(ctx, args, increment=True)
     existing = lookup_for_write(ctx, key)
     zset = ZSet() if existing is None else existing
