@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import pytest
+
+from tests.commands.harness import Harness
 from tests.oracle.conftest import ReferenceServers
+from tests.oracle.oracle import PropagationRecorder
 from tests.oracle.propagation import check_propagation
 
 PROPAGATED = """
@@ -105,3 +109,15 @@ CONSUMERS_WITHOUT_DELIVERIES = """
 def test_consumer_that_receives_nothing_is_propagated_like_redis_8(servers: ReferenceServers) -> None:
     """Redis 7.0 and Valkey propagate it only with NOACK, so their replicas lack the consumer."""
     check_propagation(servers, CONSUMERS_WITHOUT_DELIVERIES, "redis8")
+
+
+@pytest.mark.parametrize("policy", ["DELREF", "ACKED"])
+@pytest.mark.parametrize("line", ["XTRIM s MINID ~ 3 {}", "XTRIM s MINID ~ 9 {}", "XADD s {} MINID ~ 3 4 a 1"])
+def test_approximate_trim_within_a_node_leaves_a_replica_the_same_entries(line: str, policy: str) -> None:
+    primary, replica = Harness(), Harness()
+    recorder = PropagationRecorder(primary)
+    for request in ("XADD s 1 a 1", "XADD s 2 a 1", "XADD s 3 a 1", line.format(policy)):
+        for command in recorder.capture(*request.encode().split()):
+            replica.run(*command)
+    assert primary.run("XLEN", "s") < 3
+    assert replica.run("XRANGE", "s", "-", "+") == primary.run("XRANGE", "s", "-", "+")

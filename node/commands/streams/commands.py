@@ -121,7 +121,11 @@ class _AddTrimOptions(Struct):
 
         That is the stream's length for MAXLEN, and its first ID for MINID.
         """
-        return b"%d" % stream.length if self.strategy == b"MAXLEN" else format_id(stream.first_stored_id())
+        if self.strategy == b"MAXLEN":
+            return b"%d" % stream.length
+        if self.policy in (b"DELREF", b"ACKED"):  # These may leave deleted entries in the first node.
+            return format_id(stream.first_id if stream.length else ID_MAX)
+        return format_id(stream.first_stored_id())
 
     def propagate(self, ctx: Context, args: Args, stream: Stream, entry: Args) -> None:
         """Send the XADD or XTRIM request `args`, which has just run on `stream`, to the replicas and the AOF.
