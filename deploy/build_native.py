@@ -42,7 +42,10 @@ CYTHON = "cython>=3.1"
 FLAGS = ("-O2", "-DNDEBUG", "-fPIC", "-fvisibility=hidden", "-fno-strict-aliasing", "-fwrapv")
 WARNINGS = ("-Wall", "-Wextra", "-Wno-unused-parameter")
 LINK = ("-bundle", "-undefined", "dynamic_lookup") if sys.platform == "darwin" else ("-shared",)
-SANITIZE = ("-O1", "-g", "-UNDEBUG", "-fno-omit-frame-pointer", "-fsanitize=address,undefined", "-fno-sanitize-recover")
+SANITIZE = (
+    *("-O1", "-g", "-UNDEBUG", "-fno-omit-frame-pointer", "-fsanitize=address,undefined", "-fno-sanitize-recover"),
+    "--param=asan-stack=0",  # greenlet copies the stack of a script, which would be reported as reading its red zones.
+)
 
 
 class NativeBuildError(Exception):
@@ -255,13 +258,14 @@ def main() -> int:
 def _run_sanitized(command: Sequence[str]) -> int:
     """Run `command` with AddressSanitizer preloaded and Python allocating from malloc, and return its exit status.
 
-    The library must be preloaded because Python itself is not built with it.
+    The library must be preloaded because Python itself is not built with it. It intercepts C++ exceptions, which greenlet
+    throws, so libstdc++ must be there from the start too.
     """
-    query = [*find_compiler(), "-print-file-name=libasan.so"]
-    library = subprocess.run(query, capture_output=True, text=True, check=True).stdout.strip()
+    queries = [[*find_compiler(), f"-print-file-name={name}"] for name in ("libasan.so", "libstdc++.so")]
+    libraries = [subprocess.run(query, capture_output=True, text=True, check=True).stdout.strip() for query in queries]
     settings = {
         "HASHSLOT_NATIVE": "1",
-        "LD_PRELOAD": library,
+        "LD_PRELOAD": " ".join(libraries),
         "PYTHONMALLOC": "malloc",
         # Python does not free everything at exit, so tests/engine/player.py checks for leaks while it runs.
         "ASAN_OPTIONS": "detect_leaks=1:leak_check_at_exit=0:abort_on_error=1",
