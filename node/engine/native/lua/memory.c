@@ -18,6 +18,7 @@ static inline void *allocate_block(LuaMemory *memory, size_t size) {
     void **list = &memory->free_blocks[size_class(size)], *block = *list;
     if (block) {
         *list = *(void **)block;
+        __builtin_prefetch(*list, 1); /* it was freed a whole collection ago, so it has left the cache */
         return block;
     }
     size_t rounded = (size_class(size) + 1) * SIZE_CLASS_BYTES;
