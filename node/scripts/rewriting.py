@@ -51,7 +51,8 @@ def _split_vararg_functions(text: bytes) -> bytes:
     When Lua 5.1 calls such a function with few arguments, it writes beyond its stack (CVE-2014-5461). The spare slots at the
     end of the stack cover only `_NAMED_PARAMETERS_MAX` parameters.
     """
-    parts, copied, header_start = [], 0, None
+    parts: list[bytes] = []
+    copied, header_start = 0, None
     closers: list[bytes] = []  # For each open block: what to insert after its `end`.
     for match in _BLOCKS.finditer(text):
         token, replacement, start = match[0], b"", match.start()

@@ -131,6 +131,18 @@ def test_busy_function_appears_in_stats_and_can_be_killed(redis: FastClockHarnes
     assert "script: f, on @user_function:2." in redis.finish(reply)
 
 
+def test_replica_ignores_its_primary_during_a_busy_function(redis: FastClockHarness) -> None:
+    """CVE-2026-23631: a full sync must not replace the library of the function that is running."""
+    function = f"function_name = 'f', callback = function() {SLOW} return 1 end, flags = {{'no-writes'}}"
+    redis.run("FUNCTION", "LOAD", f"#!lua name=a\nredis.register_function{{{function}}}")
+    redis.run("REPLICAOF", "127.0.0.1", 1)
+    replica_side = redis.node.replication.replica_side
+    reply = redis.start("FCALL_RO", "f", 0)
+    assert replica_side.is_paused
+    assert redis.finish(reply) == 1
+    assert not replica_side.is_paused
+
+
 def test_function_load_has_a_time_limit(redis: FastClockHarness) -> None:
     assert "FUNCTION LOAD timeout" in redis.error("FUNCTION", "LOAD", f"#!lua name=a\n{FOREVER}")
     assert redis.run("EVAL", "return 1", 0) == 1
