@@ -37,6 +37,8 @@ _WORDS = {
     "NAMES": some_of(*_FIELDS),
     "TEXT": one_of(*_TEXTS),
     "PAIRS": _pairs,
+    "SECONDS": one_of(b"5", b"6", b"7", b"-1", b"99999999999999"),
+    "CONDITION": one_of(b"NX", b"xx", b"GT", b"LT"),
     "LONG": one_of(b"x" * 65),
 }
 _REQUESTS = """
@@ -77,25 +79,33 @@ HPEXPIRE KEY 5500 FIELDS 2 FIELD FIELD
 DEL KEY
 HPEXPIRE KEY 5000 FIELDS 1 FIELD
 HPERSIST KEY FIELDS 1 FIELD
+HEXPIRE KEY SECONDS CONDITION FIELDS 2 FIELD counter
+HEXPIREAT KEY 1900000000 FIELDS 1 FIELD
+HPEXPIREAT KEY 1900000000001 CONDITION FIELDS 1 FIELD
+HGETEX KEY FIELDS 1 FIELD
+HGETEX KEY EX SECONDS FIELDS 2 FIELD counter
+HGETEX KEY PERSIST FIELDS 2 FIELD counter
+HSETEX KEY FIELDS 1 FIELD TEXT
+HSETEX KEY FNX FIELDS 2 FIELD TEXT counter 1
 SET KEY TEXT
 DEL KEY
 """
 
 
-@pytest.mark.parametrize(("entries", "rare"), [(0, 0.02), (5, 0.02), (20, 0.02), (128, 0.02), (128, 0), (LLONG_MAX, 0)])
+@pytest.mark.parametrize(("entries", "rare"), [(0, 0.02), (5, 0.1), (20, 0.3), (128, 0.1), (128, 0), (LLONG_MAX, 0)])
 def test_random_requests_match_the_python_handlers(entries: int, rare: float) -> None:
     random = seeded_random(f"hashes {entries}")
     engines = StrictComparison(random, _KEYS, {"hash-max-listpack-entries": entries})
     for _ in range(2500):
         request = random_request(random, _RARE if random.random() < rare else _REQUESTS, _WORDS)
-        engines.check(*request, may_decline=request[0] in (b"HPEXPIRE", b"HPERSIST", b"RENAME"))
+        engines.check(*request, may_decline=request[0] == b"RENAME" or request[-1] == request[-2])
     engines.compare_all()
 
 
 def test_a_hash_with_an_expired_field_is_left_to_python() -> None:
     engines = StrictComparison(seeded_random("expired fields"), (b"k",))
     engines.check(b"HSET", b"k", b"a", b"1", b"b", b"2")
-    engines.check(b"HPEXPIRE", b"k", b"100", b"FIELDS", b"1", b"a", may_decline=True)
+    engines.check(b"HPEXPIRE", b"k", b"100", b"FIELDS", b"1", b"a")
     expiry_ms = engines.plain.node.now_ms + 100
     assert core.run_handler(engines.keyspace, [b"HGET", b"k", b"a"], now_ms=expiry_ms - 1) is not None
     assert core.run_handler(engines.keyspace, [b"HGET", b"k", b"a"], now_ms=expiry_ms) is None

@@ -30,6 +30,8 @@ RPUSH k MANY -> RPOPLPUSH k k
 HSET k a b -> HSET k MANY
 HSET k a b c d; HEXPIRE k 99 FIELDS 2 a c -> HSET k a 1 MANY
 HSET k MANY; HEXPIRE k 99 FIELDS 2 e0 e2 -> HDEL k e0 e2
+HSET k e0 1 e2 1 -> HEXPIRE k 99 FIELDS 2 e0 e2
+HSET k MANY; HEXPIRE k 99 FIELDS 1 e0 -> HGETEX k EX 50 FIELDS 2 e0 e2
 SADD k 1 2 -> SADD k MANY
 SADD k a\0b -> SADD k new newer
 SADD k MANY; SADD other a b c d -> SMOVE k other e1
@@ -48,6 +50,7 @@ def _prepare(setup: str) -> StrictComparison:
     for line in setup.split(";"):
         engines.plain.run(*_parse(line))
     engines.copy_to_native()
+    assert engines.run(b"EXISTS", b"k")  # The first request loads the command table, which must not fail.
     return engines
 
 

@@ -13,10 +13,10 @@ enum { STORE, TABLE, EXPIRIES, SAMPLING_INDEX, HASH_ATTRS };
 static ClassLayout HASH_CLASS = {
     .module = "hashslot.node.types.hash", .name = "Hash", .slots = {"store", "table", "expiries", "_sampling_index"}};
 
-enum { BY_FIELD, QUEUE };
+enum { BY_FIELD, QUEUE, SCHEDULED_MS, EXPIRIES_ATTRS };
 
 static ClassLayout EXPIRIES_CLASS = {
-    .module = "hashslot.node.types.hash", .name = "FieldExpiries", .slots = {"by_field", "_queue"}};
+    .module = "hashslot.node.types.hash", .name = "FieldExpiries", .slots = {"by_field", "_queue", "scheduled_ms"}};
 
 /* Escaping -------------------------------------------------------------------------------------------------------------- */
 
@@ -203,6 +203,58 @@ int hash_persist(const HashRef *hash, const Slice *fields, int count, int step) 
     for (int i = 0; i < count; i++)
         if (!stage_dict_removal(hash->expiry_times, slice_to_bytes(&fields[i * step]))) return DECLINED;
     return DONE;
+}
+
+/* Give a hash an empty FieldExpiries, and a Hash to hold it if it has none. */
+static int create_expiries(HashRef *hash) {
+    if (!hash->object) {
+        PyObject *attrs[] = {slice_to_bytes(&hash->packed), Py_NewRef(Py_False), Py_NewRef(Py_None), Py_NewRef(Py_None)};
+        hash->object = new_instance_with(&HASH_CLASS, attrs, HASH_ATTRS);
+        if (!stage_object(&hash->key, hash->object)) return DECLINED;
+    }
+    PyObject *attrs[] = {PyDict_New(), PyList_New(0), Py_NewRef(Py_None)};
+    hash->expiry_times = attrs[BY_FIELD];
+    return stage_attr(hash->object, &HASH_CLASS, EXPIRIES, new_instance_with(&EXPIRIES_CLASS, attrs, EXPIRIES_ATTRS));
+}
+
+static inline PyObject *get_expiries_attr(const HashRef *hash, int attr) {
+    return attr_get(attr_get(hash->object, &HASH_CLASS, EXPIRIES), &EXPIRIES_CLASS, attr);
+}
+
+/* Add (time, name) to a queue that `heapq` maintains. This needs no undoing: an item without that time in `by_field` is
+ * ignored. */
+static int push_expiry(PyObject *queue, PyObject *time, PyObject *name) {
+    PyObject *item = PyTuple_Pack(2, time, name);
+    int failed = !item || PyList_Append(queue, item);
+    Py_XDECREF(item);
+    if (failed) return DECLINED;
+    PyObject **items = PySequence_Fast_ITEMS(queue);
+    Py_ssize_t pos = PyList_GET_SIZE(queue) - 1;
+    for (; pos && PyObject_RichCompareBool(item, items[(pos - 1) / 2], Py_LT) > 0; pos = (pos - 1) / 2)
+        items[pos] = items[(pos - 1) / 2];
+    items[pos] = item;
+    return DONE;
+}
+
+int hash_expire(HashRef *hash, const Slice *fields, int count, int64_t expire_at) {
+    enum { STALE_ITEMS_MAX = 64 }; /* must match `FieldExpiries.set` */
+
+    if (!hash->expiry_times && !create_expiries(hash)) return DECLINED;
+    PyObject *queue = get_expiries_attr(hash, QUEUE);
+    if (PyList_GET_SIZE(queue) >= 2 * PyDict_GET_SIZE(hash->expiry_times) + STALE_ITEMS_MAX) return DECLINED;
+    PyObject *time = PyLong_FromLongLong(expire_at);
+    int ok = time != NULL;
+    for (int i = 0; ok && i < count; i++) {
+        PyObject *name = slice_to_bytes(&fields[i]);
+        ok = stage_dict_item(hash->expiry_times, name, time) && push_expiry(queue, time, name);
+    }
+    Py_XDECREF(time);
+    return ok;
+}
+
+int is_hash_scheduled_by(const HashRef *hash, int64_t time_ms) {
+    PyObject *scheduled = get_expiries_attr(hash, SCHEDULED_MS);
+    return scheduled != Py_None && PyLong_AsLongLong(scheduled) <= time_ms;
 }
 
 /* Store the draft as a packed hash. It goes into the entry, unless the Hash has expiry times or is referenced elsewhere. */

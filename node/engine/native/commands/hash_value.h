@@ -35,6 +35,12 @@ int hash_get_expiry(const HashRef *hash, const Slice *field, int64_t *expire_at)
 /* Remove the expiry times of `count` fields, which are `step` arguments apart. */
 int hash_persist(const HashRef *hash, const Slice *fields, int count, int step);
 
+/* Set the expiry time of `count` fields, in Unix ms. Declines if Python must first rebuild the hash's queue of times. */
+int hash_expire(HashRef *hash, const Slice *fields, int count, int64_t expire_at);
+
+/* Return whether the database will check a hash that has expiry times for expired fields no later than at `time_ms`. */
+int is_hash_scheduled_by(const HashRef *hash, int64_t time_ms);
+
 /* Set `count` field-value pairs, keeping their expiry times, and set *created to the number of new fields. This must be the
  * last step that can fail. */
 int hash_set(const Limits *limits, HashRef *hash, const Slice *pairs, int count, int64_t *created);

@@ -1,6 +1,6 @@
-/* Fast paths for hash commands. node/commands/hashes/ defines the commands. commands/handler.h and open_hash list the cases
- * in which every handler declines. Writes also decline for a listpack of more than 512 fields or 32 KiB, which needs
- * settings far above the defaults. */
+/* Fast paths for hash commands. node/commands/hashes/commands.py defines the commands. commands/handler.h and open_hash list
+ * the cases in which every handler declines. Writes also decline for a listpack of more than 512 fields or 32 KiB, which
+ * needs settings far above the defaults. */
 #include "commands/hash_value.h"
 #include "algorithms/long_double.h"
 #include "commands/scan.h"
@@ -192,62 +192,6 @@ static int hdel_command(Call *call, Request *r) {
     return journal_end(hash_remove(call, &hash, &r->argv[2], r->argc - 2)) && reply_integer(call, call->changes);
 }
 
-/* Commands with a FIELDS argument --------------------------------------------------------------------------------------- */
-
-enum { FIRST_FIELD = 4, CHANGED_FIELDS_MAX = 256 };
-
-/* Return whether the key is followed by `FIELDS numfields field ...` and nothing else. */
-static int has_field_list(const Request *r) {
-    int64_t count;
-    return is_keyword(&r->argv[2], "FIELDS") && parse_int_arg(r, 3, &count) && count == r->argc - FIRST_FIELD;
-}
-
-/* Reply for each field with the time from `base_ms` until it expires, rounded up to units of `unit_ms`: -1 if it does not
- * expire, -2 if it does not exist. */
-static int reply_field_expiries(Call *call, Request *r, int64_t base_ms, int64_t unit_ms) {
-    HashRef hash;
-    Slice value;
-    int64_t expire_at;
-    if (!has_field_list(r) || !open_hash(call, r, 0, &hash) || !reply_array(call, r->argc - FIRST_FIELD)) return DECLINED;
-    for (const Slice *field = r->argv + FIRST_FIELD; field < r->argv + r->argc; field++) {
-        if (!hash_get(&hash, field, &value) || !hash_get_expiry(&hash, field, &expire_at)) return DECLINED;
-        if (!reply_integer(call, !value.data ? -2 : expire_at < 0 ? -1 : (expire_at - base_ms - 1) / unit_ms + 1))
-            return DECLINED;
-    }
-    return DONE;
-}
-
-static int httl_command(Call *call, Request *r) { return reply_field_expiries(call, r, call->now_ms, 1000); }
-
-static int hpttl_command(Call *call, Request *r) { return reply_field_expiries(call, r, call->now_ms, 1); }
-
-static int hexpiretime_command(Call *call, Request *r) { return reply_field_expiries(call, r, 0, 1000); }
-
-static int hpexpiretime_command(Call *call, Request *r) { return reply_field_expiries(call, r, 0, 1); }
-
-/* Look up the hash of a write with a list of fields, and start the reply. Declines if a field is repeated. */
-static int open_field_list(Call *call, Request *r, HashRef *hash) {
-    int count = r->argc - FIRST_FIELD;
-    if (!has_field_list(r) || count > CHANGED_FIELDS_MAX || has_repeats(r->argv + FIRST_FIELD, count)) return DECLINED;
-    return open_hash(call, r, 1, hash) && reply_array(call, count);
-}
-
-/* Fast path for HGETDEL. Propagated as HDEL of the fields that exist. */
-static int hgetdel_command(Call *call, Request *r) {
-    Slice args[1 + CHANGED_FIELDS_MAX], value;
-    HashRef hash;
-    int count = 0;
-    if (is_replicated(call) || !open_field_list(call, r, &hash)) return DECLINED;
-    args[0] = r->argv[1];
-    for (int i = FIRST_FIELD; i < r->argc; i++) {
-        if (!hash_get(&hash, &r->argv[i], &value) || !(value.data ? reply_slice(call, &value) : reply_nil(call)))
-            return DECLINED;
-        if (value.data) args[++count] = r->argv[i];
-    }
-    return !count
-           || journal_end(!propagate_command(call, "HDEL", args, 1 + count) && hash_remove(call, &hash, args + 1, count));
-}
-
 static const HandlerSpec HANDLERS[] = {
     {"HGET", hget_command, CMD_READ | CMD_HAS_FIELD},
     {"HMGET", hmget_command, CMD_READ | CMD_HAS_FIELD},
@@ -265,11 +209,6 @@ static const HandlerSpec HANDLERS[] = {
     {"HINCRBY", hincrby_command, CMD_WRITE | CMD_HAS_FIELD},
     {"HINCRBYFLOAT", hincrbyfloat_command, CMD_WRITE | CMD_HAS_FIELD},
     {"HDEL", hdel_command, CMD_WRITE | CMD_HAS_FIELD},
-    {"HTTL", httl_command, CMD_READ},
-    {"HPTTL", hpttl_command, CMD_READ},
-    {"HEXPIRETIME", hexpiretime_command, CMD_READ},
-    {"HPEXPIRETIME", hpexpiretime_command, CMD_READ},
-    {"HGETDEL", hgetdel_command, CMD_WRITE},
     {0},
 };
 REGISTER_HANDLERS(HANDLERS)

@@ -108,22 +108,35 @@ int stage_list_removal(PyObject *list, Py_ssize_t index, Py_ssize_t count) {
     return 1;
 }
 
-/* Finish a change of a dict. `before` is the key, and `after` is NULL if it was inserted, not removed. */
-static void finish_dict_change(const Change *change, int keep) {
-    if (!keep == !change->after && PyDict_Contains(change->target, change->before) > 0)
-        PyDict_DelItem(change->target, change->before);
-    Py_DECREF((PyObject *)change->before);
+static void discard_dict_key(PyObject *dict, PyObject *key) {
+    if (PyDict_Contains(dict, key) > 0) PyDict_DelItem(dict, key);
 }
 
-int stage_dict_insertion(PyObject *dict, PyObject *key) {
+/* Finish stage_dict_item. `before` is the old value or NULL, and `after` the key. Replacing a value needs no memory. */
+static void finish_dict_item(const Change *change, int keep) {
+    if (!keep && change->before) PyDict_SetItem(change->target, change->after, change->before);
+    else if (!keep) discard_dict_key(change->target, change->after);
+    Py_XDECREF((PyObject *)change->before);
+    Py_DECREF((PyObject *)change->after);
+}
+
+int stage_dict_item(PyObject *dict, PyObject *key, PyObject *value) {
     if (!reserve_for(key)) return 0;
-    journal_add((Change){finish_dict_change, dict, key, NULL});
-    return !PyDict_SetItem(dict, key, Py_None);
+    journal_add((Change){finish_dict_item, dict, Py_XNewRef(PyDict_GetItem(dict, key)), key});
+    if (!PyDict_SetItem(dict, key, value)) return 1;
+    PyErr_Clear();
+    return 0;
+}
+
+/* Finish stage_dict_removal. `before` is the key. */
+static void finish_dict_removal(const Change *change, int keep) {
+    if (keep) discard_dict_key(change->target, change->before);
+    Py_DECREF((PyObject *)change->before);
 }
 
 int stage_dict_removal(PyObject *dict, PyObject *key) {
     if (!reserve_for(key)) return 0;
-    journal_add((Change){finish_dict_change, dict, key, key});
+    journal_add((Change){finish_dict_removal, dict, key, NULL});
     return 1;
 }
 

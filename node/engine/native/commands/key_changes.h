@@ -57,8 +57,8 @@ int stage_list_insertion(PyObject *list, Py_ssize_t index, PyObject *item);
 /* Remove `count` items of a Python list, from `index` on. */
 int stage_list_removal(PyObject *list, Py_ssize_t index, Py_ssize_t count);
 
-/* Add a bytes object that is not a key of `dict` yet, with the value None. */
-int stage_dict_insertion(PyObject *dict, PyObject *key);
+/* Set dict[key], where `key` is a bytes object. Steals only the reference to `key`. */
+int stage_dict_item(PyObject *dict, PyObject *key, PyObject *value);
 
 /* Remove a bytes object from the keys of `dict` in journal_end, if it is one of them. */
 int stage_dict_removal(PyObject *dict, PyObject *key);

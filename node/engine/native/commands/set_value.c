@@ -207,7 +207,7 @@ static int convert_to_object(SetRef *set, enum SetForm form) {
     SetIterator it = {.set = &old};
     for (Slice member; set_next(&it, &member);)
         if (form == AS_TABLE ? field_set(set->members, &member, &NO_VALUE) < 0
-                             : !stage_dict_insertion(store, slice_to_bytes(&member)))
+                             : !stage_dict_item(store, slice_to_bytes(&member), Py_None))
             return 0;
     return 1;
 }
@@ -284,7 +284,7 @@ static int add_to_small_set(const Limits *limits, SetRef *set, const Slice *memb
     }
     if (!fits_listpack(limits, set, member)) return 0;
     if (set->form != AS_DICT && memchr(member->data, 0, member->size) && !convert_to_object(set, AS_DICT)) return -1;
-    if (set->form == AS_DICT) return stage_dict_insertion(set->dict, slice_to_bytes(member)) ? 1 : -1;
+    if (set->form == AS_DICT) return stage_dict_item(set->dict, slice_to_bytes(member), Py_None) ? 1 : -1;
     if (!(set->form == AS_INTSET ? convert_to_packed(set) : move_to_draft(set))) return -1;
     if (buffer_append(&draft, member->data, member->size) || buffer_append(&draft, "", 1)) return -1;
     set->packed = (Slice){draft.data, draft.size};
