@@ -250,6 +250,12 @@ class List:
             self._open_inner_block = block
         return block.unseal()
 
+    def _release_inner_block(self) -> None:
+        """Seal and forget the block that `_unseal_block` opened last, which may have been removed and must then be freed."""
+        if self._open_inner_block is not None:
+            self._open_inner_block.seal()
+            self._open_inner_block = None
+
     def _push_to_listpack(self, values: list[bytes], head: bool) -> None:
         """Add `values` one by one to a listpack-encoded list: at the head if `head` is true, otherwise at the tail."""
         packed = self.packed
@@ -352,7 +358,9 @@ class List:
             whole_blocks += 1
             if whole_blocks == len(blocks):
                 break
-        del blocks[slice(0, whole_blocks) if head else slice(len(blocks) - whole_blocks, None)]
+        if whole_blocks:
+            del blocks[slice(0, whole_blocks) if head else slice(len(blocks) - whole_blocks, None)]
+            self._release_inner_block()
         if count:
             block = blocks[0 if head else -1]
             items = block.unseal()

@@ -107,3 +107,12 @@ def test_a_queue_is_served_natively_while_it_grows_and_drains(element: bytes) ->
         engines.check(b"LREM", b"busy", b"-1", b"%b%d" % (element, number))
     assert not engines.declined
     assert not engines.keyspace
+
+
+@pytest.mark.parametrize("is_native", [False, True])
+def test_a_trimmed_block_is_freed_although_it_was_edited_last(is_native: bool) -> None:
+    engines = StrictComparison(seeded_random("trims"), (), {"list-max-listpack-size": 4})
+    for request in ([b"RPUSH", b"k", *[b"element"] * 40], [b"LSET", b"k", b"20", b"edited"], [b"LTRIM", b"k", b"0", b"9"]):
+        engines.check(*request)
+        value = (engines.keyspace.by_slot if is_native else engines.plain.node.databases[0].slots)[0][b"k"]
+        assert (value._open_inner_block is not None) == (request[0] == b"LSET")
