@@ -16,6 +16,8 @@ from tests.simulation.fault_run import AGREED_WITHIN_MS, FaultRun
 
 READ_EVERY = 2
 """Clients read after one in this many writes."""
+FINAL_READS = 4
+"""A read is refused while its primary renews its lease, so the run ends with several."""
 
 
 class SyncFaultRun(FaultRun):
@@ -93,9 +95,10 @@ class SyncFaultRun(FaultRun):
         """Check that every shard serves with all its replicas in sync, and that the history is linearizable."""
         self.run_until(self.are_all_replicas_in_sync, AGREED_WITHIN_MS, "complete in-sync sets")
         super().check_end()
-        for slot in SLOTS:
-            self._read(self.owner_of(slot), slot)
-        self.run(1000)
+        for _ in range(FINAL_READS):
+            for slot in SLOTS:
+                self._read(self.owner_of(slot), slot)
+            self.run(500)
         history = [*self.appends.values(), *self.reads]
         assert not find_unverified_keys(history), f"slots {find_unverified_keys(history)} are not served, {self}"
         violations = check_history(history)
