@@ -19,16 +19,6 @@ int array_layout_matches(void) {
     return known > 0; /* after an allocation failure, the next call checks again */
 }
 
-PyObject *array_new_int64(Py_ssize_t size) {
-    PyObject *module = PyImport_ImportModule("array");
-    PyObject *zero = module ? PyObject_CallMethod(module, "array", "s(i)", "q", 0) : NULL;
-    PyObject *array = zero ? PySequence_Repeat(zero, size) : NULL;
-    PyErr_Clear();
-    Py_XDECREF(zero);
-    Py_XDECREF(module);
-    return array;
-}
-
 void *array_insert(PyObject *object, Py_ssize_t index, size_t width) {
     ArrayObject *array = (ArrayObject *)object;
     Py_ssize_t size = Py_SIZE(array);
@@ -44,11 +34,4 @@ void *array_insert(PyObject *object, Py_ssize_t index, size_t width) {
     memmove(ptr + width, ptr, (size_t)(size - index) * width);
     Py_SET_SIZE(array, size + 1);
     return ptr;
-}
-
-void array_delete(PyObject *object, Py_ssize_t index, size_t width) {
-    ArrayObject *array = (ArrayObject *)object;
-    char *ptr = array->items + (size_t)index * width;
-    Py_SET_SIZE(array, Py_SIZE(array) - 1);
-    memmove(ptr, ptr + width, (size_t)(Py_SIZE(array) - index) * width);
 }

@@ -18,21 +18,11 @@ typedef struct {
 /* Return whether array.array has the layout of ArrayObject in this interpreter. */
 int array_layout_matches(void);
 
-/* Accessors for an array's length and items. */
+/* Return the number of items in an array. */
 static inline Py_ssize_t array_size(PyObject *array) { return Py_SIZE(array); }
-
-static inline double *array_doubles(PyObject *array) { return (double *)(void *)((ArrayObject *)array)->items; }
-
-static inline int64_t *array_integers(PyObject *array) { return (int64_t *)(void *)((ArrayObject *)array)->items; }
-
-/* Return a new array of `size` zeros of type int64, or NULL if out of memory. */
-PyObject *array_new_int64(Py_ssize_t size);
 
 /* Insert a gap for one item of `width` bytes at `index` and return its address. Return NULL if out of memory or if the
  * array has buffer views (nothing is changed). */
 void *array_insert(PyObject *array, Py_ssize_t index, size_t width);
-
-/* Delete the item of `width` bytes at `index`. */
-void array_delete(PyObject *array, Py_ssize_t index, size_t width);
 
 #endif

@@ -32,13 +32,6 @@ int check_all_created(PyObject **objects, int count) {
     return 0;
 }
 
-int call_method(PyObject *object, const char *name, PyObject *argument) {
-    PyObject *result = argument ? PyObject_CallMethod(object, name, "O", argument) : PyObject_CallMethod(object, name, NULL);
-    if (!result) PyErr_Clear();
-    Py_XDECREF(result);
-    return result != NULL;
-}
-
 int list_insert(PyObject *list, Py_ssize_t index, PyObject *element) {
     if (PyList_Append(list, element)) return -1;
     Py_DECREF(element);

@@ -58,9 +58,6 @@ static inline int64_t attr_get_int(PyObject *object, const ClassLayout *class, i
  * Handlers create all objects before they change anything. */
 int check_all_created(PyObject **objects, int count);
 
-/* Call a method with one argument, or none if `argument` is NULL, and discard the result. Return false if it raised. */
-int call_method(PyObject *object, const char *name, PyObject *argument);
-
 /* Return a slice that borrows the contents of a bytes object. */
 static inline Slice bytes_as_slice(PyObject *bytes) {
     return (Slice){PyBytes_AS_STRING(bytes), (size_t)PyBytes_GET_SIZE(bytes)};
