@@ -474,6 +474,7 @@ class Launcher(NodeSupervisor):
             self._external_members,
             [credential for credential in self._credentials if credential],
             self._tls_context,
+            self.settings.target_sync_replicas,
         )
         last_reported = ""
         while blocker := readiness.find_blocker():

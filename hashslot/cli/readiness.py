@@ -35,12 +35,14 @@ class ReadinessCheck:
         external: Sequence[StoredMember],
         login: Sequence[str],
         tls: ssl.SSLContext | None = None,
+        target_sync_replicas: int = 0,
     ) -> None:
         """Set up the polling of the `local` nodes, which the launcher has started, until they are ready.
 
         `external` are the members that run elsewhere; those that own slots must be listening too. `login` holds the
-        arguments of AUTH, and `tls` is the context to connect with, if any.
+        arguments of AUTH, and `tls` is the context to connect with, if any. `target_sync_replicas` is the nodes' setting.
         """
+        self._target_sync_replicas = target_sync_replicas
         self._waiting = {format_address(node): StatusProbe(node.ip, node.port, login, tls) for node in local}
         self._external_owners = [node for node in external if node.slot_count]
         self.statuses: dict[str, StatusFields] = {}
@@ -65,7 +67,7 @@ class ReadinessCheck:
         self.is_waiting_for_external_node = False
         for name, probe in list(self._waiting.items()):
             status = probe.fetch_status()
-            if reason := _explain_not_ready(name, status):
+            if reason := _explain_not_ready(name, status) or explain_sync_pending(name, status, self._target_sync_replicas):
                 return reason
             self.statuses[name] = status
             probe.close()
@@ -115,6 +117,20 @@ def _explain_not_ready(name: str, status: StatusFields) -> str:
         return f"{name} has not reached the other nodes yet"
     if status.get("role") == "slave" and status.get("master_link_status") != "up":
         return f"{name} is syncing from {status.get('master_host')}:{status.get('master_port')}"
+    return ""
+
+
+def explain_sync_pending(name: str, status: StatusFields, target: int) -> str:
+    """Return why synchronous replication is not established on the node `name`, or "" if it is or is not in use.
+
+    `status` holds its INFO replication fields. `target` is `target-sync-replicas`: the size of a full set, or -1 for all.
+    """
+    state = status.get("sync_state")
+    if status.get("role") == "master":
+        is_waiting = state in ("pending", "fenced") or (state == "off" and target != 0 and bool(status.get("slots")))
+        return f"{name} has not been confirmed as a synchronous primary (sync_state:{state})" if is_waiting else ""
+    if state in ("off", "catching-up") and (target < 0 or int(status["sync_replicas"]) < target):
+        return f"{name} has not joined the in-sync set of its shard"
     return ""
 
 

@@ -185,6 +185,7 @@ class Cluster(ClusterEndpoint, ManagedServers):
             self._execute([successor], ["CLUSTER", "FAILOVER"])
             self._wait_until(lambda: self._owns_slots(successor), "the replica has not been promoted")
             self._wait_for_agreement()
+            self._wait_for_replicas()
         else:
             self._promote_replicas([primary])
         self.checkpoint()
@@ -198,6 +199,26 @@ class Cluster(ClusterEndpoint, ManagedServers):
         self._announce_unreachable()
         self._wait_for_agreement()
         self._execute(nodes, ["REHEARSE", "AGREED"], self._build_cut_request("BUS"))
+        self._wait_until(self._resolve_fenced_primaries, "a synchronous primary has not been confirmed")
+        self._wait_for_replicas()
+
+    def _resolve_fenced_primaries(self) -> bool:
+        """Replace each synchronous primary that cannot prove that it has its data, or else make it serve what it has.
+
+        In production an election or an operator would. Returns whether there is nothing left to wait for.
+        """
+        nodes = self._reachable_nodes
+        states = [self._fetch_info(node, "replication").get("sync_state") for node in nodes]
+        for node, state in zip(nodes, states, strict=True):
+            if state == "fenced" and self._owns_slots(node):
+                self._execute([self._choose_successor(node, complete=True) or node], ["CLUSTER", "FAILOVER", "TAKEOVER"])
+                self._wait_for_agreement()
+                self._execute(nodes, ["REHEARSE", "AGREED"])
+                return False
+        return "pending" not in states or self._is_serving()
+
+    def _wait_for_replicas(self) -> None:
+        """Wait until the reachable replicas are in sync, and the reachable nodes serve clients."""
         self._wait_until(self._are_replicas_in_sync, "a replica is not in sync")
         self._wait_until(self._is_serving, "a node still reports that the cluster is down")
 
@@ -245,14 +266,15 @@ class Cluster(ClusterEndpoint, ManagedServers):
         return all(b"master_link_status:up" in info for (info,) in replies)
 
     def _is_serving(self) -> bool:
-        """Return whether all reachable nodes report `cluster_state:ok`.
+        """Return whether all reachable nodes report `cluster_state:ok`, and no synchronous primary awaits confirmation.
 
         Also returns True if an unreachable node owns slots, because the cluster cannot recover by waiting then.
         """
         view, nodes = self._fetch_view(self._reachable_nodes[0]), self._reachable_nodes
         if any(view[member.id].slots for member in self.nodes if member not in nodes):
             return True
-        return all(b"cluster_state:ok" in info for (info,) in self._execute(nodes, ["CLUSTER", "INFO"]))
+        replies = self._execute(nodes, ["CLUSTER", "INFO"], ["INFO", "replication"])
+        return all(b"cluster_state:ok" in cluster and b"sync_state:pending" not in own for cluster, own in replies)
 
 
 class _NodesLine:

@@ -66,7 +66,7 @@ def main() -> None:
         cluster.load(fill)
         print_result("1,000 keys back, one had changed", measure_best_ms(cluster.reset, 40 * rounds, write(1)), 5)
         print_result("1,000 keys back, 20 had changed", measure_best_ms(cluster.reset, 40 * rounds, write(20)), 5)
-        for name in ("kill", "pause", "cut_off", "failover"):
+        for name in ("kill", "pause", "partition", "failover"):
             fail = getattr(cluster, name)
             print_result(f"{name}, until every node knows", measure_best_ms(partial(fail, "a"), rounds, cluster.reset))
         print_result("all as new after a failure", measure_best_ms(cluster.reset, rounds, lambda: cluster.kill("a")))

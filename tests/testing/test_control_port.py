@@ -97,7 +97,7 @@ def test_down_chooses_among_clusters_and_reset_spares_persistent_data(hashslot, 
     assert "Address already in use" in hashslot(
         "up", "--detach", "--nodes", 1, "--port", plain["port"], "--standalone", status=2
     )
-    kept = start(hashslot, "--nodes", 1, "--rehearse", "--dir", tmp_path / "kept")
+    kept = start(hashslot, "--nodes", 1, "--rehearse", "--sync", "--dir", tmp_path / "kept")
     with pytest.raises(redis.ResponseError, match="would delete the data"):
         connect_control(kept)("RESET")
     with socket.create_connection(tuple(kept["control"].values())) as browser:
@@ -107,4 +107,7 @@ def test_down_chooses_among_clusters_and_reset_spares_persistent_data(hashslot, 
     hashslot("down", "--dir", tmp_path / "kept")
     assert not is_listening(kept["port"]) and is_listening(plain["port"])
     hashslot("down", "--port", plain["port"])
+    assert "hashslot down --port" in hashslot("up", "--detach", "--dir", tmp_path / "kept")
+    assert redis.Redis(port=kept["port"]).info("replication")["sync_state"] == "active"
+    hashslot("down")
     assert "No such cluster" in hashslot("down")

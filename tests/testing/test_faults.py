@@ -181,3 +181,53 @@ def test_server_on_a_unix_socket(tmp_path_factory, is_temporary):
 def test_unknown_option_is_a_type_error_with_a_suggestion(create, message):
     with pytest.raises(TypeError, match=message):
         create()
+
+
+# Synchronous replication ----------------------------------------------------------------------------------------------
+
+
+@pytest.fixture(scope="module")
+def shared_sync_cluster():
+    with Cluster(sync=True) as running:
+        yield running
+
+
+@pytest.fixture
+def sync_cluster(shared_sync_cluster):
+    shared_sync_cluster.reset()
+    states = [shared_sync_cluster._fetch_info(node, "replication")["sync_state"] for node in shared_sync_cluster.nodes]
+    assert states == ["active"] * 3 + ["in-sync"] * 3
+    return shared_sync_cluster
+
+
+@pytest.mark.parametrize("fault", ["kill", "partition", "failover"])
+def test_synchronous_cluster_loses_no_write(sync_cluster, fault):
+    check_no_write_is_lost(sync_cluster, fault)
+
+
+def test_synchronous_cluster_serves_right_after_each_fault(sync_cluster):
+    cluster = sync_cluster
+    faults = (
+        lambda: cluster.partition(cluster.replicas_of("a")[0]),
+        lambda: (cluster.kill(primary := cluster.node("a"), failover=False), cluster.restart(primary)),
+        lambda: cluster.move_slot("a", "b"),
+        lambda: cluster.lose_writes("a"),
+    )
+    for count, fault in enumerate(faults, 1):
+        if count == len(faults):
+            cluster.checkpoint()
+        fault()
+        with redis.Redis(*cluster.node("a").address, socket_timeout=10, **ONCE) as direct:
+            assert direct.incr("a") == count
+        cluster.heal()
+
+
+def test_synchronous_primary_without_replicas_restarts():
+    with Cluster(nodes=1, sync=True, load=lambda client: client.set("a", 1)) as cluster, cluster.get_client() as client:
+        client.incr("a")
+        cluster.restart()
+        assert client.incr("a") == 3
+        cluster.restart(save=False)
+        assert client.get("a") == b"2"
+        cluster.reset()
+        assert client.get("a") == b"1"

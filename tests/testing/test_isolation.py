@@ -1,6 +1,11 @@
 """Isolation between tests, seed data of wider-scoped fixtures, option names and failure reports, in nested pytest runs."""
 
+import socket
+
+import hiredis
 import pytest
+
+from tests.clients.up import until
 
 pytestmark = pytest.mark.real
 pytest_plugins = ["pytester"]
@@ -60,6 +65,20 @@ def test_reset_closes_a_connection_that_selected_a_database(server):
         client.select(3)
         server.reset()
         assert client.client_info()["db"] == 0
+
+
+@pytest.mark.parametrize("request_", ["BLPOP queue 0", "MULTI", "WATCH a", "MONITOR", "CLIENT TRACKING ON BCAST", "PING"])
+def test_reset_closes_only_connections_that_hold_state(server, request_):
+    with socket.create_connection((server.host, server.port), 20) as connection:
+        connection.sendall(hiredis.pack_command(tuple(request_.split())))
+        if request_.startswith("BLPOP"):
+            until(lambda: server._fetch_info(server.nodes[0], "clients")["blocked_clients"] == "1", "blocked")
+        else:
+            assert connection.recv(100).startswith(b"+")
+        server.reset()
+        assert server._fetch_info(server.nodes[0], "clients")["blocked_clients"] == "0"
+        listed = server._execute(server.nodes, ["CLIENT", "LIST"])[0][0].decode()
+        assert (f" addr=127.0.0.1:{connection.getsockname()[1]} " in listed) == (request_ == "PING")
 
 
 @pytest.mark.parametrize("kind", ["node", "cluster"])
