@@ -85,6 +85,13 @@ class ScriptCache:
             script.recently_used = True
         return script
 
+    def load_if_valid(self, text: bytes) -> Script | None:
+        """Like `load`, but return None if `text` does not compile. The native engine then leaves the error to Python."""
+        try:
+            return self.load(text)
+        except CommandError:
+            return None
+
     def _evict(self) -> None:
         """Remove from the cache one script that EVAL added and that has not been used recently.
 

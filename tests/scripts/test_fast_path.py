@@ -60,6 +60,13 @@ def test_every_form_runs_without_python(served):
     assert not run.called and not enter.called
 
 
+def test_new_script_is_compiled_and_then_runs_natively(served):
+    with patch.object(ScriptRunner, "run") as run:
+        assert served.client.execute(["EVAL", LOOP, "1", "h"]) == b":45\r\n"
+    assert not run.called
+    assert served.client.execute(["EVAL", "x x", "0"]).startswith(b"-ERR Error compiling script")
+
+
 def test_script_continues_natively_after_a_command_in_python(served):
     name = served.load("redis.call('select', 2) redis.call('set', 'k', 1) return redis.call('incr', 'k')")
     assert served.client.execute(f"EVALSHA {name} 0", "GET k", "SELECT 2", "GET k") == b":2\r\n$-1\r\n+OK\r\n$1\r\n2\r\n"

@@ -26,6 +26,7 @@ cdef extern from "lua/runner.h":
         PyObject *scripts_by_name
         PyObject *scripts_by_text
         PyObject *functions
+        PyObject *load_script
 
     bint resolve_lua_api(const char *path)
     void collect_garbage(void *state, LuaMemory *memory)
@@ -99,20 +100,24 @@ cdef class ScriptFastPath:
 
     cdef NativeService service
     cdef NativeLua lua
+    cdef object cache, load_script
     cdef tuple dicts
     cdef ScriptTables tables
 
     def __cinit__(self, NativeService service, node):
-        self.service = service
+        self.service, self.cache, self.load_script = service, node.scripts, self._load_script
         self.dicts = by_name, by_text, functions = node.scripts.by_name, node.scripts.by_text, node.libraries.functions
         self.tables.scripts_by_name, self.tables.scripts_by_text = <PyObject *>by_name, <PyObject *>by_text
-        self.tables.functions = <PyObject *>functions
+        self.tables.functions, self.tables.load_script = <PyObject *>functions, <PyObject *>self.load_script
+        service.engine.call.scripting = &self.tables
         node.script_runner.attach_fast_path(self.set_lua)
 
     def set_lua(self, NativeLua lua):
         """Run scripts in `lua`, or leave them to Python if it is None."""
         self.lua = lua
-        self.service.engine.call.scripting = NULL
-        if lua is not None:
-            self.tables.sandbox = lua.sandbox
-            self.service.engine.call.scripting = &self.tables
+        self.tables.sandbox = NULL if lua is None else lua.sandbox
+
+    def _load_script(self, bytes text):
+        """Compile and cache the source of an EVAL. This reads no counters or data, so nothing needs to be flushed."""
+        self.service.needs_event_loop = True  # it may schedule a garbage collection
+        return self.cache.load_if_valid(text)

@@ -246,6 +246,7 @@ static int run_request(Call *call, Request *r, PyObject *script) {
     if (flags >= 0 && ((read_only && !(flags & FLAG_NO_WRITES)) || (is_clustered && flags & FLAG_NO_CLUSTER)))
         return DECLINED;
     Sandbox *sandbox = ((ScriptTables *)call->scripting)->sandbox;
+    if (!sandbox) return DECLINED;
     Py_INCREF(script);
     sandbox->running = (RunningScript){
         .index = (int)index,
@@ -296,9 +297,18 @@ static PyObject *find_cached_script(PyObject *scripts, const Request *r) {
     return NULL;
 }
 
+/* Compiles a new script in Python, but still runs it here: one that is sent only once may call many commands. */
 static int eval_command(Call *call, Request *r) {
     const ScriptTables *tables = call->scripting;
-    return tables ? run_request(call, r, find_cached_script(tables->scripts_by_text, r)) : DECLINED;
+    if (!tables) return DECLINED;
+    PyObject *script = find_cached_script(tables->scripts_by_text, r);
+    if (script) return run_request(call, r, script);
+    script = PyObject_CallFunction(tables->load_script, "N",
+                                   PyBytes_FromStringAndSize(r->argv[1].data, (Py_ssize_t)r->argv[1].size));
+    if (!script) PyErr_Clear();
+    int status = run_request(call, r, script == Py_None ? NULL : script);
+    Py_XDECREF(script);
+    return status;
 }
 
 static int evalsha_command(Call *call, Request *r) {

@@ -7,11 +7,12 @@
 #define HASHSLOT_LUA_RUNNER_H
 #include "lua/sandbox.h"
 
-/* What `Call.scripting` points to once Python has started Lua. The dicts are those of `ScriptCache` and `Libraries`, and are
+/* What `Call.scripting` points to. The dicts are those of `ScriptCache` and `Libraries`. All are
  * borrowed. */
 typedef struct {
-    Sandbox *sandbox;
+    Sandbox *sandbox; /* NULL until Python has started Lua, or if it uses the libraries written in Lua */
     PyObject *scripts_by_name, *scripts_by_text, *functions;
+    PyObject *load_script; /* compiles and caches a source, and returns its `Script`, or None if it is invalid */
 } ScriptTables;
 
 /* Run the script with the given index for Python. `request` is the EVAL or FCALL request, a list of bytes. Return its
