@@ -125,7 +125,7 @@ class ResettableServers(NodeProcesses):
             with suppress(OSError):  # A node is down or has a different role.
                 self._set_clock(self._get_resting_clock())
                 if not self._are_layers_pinned:
-                    self._execute(self.nodes, ["CLIENT", "UNPAUSE"], ["REHEARSE", "UNPIN"])
+                    self._execute(self.nodes, ["REHEARSE", "UNPIN"])
                 if self._restore_data() == self._topology:
                     self._apply_layers()
                     self._forget_faults()
@@ -192,7 +192,7 @@ class ResettableServers(NodeProcesses):
         requests: dict[tuple[str, int], Sequence[Request]] = {}
         for node in self.nodes:
             spared = [number for layer in self._layers for number in layer.nodes[node.number].client_ids]
-            requests[node.address] = [["CLIENT", "UNPAUSE"], ["REHEARSE", "RESET", "EXCEPT", *spared]]
+            requests[node.address] = [["REHEARSE", "RESET", "EXCEPT", *spared]]
         return self._connections.execute_each(requests)
 
     def _forget_faults(self) -> None:

@@ -73,7 +73,7 @@ def rehearse_unpin(ctx: Context, args: Args) -> Reply:
 
 
 def rehearse_reset(ctx: Context, args: Args) -> Reply:
-    """Handle `REHEARSE RESET [EXCEPT client-id ...]`: clear faults, close clients that hold state, restore the baseline.
+    """Handle `REHEARSE RESET [EXCEPT client-id ...]`: end faults and pauses, close stateful clients, restore the baseline.
 
     A primary replies once its replicas have reset too. The reply is a list from which the caller can detect topology
     changes: the number of replicas and, in cluster mode, the current epoch, the slot map's version and the number of
@@ -85,6 +85,8 @@ def rehearse_reset(ctx: Context, args: Args) -> Reply:
     if not ctx.client.is_primary:
         _close_stateful_clients(ctx, {parse_integer(number) for number in args[3:]})
         node.fault_injection.clear_faults()
+        if node.pause.until_ms:
+            node.unpause_clients()
         if node.fault_injection.directory is None:  # Otherwise the controlling program sets all nodes' clocks together.
             set_clock(ctx, ClockState())
         _restore_config(node, _get_baseline_config(node))
