@@ -154,7 +154,7 @@ def echo(ctx: Context, args: Args) -> Reply:
 def ping(ctx: Context, args: Args) -> Reply:
     if len(args) > 2:
         raise arity_error("ping")
-    if ctx.client.resp == 2 and ctx.client.slow_path_flags & SlowPathFlags.SUBSCRIBED:
+    if ctx.client.protocol == 2 and ctx.client.slow_path_flags & SlowPathFlags.SUBSCRIBED:  # A script changes `resp`.
         return [b"pong", args[1] if len(args) == 2 else b""]
     return "PONG" if len(args) == 1 else args[1]
 
