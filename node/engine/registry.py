@@ -64,6 +64,9 @@ class Flag(IntFlag):
     PROTECTED = 1 << 20
 
 
+_DATA_FLAGS = Flag.WRITE | Flag.READONLY | Flag.MAY_REPLICATE
+
+
 class KeySpec(Struct, frozen=True):
     """A Redis key specification: where a request's keys are, and how they are accessed.
 
@@ -206,6 +209,11 @@ class Command:
             else:
                 end = spec.begin + spec.last + 1 if spec.last > 0 else spec.last + 1
                 self.key_slice = slice(spec.begin, end or None, spec.step)
+
+    @property
+    def uses_data(self) -> bool:
+        """Whether the reply may depend on the keyspace. Those of PING, HELLO, INFO and CLUSTER NODES do not."""
+        return bool(self.key_index or self.flags & _DATA_FLAGS or self.name == "exec")
 
     @property
     def full_name(self) -> str:

@@ -21,7 +21,7 @@ from hashslot.node.engine.executor import Postponed
 from hashslot.node.engine.gate import Deferred, GuardVerdict
 from hashslot.node.engine.held_replies import replace_with_uncommitted
 from hashslot.node.engine.protocol import RequestParser
-from hashslot.node.engine.registry import Args, Flag
+from hashslot.node.engine.registry import Args
 from hashslot.node.net.clock import ticks_ns
 from hashslot.node.net.sockets import get_native_input_bytes, init_client_socket, set_nagle, shut_down_socket
 
@@ -33,7 +33,6 @@ log = logging.getLogger("hashslot")
 
 _SUBSCRIBED = int(SlowPathFlags.SUBSCRIBED)
 _READONLY = int(SlowPathFlags.READONLY)
-_USES_DATA = int(Flag.WRITE | Flag.READONLY | Flag.MAY_REPLICATE)
 _REFUSALS = (b"-MOVED ", b"-CLUSTERDOWN ", b"-LOADING ", b"-NOREPLICAS ", b"-MISCONF ", b"-READONLY ")
 """Replies that say that a request did not run, and reveal nothing about its keys."""
 _CONGESTED_BYTES = 64 * 1024
@@ -294,7 +293,7 @@ class Connection(asyncio.Protocol):
             return False
         if command.subcommands and len(request) > 1:
             command = command.subcommands.get(request[1].lower(), command)
-        return bool(command.flags & _USES_DATA or command.key_index or command.name == "exec")
+        return command.uses_data
 
     def _serve_slow_path(self, requests: list[Args]) -> None:
         """Run `requests`, or queue them if an earlier request of this client is still waiting.

@@ -108,6 +108,8 @@ cdef int find_traits(declared) except -1:
     cdef bint is_script = declared.group == "scripting"
     if declared.subcommands:
         traits |= IS_CONTAINER
+    if declared.uses_data:
+        traits |= USES_DATA
     if declared.find_keys is not None or len(declared.keys) > KEY_SPECS_MAX:
         traits |= HAS_UNKNOWN_KEYS
     if flags & NOSCRIPT_FLAG:

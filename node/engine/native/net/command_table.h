@@ -44,6 +44,7 @@ enum {
     IS_MULTI = 512,
     IS_EXEC = 1024,
     ENDS_TRANSACTION = 2048, /* EXEC and DISCARD */
+    USES_DATA = 4096,        /* its reply may depend on the keyspace */
 };
 
 /* Stands for a name that only Python can resolve or reject. */

@@ -112,7 +112,7 @@ cdef class ReplySender:
             if link.ended:
                 return 0
             link.out.size = link.released_end
-            if buffer_append(&link.out, PyBytes_AS_STRING(replacement), PyBytes_GET_SIZE(replacement)):
+            if replacement and buffer_append(&link.out, PyBytes_AS_STRING(replacement), PyBytes_GET_SIZE(replacement)):
                 raise MemoryError
         link.send_output()
         if newer is not None and not link.ended:

@@ -571,7 +571,7 @@ cdef class NativeService:
     cdef int execute_requests(self, NativeTransport link, int first, const char *chunk) except -1:
         """Call `execute_batch`, account for the requests that it has executed, and return its result."""
         cdef Engine *engine = self.engine
-        cdef bint is_buffering = engine.receives_pushes
+        cdef bint reveals_no_data, is_buffering = engine.receives_pushes
         if is_buffering:
             self.dispatcher.pubsub.begin_buffering(link)
         cdef size_t reply_start = link.out.size
@@ -585,12 +585,24 @@ cdef class NativeService:
             self.dispatcher.pubsub.end_buffering(link, last)
         link.total_requests += index - first
         if link.out.size > reply_start:
+            reveals_no_data = (not link.is_queued or link.reveals_no_data) and not self.has_data_request(first, index)
             self.record_replies(link, reply_start)
+            link.reveals_no_data = reveals_no_data
         if last != NULL and link.last_command != last:
             link.last_command = last
             Py_INCREF(<object>last.last_request)
             attr_set(link.client, &CLIENT, LAST_REQUEST, <object>last.last_request)
         return index
+
+    cdef inline bint has_data_request(self, int first, int end) noexcept:
+        """Return whether the reply to one of the batch's requests from `first` up to `end` may depend on the keyspace."""
+        cdef Command *command
+        cdef int index
+        for index in range(first, end):
+            command = self.engine.batch.requests[index].command
+            if command == NULL or command.traits & USES_DATA:
+                return True
+        return first == end
 
     cdef inline int record_writes(self) except -1:
         """Attribute what has been added to the pending replication stream to the current client."""
