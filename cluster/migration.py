@@ -494,7 +494,8 @@ class ImportJob(MigrationJob):
             if now_ms - self.updated_ms < RECLAIM_WAIT_MS:
                 return
         self._restarted = False
-        if status.owner is not None:
+        # A source that gave up its last slots is now this node's replica, so returning them to its shard changed nothing.
+        if status.owner is not None and not status.owned_by_myself:
             self.abort(Stage.FAILED, "This node restarted before the source had noticed its takeover", now_ms)
             return
         self._enter_stage(Stage.FAILOVER_GRANTED, now_ms)

@@ -247,6 +247,12 @@ def test_restarted_target_takes_the_slots_if_the_source_has_released_them(late: 
     assert job.stage is Stage.SUCCESS
 
 
+def test_restarted_target_keeps_the_slots_if_the_source_has_become_its_replica() -> None:
+    job = ImportJob.from_saved_grant(SlotGrant(NAME, SOURCE, ((5, 7),)), TARGET, START, epoch=9)
+    effects = step(job, OwnershipStatus(TARGET, owned_by_myself=True, majority_answered=True, peer_answered=True))
+    assert JobAction.TAKE_SLOTS in effects and JobAction.REMOVE_KEYS not in effects
+
+
 def test_restart_returns_unconfirmed_slots_to_the_source() -> None:
     state = make_saved_state(primary(ME, 1, NodeFlag.MYSELF), primary(B, 2), primary(C, 3))
     cluster = ClusterMachine.from_saved(state, SETTINGS, Random(1), now_ms=NOW)

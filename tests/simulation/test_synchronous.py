@@ -289,7 +289,10 @@ def test_spare_replica_fills_the_target() -> None:
     assert successor != member
 
 
-@pytest.mark.parametrize("seed", range(2 * len(SYNC_SHAPES)))
+@pytest.mark.parametrize(
+    "seed",
+    [*range(2 * len(SYNC_SHAPES)), pytest.param(182, id="target-restarts-after-its-source-became-its-replica")],
+)
 def test_histories_are_linearizable_under_random_faults(seed: int) -> None:
     outcome = run(seed, default_shape(seed, sync=True), SYNC_KINDS)
     assert not outcome.error, f"{outcome.error}: {outcome.rerun_command}"
