@@ -149,7 +149,7 @@ def test_large_values_count_as_freed_during_lazy_freeing() -> None:
         del memory._accounting.count_data  # A large list consists of Python objects.
     memory.measure()
     used = memory.used
-    redis.run("CONFIG", "SET", "maxmemory", used - 1)
+    redis.run("CONFIG", "SET", "maxmemory", used - 30_000)
     assert memory.evict_if_needed()
     assert redis.run("DBSIZE") == 1 and memory.used < used
 

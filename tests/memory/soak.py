@@ -137,7 +137,7 @@ def _judge(soak: _Soak, growth: list[list[float]]) -> list[str]:
 
 
 @click.command()
-@click.option("--minutes", default=30.0, show_default=True)
+@click.option("--minutes", default=30.0, show_default=True, help="Under about 5, the nodes are not level yet.")
 @click.option("--maxmemory", default=60, show_default=True, help="In MB.")
 @click.option("--rate", default=400, show_default=True, help="Keys written or used per second.")
 @click.option("--seed", default=1, show_default=True)
