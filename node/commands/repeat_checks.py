@@ -56,7 +56,7 @@ def _check_command_names(ctx: Context, command: Command, args: Args) -> None:
 def _check_random_count(ctx: Context, command: Command, args: Args) -> None:
     """Check SRANDMEMBER and related commands, for which a negative count picks each element many times."""
     count = -(parse_int(args[2]) or 0) if len(args) > 2 else 0
-    value = ctx.keys.get(args[1]) if count > FREE_USES else None
+    value: Any = ctx.keys.get(args[1]) if count > FREE_USES else None
     if type(value) is not _SAMPLED_TYPES[command.name] or count > _COUNT_CHECKED_MAX:
         return
     elements = value.by_name if type(value) is VectorSet else value.as_mapping()

@@ -14,10 +14,9 @@ from __future__ import annotations
 import _tracemalloc
 import builtins
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any
 
 from hashslot.node.engine.choice import NATIVE
-from hashslot.node.engine.dict_keyspace import DictKeyspace
 from hashslot.node.engine.keyspace import Database
 from hashslot.node.engine.size_ledger import SizeLedger
 from hashslot.node.memory.clients import estimate_client_memory
@@ -91,7 +90,7 @@ class LedgerAccounting:
 
     def _list_ledgers(self) -> list[SizeLedger]:
         """Return the ledger of each database."""
-        return [cast(DictKeyspace, database.data).ledger for database in self._node.databases]
+        return [database.data.ledger for database in self._node.databases]
 
     def count_data(self) -> int:
         """Return the bytes of the keys and values. Must not be called in the middle of a write command."""

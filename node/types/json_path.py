@@ -292,7 +292,7 @@ def make_slice_step(start: int | None, stop: int | None, stride: int) -> Step:
 
     def step(matches: list[JsonMatch], evaluation: PathEvaluation) -> list[JsonMatch]:
         """Return the elements `[start:stop:stride]` of each array in `matches`. Matches that are not arrays are skipped."""
-        results = []
+        results: list[JsonMatch] = []
         for match in matches:
             value = match.value
             if type(value) is list:
