@@ -231,6 +231,8 @@ def generate_script(seed: str) -> Script:
     left: list[list[list[bytes]]] = [[] for _ in roles]
     time_slice_factor = 0 if len(roles) == 1 and random.random() < 0.7 else 1 << 20
     steps: list[Step] = [("cluster" if clustered else "standalone", time_slice_factor, [])]
+    # Client 1 receives redirected invalidations and nothing else: their position among other messages depends on the engine.
+    steps.append(("send", -2, [b"SUBSCRIBE __redis__:invalidate\r\n"]))
     if random.random() < 0.5:
         steps.append(("replica", 0, []))
     else:  # With this setting, a replica's HyperLogLogs would have other bytes.
