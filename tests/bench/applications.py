@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 import json
-import os
-import platform
 import re
 from dataclasses import asdict
-from pathlib import Path
 
 from hashslot.simulation.charts import draw_bar_chart
 from tests.bench import idle, latency, libraries, mixes, value_sizes
 from tests.bench.comparison import THROUGHPUT, BenchPlan, Comparison
-from tests.bench.servers import REPOSITORY, read_version
+from tests.bench.servers import REPOSITORY, describe_machine, read_version
 from tests.bench.tables import ResultTable, write_page
 
 PAGE = REPOSITORY / "docs" / "performance.md"
@@ -33,12 +30,9 @@ Results = dict[str, Comparison]
 def describe_run(plan: BenchPlan) -> str:
     """Return a caption with the servers' versions, the machine and the number of rounds."""
     servers = ", ".join(f"{kind.name} ({read_version(kind)})" for kind in plan.kinds)
-    cpu_info = Path("/proc/cpuinfo")
-    model = re.search(r"model name\s*: (.*)", cpu_info.read_text()) if cpu_info.exists() else None
-    machine = f"{os.cpu_count()} cores of {model[1] if model else platform.machine()}, {platform.system()}"
     rounds = "a single round" if plan.rounds == 1 else f"medians of {plan.rounds} rounds"
     length = "" if plan.share == 1 else f" of {plan.share:g} times the default length"
-    return f"{servers}; {machine}, Python {platform.python_version()}; {rounds}{length}."
+    return f"{servers}; {describe_machine()}; {rounds}{length}."
 
 
 def build_slow_path_table(results: Comparison) -> list[ResultTable]:

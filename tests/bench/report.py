@@ -11,11 +11,9 @@ from tests.bench.cluster import StartupCost
 from tests.bench.load import CLIENTS, Results
 from tests.bench.memory import MemoryCost
 from tests.bench.requests import KEYS, REPLICATED_TARGETS, REQUESTS, Targets
-from tests.bench.servers import OURS
+from tests.bench.servers import OURS, describe_machine
 from tests.bench.tables import Cell, ResultTable, format_number, rate_against_target
 
-_BUSY = 1.0
-"""Above this load average, the server and redis-benchmark no longer have a core each on a small machine."""
 _STARTUP_TARGET = StartupCost(seconds=0.6, mib=100.0)
 _PING_TARGET_MS = 10.0
 
@@ -31,6 +29,7 @@ class BenchReport:
     servers: dict[str, str]
     load: float
     rounds: int
+    machine: str = field(default_factory=describe_machine)
     alone: Results = field(default_factory=dict)
     replicated: Results = field(default_factory=dict)
     memory: list[MemoryCost] = field(default_factory=list)
@@ -59,9 +58,8 @@ class BenchReport:
     def caption(self) -> str:
         """Return a description of the servers and the benchmark parameters."""
         servers = ", ".join(f"{name} ({version})" for name, version in self.servers.items())
-        busy = f"; load average {self.load:.1f}, too high for reliable ratios" if self.load > _BUSY else ""
         rounds = "a single round" if self.rounds == 1 else f"the best of {self.rounds} rounds"
-        return f"{servers}; {CLIENTS} clients, {KEYS:,} keys, {rounds}{busy}"
+        return f"{servers}; {self.machine}; {CLIENTS} clients, {KEYS:,} keys, {rounds}"
 
     def as_json(self) -> dict[str, Any]:
         """Return all measurements as JSON data, including individual runs."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import compileall
 import contextlib
 import os
+import platform
 import random
 import re
 import socket
@@ -54,6 +55,16 @@ def prepare_hashslot(repository: Path = REPOSITORY, name: str = OURS) -> ServerP
     for package in ("gossip", "cluster", "node", "hashslot"):
         compileall.compile_dir(repository / package, quiet=2)
     return ServerProgram(name, (sys.executable, "-m", "hashslot", "node"), repository)
+
+
+def describe_machine() -> str:
+    """Return the processor, the operating system and Python's version, with a warning if the machine is busy."""
+    cpu_info = Path("/proc/cpuinfo")
+    model = re.search(r"model name\s*: (.*)", cpu_info.read_text()) if cpu_info.exists() else None
+    cores, load = os.cpu_count() or 1, os.getloadavg()[0]
+    busy = f"; load average {load:.1f}, too high for reliable latency and throughput" if load > cores else ""
+    processor = model[1] if model else platform.machine()
+    return f"{cores} cores of {processor}, {platform.system()}, Python {platform.python_version()}{busy}"
 
 
 def read_memory_bytes(process: psutil.Process) -> int:
