@@ -39,7 +39,12 @@ class RequestGenerator:
     def __init__(self, random: Random, *, clustered: bool) -> None:
         self._random = random
         self._states = [templates.STATES, *[templates.CLUSTER_STATES] * clustered]
-        self._state_change_rate = random.choice((0.0, 0.004, 0.004, _HIGH_STATE_CHANGE_RATE))
+        self.may_broadcast = random.random() < 0.1
+        """Whether clients may track with BCAST, in which case none may block or be paused.
+
+        BCAST sends one message per event-loop iteration, and the engines resume waiting clients in different iterations.
+        """
+        self._state_change_rate = 0.0 if self.may_broadcast else random.choice((0.0, 0.004, 0.004, _HIGH_STATE_CHANGE_RATE))
         """The share of requests that change the state of the client or the node."""
         self._limit_change_rate = random.choice((0.0, 0.0, 0.0, 0.05))
         """The share of requests that change the size limits of existing small collections."""
@@ -94,7 +99,7 @@ class RequestGenerator:
         """Return the next requests of a client with client-side caching."""
         random = self._random
         caching = [b"CLIENT", b"CACHING", random.choice((b"yes", b"no"))]
-        start = [[b"HELLO", b"3"], self._fill(templates.TRACKING)]
+        start = [[b"HELLO", b"3"], self._fill(templates.BROADCAST_TRACKING if self.may_broadcast else templates.TRACKING)]
         return [*start, *[caching] * random.randrange(2), *self.generate_ordinary()]
 
     def _generate_transaction(self) -> list[Args]:
@@ -117,7 +122,7 @@ class RequestGenerator:
 
     def _generate_command(self, tag: bytes | None, may_block: bool) -> Args:
         luck = self._random.random()
-        if luck < 0.02:
+        if luck < 0.02 and not self.may_broadcast:
             return self._next_oracle_request()
         if luck < 0.04:
             return self._fill(templates.SINGLE_CANDIDATE, mutation_rate=0)
@@ -225,7 +230,9 @@ def generate_script(seed: str) -> Script:
     clustered = random.random() < 0.3
     generator = RequestGenerator(random, clustered=clustered)
     roles: list[Callable[[], list[Args]]] = [generator.generate_ordinary] * random.randint(1, 4)
-    if random.random() < 0.7:
+    if generator.may_broadcast:
+        roles += [generator.generate_tracking] * random.randint(1, 2)
+    elif random.random() < 0.7:
         others = [*[generator.generate_blocking] * 3, generator.generate_subscribing, generator.generate_tracking]
         roles += random.choices(others, k=random.randint(1, 4))
     left: list[list[list[bytes]]] = [[] for _ in roles]

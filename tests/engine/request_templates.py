@@ -150,6 +150,7 @@ SUBSCRIBE __keyevent@0__:del __keyevent@0__:expired|PUBLISH {channel} {text}|GET
 """)
 
 TRACKING = parse_templates("CLIENT TRACKING ON {tracking}")
+BROADCAST_TRACKING = parse_templates("CLIENT TRACKING ON BCAST {broadcast}")
 GROUP_CREATIONS = parse_templates("XGROUP CREATE {x} g1 0 MKSTREAM")
 WATCHES = parse_templates("WATCH {k}|WATCH {k} {k}|WATCH {k} {k} {k}")
 LIMIT_CHANGES = parse_templates("CONFIG SET {limit} {count}|CONFIG SET {limit} 128")
@@ -267,7 +268,7 @@ _CHOICES = {
     "geoopt": "/WITHDIST/WITHCOORD WITHDIST/WITHHASH/COUNT 2/COUNT 3 ANY/COUNT 1 WITHDIST",
     "db": "0/1/2/16", "proto": "2/3/4", "reply": "OFF/SKIP", "wait": "0/0.1/0.1/1/2/-1", "wait_ms": "0/1/100/1500",
     "pattern": "c*/c[12]/*c/__key*__:l*/__keyspace@0__:*", "events": "AKE/KE$lg/AKEnm/Ex/KEA/Kzht/AKEoc",
-    "tracking": "//NOLOOP/OPTIN/OPTOUT/BCAST/BCAST PREFIX s PREFIX h NOLOOP/REDIRECT 1",
+    "tracking": "//NOLOOP/OPTIN/OPTOUT/REDIRECT 1", "broadcast": "/NOLOOP/PREFIX s PREFIX h/REDIRECT 1",
     "letter": "n/m", "onoff": "ON/OFF/OFF", "yesno": "yes/no/no", "slot": "15495/3300/7365/11298",
 }  # fmt: skip
 
