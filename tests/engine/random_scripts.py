@@ -106,6 +106,8 @@ class RequestGenerator:
         random, tag = self._random, self._pick_tag()
         watches = [self._fill(templates.WATCHES, tag) for _ in range(random.choice((0, 0, 1, 2)))]
         reads = [self._generate_request(tag) for _ in range(random.randrange(2) if watches else 0)]
+        if watches and random.random() < 0.15:
+            reads.append([b"UNWATCH"])
         queued = [self._generate_request(tag, may_block=True) for _ in range(random.choice((0, 1, 2, 3, 5, 40)))]
         return [*watches, *reads, [b"MULTI"], *queued, [b"EXEC" if random.random() < 0.93 else b"DISCARD"]]
 
@@ -247,7 +249,8 @@ def generate_script(seed: str) -> Script:
     steps.append(("send", -1, list(map(resp.encode_request, generator.generate_setup()))))
     if random.random() < 0.3:
         steps.append(("listener", 0, []))
-    steps += [("send", client, [b"HELLO 3\r\n"]) for client in range(len(roles)) if random.random() < 0.3]
+    handshake = list(map(resp.encode_request, templates.HANDSHAKE))
+    steps += [("send", client, handshake) for client in range(len(roles)) if random.random() < 0.3]
     for _ in range(random.choice((10, 30, 100))):
         if random.random() < 0.1:
             steps.append(("advance", random.choice((1, 10, 100, 700, 3000)), []))

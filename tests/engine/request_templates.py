@@ -176,6 +176,11 @@ CLUSTER SETSLOT {slot} NODE aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa|CONFIG SET 
 
 FIRST_REQUESTS = [[b"RANDOMKEY"], [b"SET", b"one:s", b"1", b"PX", b"500"], [b"RANDOMKEY"]]
 """RANDOMKEY has the same reply on both engines only while there is at most one key."""
+HANDSHAKE = [
+    line.split()
+    for line in (b"HELLO 3", b"CLIENT MAINT_NOTIFICATIONS ON moving-endpoint-type none", b"CLIENT SETINFO LIB-VER 1")
+]
+"""What a client that uses RESP3 sends first."""
 LIMITED_USER = b"ACL SETUSER limited on >secret ~[shzxg][0-2]* %R~l* %W~t* &c1 +@all -del -hget -xgroup|create".split()
 
 _TEXTS = (
