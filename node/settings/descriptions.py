@@ -148,7 +148,7 @@ SUPPORTED = {
     ),
     "maxclients": "Maximum number of client connections.",
     "maxmemory": (
-        "Memory limit for the whole process; docs/memory.md explains what counts. Above it, keys are evicted or writes "
+        "Memory limit for data and buffers; docs/memory.md explains what counts. Above it, keys are evicted or writes "
         "are rejected, according to `maxmemory-policy`. 0: no limit."
     ),
     "maxmemory-clients": (

@@ -8,6 +8,7 @@ from collections import Counter
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from hashslot.cluster.admin import moves
 from hashslot.cluster.admin.checks import Severity, find_blocking_problems, find_problems, format_slots, has_errors
@@ -346,6 +347,21 @@ def test_replica_problems_are_reported() -> None:
     assert not has_errors(find_problems(fake.observe()))
     fake.link, fake.replicas = "up", {D: NAMES[5]}
     assert "orphan" in problem_kinds(fake)
+
+
+@pytest.mark.parametrize(
+    ("state", "warnings", "expected"),
+    [
+        ("active", (), set()),
+        ("active", ("one-copy",), {("one-copy", Severity.WARNING)}),
+        ("active", ("foreign-voters",), {("foreign-voters", Severity.WARNING)}),
+        ("fenced", ("one-copy",), {("fenced", Severity.ERROR)}),
+    ],
+)
+def test_problems_of_a_synchronous_shard_are_reported(state: str, warnings: tuple[str, ...], expected: set) -> None:
+    members = dict(healthy_cluster().observe().members)
+    members[A] = replace(members[A], sync_state=state, sync_warnings=warnings)
+    assert {(item.kind, item.severity) for item in find_problems(ObservedCluster(members))} == expected
 
 
 def test_keys_outside_their_owner_are_found() -> None:
