@@ -1,6 +1,10 @@
 """A replica's connection to its primary: connect, read and reconnect. Performs I/O: sockets.
 
 `node/replication/replica_side.py` interprets the data.
+
+While a replica is stalled (suspended, swapped out or blocked), the stream piles up in the kernel of the primary's host. That
+kernel goes on sending it even if the primary is killed, but it answers any data from the replica with a reset and discards
+the rest. So after a stall, the replica reads what has piled up before it sends its next acknowledgement.
 """
 
 from __future__ import annotations
@@ -23,6 +27,15 @@ log = logging.getLogger("hashslot")
 
 _PAUSED_RETRY_S = 0.01
 """How often to check whether a paused replication stream may continue."""
+_STALL_S = 0.25
+"""The period of the timer that detects a stall, and how late it must be.
+
+Twice this is `UNSENT_STREAM_WAIT_MAX_NS`: during a shorter stall, a cluster's primary acknowledges no unsent write.
+"""
+_CATCH_UP_POLL_S = 0.02
+"""After a stall, the replica has caught up when no input has arrived for this long."""
+_CATCH_UP_POLLS_MAX = 10
+"""Bounds the wait, because the stream of a live primary may never pause."""
 
 
 class ReplicaLink:
@@ -117,6 +130,12 @@ class _PrimaryConnection(asyncio.Protocol):
         self._applying = False
         self._disconnect_reason: str | None = None
         """Why the connection was lost, stored until the remaining data is applied."""
+        self._held_output: list[bytes] | None = None
+        """What will be sent once this replica has caught up after a stall. None at all other times."""
+        self._has_new_input = False
+        self._stall_check_due_s = 0.0
+        self._timer: asyncio.TimerHandle
+        """The next check for a stall, or for the end of catching up."""
         self._transport: asyncio.Transport
         self._unread: UnreadInput
 
@@ -129,6 +148,7 @@ class _PrimaryConnection(asyncio.Protocol):
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             enable_keepalive(sock, self._link.node.config.tcp_keepalive)
         self._unread = UnreadInput(transport)
+        self._schedule_stall_check()
         self._refresh_time()
         self._link.replica_side.on_connected(self._send, self._close, self._unread.read)
 
@@ -137,9 +157,45 @@ class _PrimaryConnection(asyncio.Protocol):
         self._link.node.set_time(time.time_ns() // 1_000_000)
 
     def _send(self, data: bytes) -> None:
-        """Write `data` to the primary, unless the connection has been lost."""
-        if self._disconnect_reason is None:
+        """Write `data` to the primary, unless the connection has been lost. After a stall, catch up first."""
+        if self._ended or self._disconnect_reason is not None:
+            return
+        self._catch_up_if_stalled()
+        if self._held_output is None:
             self._transport.write(data)
+        else:
+            self._held_output.append(data)
+
+    def _schedule_stall_check(self) -> None:
+        """Start the timer whose lateness reveals that this process has stalled."""
+        self._stall_check_due_s = time.monotonic() + _STALL_S
+        self._timer = self._link.loop.call_later(_STALL_S, self._on_stall_check)
+
+    def _on_stall_check(self) -> None:
+        """Start catching up if this call is late, and otherwise schedule the next one."""
+        self._catch_up_if_stalled()
+        if self._held_output is None:
+            self._schedule_stall_check()
+
+    def _catch_up_if_stalled(self) -> None:
+        """If this process has just stalled, hold all output and read the stream without waiting for it to be applied."""
+        if self._held_output is None and time.monotonic() > self._stall_check_due_s + _STALL_S:
+            self._held_output, self._has_new_input = [], True
+            if self._applying and not self._transport.is_closing():
+                self._transport.resume_reading()
+            self._timer.cancel()
+            self._poll_catch_up(_CATCH_UP_POLLS_MAX)
+
+    def _poll_catch_up(self, polls_left: int) -> None:
+        """Send the held output if the input has paused or `polls_left` is 0, and otherwise check again later."""
+        if polls_left and (self._has_new_input or self._unread.has_input()):
+            self._has_new_input = False
+            self._timer = self._link.loop.call_later(_CATCH_UP_POLL_S, self._poll_catch_up, polls_left - 1)
+            return
+        output, self._held_output = self._held_output, None
+        self._schedule_stall_check()
+        if output:
+            self._send(b"".join(output))
 
     def _close(self) -> None:
         """Abort the connection to the primary and schedule a reconnect.
@@ -158,6 +214,7 @@ class _PrimaryConnection(asyncio.Protocol):
         Also close the duplicate of its socket, which is kept for reading the data that arrived before a disconnect.
         """
         self._ended = True
+        self._timer.cancel()
         self._unread.close()
 
     def data_received(self, data: bytes) -> None:
@@ -168,11 +225,13 @@ class _PrimaryConnection(asyncio.Protocol):
         if self._ended:
             return
         self._refresh_time()
-        more = self._link.replica_side.on_data(data)
-        if more and not self._applying:
+        self._has_new_input = True
+        if not self._link.replica_side.on_data(data):
+            return
+        if self._held_output is None and not self._transport.is_closing():
+            self._transport.pause_reading()
+        if not self._applying:
             self._applying = True
-            if not self._transport.is_closing():
-                self._transport.pause_reading()
             self._link.loop.call_soon(self._apply_next_slice)
 
     def _apply_next_slice(self) -> None:

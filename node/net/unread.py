@@ -40,6 +40,13 @@ class UnreadInput:
         rest = b"".join(chunks)
         return self._encryption.decrypt(rest) if self._encryption is not None else rest
 
+    def has_input(self) -> bool:
+        """Return whether input has arrived and has not been read."""
+        try:
+            return self._socket is not None and bool(self._socket.recv(1, socket.MSG_PEEK))
+        except OSError:  # There is none, or the peer has reset the connection.
+            return False
+
     def close(self) -> None:
         """Close the duplicate socket."""
         if self._socket is not None:
