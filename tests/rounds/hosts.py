@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import contextlib
 import ctypes
+import itertools
 import os
 import shutil
 import subprocess
@@ -23,6 +24,7 @@ from tests.closing import ClosedOnExit
 _CLONE_NEWNET = 0x40000000
 _TOGETHER, _APART = "together", "apart"
 _libc = ctypes.CDLL(None, use_errno=True)
+_network_numbers = itertools.count()
 
 
 def missing_requirement() -> str:
@@ -55,7 +57,7 @@ class NamespaceHosts(ClosedOnExit):
 
     def __init__(self, count: int) -> None:
         self.count = count
-        self._prefix = f"hashslot-{os.getpid()}"
+        self._prefix = f"hashslot-{os.getpid()}-{next(_network_numbers)}"
         self._switch = f"{self._prefix}-switch"
         self._namespaces: list[str] = []
 
@@ -121,10 +123,22 @@ class NamespaceHosts(ClosedOnExit):
         for host in hosts:
             _ip("-n", self._switch, "link", "set", f"port{host}", "master", _APART)
 
+    def separate(self, hosts: Iterable[int]) -> None:
+        """Drop the packets that `hosts` send to each other. They still reach all other hosts."""
+        for host in hosts:
+            _ip("-n", self._switch, "link", "set", f"port{host}", "type", "bridge_slave", "isolated", "on")
+
     def heal(self) -> None:
-        """Reconnect all hosts to one switch."""
+        """Undo `partition` and `separate`."""
         for host in range(self.count):
             _ip("-n", self._switch, "link", "set", f"port{host}", "master", _TOGETHER)
+            _ip("-n", self._switch, "link", "set", f"port{host}", "type", "bridge_slave", "isolated", "off")
+
+    def limit_input(self, host: int, *, mbit_per_s: int) -> None:
+        """Limit the rate at which `host` receives packets."""
+        where = ["-n", self._switch, "qdisc", "replace", "dev", f"port{host}", "root"]
+        if not self._tc(*where, "tbf", "rate", f"{mbit_per_s}mbit", "burst", "128kb", "latency", "20ms"):
+            raise OSError("tc: tbf is not available")
 
     def add_delay(self, host: int, *, delay_ms: int) -> str:
         """Delay all packets that `host` sends. Return the method used: netem, or a rate limit if the kernel lacks netem."""

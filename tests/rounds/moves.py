@@ -16,7 +16,7 @@ from typing import Any
 from hashslot.cluster.slots import key_slot
 from tests.clients.up import until
 from tests.rounds.faults import WARM_S, RoundOutcome
-from tests.rounds.nodes import CLIENT, PRIMARIES, NamespaceCluster, tag_of
+from tests.rounds.nodes import CLIENT, PRIMARIES, NamespaceCluster, ProcessCluster, tag_of
 from tests.rounds.writer import CheckedWriter
 
 PHASES = ("snapshotting", "replicating", "failover-paused", "failover-granted", "success")
@@ -52,8 +52,8 @@ def kill_side(nodes: NamespaceCluster, number: int, *, phase: str = "", side: st
     tag = tag_of(shard)
     _fill(nodes, source, tag)
     with _writing(nodes, number, shard, other) as writers:
-        _start_migration(nodes, source, target, key_slot(tag))
-        seen = _wait_for_phase(nodes, source, phase)
+        start_migration(nodes, source, target, key_slot(tag))
+        seen = wait_for_phase(nodes, source, phase)
         time.sleep(chance.random() * DELAY_MAX_S)
         victim = source if side == "source" else target
         nodes.signal(victim, signal.SIGKILL)
@@ -94,7 +94,7 @@ def _writing(nodes: NamespaceCluster, number: int, shard: int, other: int) -> It
             writer.finish()
 
 
-def _start_migration(nodes: NamespaceCluster, source: int, target: int, slot: int) -> None:
+def start_migration(nodes: ProcessCluster, source: int, target: int, slot: int) -> None:
     """Start migrating `slot` from node `source` to node `target`."""
     with nodes.client(target) as there, nodes.client(source) as here:
         node_id = there.execute_command("CLUSTER", "MYID").decode()
@@ -108,13 +108,14 @@ def _job_states(client: Any) -> list[bytes]:
     return [job[b"state"] for job in parsed]
 
 
-def _wait_for_phase(nodes: NamespaceCluster, source: int, phase: str) -> str:
-    """Poll until the job on `source` has reached `phase` or ended, and return its state."""
+def wait_for_phase(nodes: ProcessCluster, source: int, phase: str, interval_s: float = 0.0) -> str:
+    """Poll every `interval_s` until the job on `source` has reached `phase` or ended, and return its state."""
     with nodes.client(source, 5) as client:
         while True:
             state = _job_states(client)[0].decode()
             if state not in _ORDER or _ORDER.index(state) >= _ORDER.index(phase):
                 return state
+            time.sleep(interval_s)
 
 
 def _is_replaced(nodes: NamespaceCluster, shard: int, victim: int) -> bool:
@@ -180,7 +181,7 @@ def _verify_and_restore(
         with nodes.client(nodes.primary_of(index), 20) as client:
             client.flushall()
     if owner != original_owner:
-        _start_migration(nodes, owner, original_owner, slot)
+        start_migration(nodes, owner, original_owner, slot)
         until(lambda: _agreed_owner(nodes, shard, other, slot) == original_owner, "the slot at home again", 30)
     return RoundOutcome(
         sum(len(writer.acknowledged) for writer in writers),

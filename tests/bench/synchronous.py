@@ -1,0 +1,160 @@
+"""Compare the SET throughput of synchronous replication with the default mode, and with Valkey and WAIT.
+
+python -m tests.bench.synchronous                       about a minute
+python -m tests.bench.synchronous --appendonly yes      with the AOF on all nodes
+python -m tests.bench.synchronous --page                also writes the table to docs/durability.md
+
+Fifty clients write to one primary of a cluster of three, each with one replica. redis-benchmark cannot send WAIT after a
+pipeline, so this module generates the load for all three servers. The exit status is 1 if a target is missed.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import itertools
+import selectors
+import socket
+import sys
+import tempfile
+import time
+from dataclasses import dataclass
+from pathlib import Path
+
+from tests.bench.client import BenchError, encode
+from tests.bench.load import CLIENTS
+from tests.bench.requests import KEYS
+from tests.bench.tables import ResultTable, format_number, write_page
+from tests.rounds.nodes import ProcessCluster, tag_of
+from tests.rounds.trial import MODES
+from tests.servers import ROOT
+
+DEPTHS = (1, 16)
+SHARE_OF_DEFAULT_MIN = 0.5
+_NODE_TIMEOUT_MS = 15_000
+_REPLY_TIMEOUT_S = 30
+_PAGE_COMMAND = "python -m tests.bench.synchronous --page"
+
+
+@dataclass(frozen=True, order=True)
+class WriteRate:
+    """SETs per second, and the CPU time that each costs the primary and the replica."""
+
+    per_s: float
+    primary_us: float
+    replica_us: float
+
+
+def build_pipelines(depth: int, *, with_wait: bool) -> tuple[list[bytes], bytes]:
+    """Return pipelines of `depth` SETs that cover all keys, and the reply that each must get."""
+    tag = tag_of(0)
+    sets = [encode("SET", b"{%b}:%012d" % (tag, number), "xxx") for number in range(KEYS)]
+    wait, waited = (encode("WAIT", 1, 0), b":1\r\n") if with_wait else (b"", b"")
+    return [b"".join(sets[start : start + depth]) + wait for start in range(0, KEYS, depth)], b"+OK\r\n" * depth + waited
+
+
+def generate_load(address: tuple[str, int], pipelines: list[bytes], reply: bytes, seconds: float) -> tuple[int, float]:
+    """Keep one of the `pipelines` in flight per client for `seconds`. Return how many were answered, and in what time.
+
+    Raises: BenchError unless each is answered with `reply`.
+    """
+    with contextlib.ExitStack() as stack:
+        selector, requests = stack.enter_context(selectors.DefaultSelector()), itertools.cycle(pipelines)
+        connections = [stack.enter_context(socket.create_connection(address)) for _ in range(CLIENTS)]
+        received = dict.fromkeys(connections, b"")
+        answered, began_s = 0, time.perf_counter()
+        for connection in connections:
+            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            selector.register(connection, selectors.EVENT_READ, connection)
+            connection.sendall(next(requests))
+        while received:
+            if not (ready := selector.select(_REPLY_TIMEOUT_S)):
+                raise BenchError(f"no reply in {_REPLY_TIMEOUT_S} s")
+            is_over = time.perf_counter() > began_s + seconds
+            for key, _ in ready:
+                chunk = key.data.recv(4096)
+                data = received[key.data] + chunk
+                if data != reply:
+                    if not chunk or not reply.startswith(data):
+                        raise BenchError(f"unexpected reply or disconnect after {data!r}")
+                    received[key.data] = data
+                    continue
+                answered += 1
+                if is_over:
+                    del received[key.data]
+                else:
+                    received[key.data] = b""
+                    key.data.sendall(next(requests))
+        return answered, time.perf_counter() - began_s
+
+
+def _read_cpu_s(nodes: ProcessCluster) -> list[float]:
+    """Return the CPU time of the first shard's primary and replica, once the replica has caught up."""
+    primary, replica = nodes.nodes_of(0)
+    with nodes.client(primary, _REPLY_TIMEOUT_S) as client:
+        if not client.set(tag_of(0), "last") or client.wait(1, 0) != 1:
+            raise BenchError("the replica is not replicating")
+    return [
+        info["used_cpu_user"] + info["used_cpu_sys"] for info in (nodes.info(node, "cpu") for node in (primary, replica))
+    ]
+
+
+def measure(nodes: ProcessCluster, depth: int, load: tuple[list[bytes], bytes], seconds: float) -> WriteRate:
+    """Send `load`, a result of `build_pipelines` for `depth`, to the first primary of `nodes` for `seconds`."""
+    epoch, before = nodes.info(0).get("sync_epoch"), _read_cpu_s(nodes)
+    answered, elapsed_s = generate_load(nodes.addresses[0], *load, seconds)
+    writes = answered * depth
+    cpu_us = [(after - start) / writes * 1e6 for start, after in zip(before, _read_cpu_s(nodes), strict=True)]
+    if nodes.info(0).get("sync_epoch") != epoch:
+        raise BenchError("the replica left the in-sync set, so some writes did not wait for it")
+    return WriteRate(writes / elapsed_s, *cpu_us)
+
+
+def measure_all(rounds: int, seconds: float, appendonly: str) -> dict[tuple[int, str], WriteRate]:
+    """Return the best of `rounds` runs for each pipeline depth and mode. The modes take turns."""
+    best: dict[tuple[int, str], WriteRate] = {}
+    with contextlib.ExitStack() as stack:
+        clusters = {}
+        for name, mode in MODES.items():
+            directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="hashslot-bench-")))
+            settings = {"appendonly": appendonly, **mode.settings}
+            clusters[name] = stack.enter_context(ProcessCluster(directory, _NODE_TIMEOUT_MS, mode.kind, settings))
+        for depth in DEPTHS:
+            loads = {with_wait: build_pipelines(depth, with_wait=with_wait) for with_wait in (False, True)}
+            for _, (name, nodes) in itertools.product(range(rounds), clusters.items()):
+                rate = measure(nodes, depth, loads[name == "valkey"], seconds)
+                best[depth, name] = max(rate, best.get((depth, name), rate))
+    return best
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--rounds", type=int, default=4, help="runs per row; the best counts")
+    parser.add_argument("--seconds", type=float, default=2.0, help="the duration of a run")
+    parser.add_argument("--appendonly", choices=("yes", "no"), default="no")
+    parser.add_argument("--page", action="store_true", help="write the table to docs/durability.md")
+    args = parser.parse_args()
+    best = measure_all(args.rounds, args.seconds, args.appendonly)
+    table = ResultTable(
+        f"SET from {CLIENTS} clients on a primary with one replica, `appendonly {args.appendonly}`",
+        ["Pipeline depth", "Server", "SETs/s", "Share of default", "Primary CPU, µs per SET", "Replica CPU, µs per SET"],
+        text_columns=2,
+    )
+    for (depth, name), rate in best.items():
+        server = MODES[name].heading + ", WAIT 1 after each pipeline" * (name == "valkey")
+        figures = rate.per_s, rate.per_s / best[depth, "default"].per_s, rate.primary_us, rate.replica_us
+        table.rows.append([str(depth), server, *map(format_number, figures)])
+    print(table.to_markdown())
+    if args.page:
+        write_page(ROOT / "docs" / "durability.md", table.to_markdown().rstrip(), _PAGE_COMMAND)
+    missed = [
+        f"Missed at depth {depth}: synchronous mode must reach {share:.0%} of {MODES[other].heading}."
+        for depth in DEPTHS
+        for other, share in (("default", SHARE_OF_DEFAULT_MIN), ("valkey", 1.0))
+        if best[depth, "sync"].per_s < share * best[depth, other].per_s
+    ]
+    sys.exit("\n".join(missed) or 0)
+
+
+if __name__ == "__main__":
+    main()
