@@ -47,6 +47,7 @@ _CALLS: Counter[str] = Counter()
 _NATIVE_CALLS: Counter[str] = Counter()
 """The calls of each command in all scripts so far, and those that the native engine completed."""
 _TRACE = 1500
+_SHORT_CHUNK = 200
 _MALLINFO = "arena ordblks smblks hblks hblkhd usmblks fsmblks uordblks fordblks keepcost"
 
 
@@ -61,6 +62,7 @@ class ScriptPlayer:
         CLOCK.now_ms = START_MS
         self.stage: SocketlessServer = None  # type: ignore[assignment]  # The first step sets it.
         self.clients: dict[object, ClientTransport] = {}
+        self._held: dict[ClientTransport, list[bytes]] = {}
         for command in _ALL_COMMANDS:  # The commands are shared by all nodes that this process creates.
             command.calls = command.native_calls = command.rejected = command.failed = 0
 
@@ -94,9 +96,17 @@ class ScriptPlayer:
         return self._collect_output()
 
     def send(self, number: int, data: list[bytes]) -> object:
-        """Send a chunk as client `number`, reconnecting if its connection has ended."""
+        """Send a chunk as client `number`, reconnecting if its connection has ended.
+
+        A long chunk for a waiting client is held until it no longer waits. If several clients resumed at once with long
+        pipelines, the engines would interleave them differently.
+        """
         if chunk := b"".join(data):
-            self._get_client(number).protocol.data_received(chunk)
+            client = self._get_client(number)
+            if self._held.get(client) or (len(chunk) > _SHORT_CHUNK and _is_waiting(client)):
+                self._held.setdefault(client, []).append(chunk)
+            else:
+                client.protocol.data_received(chunk)
         return self._collect_output()
 
     def disconnect(self, number: int, data: list[bytes]) -> object:
@@ -203,6 +213,10 @@ class ScriptPlayer:
     def _collect_output(self) -> dict[object, bytes]:
         """Return what each client has received since the last call."""
         self.stage.fake_loop.run_pending()
+        for client, chunks in self._held.items():
+            while chunks and not client.ended and not _is_waiting(client):
+                client.protocol.data_received(chunks.pop(0))
+                self.stage.fake_loop.run_pending()
         return {name: got for name, client in self.clients.items() if (got := client.take())}
 
     def _collect_sorted_output(self) -> dict[object, list[bytes]]:
@@ -221,6 +235,12 @@ class ScriptPlayer:
             if command.calls or command.rejected or command.failed:
                 counted[command.name] = command.calls, command.rejected, command.failed
         return counted
+
+
+def _is_waiting(transport: ClientTransport) -> bool:
+    """Return whether the client of `transport` is blocked or paused."""
+    client = getattr(transport.protocol, "connection", transport.protocol).client
+    return client.blocked_on is not None or client.postponed
 
 
 def _visible_value(value: Any) -> object:

@@ -21,6 +21,7 @@ Script = list[Step]
 _TAGS = (b"", b"{a}", b"{b}", b"{c}", b"{d}")
 """Keys with the same hash tag share a slot. Without a tag, each key has its own."""
 _HIGH_STATE_CHANGE_RATE = 0.05
+_BLOCKING_COMMANDS = {template[0] for template in templates.BLOCKING} - {b"XREAD", b"XREADGROUP"}
 _SCAN_OPTIONS = (b"", b"", b"MATCH [hz]*", b"MATCH *{a}", b"TYPE list", b"MATCH ?1* TYPE string")
 _BAD_ARGUMENTS = (
     b"x", b"", b"-1", b"1.5", b"0", b"9223372036854775807", b"9223372036854775808", b"nan", b"(", b"3 ", b"NX", b"GET", b"*",
@@ -221,7 +222,9 @@ def _split_into_chunks(random: Random, requests: list[Args]) -> list[list[bytes]
                 chunks.append([data[at:]])
             else:
                 chunks[-1].append(data)
-        if random.random() < (0.8 if request[0] == b"WATCH" else cut):  # Other clients can run between two chunks.
+        # Other clients can run between two chunks. `ScriptPlayer.send` explains why a long pipeline must not wait.
+        may_wait = len(requests) > 3 and (request[0].upper() in _BLOCKING_COMMANDS or b"BLOCK" in request)
+        if may_wait or random.random() < (0.8 if request[0] == b"WATCH" else cut):
             chunks.append([])
     return chunks
 
