@@ -91,6 +91,9 @@ def update_page() -> None:
     sections = {
         part: [table.to_markdown() for table in PARTS[part].build_tables(comparison)] for part, comparison in results.items()
     }
+    if "libraries" in results:
+        CHART.write_text(draw_libraries_chart(results["libraries"]), encoding="utf-8")
+        sections["libraries"].insert(0, f"![A bar chart of the table below]({CHART.relative_to(PAGE.parent).as_posix()})\n")
     sections["slower"] = [build_slower_table(results).to_markdown()]
     parts_by_caption: dict[str, list[str]] = {}
     for part, comparison in results.items():
@@ -98,5 +101,3 @@ def update_page() -> None:
     sections["machine"] = [f"Measured ({', '.join(parts)}) with {caption}\n" for caption, parts in parts_by_caption.items()]
     for name, texts in sections.items():
         write_page(PAGE, "\n".join(texts).strip(), f"python -m tests.bench page ({name})")
-    if "libraries" in results:
-        CHART.write_text(draw_libraries_chart(results["libraries"]), encoding="utf-8")
