@@ -16,7 +16,7 @@ shard's answer counts in two cases:
 
 - It comes from the shard's *established* primary: one that has been confirmed itself, and took over the records of those
   who confirmed it. The answer is void if another one shows that the shard has a later primary.
-- It comes from all nodes of the shard. This starts a new cluster, and resolves simultaneous failovers.
+- It comes from all nodes of the shard, and its last primary. This starts a new cluster, and resolves simultaneous failovers.
 
 Requests and answers are not messages but parts of each node's `SyncStatus`, which every ping carries. No timeout ever
 completes a round.
@@ -280,7 +280,9 @@ def _has_majority(core: ClusterCore) -> bool:
         own_answers = [answers[node] for node in nodes if node in answers and answers[node].shard == shard]
         latest = _find_latest_epoch(shard, answers.values())
         if len(own_answers) == len(nodes):
-            agreeing += any(answer.won >= latest for answer in own_answers)
+            # The shard's last primary may have moved to another shard, and its records with it.
+            has_last_primary = any(sync_state.was_taken_by(latest, node) for node in answers)
+            agreeing += has_last_primary or any(answer.won >= latest for answer in own_answers)
         else:
             agreeing += any(_speaks_for_shard(answer) and answer.won >= latest for answer in own_answers)
     return not shards or agreeing >= quorum(len(shards))

@@ -43,7 +43,10 @@ class SocketReplicationLink:
         clock = replica.world.clock
         link: Any = SimpleNamespace(
             replica_side=self,
-            loop=SimpleNamespace(call_soon=lambda action: clock.call_later(0, action)),
+            loop=SimpleNamespace(
+                call_soon=lambda action: clock.call_later(0, action),
+                call_later=lambda *_: SimpleNamespace(cancel=lambda: None),  # Only the check for a stall in real time.
+            ),
             on_disconnected=self._lost,
             node=SimpleNamespace(set_time=lambda now_ms: None, config=SimpleNamespace(tcp_keepalive=0)),
         )

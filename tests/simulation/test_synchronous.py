@@ -291,7 +291,11 @@ def test_spare_replica_fills_the_target() -> None:
 
 @pytest.mark.parametrize(
     "seed",
-    [*range(2 * len(SYNC_SHAPES)), pytest.param(182, id="target-restarts-after-its-source-became-its-replica")],
+    [
+        *range(2 * len(SYNC_SHAPES)),
+        pytest.param(182, id="target-restarts-after-its-source-became-its-replica"),
+        pytest.param(405, id="last-primaries-of-two-shards-have-moved-to-other-shards"),
+    ],
 )
 def test_histories_are_linearizable_under_random_faults(seed: int) -> None:
     outcome = run(seed, default_shape(seed, sync=True), SYNC_KINDS)
