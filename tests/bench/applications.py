@@ -18,8 +18,8 @@ CHART = RESULTS.with_name("libraries.svg")
 PARTS = {"libraries": libraries, "mixes": mixes, "values": value_sizes, "latency": latency, "idle": idle}
 WORKLOADS = (*libraries.LIBRARIES, *mixes.MIXES, *[f"{size}-nodes" for size in idle.SIZES], "connections")
 """The names that --only accepts."""
-_NOTICEABLE = 1.1
-"""A ratio that is above this counts as slower. Medians of the same server differ by about this much."""
+_NOTICEABLE = 1.05
+"""A ratio above this is listed as slower."""
 _RARE = 0.005
 """Slow-path calls per job or step below which a command is not reported."""
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 import select
 import shutil
 import signal
@@ -102,6 +103,11 @@ def _start_app(library: Library, server: BenchServer, mode: str) -> Iterator[Run
                 os.killpg(process.pid, signal.SIGKILL)  # The group includes its workers.
 
 
+def _count_failed_calls(server: BenchServer) -> int:
+    """Return the errors of known commands. Clients also try CLIENT SETINFO, which Redis 7.0 lacks."""
+    return sum(map(int, re.findall(rb"(?:rejected|failed)_calls=(\d+)", server.execute("INFO", "commandstats"))))
+
+
 def _measure_library(plan: BenchPlan, name: str, mode: str, servers: list[BenchServer], results: Comparison) -> None:
     count = plan.scale(LIBRARIES[name].count)
     with contextlib.ExitStack() as stack:
@@ -115,11 +121,11 @@ def _measure_library(plan: BenchPlan, name: str, mode: str, servers: list[BenchS
             app.finish_round()
         for app in plan.take_turns(apps):
             server = app.server
-            errors = server.count_error_replies()
+            errors = _count_failed_calls(server)
             with server.measure_usage() as usage:
                 app.begin_round(count)
                 app.finish_round()
-            require(server.count_error_replies() == errors, f"{name} got error replies from {server.kind.name}")
+            require(_count_failed_calls(server) == errors, f"{name} got error replies from {server.kind.name}")
             results.add(name, mode, server.kind.name, usage.cpu_s / count * 1e6)
             if server.kind.name == OURS:
                 results.add_slow_path(name, usage.slow_path_calls, count)
