@@ -63,7 +63,7 @@ cdef class ReplySender:
                 self.send(link)
             elif not link.reveals_no_data if is_synchronous else disk_is_behind or link.needs_confirmation:
                 revealing.append(link)
-            elif link.has_new_replies and not has_lease:
+            elif link.has_new_replies and not has_lease and not is_synchronous:
                 others.append(link)
             else:
                 self.send(link)
