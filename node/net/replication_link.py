@@ -158,7 +158,7 @@ class _PrimaryConnection(asyncio.Protocol):
 
     def _send(self, data: bytes) -> None:
         """Write `data` to the primary, unless the connection has been lost. After a stall, catch up first."""
-        if self._ended or self._disconnect_reason is not None:
+        if self._ended or self._transport.is_closing():
             return
         self._catch_up_if_stalled()
         if self._held_output is None:

@@ -4,6 +4,8 @@ python -m tests.rounds                          20 rounds of each fault, about 2
 python -m tests.rounds --fault stop --rounds 3  kill, flood, stutter, restart, stop, isolate, halve, delay, move
 python -m tests.rounds --fault isolate --kind hashslot --kind valkey    compare with other servers
 python -m tests.rounds --fault flood --busy 3 --rounds 40    while three other processes keep the machine busy
+
+`python -m tests.rounds.table` runs the scenarios with the AOF on, in both replication modes and on Valkey.
 """
 
 from __future__ import annotations

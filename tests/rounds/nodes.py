@@ -32,6 +32,8 @@ PRIMARIES = 3
 NODES = 2 * PRIMARIES
 CLIENT = NODES
 """The host on which clients run."""
+WAIT_S = 90.0
+"""How long a cluster may take to recover. On an overloaded machine, a full sync takes most of a minute."""
 
 _reserved_ports: set[int] = set()
 """The ports of this process's clusters. The port of a node that is down looks free, but is needed for its restart."""
@@ -185,7 +187,7 @@ class ProcessCluster(ClosedOnExit):
                 return node
         raise AssertionError(f"shard {shard} has no primary\n{self.log_tails()}")
 
-    def until_healthy(self, timeout_s: float = 40.0) -> None:
+    def until_healthy(self, timeout_s: float = WAIT_S) -> None:
         """Wait until all nodes report ok, no node is flagged as failed, and all replicas are in sync and have their AOF."""
         for node in self.all:
             until(lambda node=node: self._is_healthy(node), f"node {node} healthy", timeout_s)

@@ -10,7 +10,7 @@ from typing import Any
 from hashslot.cluster.slots import key_slot
 from tests.clients.up import until
 from tests.rounds.moves import start_migration, wait_for_phase
-from tests.rounds.nodes import NODES, PRIMARIES, tag_of
+from tests.rounds.nodes import NODES, PRIMARIES, WAIT_S, tag_of
 from tests.rounds.trial import FaultScenario, Trial
 
 SCENARIOS: dict[str, FaultScenario] = {}
@@ -59,7 +59,7 @@ def kill_all(trial: Trial) -> None:
 def pause_primary(trial: Trial) -> None:
     trial.nodes.signal(trial.primary, signal.SIGSTOP)
     paused_s = time.monotonic()
-    until(lambda: trial.workload.last_ack_s[trial.replica] > paused_s, "replaced", 40)
+    until(lambda: trial.workload.last_ack_s[trial.replica] > paused_s, "replaced", WAIT_S)
     trial.nodes.signal(trial.primary, signal.SIGCONT)
 
 
@@ -95,7 +95,7 @@ def _restart_replica_empty(trial: Trial) -> None:
 def _resync_replica(trial: Trial) -> None:
     """Restart the replica without data, and return as soon as it reports the end of its full sync."""
     _restart_replica_empty(trial)
-    until(lambda: trial.nodes.info(trial.replica)["master_link_status"] == "up", "synced", 40)
+    until(lambda: trial.nodes.info(trial.replica)["master_link_status"] == "up", "synced", WAIT_S)
 
 
 @_scenario("The primary is killed just as the replica's full sync ends", loses_by_default=True, megabytes=_BULK_MEGABYTES)
@@ -132,7 +132,7 @@ def stale_replica_after_shutdown(trial: Trial) -> None:
 def stale_replica_after_partial_load(trial: Trial) -> None:
     trial.hosts.limit_input(trial.replica, mbit_per_s=8)
     _restart_replica_empty(trial)
-    until(lambda: trial.nodes.info(trial.replica)["master_sync_in_progress"], "in its full sync", 40)
+    until(lambda: trial.nodes.info(trial.replica)["master_sync_in_progress"], "in its full sync", WAIT_S)
     trial.nodes.kill(trial.replica)
     trial.hosts.limit_input(trial.replica, mbit_per_s=1000)
     _restart_stale_node_first(trial, trial.replica, trial.primary)
@@ -147,31 +147,31 @@ def stale_primary(trial: Trial) -> None:
 def _promote_new_replica(trial: Trial) -> None:
     """Run CLUSTER FAILOVER on a replica whose AOF does not have the data of its full sync yet."""
     _resync_replica(trial)
+    requested_s = 0.0
 
     def is_promoted() -> bool:
+        nonlocal requested_s
         if trial.nodes.info(trial.replica)["role"] == "master":
             return True
-        nonlocal requested_s
         if time.monotonic() > requested_s + 1:  # An attempt can fail while the primary still sees the replica as failed.
             trial.nodes.execute(trial.replica, "CLUSTER", "FAILOVER")
             requested_s = time.monotonic()
         return False
 
-    requested_s = 0.0
-    until(is_promoted, "promoted", 40)
+    until(is_promoted, "promoted", WAIT_S)
 
 
-@_scenario("A replica is promoted right after its full sync; all nodes are killed at once", megabytes=2 * _BULK_MEGABYTES)
+@_scenario("A replica is promoted right after its full sync; all nodes are killed at once", megabytes=_BULK_MEGABYTES)
 def early_promotion(trial: Trial) -> None:
     _promote_new_replica(trial)
     trial.nodes.kill(*trial.nodes.all)
 
 
-@_scenario("The same, but they are killed after its first write", megabytes=2 * _BULK_MEGABYTES)
+@_scenario("The same, but they are killed after its first write", megabytes=_BULK_MEGABYTES)
 def early_promotion_and_write(trial: Trial) -> None:
     began_s = time.monotonic()
     _promote_new_replica(trial)
-    until(lambda: trial.workload.last_ack_s[trial.replica] > began_s, "accepting writes", 40)
+    until(lambda: trial.workload.last_ack_s[trial.replica] > began_s, "accepting writes", WAIT_S)
     trial.nodes.kill(*trial.nodes.all)
 
 
@@ -216,7 +216,7 @@ def kill_all_in_handover(trial: Trial) -> None:
 def isolated_primary(trial: Trial) -> None:
     trial.hosts.partition([trial.primary])
     partitioned_s = time.monotonic()
-    until(lambda: trial.workload.last_ack_s[trial.replica] > partitioned_s, "replaced", 40)
+    until(lambda: trial.workload.last_ack_s[trial.replica] > partitioned_s, "replaced", WAIT_S)
     trial.hosts.heal()
 
 

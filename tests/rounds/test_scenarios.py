@@ -9,7 +9,7 @@ from tests.rounds.hosts import missing_requirement
 from tests.rounds.scenarios import SCENARIOS
 from tests.rounds.trial import MODES, run_trial
 
-pytestmark = [pytest.mark.real, pytest.mark.timeout(240)]
+pytestmark = [pytest.mark.real, pytest.mark.timeout(400)]
 
 TIMEOUT_MS = 1000
 

@@ -29,7 +29,7 @@ class ReplicationMode:
 MODES = {
     "default": ReplicationMode("Default mode", "hashslot"),
     "sync": ReplicationMode("Synchronous mode", "hashslot", {"sync-eligible": "yes"}),
-    "valkey": ReplicationMode("Valkey 9.1", "valkey"),
+    "valkey": ReplicationMode("Valkey 9.1", "valkey", {"crash-memcheck-enabled": "no"}),  # It exits on a full disk.
 }
 
 

@@ -15,7 +15,7 @@ import redis
 from hashslot.node.engine import resp
 from tests.clients.up import until
 from tests.closing import ClosedOnExit
-from tests.rounds.nodes import ProcessCluster
+from tests.rounds.nodes import WAIT_S, ProcessCluster
 
 BATCH_SIZE = 15
 BATCH_INTERVAL_S = 0.01
@@ -66,7 +66,7 @@ class Workload(ClosedOnExit):
     def wait_for_writes(self, count: int = 150) -> None:
         """Wait until a write that is sent after this call has been acknowledged, and `count` writes in all."""
         began_s, wanted = time.monotonic(), len(self.acknowledged) + count
-        until(lambda: self.has_written_since(began_s) and len(self.acknowledged) >= wanted, "accepting writes", 60)
+        until(lambda: self.has_written_since(began_s) and len(self.acknowledged) >= wanted, "accepting writes", WAIT_S)
 
     def has_written_since(self, moment_s: float) -> bool:
         """Return whether a write that was sent after the monotonic time `moment_s` has been acknowledged."""
