@@ -37,6 +37,20 @@ class ProcessClock:
 CLOCK = ProcessClock()
 
 
+class FakeTimer:
+    """The handle of a delayed callback."""
+
+    def __init__(self, action: Callable[..., Any]) -> None:
+        self._action: Callable[..., Any] | None = action
+
+    def cancel(self) -> None:
+        self._action = None
+
+    def __call__(self, *args: Any) -> None:
+        if self._action is not None:
+            self._action(*args)
+
+
 class FakeClockLoop:
     """The part of an event loop that a node without sockets needs."""
 
@@ -48,9 +62,11 @@ class FakeClockLoop:
     def call_soon(self, action: Callable[..., Any], *args: Any) -> None:
         self._soon.append((action, args))
 
-    def call_later(self, delay_s: float, action: Callable[..., Any], *args: Any) -> None:
+    def call_later(self, delay_s: float, action: Callable[..., Any], *args: Any) -> FakeTimer:
         self._count += 1
-        heapq.heappush(self._timers, (CLOCK.now_ms + delay_s * 1000, self._count, action, args))
+        timer = FakeTimer(action)
+        heapq.heappush(self._timers, (CLOCK.now_ms + delay_s * 1000, self._count, timer, args))
+        return timer
 
     def add_reader(self, descriptor: int, action: Callable[[], Any]) -> None:
         """Do nothing: there are no sockets."""

@@ -65,9 +65,9 @@ def _bad_requests(seed: str) -> Script:
     """Return a script of corrupt requests, each from its own client."""
     random = Random(seed)
     usual = [step for step in generate_script(seed) if step[0] == "send" and step[2]]
-    # These are generated with at most one element to return. With more, the replies would depend on the engine.
+    # If corrupted, these could have several elements to choose from, or become INFO. The engines would then differ.
     usual = [
-        (name, client, [part for part in parts if not re.search(b"one:|ZSCAN|RANDOMKEY", part)])
+        (name, client, [part for part in parts if not re.search(b"one:|ZSCAN|RANDOMKEY|INFO", part)])
         for name, client, parts in usual
     ]
     steps: list[Step] = list(_START)
