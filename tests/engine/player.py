@@ -77,6 +77,8 @@ class ScriptPlayer:
                 _NATIVE_CALLS[command.name] += command.native_calls
         if self.stage is not None:
             self.stage.node.script_runner.close()
+        if isinstance(replica := self.clients.get("replica"), ReplicaTransport):
+            replica.stage.node.script_runner.close()
 
     def standalone(self, number: int, data: list[bytes]) -> None:
         """Start a standalone node. `number` is the native engine's time slice factor."""
