@@ -7,6 +7,7 @@ primary. A connection that waits is not read from, so it holds at most one itera
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from enum import Enum
 
@@ -22,6 +23,7 @@ UNCOMMITTED = (
 """The reply to a request whose outcome is unknown. Clients do not retry it, as they would CLUSTERDOWN or a disconnect."""
 
 _INVALIDATION = b"\r\n$10\r\ninvalidate\r\n"
+_MAINT_NOTIFICATION = re.compile(rb">\d\r\n\$\d+\r\n(?:S?MIGRAT(?:ING|ED)|FAIL(?:ING|ED)_OVER|MOVING)\r\n")
 
 
 class _HoldReason(Enum):
@@ -167,6 +169,11 @@ class _HeldAction:
     def on_released(self, kept: bool) -> None:
         """Call the action."""
         self._action(kept)
+
+
+def is_maint_notification(output: bytes) -> bool:
+    """Return whether `output` is exactly one push of CLIENT MAINT_NOTIFICATIONS, which reveals no data."""
+    return _MAINT_NOTIFICATION.match(output) is not None and _find_frame_end(output, 0) == len(output)
 
 
 def replace_with_uncommitted(output: bytes) -> bytes:

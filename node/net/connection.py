@@ -19,7 +19,7 @@ from hashslot.node.engine.client import Client, SlowPathFlags
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.executor import Postponed
 from hashslot.node.engine.gate import Deferred, GuardVerdict
-from hashslot.node.engine.held_replies import replace_with_uncommitted
+from hashslot.node.engine.held_replies import is_maint_notification, replace_with_uncommitted
 from hashslot.node.engine.protocol import RequestParser
 from hashslot.node.engine.registry import Args
 from hashslot.node.net.clock import ticks_ns
@@ -416,6 +416,9 @@ class Connection(asyncio.Protocol):
         replication stream call this directly.
         """
         if self._held_replies.is_synchronous and not self.client.is_replica:
+            if self._delayed_output is None and is_maint_notification(data):
+                self._write(data, reveals_data=False)
+                return
             self._delay_until_stream_sent()
         if self._delayed_output is not None:
             self._delayed_output.append(data)
