@@ -144,7 +144,7 @@ class _BusConnection(asyncio.Protocol):
         """Send `data`, or queue it until the link is connected."""
         if self.transport is None:
             self._pending_writes.append(data)
-        else:
+        elif not self.transport.is_closing():  # uvloop raises on a transport whose loss it has yet to report.
             self.transport.write(data)
 
     @property
