@@ -122,8 +122,13 @@ class BusyScript:
         return self._reply
 
     def close(self) -> None:
-        """Drop the greenlet, which the garbage collector cannot free."""
-        self._worker = None
+        """End the idle greenlet, which the garbage collector cannot free.
+
+        Dropping it is not enough: it holds the last script's error, whose traceback refers back to it.
+        """
+        worker, self._worker = self._worker, None
+        if worker is not None and not self._in_worker:
+            worker.throw()
 
     def _create_worker(self) -> greenlet:
         """Create, store and return the reusable greenlet in which scripts run, so that a slow one can be suspended.
