@@ -125,13 +125,15 @@ def _read_counters(partial: _PartialStream, cursor: RdbCursor) -> None:
     That is its length, its last, first and highest deleted IDs, the number of entries ever added, and the number of
     consumer groups. Sets `partial.step` so that the groups are read next.
 
-    Raises: RdbError if the length does not match the entries already read.
+    Raises: RdbError if the length or the last ID does not match the entries already read.
     """
     stream = partial.stream
     stream.length = cursor.read_length()
     stream.last_id = _read_id(cursor)
     if stream.length != sum(node.count for node in stream.nodes()):
         raise RdbError("stream: the length does not match the nodes")
+    if stream.length and stream.last_id < stream.last_valid_id():
+        raise RdbError("stream: an entry is above the last ID")
     if partial.tag == TAG_STREAM_5:
         stream.entries_added = stream.length
         stream.first_id = stream.first_valid_id()

@@ -93,11 +93,12 @@ static int read_entry(ListpackReader *reader, PackedStream *p, int64_t fields, u
     return 1;
 }
 
-/* Validate a node's counters, fields and entries and fill *p. Sets *head and the offset of each entry in `offsets`. */
-static int read_node(const Slice *listpack, PackedStream *p, const uint8_t **head, uint32_t *offsets) {
+/* Validate a node's counters, fields and entries and fill *p. Sets *head and the offset of each entry in `offsets`.
+ * `previous_id` ends up as the ID of the last entry. */
+static int read_node(const Slice *listpack, PackedStream *p, const uint8_t **head, uint32_t *offsets,
+                     uint64_t previous_id[2]) {
     ListpackReader reader;
     int64_t count, deleted, fields, end;
-    uint64_t previous_id[2] = {0, 0};
     if (!listpack_open(&reader, listpack) || !read_integer_element(&reader, &count)
         || !read_integer_element(&reader, &deleted))
         return 0;
@@ -119,7 +120,7 @@ static int read_node(const Slice *listpack, PackedStream *p, const uint8_t **hea
 int rdb_read_stream(RdbInput *in, Buffer *packed) {
     static Buffer scratch, key_scratch;
     static uint32_t offsets[PACKED_MAX / 4];
-    uint64_t nodes, length, groups;
+    uint64_t nodes, length, groups, last_stored[2] = {0, 0};
     PackedStream p = {.head = 0};
     Slice key, listpack;
     const uint8_t *head;
@@ -127,9 +128,10 @@ int rdb_read_stream(RdbInput *in, Buffer *packed) {
         return 0;
     for (int byte = 0; byte < ID_BYTES; byte++)
         p.node_first[byte < 8] = p.node_first[byte < 8] << 8 | (uint8_t)key.data[byte];
-    if (!rdb_read_string(in, &listpack, &scratch) || listpack.size > PACKED_MAX || !read_node(&listpack, &p, &head, offsets))
-        return 0;
+    if (!rdb_read_string(in, &listpack, &scratch) || listpack.size > PACKED_MAX) return 0;
+    if (!read_node(&listpack, &p, &head, offsets, last_stored)) return 0;
     if (!rdb_read_length(in, &length) || length != p.count || !read_id(in, p.last) || !read_id(in, p.first)) return 0;
+    if (is_id_greater(last_stored, p.last)) return 0;
     if (!read_id(in, p.deleted_max) || !rdb_read_length(in, &p.added) || !rdb_read_length(in, &groups) || groups) return 0;
     size_t elements = (size_t)p.head + p.body, total = sizeof p + elements + 4 * (size_t)p.entries;
     packed->size = 0;
