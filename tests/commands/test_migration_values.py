@@ -14,6 +14,7 @@ from hypothesis import strategies as st
 
 from hashslot.node.migration import json_commands, value_commands
 from hashslot.node.persistence.options import SaveOptions
+from hashslot.node.types.json import PACKED_BYTES_MAX
 from tests.commands.harness import Harness
 
 OPTIONS = SaveOptions(version=11)
@@ -99,9 +100,11 @@ def make_nested(depth: int) -> Any:
 
 
 def big_documents() -> Iterator[tuple[str, Any]]:
-    yield "object", {f"field{number}": number for number in range(COUNT)}
-    yield "array", [{"a": number, "b": None} for number in range(COUNT)]
-    yield "object in an array", [1, {f"field{number}": [number] * 3 for number in range(COUNT)}, 2]
+    """Yield documents too long to be stored as text. Those that are go as one RESTORE."""
+    numbers = range(PACKED_BYTES_MAX // 10)
+    yield "object", {f"field{number}": number for number in numbers}
+    yield "array", [{"a": number, "b": None} for number in numbers]
+    yield "object in an array", [1, {f"field{number}": [number] * 3 for number in numbers}, 2]
 
 
 @pytest.mark.parametrize(("what", "root"), list(big_documents()))
