@@ -216,7 +216,9 @@ def test_memory_usage_of_a_stream_with_deliveries() -> None:
     """A delivery and its consumer refer to each other, and are counted once."""
     redis = Harness()
     redis.run("XADD", "x", "1-1", "a", "b")
+    redis.run("XADD", "x", "2-1", "a", "b")
     redis.run("XGROUP", "CREATE", "x", "g", 0)
+    redis.run("XREADGROUP", "GROUP", "g", "bob", "COUNT", 1, "STREAMS", "x", ">")  # Allocates the group's own table.
     before = redis.run("MEMORY", "USAGE", "x")
     redis.run("XREADGROUP", "GROUP", "g", "ann", "STREAMS", "x", ">")
     after = redis.run("MEMORY", "USAGE", "x")
