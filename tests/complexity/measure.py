@@ -55,6 +55,7 @@ def setup_requests(size: int) -> Iterator[list[bytes]]:
     yield [b"XINFO", b"STREAM", b"stream"]  # The node statistics are computed once.
     yield [b"ZLEXCOUNT", b"flat", b"[m3", b"[m5"]  # So are the order of equal scores and the rank of each block.
     yield [b"JSON.ARRAPPEND", b"json", b"$", b"7"]  # The first append grows the capacity.
+    yield [b"APPEND", b"string", b"x"]  # That of a string too, which copies it unless the memory after it is free.
     yield [b"RANDOMKEY"]  # The Python engine builds a list of the keys.
     yield [b"XGROUP", b"CREATE", b"stream", b"g", b"0"]
     yield [b"XREADGROUP", b"GROUP", b"g", b"c", b"COUNT", b"%d" % (size // 2), b"STREAMS", b"stream", b">"]
