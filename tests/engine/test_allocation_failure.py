@@ -49,6 +49,8 @@ def _serve_with_failed_allocation(engines: OrderedValueComparison, request: list
 @pytest.mark.parametrize("kind", _SETUPS)
 def test_request_is_all_or_nothing_when_an_allocation_fails(kind: str) -> None:
     engines, key, seen = OrderedValueComparison(seeded_random(kind)), b"k", Counter[bool]()
+    # The first request in a process loads the command table. No allocation may fail during that.
+    assert engines.run(b"EXISTS", key)
     for setup in _SETUPS[kind]:
         engines.plain.run(*setup)
     for line in _REQUESTS[kind].split("|"):
