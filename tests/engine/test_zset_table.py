@@ -102,7 +102,10 @@ def test_member_takes_at_most_60_bytes_which_its_removal_frees(scores: str) -> N
 
 @pytest.mark.skipif("LD_PRELOAD" in os.environ, reason="a sanitized heap has no chunks to defragment")
 def test_order_survives_defragmentation() -> None:
+    gc.collect()
     table, model = _fill(200_000, "random")
+    while core.defrag_step(10_000):  # The heap is shared: finish any pass that an earlier test's node has left open.
+        pass
     for member in list(model):
         if not member.endswith(b"0"):
             del model[member]
