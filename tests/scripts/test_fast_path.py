@@ -69,6 +69,7 @@ def test_new_script_is_compiled_and_then_runs_natively(served):
 
 def test_script_continues_natively_after_a_command_in_python(served):
     name = served.load("redis.call('select', 2) redis.call('set', 'k', 1) return redis.call('incr', 'k')")
+    assert served.client.execute("CONFIG RESETSTAT") == b"+OK\r\n"  # All nodes in a process share the counters.
     assert served.client.execute(f"EVALSHA {name} 0", "GET k", "SELECT 2", "GET k") == b":2\r\n$-1\r\n+OK\r\n$1\r\n2\r\n"
     assert b"slowpath_incr" not in served.client.execute("INFO slowpath")
 
