@@ -100,6 +100,8 @@ class SlotMap:
         """Slot that this node does not own -> the node it is coming from."""
         self.grants: dict[str, SlotGrant] = {}
         """Migration name -> slots of this node that the target may claim, and perhaps already has."""
+        self.demoted_targets: list[NodeId] = []
+        """The nodes in `recent_exports` that were seen as replicas. One that is promoted again has lost the slots."""
         self.accepted_grants: dict[str, SlotGrant] = {}
         """Migration name -> slots that this node has claimed, kept until the source has certainly noticed."""
         self.recent_imports: dict[NodeId, RecentImport] = {}

@@ -285,7 +285,9 @@ def _has_majority(core: ClusterCore) -> bool:
             agreeing += has_last_primary or any(answer.won >= latest for answer in own_answers)
         else:
             agreeing += any(_speaks_for_shard(answer) and answer.won >= latest for answer in own_answers)
-    return not shards or agreeing >= quorum(len(shards))
+    # Foreign voters void the promise, and count as agreeing so that they do not also prevent a failover.
+    foreign_count = sum(is_foreign(owner) for owner in owners)
+    return not shards or agreeing + foreign_count >= quorum(len(shards) + foreign_count)
 
 
 def _speaks_for_shard(answer: SyncStatus) -> bool:

@@ -46,13 +46,15 @@ def claim_unowned_slots(core: ClusterCore, now_ms: int) -> None:
 
 
 def _slots_exported_to_demoted_nodes(core: ClusterCore) -> int:
-    """Return a bitmask of the slots that this shard gave to a node that is now a replica, and that no node claims.
+    """Return a bitmask of the slots that this shard gave to a node that has since been a replica, and that no node claims.
 
     As a side effect, slots given to such a node that do have a claimant are removed from `recent_exports`, the record
     of slots given away.
     """
     slotmap, found = core.slotmap, 0
-    for target in [node for node in slotmap.recent_exports if node in core.members and core.members[node].is_replica]:
+    targets = [node for node in slotmap.recent_exports if node in core.members]
+    slotmap.demoted_targets = [node for node in targets if core.members[node].is_replica or node in slotmap.demoted_targets]
+    for target in slotmap.demoted_targets:
         for owner in slotmap.owners():
             slotmap.recent_exports[target] &= ~slotmap.claimed_bits(owner)
         found |= slotmap.recent_exports[target]
