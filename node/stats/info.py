@@ -489,7 +489,9 @@ SECTIONS: dict[str, tuple[str, Callable[[Node], InfoFields]]] = {
 }
 """The title and builder of each section, in output order, by the name that INFO accepts."""
 
-_NOT_BY_DEFAULT = frozenset(("commandstats", "latencystats", "slowpath"))
+_ONLY_BY_NAME = frozenset(("slowpath",))
+"""Sections that Redis lacks."""
+_NOT_BY_DEFAULT = frozenset(("commandstats", "latencystats", *_ONLY_BY_NAME))
 
 
 def format_info(node: Node, sections: Iterable[str] = ()) -> str:
@@ -499,7 +501,7 @@ def format_info(node: Node, sections: Iterable[str] = ()) -> str:
     """
     names = set(sections) or {"default"}
     if names & {"all", "everything"}:
-        names |= set(SECTIONS)
+        names |= set(SECTIONS) - _ONLY_BY_NAME
     if "default" in names:
         names |= set(SECTIONS) - _NOT_BY_DEFAULT
     parts = []

@@ -413,10 +413,15 @@ PROPAGATED = """
     BITFIELD k SET u8 0 5
     BITFIELD k OVERFLOW FAIL SET u8 0 500
     BITFIELD k OVERFLOW FAIL INCRBY u8 0 5 SET u8 0 500
-    BITFIELD m OVERFLOW FAIL SET u8 0 500
     BITFIELD k SET u8 1000 0
 """
 
 
 def test_propagation_matches(servers: ReferenceServers) -> None:
     check_propagation(servers, PROPAGATED)
+
+
+def test_failed_bitfield_that_creates_its_key_is_propagated_unlike_in_redis(servers: ReferenceServers) -> None:
+    """Redis creates the key without telling its replicas."""
+    with pytest.raises(AssertionError, match=r"theirs: \[\]\s+ours: +\[\[b'BITFIELD'"):
+        check_propagation(servers, "BITFIELD m OVERFLOW FAIL SET u8 0 500")
