@@ -505,21 +505,19 @@ class SlotMigrations:
 
         That way the data survives a restart or a failover after this node has taken the slots. The job has the timeout.
         """
-        node, replication = self._node, self._node.replication
+        replication = self._node.replication
         replication.request_acks()
         replication.flush()
-        offset = replication.offset
+        self._poll_replicas(job, replication.offset)
 
-        def check() -> None:
-            """Report to the job if every replica that could be elected has `offset`, and otherwise check again soon."""
-            if not job.in_progress or job.tracking:
-                return
-            if replication.held_replies.tracker.offset >= offset and self._have_candidates_reached(offset):
-                self.step(job, migration.ReplicasSynced())
-            else:
-                node.io.call_later(_REPLICA_POLL_MS, check)
-
-        check()
+    def _poll_replicas(self, job: ImportJob, offset: int) -> None:
+        """Report to `job` if every replica that could be elected has `offset`, and otherwise check again soon."""
+        if not job.in_progress or job.tracking:
+            return
+        if self._node.replication.held_replies.tracker.offset >= offset and self._have_candidates_reached(offset):
+            self.step(job, migration.ReplicasSynced())
+        else:
+            self._node.io.call_later(_REPLICA_POLL_MS, lambda: self._poll_replicas(job, offset))
 
     def _have_candidates_reached(self, offset: int) -> bool:
         """Return whether as many replicas have acknowledged `offset` as could replace this node, and none lags behind it.
