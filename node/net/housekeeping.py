@@ -51,9 +51,7 @@ class Housekeeping:
         is_saving = node.rdb_saver.in_progress or node.aof.current_rewrite is not None or node.aof.writer.queued
         has_waiters = node.reply_gate.has_waiters or replication.held_replies or node.shutdown.is_pending
         has_ttls = node.next_field_expiry_ms != LLONG_MAX or any(database.expires for database in node.databases)
-        is_syncing = replication.primary_side.replicas and not all(
-            replica.streaming for replica in replication.primary_side.replicas.values()
-        )
+        is_syncing = not all(replica.streaming for replica in replication.primary_side.replicas.values())
         is_migrating = any(job.in_progress for job in node.migrations.jobs)
         is_special = node.slow_path_flags & ~_STEADY_FLAGS
         return bool(is_special or is_saving or has_waiters or has_ttls or is_syncing or is_migrating)
