@@ -65,11 +65,11 @@ class LocalCluster:
         await self._request({**plan, "options": options})
         return self._processes[0].host, self._processes[0].port
 
-    async def send_command(self, do: str, port: int = 0) -> str:
+    async def send_command(self, do: str, port: int = 0, options: Sequence[str] = ()) -> str:
         """Kill, suspend, resume or restart the node at `port`, or add a node, through the launcher process.
 
-        `do` is "kill", "stop", "continue", "start" or "add" respectively. Returns the equivalent shell command, for
-        display.
+        `do` is "kill", "stop", "continue", "start" or "add" respectively. `options` are additional arguments for the node
+        that "start" restarts. Returns the equivalent shell command, for display.
 
         Raises: LocalClusterError if the launcher reports an error or has exited.
         """
@@ -77,7 +77,7 @@ class LocalCluster:
         pid = self._processes[number].pid
         if do == "stop":
             self.paused.add(port)  # Before the request, so that `close` resumes the node even if this call is cancelled.
-        reply = await self._request({"do": do, "node": number})
+        reply = await self._request({"do": do, "node": number, "options": list(options)})
         if do in ("kill", "continue"):
             self.paused.discard(port)
         signal_commands = {"kill": f"kill -9 {pid}", "stop": f"kill -STOP {pid}", "continue": f"kill -CONT {pid}"}
