@@ -66,6 +66,10 @@ SUPPORTED = {
     "cluster-blacklist-ttl": "Seconds during which a node cannot rejoin after CLUSTER FORGET.",
     "cluster-bus-port-protected-mode": "Refuse to run in cluster mode unless `tls-cluster` protects the bus.",
     "cluster-config-file": "File in `dir` where the node stores the cluster's state. The node maintains it; do not edit it.",
+    "cluster-dynamic-addresses": (
+        "Expect IP addresses to change and be reused: look up the announced hostname of an unreachable node, and check the "
+        "primary's node ID before replicating it."
+    ),
     "cluster-enabled": "Run in cluster mode.",
     "cluster-internal-networks": (
         "Clients in these networks get the nodes' internal addresses and ports instead of those announced for clients. A "
