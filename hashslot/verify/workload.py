@@ -41,7 +41,7 @@ _NOT_EXECUTED = frozenset((
 """Error prefixes that promise that the command was not executed. After any other error, the outcome is unknown."""
 
 
-class _RoutingClient:
+class RoutingClient:
     """One client's connections and its own slot map, which it updates only when a request tells it to.
 
     A client therefore keeps using a replaced primary for as long as that node answers, which is how stale reads show.
@@ -93,7 +93,7 @@ class Workload:
         self._prefix = prefix
         self._began_s = time.monotonic()
         self._sources = [random.Random(f"{seed}:{number}") for number in range(clients)]
-        self._clients = [_RoutingClient(list(addresses), access, random.Random(seed)) for _ in range(clients)]
+        self._clients = [RoutingClient(list(addresses), access, random.Random(seed)) for _ in range(clients)]
         self._values = count(1)
         self._append_counts = [0] * HASH_TAGS
         self._keys: dict[str, str] = {}
@@ -117,7 +117,7 @@ class Workload:
     async def read_all_keys(self, timeout_s: float) -> None:
         """Record a final read of every key, retrying for at most `timeout_s`. Call this after `run` has returned."""
 
-        async def read(client: _RoutingClient, key: str) -> bool:
+        async def read(client: RoutingClient, key: str) -> bool:
             """Read `key` once, and return whether that succeeded."""
             return await self._perform(client, Action.READ if key.endswith(":register") else Action.READ_LIST, key)
 
@@ -126,7 +126,7 @@ class Workload:
     async def delete_all_keys(self, timeout_s: float) -> int:
         """Delete every key that was used, retrying for at most `timeout_s`. Return how many could not be deleted."""
 
-        async def delete(client: _RoutingClient, key: str) -> bool:
+        async def delete(client: RoutingClient, key: str) -> bool:
             """Try once to delete `key`, and return whether that succeeded."""
             return (await client.execute(("DEL", key)))[0] is Outcome.OK
 
@@ -138,7 +138,7 @@ class Workload:
             client.close()
 
     async def _run_client(
-        self, client: _RoutingClient, source: random.Random, interval_s: float, stop: asyncio.Event
+        self, client: RoutingClient, source: random.Random, interval_s: float, stop: asyncio.Event
     ) -> None:
         """Perform one random operation about every `interval_s` seconds until `stop` is set."""
         actions, weights = list(_ACTION_WEIGHTS), list(_ACTION_WEIGHTS.values())
@@ -157,7 +157,7 @@ class Workload:
         """Return the key called `name` under hash tag number `tag`."""
         return f"{self._prefix}{{{tag}}}:{name}"
 
-    async def _perform(self, client: _RoutingClient, action: Action, key: str) -> bool:
+    async def _perform(self, client: RoutingClient, action: Action, key: str) -> bool:
         """Have `client` attempt `action` on `key` once, and add it to the history. Return whether it was acknowledged."""
         value = next(self._values) if action in (Action.APPEND, Action.WRITE) else NIL
         arguments = (value,) if value else (0, -1) if action is Action.READ_LIST else ()
@@ -168,18 +168,18 @@ class Workload:
         if outcome is not Outcome.OK:
             self.errors[str(reply)] += 1
         elif action is Action.READ_LIST:
-            elements = array("q", map(_parse_value, reply))
+            elements = array("q", map(parse_value, reply))
         elif action is Action.READ and reply is not None:
-            value = _parse_value(reply)
+            value = parse_value(reply)
         self.history.append(Operation(action, key, outcome, start_s, end_s, value, elements, sys.intern(f"{host}:{port}")))
         return outcome is Outcome.OK
 
-    async def _visit_keys(self, visit: Callable[[_RoutingClient, str], Awaitable[bool]], timeout_s: float) -> int:
+    async def _visit_keys(self, visit: Callable[[RoutingClient, str], Awaitable[bool]], timeout_s: float) -> int:
         """Call `visit` for every key until it returns True or `timeout_s` has passed. Return how many keys are left."""
         pending = deque(self._keys)
         deadline_s = self.elapsed_s + timeout_s
 
-        async def work(client: _RoutingClient) -> None:
+        async def work(client: RoutingClient) -> None:
             """Visit pending keys with `client`, putting each key that fails at the back of the queue."""
             while pending and self.elapsed_s < deadline_s:
                 key = pending.popleft()
@@ -191,6 +191,6 @@ class Workload:
         return len(pending)
 
 
-def _parse_value(data: bytes) -> int:
+def parse_value(data: bytes) -> int:
     """Return the positive integer in `data`, or `FOREIGN` if another program has stored something else there."""
     return int(data) if data.isdigit() and len(data) < 19 and int(data) else FOREIGN
