@@ -129,6 +129,16 @@ class ClusterCore:
         )
 
     @property
+    def data_shard_name(self) -> str:
+        """The name of the shard whose data this node holds, which its data files record. "" if that is unknown.
+
+        It differs from `shard_name` on a replica that has moved to another shard and has not synced yet.
+        """
+        history, shard = self.history, self.shard_primary(self.myself).shard_id
+        has_moved = history.origin is DataOrigin.FOREIGN or (shard is not None and history.shard not in (None, shard))
+        return history.shard or "" if self.myself.is_replica and has_moved else self.shard_name
+
+    @property
     def advertised_offset(self) -> int:
         """The replication offset that this node sends to other nodes, which use it to rank the replicas in a failover.
 

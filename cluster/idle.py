@@ -21,7 +21,7 @@ def is_waiting(core: ClusterCore) -> bool:
     """Return whether this node is in any state that a tick may have to end. Takes constant time."""
     slotmap, gossip, sync = core.slotmap, core.gossip, core.sync
     is_failing_over = core.election.primary or core.manual_failover.deadline_ms or core.succession.former_primary
-    is_moving_slots = slotmap.importing or slotmap.recent_imports or slotmap.recent_exports or core.orphaned_since_ms
+    is_moving_slots = slotmap.importing or slotmap.recent_imports or core.unowned_since_ms or core.orphaned_since_ms
     is_verifying = gossip.suspects or gossip.pending_fails or gossip.address_claims or core.lease.revalidating_since_ms
     is_replicating = sync.phase is not RoundPhase.IDLE or (sync.is_in_use and sync.ticked_offset != core.stream_end)
     is_challenging = core.challenge.stage is not ChallengeStage.WATCHING

@@ -6,7 +6,7 @@ epochs and the cluster state. It uses no socket, file or clock; `node/net/bus.py
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 
 from hashslot.cluster import (
     claims,
@@ -21,6 +21,7 @@ from hashslot.cluster import (
     restarts,
     roles,
     sync_epochs,
+    sync_state,
     unowned_slots,
     voting,
     write_confirmation,
@@ -33,6 +34,7 @@ from hashslot.cluster.saved_state import SavedNode, SavedState, SavedSync
 from hashslot.cluster.settings import MachineSettings
 from hashslot.cluster.sync_state import INCOMPLETE_STORAGE, NO_STORAGE, is_synchronous_epoch
 from hashslot.cluster.views import BusCounters, ClusterView, NodeView
+from hashslot.gossip import hostnames
 from hashslot.gossip.detector import count_reports
 from hashslot.gossip.events import LinkId
 from hashslot.gossip.ids import NodeId, RandomSource, ShardId, random_id
@@ -51,7 +53,7 @@ from hashslot.gossip.messages import (
     Update,
     node_flags,
 )
-from hashslot.gossip.sync_status import SyncStatus
+from hashslot.gossip.sync_status import SyncStage, SyncStatus
 
 
 class ClusterMachine(ClusterCore):
@@ -168,6 +170,8 @@ class ClusterMachine(ClusterCore):
             sync.records = {record.shard: record for record in saved.sync.records}
             sync.is_in_use = sync.is_in_use or any(is_synchronous_epoch(record.accepted) for record in saved.sync.records)
             sync.is_loaded = False
+            if self.myself.is_primary and sync_state.is_wanted(self):
+                sync.stage = SyncStage.PENDING  # No replica may copy from it before it has passed the fence.
 
     def _restore_node(self, node: SavedNode, now_ms: int) -> None:
         """Add one saved node to the member table and assign its slots."""
@@ -328,6 +332,11 @@ class ClusterMachine(ClusterCore):
     def new_link_id(self) -> LinkId:
         """Allocate the ID for an accepted connection, to be passed in `LinkAccepted`."""
         return self.gossip.new_link_id()
+
+    def on_hostname_resolved(self, hostname: str, ips: Sequence[str], now_ms: int) -> list[Effect]:
+        """Look for the unreachable members called `hostname` at the addresses `ips`. Return the effects."""
+        hostnames.on_hostname_resolved(self.gossip, hostname, ips, now_ms)
+        return self._finish_step(now_ms)
 
     def reconfigure(self, settings: MachineSettings, now_ms: int) -> list[Effect]:
         """Apply new settings and return the effects. A changed address or name is announced to all members at once."""

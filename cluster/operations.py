@@ -331,6 +331,14 @@ class ClusterOperations:
         """SETSLOT STABLE: clear the migrating or importing state of `slot`."""
         return self.set_slot(SetSlotRequest(slot, SlotAction.STABLE), False, now_ms)
 
+    def close_open_slots(self, now_ms: int) -> list[Effect]:
+        """Clear the migrating or importing state of every slot, on a replica that may have missed its primary's SETSLOTs."""
+        slotmap = self._core.slotmap
+        for slot in [*slotmap.migrating, *slotmap.importing]:
+            slotmap.close_slot(slot)
+        self._core.outbox.mark_changed(durable=False)
+        return self._finish_step(now_ms)
+
     def set_slot_node(self, slot: int, node: str, has_keys_in_slot: bool, now_ms: int) -> list[Effect]:
         """SETSLOT NODE: assign `slot` to the primary `node`.
 

@@ -184,6 +184,14 @@ def refuses_replicas(core: ClusterCore) -> bool:
     return (core.recovery.lacks_data and core.myself.is_voter) or core.sync.stage in (SyncStage.PENDING, SyncStage.FENCED)
 
 
+def refuses_imports(core: ClusterCore) -> bool:
+    """Return whether this primary must not import slots, which could raise its offset above that of a better replica."""
+    recovery = core.recovery
+    is_unchecked = recovery.stage is RecoveryStage.CHECKING and core.rejoining
+    is_waiting = is_unchecked or recovery.stage is RecoveryStage.WAITING or recovery.lacks_data
+    return (is_waiting and core.myself.is_voter) or core.sync.stage is SyncStage.FENCED
+
+
 def should_defer_full_sync(core: ClusterCore, offset: int) -> bool:
     """Return whether this just-restarted primary must postpone the full sync of a replica that may have more data.
 

@@ -1,8 +1,8 @@
 """Recover slots left without an owner when the target of a SETSLOT migration fails over in the last step.
 
 The source has released the slot, but the target's promoted replica never learned of the handover. If that replica has
-the slot marked as importing, it claims the slot; otherwise the source reclaims it. Slots unassigned with DELSLOTS are
-left alone.
+the slot marked as importing, it claims the slot; otherwise the source reclaims it. The same completes a migration whose
+SETSLOT NODE was sent only to the source. Slots unassigned with DELSLOTS are left alone.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.slotmap import bits_to_slots, slots_to_bits
 
 TARGET_TIMEOUTS = 2
-"""The target's successor claims a slot after this many node timeouts without a claim."""
+"""The target's successor claims a slot after this many node timeouts without a claim, even if some node is silent."""
 SOURCE_TIMEOUTS = 4
 """The source waits longer, because the target's successor may hold keys."""
 
@@ -23,7 +23,7 @@ SOURCE_TIMEOUTS = 4
 def claim_unowned_slots(core: ClusterCore, now_ms: int) -> None:
     """Take ownership of slots that an interrupted SETSLOT migration to or from this shard left without an owner.
 
-    Acts only on a primary, after no node has claimed them for several node timeouts. Bumps the config epoch and
+    Acts only on a primary, once it is clear that no node claims them. Bumps the config epoch and
     announces the change. Called on every tick.
     """
     slotmap, previous = core.slotmap, core.unowned_since_ms
@@ -66,14 +66,15 @@ def _slots_exported_to_demoted_nodes(core: ClusterCore) -> int:
 def _has_waited_long_enough(core: ClusterCore, slot: int, since_ms: int, now_ms: int) -> bool:
     """Return whether this node has waited long enough to take `slot`, which no node has claimed since `since_ms`.
 
-    A node that was importing the slot waits two node timeouts. A node that gave the slot away waits until every
-    possible owner has answered a ping sent more than four node timeouts after `since_ms`.
+    A node that was importing the slot waits until every possible owner has answered a ping sent after `since_ms`, or at
+    most two node timeouts. For a node that gave the slot away, the pings must be more than four node timeouts later.
     """
     timeout_ms = core.settings.node_timeout_ms
     if not core.slotmap.is_unclaimed(slot):
         return False
-    if slot in core.slotmap.importing:
-        return now_ms - since_ms > TARGET_TIMEOUTS * timeout_ms
-    # The target may have passed the slot on, so every possible owner must have answered without claiming it.
+    # The slot may have gone to a third node, so every possible owner should have answered without claiming it.
     others = [member for member in core.gossip.members.others() if member.is_primary or not member.is_failed]
-    return all(member.acked_ping_ms - since_ms > SOURCE_TIMEOUTS * timeout_ms for member in others)
+    unclaimed_for_ms = min((member.acked_ping_ms for member in others), default=now_ms) - since_ms
+    if slot in core.slotmap.importing:
+        return unclaimed_for_ms > 0 or now_ms - since_ms > TARGET_TIMEOUTS * timeout_ms
+    return unclaimed_for_ms > SOURCE_TIMEOUTS * timeout_ms

@@ -19,7 +19,8 @@ These are Redis's rules (`clusterSendFailoverAuthIfNeeded`), with the following 
 - Replicas record vote requests. A replica that replaces a voter is bound by the votes that this voter may have granted.
 - A replica gets no vote while this node knows of a live sibling with more data. That sibling will request votes itself.
   The refusal ends `grace_period_ms` after the failure in case the sibling never wins, since losing some data is better
-  than leaving slots without an owner.
+  than leaving slots without an owner. If the primary has not failed but restarted with less data, the refusal lasts
+  while the sibling requests votes.
 - A replica that got this node's vote may get it again at once in a later epoch. Redis waits two node timeouts so that a
   winner can announce itself first, which is pointless when the same candidate asks again.
 - A replica that repeats its request in the same epoch is sent the same vote again, as the first may have been lost.
@@ -75,6 +76,7 @@ def on_vote_request(core: ClusterCore, candidate: Member, header: BusHeader, lin
     the vote.
     """
     core.rival_election_epoch = max(core.rival_election_epoch, header.current_epoch)
+    candidate.vote_requested_ms = now_ms
     if not core.myself.is_voter:
         _record_request_as_replica(core, candidate, header, now_ms)
         return
@@ -282,7 +284,7 @@ def _denial_reason(core: ClusterCore, candidate: Member, header: BusHeader, now_
     outdated = _stale_claim_reason(core, header)
     if outdated:
         return outdated
-    return "" if forced else _better_candidate_reason(core, candidate, primary, now_ms)
+    return "" if _is_manual_failover(header) else _better_candidate_reason(core, candidate, primary, now_ms)
 
 
 def _stale_claim_reason(core: ClusterCore, header: BusHeader) -> str:
@@ -302,13 +304,15 @@ def _stale_claim_reason(core: ClusterCore, header: BusHeader) -> str:
 def _better_candidate_reason(core: ClusterCore, candidate: Member, primary: Member, now_ms: int) -> str:
     """Return a reason to deny `candidate` a vote if another live replica of `primary` has more data, and otherwise "".
 
-    Always returns "" once `primary` has been failed for `grace_period_ms`, in case the better replica never wins.
+    The better replica may never win, so it counts only for `grace_period_ms` after `primary` has failed. If `primary` has
+    not failed but restarted with less data, it counts for that long after its own last request for votes.
     """
     offset = candidate.offset  # From its last header, or 0 if that offset belongs to another shard.
     timeout_ms = core.settings.node_timeout_ms
-    if now_ms - primary.fail_since_ms >= grace_period_ms(timeout_ms):
-        return ""
     for sibling in primary.replicas:
+        since_ms = primary.fail_since_ms if primary.is_failed else sibling.vote_requested_ms
+        if not since_ms or now_ms - since_ms >= grace_period_ms(timeout_ms):
+            continue
         is_live = not sibling.flags & (FAIL | PFAIL | NOFAILOVER) and now_ms - sibling.data_received_ms <= timeout_ms
         if sibling is not candidate and is_live and sibling.offset > offset and sync_state.is_in_sync(core, sibling):
             return f"replica {sibling.display_name} has more data (offset {sibling.offset} > {offset})"

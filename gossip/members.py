@@ -140,6 +140,8 @@ class Member(Struct, eq=False):
     """When this node last answered one of its PINGs. Its lease may rest on that answer for one node timeout."""
     lease_blocked_until_ms: int = 0
     """Until then, its PINGs go unanswered while it owns slots, because this node voted to replace it. 0 if not blocked."""
+    vote_requested_ms: int = 0
+    """When it last requested a failover vote from this node. 0 if it never has."""
     table_index: int = -1
     """Its index in `MemberTable.all_members`."""
     cached_entry: GossipEntry | None = None

@@ -139,7 +139,7 @@ class SimNode:
 
     def kill(self) -> None:
         """Kill the process. Its peers see the connections close."""
-        self.file_shard, self.file_ms = self.cluster.shard_name, self.world.now_ms
+        self.file_shard, self.file_ms = self.cluster.data_shard_name, self.world.now_ms
         self.running = False
         self.paused_events = None
         self._close_sync_connection()

@@ -11,7 +11,7 @@ import logging
 from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Protocol
 
-from hashslot.cluster import migration, write_confirmation
+from hashslot.cluster import in_sync_set, migration, write_confirmation
 from hashslot.cluster.migration import (
     FINAL_STAGES,
     Event,
@@ -33,7 +33,7 @@ from hashslot.node.engine.client import Client, SlowPathFlags
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import Args, Command
 from hashslot.node.migration.import_tasks import ImportTasks
-from hashslot.node.migration.key_migration import may_modify_migrating_key
+from hashslot.node.migration.key_migration import list_commands_to_run, may_modify_migrating_key
 from hashslot.node.migration.sender import ExportSender
 from hashslot.node.migration.slot_cleaner import SlotCleaner
 from hashslot.node.runtime.logs import NOTICE
@@ -301,14 +301,19 @@ class SlotMigrations:
                 self._apply_effect(job, effect)
 
     def propagate_active_imports(self) -> None:
-        """Send CLUSTER SYNCSLOTS ESTABLISH to the replicas for each slot import in progress.
+        """Send the replicas CLUSTER SYNCSLOTS ESTABLISH for each slot import in progress, and SETSLOT for each open slot.
 
-        A replica that is starting a full sync thus learns to hide the imported keys from clients. Does nothing on a
-        replica.
+        A replica that is starting a full sync thus learns to hide the imported keys from clients, and can continue a
+        key-by-key migration after a failover. Does nothing on a replica.
         """
         node = self._node
-        if node.slow_path_flags & SlowPathFlags.REPLICA:
+        if node.cluster is None or node.slow_path_flags & SlowPathFlags.REPLICA:
             return
+        if all(replica.capabilities.setslot for replica in node.replication.primary_side.replicas.values()):
+            slotmap = node.cluster.slotmap
+            for state, peers in ((b"MIGRATING", slotmap.migrating), (b"IMPORTING", slotmap.importing)):
+                for slot, peer in peers.items():
+                    node.propagate(node.databases[0], [b"CLUSTER", b"SETSLOT", b"%d" % slot, state, peer.encode()])
         for job in reversed(self.active_jobs(ImportJob)):
             slots = [b"%d" % slot for slot_range in job.ranges for slot in slot_range]
             args = [b"SOURCE", job.source.encode(), b"NAME", job.name.encode(), b"SLOTSRANGE", *slots]
@@ -317,8 +322,11 @@ class SlotMigrations:
     def on_full_sync(self) -> None:
         """After a full sync, mark as failed the jobs with which this replica mirrored its primary's slot imports.
 
-        The primary announces the imports that are still running again, which creates new jobs.
+        Open slots are closed too. The primary announces again the imports that still run and the slots that are still open.
         """
+        cluster = self._node.cluster
+        if cluster is not None and (cluster.slotmap.migrating or cluster.slotmap.importing):
+            self._node.io.apply_effects(cluster.operations.close_open_slots(self._node.io.monotonic_ms()))
         for job in self.active_jobs(ImportJob):
             assert isinstance(job, ImportJob)
             self.on_primary_finished_import(job, Stage.FAILED, "Full resynchronization occurred")
@@ -610,14 +618,25 @@ class SlotMigrations:
     def must_postpone(self, client: Client, command: Command, args: Args) -> bool:
         """Return whether the request of `client` must wait because it may write to a slot that a migration has paused.
 
-        A True result also arranges for the waiting clients to be resumed when a pause ends.
+        In a synchronous shard, reads wait too while the slot changes hands. A True result also arranges for the waiting
+        clients to be resumed when a pause ends.
         """
         if not self.paused_slots or client.is_primary or client.is_replica:
             return False
         slot_of = self._node.databases[0].get_slot
         postponed = may_modify_migrating_key(client, command, args, lambda key: slot_of(key) in self.paused_slots)
+        postponed = postponed or self._may_read_stale_key(client, command, args)
         self._has_postponed_clients |= postponed
         return postponed
+
+    def _may_read_stale_key(self, client: Client, command: Command, args: Args) -> bool:
+        """Return whether the request names a key in a paused slot whose reads must wait as well."""
+        cluster, slot_of = self._node.cluster, self._node.databases[0].get_slot
+        if cluster is None or not in_sync_set.is_synchronous(cluster):
+            return False
+        requests = list_commands_to_run(client, command, args)
+        slots = {slot_of(key) for each, its_args in requests if each.key_index for key in each.get_keys(its_args)}
+        return any(slot in self.paused_slots and in_sync_set.must_hold_reads(cluster, slot) for slot in slots)
 
     # Forwarding writes ------------------------------------------------------------------------------------------------
 

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 from msgspec.structs import replace
 
-from hashslot.node.engine.client import NOT_QUEUED_IN_MULTI, Client, SlowPathFlags
+from hashslot.node.engine.client import Client, SlowPathFlags
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.gate import Deferred
 from hashslot.node.engine.keyspace import Database
@@ -265,17 +265,16 @@ class MigrateBatch:
 
 
 def may_modify_migrating_key(client: Client, command: Command, args: Args, is_migrating: Callable[[bytes], bool]) -> bool:
-    """Return whether running `command` with `args` now may modify a key for which `is_migrating` returns true.
+    """Return whether running `command` with `args` now may modify a key for which `is_migrating` returns true."""
+    return any(_command_may_modify(*request, is_migrating) for request in list_commands_to_run(client, command, args))
 
-    False for a command that `client` only queues inside MULTI. For EXEC, the queued commands are checked.
-    """
+
+def list_commands_to_run(client: Client, command: Command, args: Args) -> Sequence[tuple[Command, Args]]:
+    """Return the commands that a request would run now: none if MULTI only queues it, and for EXEC the queued ones."""
     transaction = client.transaction
-    if transaction is not None and transaction.queued is not None and command.name not in NOT_QUEUED_IN_MULTI:
-        return False  # The command is only queued.
-    requests: Sequence[tuple[Command, Args]] = [(command, args)]
-    if transaction is not None and transaction.queued is not None:
-        requests = transaction.queued if command.name == "exec" else []
-    return any(_command_may_modify(*request, is_migrating) for request in requests)
+    if transaction is None or transaction.queued is None:
+        return [(command, args)]
+    return transaction.queued if command.name == "exec" else []
 
 
 def _command_may_modify(command: Command, args: Args, is_migrating: Callable[[bytes], bool]) -> bool:

@@ -422,6 +422,16 @@ def test_vote_is_denied_during_grace_period_if_a_live_sibling_has_a_higher_offse
     assert request_vote(cluster, D, later_ms)[0], "a stale replica is better than unowned slots"
 
 
+def test_successor_of_a_restarted_primary_gets_no_vote_while_a_sibling_with_more_data_requests_votes() -> None:
+    cluster, flags = make_voter(), MessageFlag.FORCE_VOTE | MessageFlag.RECOVERING
+    cluster.members[D].primary.flags &= ~FAIL
+    cluster.members[E].offset, cluster.members[E].vote_requested_ms = 101, NOW
+    later_ms = NOW + voting.grace_period_ms(T)
+    cluster.members[E].data_received_ms = later_ms
+    assert "has more data" in request_vote(cluster, D, later_ms - 1, message_flags=flags)[1]
+    assert request_vote(cluster, D, later_ms, message_flags=flags)[0]
+
+
 @pytest.mark.parametrize("flags", [FAIL, PFAIL, NOFAILOVER])
 def test_ineligible_sibling_with_more_data_does_not_block_a_vote(flags: int) -> None:
     cluster = make_voter()

@@ -108,6 +108,18 @@ def test_importing_slot_that_no_node_claims_is_taken() -> None:
     assert cluster.myself.config_epoch > 3
 
 
+def test_target_takes_a_slot_that_only_the_source_was_told_about_once_every_node_has_answered() -> None:
+    cluster = cluster_of_four()
+    cluster.operations.set_slot_importing(THEIRS, B, NOW)
+    send_claim(OutboundPeer(cluster, B), B, 2, gives=THEIRS)
+    unowned_slots.claim_unowned_slots(cluster, NOW)
+    for node in (B, C, D):
+        assert cluster.slotmap.owner_of(THEIRS) == B
+        cluster.members[node].acked_ping_ms = NOW + 1
+        unowned_slots.claim_unowned_slots(cluster, NOW + 2)
+    assert cluster.slotmap.owner_of(THEIRS) == ME
+
+
 @pytest.mark.parametrize("case", ["unclaimed", "a primary is silent", "another has it", "the target is not replaced"])
 def test_source_reclaims_a_slot_whose_target_was_replaced(case: str) -> None:
     cluster = cluster_of_four()

@@ -8,6 +8,7 @@ from hashslot.cluster.migration import TAKEOVER_WINDOW_MS
 from hashslot.cluster.slotmap import SlotGrant
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.ids import NodeId
+from hashslot.gossip.sync_status import SyncStage
 from hashslot.node.engine.executor import Postponed
 from tests.commands.harness import Harness, make_single_node_cluster
 
@@ -36,3 +37,18 @@ def test_writes_to_granted_slots_wait_until_the_grant_cannot_be_used() -> None:
     assert str(job.stage) == "failed" and not node.node.migrations.paused_slots and not any(watched)
     assert not cluster.slotmap.grants and not cluster.saved_state().grants
     assert node.run("SET", "k", "v")
+
+
+def test_synchronous_shard_also_holds_reads_of_granted_slots() -> None:
+    cluster = make_single_node_cluster()
+    cluster.slotmap.grants[NAME] = SlotGrant(NAME, GONE, ((SLOT, SLOT),))
+    node = Harness(cluster=cluster)
+    node.node.migrations.resume_after_restart()
+    cluster.sync.stage = SyncStage.ACTIVE
+    for request in (("GET", "k"), ("EVAL_RO", "return redis.call('get', KEYS[1])", "1", "k")):
+        with pytest.raises(Postponed):
+            node.run(*request)
+    assert node.run("GET", "elsewhere") is None and node.run("PING")
+    assert node.run("MULTI") and node.run("GET", "k")
+    with pytest.raises(Postponed):
+        node.run("EXEC")

@@ -90,7 +90,7 @@ class FaultRunNode(ServingNode):
     def start(self, saved: SavedState | None = None) -> None:
         super().start(saved)
         self.replica_of = None
-        self.data_shard = self.file_shard if self.writes else ""
+        self.data_shard = self.data_shard if self.writes else ""
         if self.saved is None:
             self.fault_run.forget(self)
         self.born_ms = self.fault_run.now_ms

@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
-from hashslot.cluster import migration
+from hashslot.cluster import migration, restarts
 from hashslot.cluster.migration import FINAL_STAGES, ExportJob, ImportJob, JobAction, SendToPeer, Stage
 from hashslot.cluster.slots import SlotRange
 from hashslot.gossip.ids import NodeId
@@ -175,7 +175,8 @@ class MigrationHost:
         cluster = self.node.cluster
         owns = not job.bits & ~cluster.slotmap.bits(source)
         opened = cluster.slotmap.importing or cluster.slotmap.migrating
-        if not owns or opened or not cluster.myself.is_primary or any(self.is_migrating(slot) for slot in job.slots):
+        may_import = cluster.myself.is_primary and not restarts.refuses_imports(cluster)
+        if not owns or opened or not may_import or any(self.is_migrating(slot) for slot in job.slots):
             connection.closed = True
             return
         self.drop(job.slots)

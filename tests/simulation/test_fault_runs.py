@@ -61,6 +61,7 @@ def test_invariants_hold_under_one_kind_of_fault(kind: str) -> None:
         pytest.param(500_187, "3x2", DEFAULT_KINDS, id="replica-follows-to-another-shard-with-data-of-the-old-one"),
         pytest.param(801_004, "3x3", DEFAULT_KINDS, id="a-manual-failover-waits-for-the-primarys-stream-after-a-restart"),
         pytest.param(830_543, "5x1", DEFAULT_KINDS, id="message-about-an-abandoned-claim-arrives-late"),
+        pytest.param(862, "3x3", DEFAULT_KINDS, id="two-replicas-compete-to-replace-a-restarted-primary"),
         pytest.param(5131, "3x3", DEFAULT_KINDS, id="a-vote-is-about-the-primary-that-the-request-names"),
         pytest.param(9475, "3x3", DEFAULT_KINDS, id="run-ends-during-a-slot-handover"),
         pytest.param(990_496, "3x3", DEFAULT_KINDS, id="slot-is-reclaimed-when-its-target-fails-over-unnoticed"),

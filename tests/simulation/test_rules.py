@@ -95,6 +95,9 @@ DISABLED = {
     "test_winner_serves_only_after_the_restarted_primary_steps_down_or_its_lease_expires": [
         returning(restarts, "on_election_won", None)
     ],
+    "test_restarted_primary_neither_imports_slots_nor_is_copied_before_it_passes_the_fence": [
+        returning(restarts, "refuses_imports", False)
+    ],
     # Slot migration
     "test_migration_fails_cleanly_while_a_replica_of_the_target_is_behind": [
         without(migration.ImportJob, "_request_failover_if_ready", "self._replicated", "True")
@@ -115,6 +118,7 @@ DISABLED = {
     "test_membership_is_bound_to_one_link": [
         without(in_sync_set, "on_primary_status", "(core.myself.id, sync.link) in status.members", "status.members")
     ],
+    "test_reads_wait_while_a_migrating_slot_changes_hands": [returning(in_sync_set, "must_hold_reads", False)],
     "test_promise_binds_the_voter": [returning(sync_epochs, "_may_confirm", True)],
     "test_promises_survive_a_restart": [
         without(sync_epochs, "_raise_record", "core.outbox.mark_changed(update_state=False)", "pass")

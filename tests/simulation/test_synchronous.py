@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from hashslot.cluster import in_sync_set, sync_epochs, sync_state
+from hashslot.cluster import in_sync_set, restarts, sync_epochs, sync_state
 from hashslot.cluster.manual_failover import FailoverMode
 from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
 from hashslot.cluster.sync_state import Membership, RoundPhase
@@ -235,6 +235,30 @@ def test_deposed_primary_wins_no_slot_back(shard: Shard) -> None:
     assert serves(shard.replica) and shard.replica.role_changes == role_changes
 
 
+def test_restarted_primary_neither_imports_slots_nor_is_copied_before_it_passes_the_fence(shard: Shard) -> None:
+    shard.replica.pause()
+    shard.primary.kill()
+    shard.primary.start()
+    for wait_ms in (0, LONG_MS):
+        shard.world.run(wait_ms)
+        assert restarts.refuses_replicas(shard.primary.cluster) and restarts.refuses_imports(shard.primary.cluster)
+
+
+def test_files_of_a_replica_that_changes_shard_name_the_old_shard_until_it_has_synced(shard: Shard) -> None:
+    cluster, new_primary = shard.replica.cluster, shard.voters[0]
+    shard.replica.apply_effects(cluster.operations.replicate(new_primary.id, True, shard.replica.now_ms))
+    assert cluster.data_shard_name == shard.primary.cluster.shard_name != cluster.shard_name
+    shard.world.run(TIMEOUT_MS)
+    assert cluster.data_shard_name == new_primary.cluster.shard_name
+
+
+def test_reads_wait_while_a_migrating_slot_changes_hands() -> None:
+    """In these runs, one side of a migration accepts writes before the other has learned who owns the slot."""
+    for seed, shape in ((1554, "sync-3x2"), (1150, "sync-3x3")):
+        outcome = run(seed, shape, SYNC_KINDS)
+        assert not outcome.error, f"{outcome.error}: {outcome.rerun_command}"
+
+
 # Liveness and settings ------------------------------------------------------------------------------------------------
 
 
@@ -294,6 +318,8 @@ def test_spare_replica_fills_the_target() -> None:
     [
         *range(2 * len(SYNC_SHAPES)),
         pytest.param(182, id="target-restarts-after-its-source-became-its-replica"),
+        pytest.param(1651, id="replica-crashes-while-it-moves-to-another-shard"),
+        pytest.param(1856, id="fenced-primary-is-sent-slots-and-restarts"),
         pytest.param(405, id="last-primaries-of-two-shards-have-moved-to-other-shards"),
     ],
 )

@@ -6,6 +6,7 @@ target. The subcommands join the command group of `commands.py`.
 
 from __future__ import annotations
 
+from hashslot.cluster import restarts
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.migration import FINAL_STAGES, ExportJob, ImportJob, MigrationJob, Stage, SyncSlotsMessage
 from hashslot.cluster.slots import SlotError, SlotRange, parse_slot
@@ -346,6 +347,8 @@ def _syncslots_establish(ctx: Context, cluster: ClusterMachine, args: Args) -> R
     from_primary = ctx.client.is_primary
     if not from_primary:
         _check_migration_allowed(cluster)
+        if restarts.refuses_imports(cluster):
+            raise CommandError("ERR Target node has just restarted and may be replaced: retry once its cluster state is ok")
     lowered = [arg.lower() for arg in args]
     begin = lowered.index(b"slotsrange") if b"slotsrange" in lowered else len(args)
     fields = _parse_named_fields(args[3:begin], (b"source", b"name"))
