@@ -479,6 +479,7 @@ class ClusterBus:
     def _on_data_dropped(self, effect: events.DataDropped) -> None:
         """Delete all keys in all databases, because CLUSTER RESET was run on this replica."""
         self._node.flush_databases(self._node.databases)
+        self._node.replication.change_id()  # A partial resync with the former primary would not bring the keys back.
 
     def _pause_writes(self, effect: events.PauseWrites) -> None:
         """Pause client writes until `effect.until_ms` for a manual failover.

@@ -279,6 +279,35 @@ def test_replicas_record_open_slots(shards: ReshardingCluster) -> None:
     until(shards.is_consistent, "agreed")
 
 
+def test_replica_that_is_reset_and_rejoins_gets_the_keys_and_the_open_slots(shards: ReshardingCluster) -> None:
+    giver, taker, taken = (shards.nodes[name] for name in ("giver", "taker", "taken"))
+    slots = (20, 21, 22)
+    for slot in slots:
+        execute(taker, "CLUSTER", "SETSLOT", slot, "IMPORTING", shards.id("giver"))
+    assert execute(taker, "SET", "key:2", "x") == b"OK"
+    taken.until_caught_up(taker)
+    execute(taken, "CLUSTER", "RESET")
+    assert not shards.open_slots("taken")
+    execute(taken, "CLUSTER", "MEET", "127.0.0.1", giver.port)
+    until(lambda: len(shards.view("taken")) == len(shards.nodes), "rejoined", 30)
+    until(lambda: execute(taken, "CLUSTER", "REPLICATE", shards.id("taker")) == b"OK", "replica")
+    until(lambda: shards.open_slots("taken") == [f"[{slot}-<-{shards.id('giver')}]" for slot in slots], "open slots")
+    assert execute(taken, "DBSIZE") == execute(taker, "DEL", "key:2") == 1
+    taken.until_in_sync()
+    for slot in slots:
+        execute(taker, "CLUSTER", "SETSLOT", slot, "STABLE")
+    until(lambda: not shards.open_slots("taken") and shards.is_consistent(), "agreed", 30)
+
+
+def test_target_takes_a_slot_after_setslot_node_on_the_source_alone(shards: ReshardingCluster) -> None:
+    giver, taker = shards.nodes["giver"], shards.nodes["taker"]
+    execute(taker, "CLUSTER", "SETSLOT", 23, "IMPORTING", shards.id("giver"))
+    execute(giver, "CLUSTER", "SETSLOT", 23, "MIGRATING", shards.id("taker"))
+    assert execute(giver, "CLUSTER", "SETSLOT", 23, "NODE", shards.id("taker")) == b"OK"
+    until(lambda: any("myself" in line and "23" in line.split()[8:] for line in shards.view("taker")), "taken", 30)
+    until(lambda: not shards.open_slots("taken") and shards.is_consistent(), "agreed", 30)
+
+
 def test_setslot_fails_if_a_replica_does_not_acknowledge(shards: ReshardingCluster) -> None:
     """Nothing changes, as in Valkey 8."""
     successor, taker = shards.nodes["successor"], shards.id("taker")
@@ -334,6 +363,7 @@ def test_a_failover_in_the_middle_of_a_move(shards: ReshardingCluster) -> None:
     giver.stop()
     shards.nodes["giver"] = start("hashslot", shards.directory, *CLUSTERED, port=giver.port)
     until(lambda: shards.nodes["giver"].info()["role"] == "slave", "a replica", 30)
+    until(lambda: shards.open_slots("giver") == shards.open_slots("successor"), "the whole shard knows the open slot", 30)
     until(lambda: shards.cli("fix") and shards.is_consistent(), "repaired", 40)
     assert not any(shards.open_slots(name) for name in ("successor", "taker"))
     cluster: Any = RedisCluster(host="127.0.0.1", port=successor.port)
