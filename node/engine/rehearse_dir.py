@@ -14,6 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from hashslot.node.engine.adjustable_clock import ClockState
+from hashslot.node.persistence.files import open_descriptor
 
 DIRECTORY_NAME = "rehearse"
 """Its name in the cluster's directory."""
@@ -57,7 +58,7 @@ class RehearseDirectory:
 
         Raises: OSError if the file cannot be written.
         """
-        handle = os.open(self._get_fault_path(name), os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
+        handle = open_descriptor(self._get_fault_path(name), os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
         try:
             os.write(handle, b".")
             return os.lseek(handle, 0, os.SEEK_CUR)

@@ -1,9 +1,13 @@
-"""Atomic, durable file replacement, and lock files that keep out a second process. Performs I/O: files."""
+"""Durable file operations that work on every system, and lock files that keep out a second process. Performs I/O: files.
+
+Use `sync_file` instead of `os.fsync`, and `open_descriptor` instead of `os.open`.
+"""
 
 from __future__ import annotations
 
 import errno
 import os
+import shutil
 import tempfile
 from pathlib import Path
 from typing import IO
@@ -13,9 +17,40 @@ try:
 except ImportError:  # Windows
     fcntl = None  # type: ignore[assignment]
 
+_UNSUPPORTED = frozenset((errno.EINVAL, errno.ENOSYS, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY))
+"""The errors with which a file system says that it lacks an operation."""
+
 
 class LockHeldError(Exception):
     """Another process holds the lock."""
+
+
+def open_descriptor(path: Path, flags: int, mode: int = 0o644) -> int:
+    """Open `path` like `os.open`, in binary mode. By default, Windows would write each LF as CR LF.
+
+    Raises: OSError if the file cannot be opened.
+    """
+    return os.open(path, flags | getattr(os, "O_BINARY", 0), mode)
+
+
+def sync_file(descriptor: int, *, data_only: bool = False) -> None:
+    """Block until the open file `descriptor` would survive a power loss. `data_only` skips metadata such as its times.
+
+    On macOS, fsync leaves the data in the drive's cache, so F_FULLFSYNC is used if the file system has it.
+
+    Raises: OSError if the disk fails.
+    """
+    if (full_fsync := getattr(fcntl, "F_FULLFSYNC", None)) is not None:
+        try:
+            fcntl.fcntl(descriptor, full_fsync)
+            return
+        except OSError as error:
+            if error.errno not in _UNSUPPORTED:  # After a real failure, a second attempt could report a false success.
+                raise
+    if data_only and hasattr(os, "fdatasync"):
+        os.fdatasync(descriptor)
+    else:
+        os.fsync(descriptor)
 
 
 def write_atomically(path: Path, data: bytes, mode: int = 0o644, *, fsync: bool = True) -> None:
@@ -32,8 +67,8 @@ def write_atomically(path: Path, data: bytes, mode: int = 0o644, *, fsync: bool 
             file.write(data)
             file.flush()
             if fsync:
-                os.fsync(file.fileno())
-        os.chmod(name, mode)
+                sync_file(file.fileno())
+        _set_permissions(name, mode)
         os.replace(name, path)
     except BaseException:
         Path(name).unlink(missing_ok=True)
@@ -42,15 +77,49 @@ def write_atomically(path: Path, data: bytes, mode: int = 0o644, *, fsync: bool 
         fsync_directory(path.parent)
 
 
+def _set_permissions(name: str, mode: int) -> None:
+    """Give the file `name` the permissions `mode`, unless its file system has none, like FAT and some CIFS mounts."""
+    try:
+        os.chmod(name, mode)
+    except OSError as error:
+        if error.errno != errno.EPERM and error.errno not in _UNSUPPORTED:
+            raise
+
+
 def fsync_directory(directory: Path) -> None:
-    """Make renames in `directory` durable, on systems that support it."""
+    """Make renames in `directory` durable.
+
+    Does nothing where directories cannot be synced: on Windows, and on some network and shared file systems.
+
+    Raises: OSError if the disk fails.
+    """
     if os.name != "posix":
         return
-    handle = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        os.fsync(handle)
-    finally:
-        os.close(handle)
+        handle = open_descriptor(directory, os.O_RDONLY | os.O_DIRECTORY)
+        try:
+            sync_file(handle)
+        finally:
+            os.close(handle)
+    except OSError as error:
+        if error.errno not in (errno.EBADF, errno.EISDIR) and error.errno not in _UNSUPPORTED:
+            raise
+
+
+def truncate_with_backup(path: Path, size: int) -> Path:
+    """Truncate `path` to `size` bytes. Return the path of a new file that holds the removed bytes.
+
+    Raises: OSError if that file cannot be written. `path` is then unchanged.
+    """
+    backup = path.with_name(f"{path.name}.from-{size}")
+    with path.open("rb") as file, backup.open("wb") as rest:
+        file.seek(size)
+        shutil.copyfileobj(file, rest)
+        rest.flush()
+        sync_file(rest.fileno())
+    fsync_directory(path.parent)
+    os.truncate(path, size)
+    return backup
 
 
 def lock_file_path(directory: Path, name: str) -> Path:

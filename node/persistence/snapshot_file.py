@@ -9,13 +9,14 @@ from __future__ import annotations
 
 import os
 import re
+import sys
 import threading
 from contextlib import suppress
 from itertools import count
 from pathlib import Path
 from queue import SimpleQueue
 
-from hashslot.node.persistence.files import fsync_directory
+from hashslot.node.persistence.files import fsync_directory, sync_file
 
 _TEMPORARY_NAME = re.compile(r"temp-(\d+)(?:-\d+)?\.rdb")
 _FSYNC_EVERY_BYTES = 8 << 20
@@ -54,7 +55,7 @@ class SnapshotFile:
             rest = rest[self._file.write(rest) or 0 :]
         self._unsynced += len(data)
         if self._unsynced >= _FSYNC_EVERY_BYTES:
-            os.fsync(self._file.fileno())
+            sync_file(self._file.fileno())
             self._unsynced = 0
 
     def commit(self) -> None:
@@ -62,7 +63,7 @@ class SnapshotFile:
 
         The rename is skipped if `abort` was called.
         """
-        os.fsync(self._file.fileno())
+        sync_file(self._file.fileno())
         with self._lock:
             if self._aborted:
                 return
@@ -145,13 +146,17 @@ def remove_stale_temp_files(directory: Path) -> None:
     with suppress(OSError):  # The directory may not be readable.
         for name in os.listdir(directory):
             match = _TEMPORARY_NAME.fullmatch(name)
-            if match is not None and not _is_other_process_alive(int(match.group(1))):
-                (directory / name).unlink(missing_ok=True)
+            if match is not None and not _may_be_in_use(int(match.group(1))):
+                with suppress(OSError):
+                    (directory / name).unlink()
 
 
-def _is_other_process_alive(pid: int) -> bool:
-    """Return whether `pid` belongs to a running process other than this one."""
-    if pid == os.getpid():
+def _may_be_in_use(pid: int) -> bool:
+    """Return whether the temporary file of the process `pid` must be spared, because that is another running process.
+
+    On Windows, signal 0 is Ctrl-C and not a probe. None is needed there, because an open file cannot be deleted.
+    """
+    if pid == os.getpid() or sys.platform == "win32":
         return False
     try:
         os.kill(pid, 0)
