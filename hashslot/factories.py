@@ -114,7 +114,7 @@ def _parse_option(name: str, value: Any) -> Any:
     Raises: ValueError if the text is invalid.
     """
     if name == "settings" and isinstance(value, list):
-        return dict(_parse_setting(line) for line in value)
+        return _parse_settings(value)
     text = value.strip() if isinstance(value, str) else ""
     if not text:
         return value
@@ -134,6 +134,22 @@ def _parse_option(name: str, value: Any) -> Any:
     return value
 
 
+def _parse_settings(lines: list[str]) -> dict[str, str]:
+    """Parse one setting from each of `lines`. A later value replaces an earlier one, except for a repeatable directive.
+
+    Raises: ValueError if a value is missing.
+    """
+    if not lines:
+        return {}
+    from hashslot.testing.options import REPEATABLE_DIRECTIVES  # Imported late, because it delays pytest's start.
+
+    settings: dict[str, str] = {}
+    for name, value in map(_parse_setting, lines):
+        is_repeated = name in settings and name.replace("_", "-") in REPEATABLE_DIRECTIVES
+        settings[name] = f"{settings[name]}\n{value}" if is_repeated else value
+    return settings
+
+
 def _parse_setting(line: str) -> tuple[str, str]:
     """Parse `name value` (redis.conf style) or `name = value` (ini style). Hyphens in the name become underscores.
 
@@ -143,7 +159,8 @@ def _parse_setting(line: str) -> tuple[str, str]:
     if not rest:
         raise ValueError(f"{line!r} has no value. Use redis.conf syntax, such as 'maxclients 100'.")
     value = rest[0]
-    if len(value) > 1 and value[0] == value[-1] and value[0] in "\"'":
+    has_several_values = re.search(r"[\"']\s+[\"']", value[1:-1]) and name.lower().replace("_", "-") == "rename-command"
+    if len(value) > 1 and value[0] == value[-1] and value[0] in "\"'" and not has_several_values:
         value = value[1:-1]
     return name.lower().replace("-", "_"), value
 

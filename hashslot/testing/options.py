@@ -14,6 +14,9 @@ REHEARSE_SETTINGS = {
 }
 """The default settings of test servers. They stop a busy machine from triggering failovers or replica migration."""
 
+REPEATABLE_DIRECTIVES = frozenset(("include", "loadmodule", "rename-command", "user"))
+"""Directives that may be given several times. Their values are stored one per line."""
+
 _HINTS = {
     "version": "There is no version emulation: INFO always reports redis_version:7.4.0.",
     "ssl": "Did you mean 'tls'?",
@@ -23,16 +26,31 @@ _HINTS = {
 
 
 def format_settings(given: Mapping[str, object]) -> dict[str, str]:
-    """Convert keyword-style settings to redis.conf form: underscores become hyphens, booleans become yes or no."""
-    yes_no = {True: "yes", False: "no"}
-    return {
-        name.replace("_", "-"): yes_no[value] if isinstance(value, bool) else str(value) for name, value in given.items()
-    }
+    """Convert keyword-style settings to redis.conf form: underscores become hyphens, booleans become yes or no.
+
+    A repeatable directive, such as `rename-command`, may have a list of values.
+    """
+    dashed = {name.replace("_", "-"): value for name, value in given.items()}
+    return {name: _format_value(name, value) for name, value in dashed.items()}
+
+
+def _format_value(name: str, value: object) -> str:
+    """Return the `value` of the setting or directive `name` as text."""
+    if isinstance(value, bool):
+        return "yes" if value else "no"
+    if name in REPEATABLE_DIRECTIVES and isinstance(value, list | tuple):
+        return "\n".join(map(str, value))
+    return str(value)
 
 
 def format_arguments(settings: Mapping[str, str]) -> list[str]:
     """Convert `{name: value}` to the command-line arguments `["--name", "value", ...]`."""
-    return [argument for name, value in settings.items() for argument in (f"--{name}", value)]
+    return [
+        argument
+        for name, text in settings.items()
+        for value in (text.splitlines() if name in REPEATABLE_DIRECTIVES else [text])
+        for argument in (f"--{name}", value)
+    ]
 
 
 def check_setting_names(names: Iterable[str], function: Callable[..., object]) -> None:

@@ -1,6 +1,6 @@
 """Read and write the ACL file (`aclfile`). Performs I/O: files.
 
-The file holds one user per line and nothing else, because ACL SAVE rewrites it completely.
+The file holds one user per line. Lines that start with `#` are comments, which ACL SAVE does not preserve.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ def load_users(path: str, catalog: CommandCatalog, *, all_channels: bool) -> dic
     errors: list[str] = []
     for number, line in enumerate(text.split(b"\n"), 1):
         tokens = line.strip(b" \t\r\n").split(b" ")
-        if tokens != [b""]:
+        if tokens != [b""] and not tokens[0].startswith(b"#"):
             errors += _parse_user_line(tokens, f"{path}:{number}", users, catalog, all_channels=all_channels)
     if errors:
         raise AclFileError("".join(errors))

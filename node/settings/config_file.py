@@ -38,8 +38,8 @@ def split_config_line(line: str) -> list[str] | None:
     return None if tokens is None else [to_text(token) for token in tokens]
 
 
-def _split_user_arguments(args: list[str]) -> list[str]:
-    """Return the arguments `args` of a `user` line as [name, rule, ...].
+def _split_single_argument(args: list[str]) -> list[str]:
+    """Return the arguments `args` of a `user` or `rename-command` line.
 
     If they were given as one string, as in `--user 'ann on nopass'`, that string is split.
     """
@@ -143,7 +143,7 @@ class ConfigLoader:
             if tokens[0].lower() != "user":
                 reason = check_line_supported(self.config, tokens)
             else:
-                name, *rules = _split_user_arguments(tokens[1:])
+                name, *rules = _split_single_argument(tokens[1:])
                 reason = self.validate_user and self.validate_user(self.config, name, rules)
             if reason is not None:
                 raise self._build_line_error(number, line, reason)
@@ -212,10 +212,10 @@ class ConfigLoader:
         """
         if name == "include" and len(args) == 1:
             self._load_include(args[0])
-        elif name == "rename-command" and len(args) == 2:
-            self._load_rename_command(args[0].lower(), args[1].lower())
+        elif name == "rename-command" and len(names := _split_single_argument(args)) == 2:
+            self._load_rename_command(names[0].lower(), names[1].lower())
         elif name == "user" and args:
-            args = _split_user_arguments(args)
+            args = _split_single_argument(args)
             if any(known[0] == args[0] for known in self.config.user_lines):
                 reason = "Duplicate user found. A user can only be defined once in config files"
                 raise SettingError(f"Error in user declaration '{args[0]}': {reason}")
