@@ -173,6 +173,7 @@ class DebugSessions:
         if not pid:
             try:
                 _isolate_child(client.fd)
+                self._node.rdb_saver.can_save = False  # A FLUSHALL in the script must not empty the real snapshot.
                 client_socket = BlockingClientSocket(client.fd, tls, parent_pid)
                 client_socket.send(client.encode(session(client_socket)))
             except Exception:

@@ -45,13 +45,9 @@ _RETRY_MS = 5000
 
 
 class _BackgroundSave(Struct, eq=False):
-    """One background save.
-
-    `requested` is False if FLUSHALL started it. `snapshot` and `file` are None until its first slice.
-    """
+    """One background save. `snapshot` and `file` are None until its first slice."""
 
     started_ms: int
-    requested: bool = True
     dirty: int = 0
     snapshot: IncrementalSnapshot | None = None
     file: SnapshotFile | None = None
@@ -94,14 +90,6 @@ class RdbSaver:
         return self._save is not None
 
     @property
-    def has_requested_save(self) -> bool:
-        """Whether a background save is running that was started by BGSAVE or by a rule of the `save` setting.
-
-        The automatic save after FLUSHALL does not count, because another save may replace it.
-        """
-        return self._save is not None and self._save.requested
-
-    @property
     def has_save_points(self) -> bool:
         """Whether save points and a file name are configured, so that the node saves by itself."""
         return bool(self._node.config.save) and bool(self._node.config.dbfilename)
@@ -120,14 +108,17 @@ class RdbSaver:
 
     # Saving -------------------------------------------------------------------------------------------------------
 
-    def save_blocking(self) -> None:
-        """Save the dataset, blocking until done (SAVE). Raises OSError on failure, leaving the old file intact."""
+    def save_blocking(self, *, resumable: bool = True) -> None:
+        """Save the dataset, blocking until done (SAVE). Unless `resumable`, the file gets no replication ID.
+
+        Raises: OSError on failure, leaving the old file intact.
+        """
         self.abort_background_save()
         node = self._node
         started_ms = node.now_ms
         self.saves += 1
         try:
-            write_rdb_blocking(self.path, self._create_snapshot)
+            write_rdb_blocking(self.path, lambda: self._create_snapshot(resumable=resumable))
         except BaseException:
             self._record_result(False, started_ms)
             raise
@@ -135,27 +126,14 @@ class RdbSaver:
         log.log(NOTICE, "DB saved on disk")
         self._record_result(True, started_ms)
 
-    def start_background_save(self, *, requested: bool = True) -> None:
-        """Start a background save in the next event-loop iteration, aborting any that is running.
-
-        `requested=False` marks the automatic save after FLUSHALL, which a later SAVE or BGSAVE may replace.
-        """
+    def start_background_save(self) -> None:
+        """Start a background save in the next event-loop iteration, aborting any that is running."""
         self.abort_background_save()
-        save = self._save = _BackgroundSave(self._node.now_ms, requested)
+        save = self._save = _BackgroundSave(self._node.now_ms)
         self.saves += 1
         self._last_attempt_ms = self._node.now_ms
         log.log(NOTICE, "Background saving started")
         self._node.io.call_later(0, lambda: self._run_slice(save))
-
-    def cancel_requested_save(self) -> bool:
-        """Abort the running background save (BGSAVE CANCEL), and return whether one was aborted.
-
-        The automatic save after FLUSHALL is left running.
-        """
-        was_requested = self.has_requested_save
-        if was_requested:
-            self.abort_background_save()
-        return was_requested
 
     def abort_background_save(self) -> None:
         """Abort the running background save, if any. The existing RDB file is kept."""
@@ -215,15 +193,15 @@ class RdbSaver:
             return 0
         return None if save.file.is_committed() else _DISK_POLL_MS
 
-    def _create_snapshot(self) -> IncrementalSnapshot:
+    def _create_snapshot(self, *, resumable: bool = True) -> IncrementalSnapshot:
         """Start and return an incremental snapshot of the whole dataset for the RDB file.
 
-        Its header records the current replication ID and offset and, on a cluster node, the shard's name.
+        Its header records the replication offset, the replication ID if `resumable`, and a cluster node's shard.
         """
         node = self._node
         replication = node.replication
         replication.flush()
-        position = replication.position()
+        position = replication.position() if resumable else None
         aux = build_aux_fields(replication.server_version, node.now_ms // 1000, node.memory.used, False, position)
         if position is None and replication.offset and replication.offset_is_meaningful:
             aux.append((b"repl-offset", replication.offset))  # No history, but the offset continues from here.
@@ -265,10 +243,23 @@ class RdbSaver:
                 self.start_background_save()
                 return
 
-    def on_flushall(self) -> None:
-        """Save the empty dataset after FLUSHALL, as Redis does, so that a restart does not bring the old data back."""
-        if self.can_save and (self.has_save_points or self._save is not None):
-            self.start_background_save(requested=False)
+    def on_flushall(self) -> bool:
+        """Abort a background save and, if there are save points, save the empty dataset. Return whether it was saved.
+
+        This blocks, as in Redis, so that no restart after the reply can bring the old data back. The file is not resumable:
+        FLUSHALL is not in the stream yet, so a replica at the file's offset would still have that data.
+        """
+        if not self.can_save:
+            return False
+        self.abort_background_save()
+        if not self.has_save_points:
+            return False
+        try:
+            self.save_blocking(resumable=False)
+        except OSError as error:
+            log.warning("Error saving DB on disk after FLUSHALL: %s", error)
+            return False
+        return True
 
     def _on_setting_changed(self, value: object) -> str | None:
         """Recompute whether a failed save makes the node refuse writes. Always returns None, which accepts the new `value`.

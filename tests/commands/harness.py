@@ -157,6 +157,7 @@ class Harness:
         cluster: ClusterMachine | None = None,
     ) -> None:
         config = Config()
+        config.load("save", [""])  # Or FLUSHALL would write to the working directory.
         if clustered and cluster is None:
             cluster = make_single_node_cluster(seed)
         if cluster is not None:

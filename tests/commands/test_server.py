@@ -225,13 +225,12 @@ def test_memory_usage_of_a_stream_with_deliveries() -> None:
     assert isinstance(before, int) and isinstance(after, int) and before < after < before + 2000
 
 
-def test_save_succeeds_during_the_save_that_follows_a_flush(tmp_path: Path) -> None:
+def test_save_and_bgsave_succeed_right_after_a_flush(tmp_path: Path) -> None:
     redis = Harness(settings={"dir": str(tmp_path)})
+    redis.run("CONFIG", "SET", "save", "3600 1")
     redis.run("SET", "k", 1)
     redis.run("FLUSHALL")
-    assert redis.node.rdb_saver.in_progress
     assert redis.run("SAVE") == "OK"
-    assert not redis.node.rdb_saver.in_progress
     redis.run("FLUSHALL")
     assert redis.run("BGSAVE") == "Background saving started"
     assert redis.error("SAVE") == redis.error("BGSAVE") == "ERR Background save already in progress"

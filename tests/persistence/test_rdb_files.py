@@ -149,7 +149,7 @@ def test_a_save_can_be_cancelled(tmp_path: Path) -> None:
 
 
 def test_save_right_after_flushall(tmp_path: Path) -> None:
-    """SAVE replaces the background save that FLUSHALL started, which must not overwrite the file later."""
+    """The save of FLUSHALL must not overwrite the file later."""
     world = World()
     server = saving_node(world, tmp_path, "3600", "1")
     for number in range(3):
@@ -167,9 +167,23 @@ def test_flushall_does_not_leave_the_old_data_in_the_file(tmp_path: Path) -> Non
     server = saving_node(world, tmp_path, "3600", "1")
     server.run("SET", "k", 1)
     assert server.run("SAVE") == "OK"
+    server.run("BGSAVE")
     server.run("FLUSHALL")
-    wait_for_save(world, server)
-    assert records(tmp_path / "dump.rdb")[1] == {}
+    assert records(tmp_path / "dump.rdb")[1] == {}, "the file is empty before the reply is sent"
+    assert info(server)["rdb_changes_since_last_save"] == info(server)["rdb_bgsave_in_progress"] == "0"
+
+
+def test_replica_that_missed_flushall_is_emptied_by_its_restarted_primary(tmp_path: Path) -> None:
+    world = World()
+    primary, replica = saving_node(world, tmp_path, "3600", "1"), world.node(7001)
+    follow(replica, 7000)
+    world.settle()
+    primary.run("SET", "k", 1)
+    world.settle()
+    primary.run("FLUSHALL")
+    world.restart(primary, tmp_path / "dump.rdb", lambda restarted: None)
+    world.settle()
+    assert replica.content() == {}
 
 
 @pytest.mark.parametrize("who", ["primary", "replica"])

@@ -65,8 +65,8 @@ def dbsize(ctx: Context, args: Args) -> Reply:
 def flushall(ctx: Context, args: Args) -> Reply:
     _check_flush_options(args)
     removed = ctx.node.flush_databases(ctx.node.databases)
-    ctx.node.rdb_saver.on_flushall()
-    return _finish_flush(ctx, args, removed)
+    is_saved = ctx.node.rdb_saver.on_flushall()
+    return _finish_flush(ctx, args, 0 if is_saved else removed)
 
 
 @group.command(

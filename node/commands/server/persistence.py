@@ -30,7 +30,7 @@ _IN_PROGRESS = "ERR Background save already in progress"
 def save(ctx: Context, args: Args) -> Reply:
     """Handle SAVE: write all data to the RDB file, blocking all clients meanwhile."""
     saving = ctx.node.rdb_saver
-    if saving.has_requested_save:
+    if saving.in_progress:
         raise CommandError(_IN_PROGRESS)
     try:
         saving.save_blocking()
@@ -58,10 +58,11 @@ def bgsave(ctx: Context, args: Args) -> Reply:
         raise CommandError(SYNTAX)
     saving = ctx.node.rdb_saver
     if option == b"cancel":
-        if not saving.cancel_requested_save():
+        if not saving.in_progress:
             raise CommandError("ERR Background saving is currently not in progress or scheduled")
+        saving.abort_background_save()
         return "Background saving cancelled"
-    if saving.has_requested_save:
+    if saving.in_progress:
         raise CommandError(_IN_PROGRESS)
     saving.start_background_save()
     return "Background saving started"
