@@ -5,6 +5,9 @@ file get the same bytes. Two kinds of annotation are added, which Redis and Valk
 
     #AT:<replication id>:<offset>:<shard>    replication position of the next command; a restarted node resumes there
     #TS:<unix time>                          written if aof-timestamp-enabled is set
+
+The one exception is a transaction in which a script has used `redis.set_repl`. The file then gets its own version of it,
+with an `#AT` line before the EXEC, so that the commands and the position are either both loaded or both truncated.
 """
 
 from __future__ import annotations
@@ -22,15 +25,18 @@ from hashslot.node.engine import resp
 from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.reply_tracker import UNLIMITED, ReplyPolicy
+from hashslot.node.persistence.rdb_loader import LoadError
 from hashslot.node.persistence.storage import FSYNCED_AOF, get_written_aof_storage
 from hashslot.node.runtime.logs import NOTICE
 
 if TYPE_CHECKING:
     from hashslot.node.aof.interfaces import Node
+    from hashslot.node.replication.compatibility import CommandGroup
 
 log = logging.getLogger("hashslot")
 
 _TIMESTAMP_PREFIX = b"#TS:"
+_MULTI, _EXEC = resp.encode_request([b"MULTI"]), resp.encode_request([b"EXEC"])
 _RETRY_MS = 5000
 """Delay before a failed rewrite is retried. It doubles after each failure, unless the AOF is unusable without a new base."""
 _RETRY_MAX_MS = 3_600_000
@@ -39,6 +45,11 @@ _QUEUED_MAX = 64 << 20
 
 Beyond this (a replica cannot refuse writes), the queue is dropped and a new base is needed.
 """
+
+
+def _encode_select(database: int) -> bytes:
+    """Return the command SELECT `database` in RESP."""
+    return resp.encode_request([b"SELECT", b"%d" % database])
 
 
 class AppendOnlyFile:
@@ -92,16 +103,37 @@ class AppendOnlyFile:
         An `#AT` (replication position) or `#TS` (timestamp) comment line goes first when one is needed. If over 64 MB
         are queued for a failing disk, they are dropped, and appending stays off until a rewrite starts a new AOF.
         """
-        if not self._is_recording:
+        if self._can_record():
+            replication = self._node.replication
+            start_offset = replication.offset - len(data)
+            if self._next_position != (replication.id, start_offset):
+                self.writer.append(self._position_annotation(start_offset), replication.offset)
+            self._append(data)
+
+    def record_instead(self, group: CommandGroup) -> None:
+        """Append the commands of `group` to the AOF as a transaction, in place of the stream's unrecorded bytes."""
+        if not self._can_record():
             return
-        if self.writer.error and self.writer.queued > _QUEUED_MAX:
+        replication, parts, selected = self._node.replication, [_MULTI], -1
+        for database, args in group:
+            if database != selected:
+                selected = database
+                parts.append(_encode_select(database))
+            parts.append(resp.encode_request(args))
+        parts += _encode_select(replication.stream_database), self._position_annotation(replication.offset - len(_EXEC))
+        self._append(b"".join([*parts, _EXEC]))
+
+    def _can_record(self) -> bool:
+        """Return whether appending is on, after turning it off if too much is queued for a failing disk."""
+        if self._is_recording and self.writer.error and self.writer.queued > _QUEUED_MAX:
             self._is_recording = False
             self.writer.discard_and_require_base()
-            return
+        return self._is_recording
+
+    def _append(self, data: bytes) -> None:
+        """Write `data`, which brings the file up to the current replication offset, after a timestamp if one is due."""
         replication, tail = self._node.replication, self.writer
         offset = replication.offset
-        if self._next_position != (replication.id, offset - len(data)):
-            tail.append(self._position_annotation(offset - len(data)), offset)
         if self._node.config.aof_timestamp_enabled and self._node.now_ms // 1000 != self._last_timestamp_s:
             self._last_timestamp_s = self._node.now_ms // 1000
             tail.append(b"%b%d\r\n" % (_TIMESTAMP_PREFIX, self._last_timestamp_s), offset)
@@ -246,8 +278,7 @@ class AppendOnlyFile:
         replication = self._node.replication
         offset = replication.offset
         self._next_position = replication.id, offset
-        select = resp.encode_request([b"SELECT", b"%d" % replication.stream_database])
-        self.writer.append(select + self._position_annotation(offset), offset)
+        self.writer.append(_encode_select(replication.stream_database) + self._position_annotation(offset), offset)
         self.writer.flush()
 
     def _on_appendonly_changed(self, enable: bool) -> str | None:
@@ -298,6 +329,20 @@ class AppendOnlyFile:
             write_base_blocking(self._node, self.directory)
             self.writer.gates_replies = self.lacks_synced_data = False
             self._report_progress()
+
+    def flush_for_reading(self) -> None:
+        """Bring the files and `directory.manifest` up to date, blocking until done, so that the AOF can be loaded again.
+
+        Raises: LoadError if the files lack part of the dataset; OSError if the disk fails.
+        """
+        if not self.is_enabled:
+            self.directory.ensure_manifest_read()
+            return
+        if not self._is_complete or self.writer.needs_new_base:
+            raise LoadError("The append-only file is incomplete until its rewrite has finished")
+        self._node.replication.flush()
+        self.writer.flush_blocking()
+        self._on_writer_changed()
 
     # Settings and writer status ---------------------------------------------------------------------------------------
 

@@ -5,14 +5,15 @@ where possible, and without expiring keys. Loading runs in time slices of a few 
 meanwhile.
 
 The last file may be incomplete if the process or the machine stopped during a write. It is then truncated after the
-last complete request or transaction (`aof-load-truncated`). Any other damage aborts startup and leaves the files
-unchanged.
+last complete request or transaction (`aof-load-truncated`). Malformed bytes near its end are cut off in the same way if
+`aof-load-corrupt-tail-max-size` allows it. Any other damage aborts startup and leaves the files unchanged.
 """
 
 from __future__ import annotations
 
 import logging
 import os
+import re
 import time
 from collections.abc import Callable
 from functools import partial
@@ -32,6 +33,7 @@ from hashslot.node.aof.manifest import ManifestError
 from hashslot.node.engine.client import Client, SlowPathFlags
 from hashslot.node.engine.errors import CommandError, ProtocolError
 from hashslot.node.persistence.errors import RdbError
+from hashslot.node.persistence.files import truncate_with_backup
 from hashslot.node.persistence.rdb import RdbReader, make_native_key_loader
 from hashslot.node.persistence.rdb_loader import (
     CHUNK_BYTES,
@@ -42,6 +44,7 @@ from hashslot.node.persistence.rdb_loader import (
     loading_info_fields,
 )
 from hashslot.node.persistence.records import AuxField, FunctionRecord, KeyRecord
+from hashslot.node.replication.renames import restore_propagated_name
 from hashslot.node.replication.stream_parser import StreamParser
 from hashslot.node.runtime.logs import NOTICE
 
@@ -54,6 +57,16 @@ _READ_BYTES = 256 * 1024
 _NATIVE_BATCH_BYTES = 32 * 1024
 """Bytes that the native engine applies in one call. It may exceed this by one request."""
 _RDB_MAGIC = (b"REDIS", b"VALKE")
+_CONVERTED_START = re.compile(rb"\*\d+\r\r\n")
+_MESSAGES = (b"publish", b"spublish")
+
+
+class _MalformedAofError(CorruptAofError):
+    """The file has bytes that are not a request."""
+
+
+class _UnknownCommandError(CorruptAofError):
+    """The file has a well-formed request for a command that this node does not know."""
 
 
 class AofLoader:
@@ -80,6 +93,12 @@ class AofLoader:
         self._position: ReplicationPosition | None = None
         self._bytes_since_position = 0
         """Bytes of the replication stream applied since the last `#AT` annotation."""
+        self._valid_position: tuple[ReplicationPosition | None, int] = None, 0
+        """Those two values at `_valid_offset`."""
+        self._is_foreign = True
+        """Whether the current file has had no `#AT` annotation so far, which means that Redis or Valkey has written it."""
+        self._is_replay = False
+        """Whether the node is already running, so that its replication state and its subscribers must be left alone."""
         self._failed_commands = 0
         self.started_ms = node.now_ms
         self._progress_logger = LoadProgressLogger(node)
@@ -128,6 +147,25 @@ class AofLoader:
         """Return the fields of INFO persistence that exist only while loading."""
         return loading_info_fields(self.started_ms, now_ms, self.size, self.bytes_read, self._used_memory)
 
+    # Loading into a running node --------------------------------------------------------------------------------------
+
+    def replay_blocking(self, paths: list[Path]) -> None:
+        """Load the AOF files at `paths`, blocking until done. Use this instead of `prepare` and `start`.
+
+        Raises: LoadError if they cannot be read to their end.
+        """
+        node, self._paths, self._is_replay = self._node, paths, True
+        client = self._client = node.new_client()
+        client.mark_as_primary()
+        try:
+            while self._load_next():
+                pass
+        except (CorruptAofError, LoadError, RdbError, OSError) as error:
+            raise self._make_load_error(error) from None
+        finally:
+            self._release_resources()
+            node.update_next_field_expiry()
+
     # Replication position ---------------------------------------------------------------------------------------------
 
     def _estimate_offset(self) -> None:
@@ -149,13 +187,14 @@ class AofLoader:
 
     def _restore_replication_state(self) -> None:
         """Resume replication at the position where the AOF ends, so that a partial resync is possible."""
-        node, position, client = self._node, self._position, self._client
+        node, client = self._node, self._client
+        position, bytes_since_position = self._valid_position
         assert client is not None
         node.replication.offset_is_meaningful = position is not None or not any(map(len, node.databases))
         if position is None:
             node.replication.offset = 0
             return
-        offset = position.offset + self._bytes_since_position
+        offset = position.offset + bytes_since_position
         is_replica = node.replication.is_replica or (node.cluster is not None and node.cluster.myself.is_replica)
         written_ms = int(self._paths[-1].stat().st_mtime * 1000)
         age_ms = max(0, node.now_ms - written_ms)
@@ -176,7 +215,7 @@ class AofLoader:
                 if not self._load_next():
                     self._complete_load()
                     return
-        except (CorruptAofError, RdbError, ProtocolError, OSError) as error:
+        except (CorruptAofError, LoadError, RdbError, OSError) as error:
             self._clean_up_and_report(self._make_load_error(error))
             return
         self._progress_logger.log_progress(self.bytes_read, self.size)
@@ -196,14 +235,15 @@ class AofLoader:
         try:
             if self._apply_requests():
                 return True
-        except ProtocolError:
-            if not self._is_rest_zeros():
-                raise
-            self._finish_file()
-            return bool(self._paths)
-        if self._parser.missing_bytes <= self.unread_bytes and (chunk := self._read_chunk(_READ_BYTES)):
-            self._parser.feed(chunk)
-            return True
+            if self._parser.missing_bytes <= self.unread_bytes and (chunk := self._read_chunk(_READ_BYTES)):
+                self._parser.feed(chunk)
+                return True
+            self._truncate_incomplete_tail()
+        except (ProtocolError, _MalformedAofError) as error:
+            if self._is_rest_zeros():
+                self._truncate_incomplete_tail()
+            else:
+                self._truncate_corrupt_tail(str(error))
         self._finish_file()
         return bool(self._paths)
 
@@ -212,6 +252,7 @@ class AofLoader:
         self._file = self._paths[0].open("rb")
         self._parser = StreamParser()
         self._file_offset = self._valid_offset = 0
+        self._is_foreign = True
         if self._file.read(5) in _RDB_MAGIC:
             self._rdb = RdbReader(relaxed=self._node.config.rdb_version_check == "relaxed")
             self._rdb.bulk_loader = make_native_key_loader(self._node.databases)
@@ -273,7 +314,7 @@ class AofLoader:
         """
         client, parser, native_apply = self._client, self._parser, self._node.replication.native_apply
         assert client is not None
-        if native_apply is not None and client.transaction is None:
+        if native_apply is not None and client.transaction is None and not self._is_replay:
             raw = parser.consume_with(partial(native_apply, client))
             self._count_applied_bytes(len(raw))
             if len(raw) >= _NATIVE_BATCH_BYTES:
@@ -283,13 +324,12 @@ class AofLoader:
         args, raw = found
         if raw[:1] == b"#":
             self._file_offset += len(raw)
-            if client.transaction is None:
-                self._valid_offset = self._file_offset
             if (position := parse_position(raw)) is not None:
-                self._position, self._bytes_since_position = position, 0
+                self._position, self._bytes_since_position, self._is_foreign = position, 0, False
+            self._count_applied_bytes(0)
             return True
         if raw[:1] != b"*" or not args:
-            raise CorruptAofError("expected the start of a request")
+            raise _MalformedAofError("expected the start of a request")
         self._execute(client, args)
         self._count_applied_bytes(len(raw))
         return True
@@ -304,6 +344,7 @@ class AofLoader:
         self._bytes_since_position += size
         if self._client is not None and self._client.transaction is None:
             self._valid_offset = self._file_offset
+            self._valid_position = self._position, self._bytes_since_position
 
     def _execute(self, client: Client, args: list[bytes]) -> None:
         """Execute the command `args`, read from the AOF, as `client`. A command that fails does not stop the loading.
@@ -314,8 +355,12 @@ class AofLoader:
         """
         node = self._node
         name = args[0].decode("utf-8", "backslashreplace")
-        if node.commands.find_by_full_name(args[0]) is None:
-            raise CorruptAofError(f"the command {name[:64]!r} is unknown")
+        if node.commands.has_renames:
+            args = restore_propagated_name(node.commands, args, is_foreign=self._is_foreign)
+        if node.commands.find(args[0]) is None:
+            raise _UnknownCommandError(f"the command {name[:64]!r} is unknown")
+        if self._is_replay and args[0].lower() in _MESSAGES:
+            return
         try:
             node.executor.execute(client, args)
         except CommandError as error:
@@ -330,18 +375,14 @@ class AofLoader:
     # End of a file ----------------------------------------------------------------------------------------------------
 
     def _finish_file(self) -> None:
-        """Close the AOF file that has just been loaded, first truncating it if it ends in an incomplete command.
+        """Close the AOF file that has just been loaded.
 
         After the last file, also sets the node's replication ID and offset to those at the end of the AOF.
         """
-        assert self._file is not None and self._client is not None
-        path = self._paths[0]
-        size = os.fstat(self._file.fileno()).st_size
-        if self._valid_offset < size:
-            self._truncate_incomplete_tail(path, size)
+        assert self._file is not None
         self._file.close()
         self._file = None
-        if len(self._paths) == 1:
+        if len(self._paths) == 1 and not self._is_replay:
             self._restore_replication_state()
         del self._paths[0]
 
@@ -351,20 +392,30 @@ class AofLoader:
         self._file.seek(self._file_offset)
         return has_only_zeros_left(self._file)
 
-    def _truncate_incomplete_tail(self, path: Path, size: int) -> None:
-        """Truncate `path`, which is `size` bytes long, after its last complete request or transaction.
+    @property
+    def _is_last_file(self) -> bool:
+        """Whether no data follows the current file."""
+        return not any(other.stat().st_size for other in self._paths[1:])
+
+    def _truncate_incomplete_tail(self) -> None:
+        """Truncate the current file after its last complete request or transaction, if anything follows that.
 
         Raises: CorruptAofError if more data follows the incomplete request, or `aof-load-truncated` is no.
         """
         assert self._file is not None and self._client is not None
+        path, size, commands = self._paths[0], os.fstat(self._file.fileno()).st_size, self._node.commands
+        if self._valid_offset >= size:
+            return
         self._file_offset = self._valid_offset
-        if any(other.stat().st_size for other in self._paths[1:]):
+        if not self._is_last_file:
             raise CorruptAofError("the file ends in the middle of a request, but is not the last file")
         self._file.seek(self._valid_offset)
         if not has_only_zeros_left(self._file):
             self._file.seek(self._valid_offset)
-            if self._client.transaction is None and has_later_requests(self._file, self._node.commands.find_by_full_name):
-                raise CorruptAofError("this request is corrupt, and more requests follow it")
+            if self._client.transaction is None and has_later_requests(
+                self._file, lambda name: commands.find(name) or commands.find_by_full_name(name)
+            ):
+                raise _MalformedAofError("this request is corrupt, and more requests follow it")
             if not self._node.config.aof_load_truncated:
                 raise CorruptAofError("the file ends in the middle of a request (aof-load-truncated is no)")
         self._node.watches.end(self._client)
@@ -374,17 +425,48 @@ class AofLoader:
             size - self._valid_offset, self._valid_offset,
         )  # fmt: skip
 
+    def _truncate_corrupt_tail(self, reason: str) -> None:
+        """Move the rest of the current file, which is malformed because of `reason`, to a backup file.
+
+        Raises: CorruptAofError unless this is the last file, and the rest is below `aof-load-corrupt-tail-max-size`.
+        """
+        assert self._file is not None and self._client is not None
+        path, tail_bytes = self._paths[0], os.fstat(self._file.fileno()).st_size - self._valid_offset
+        size_limit = self._node.config.aof_load_corrupt_tail_max_size
+        self._file.seek(0)
+        if _CONVERTED_START.match(self._file.read(32)):
+            raise LoadError(
+                f"The append-only file {path} cannot be loaded: it was written or copied in text mode, which has put a CR "
+                "before each LF. It was not changed; make a copy, and replace every CR LF in it with LF"
+            )
+        if not size_limit or not self._is_last_file:
+            raise CorruptAofError(reason)
+        if tail_bytes >= size_limit:
+            raise CorruptAofError(f"{reason} (its last {tail_bytes} bytes are not below aof-load-corrupt-tail-max-size)")
+        self._node.watches.end(self._client)
+        backup = truncate_with_backup(path, self._valid_offset)
+        log.warning(
+            "%s is corrupt at offset %d: %s. Moved its last %d bytes to %s (aof-load-corrupt-tail-max-size)", path,
+            self._file_offset, reason, tail_bytes, backup,
+        )  # fmt: skip
+
     def _make_load_error(self, error: Exception) -> LoadError:
         """Convert `error` into a LoadError that names the file, the offset and the remedy."""
         path = self._paths[0]
+        if isinstance(error, LoadError):
+            return error
         if isinstance(error, OSError):
             return LoadError(f"The append-only file {path} cannot be read: {error.strerror}")
         offset = error.offset if isinstance(error, RdbError) and error.offset is not None else self._file_offset
         reason = error.reason if isinstance(error, RdbError) else str(error)
-        return LoadError(
-            f"The append-only file {path} cannot be loaded, at offset {offset}: {reason}. It was not changed; "
-            "to keep the data before that offset, make a copy and run "
+        remedy = (
+            "if the server that wrote it had rename-command lines, add the same lines here"
+            if isinstance(error, _UnknownCommandError)
+            else "to keep the data before that offset, make a copy and run "
             f"`hashslot aof check --fix {self._directory.manifest_path}`"
+        )
+        return LoadError(
+            f"The append-only file {path} cannot be loaded, at offset {offset}: {reason}. It was not changed; {remedy}"
         )
 
     def _complete_load(self) -> None:
@@ -404,14 +486,18 @@ class AofLoader:
         If `error` is None, the node also leaves the loading state and resets its command statistics.
         """
         node = self._node
-        if self._file is not None:
-            self._file.close()
-            self._file = None
-        if self._client is not None:
-            node.remove_client(self._client)
+        self._release_resources()
         if error is None:
             node.set_slow_path_flag(SlowPathFlags.LOADING, False)
             node.load_progress = None
             node.stats.keyspace_hits = node.stats.keyspace_misses = 0
             node.commands.reset_stats()
         self._on_done(error)
+
+    def _release_resources(self) -> None:
+        """Close the current file, and remove the client that has replayed the commands."""
+        if self._file is not None:
+            self._file.close()
+            self._file = None
+        if self._client is not None:
+            self._node.remove_client(self._client)

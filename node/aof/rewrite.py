@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING
 from hashslot.node.aof.directory import AofDirectory
 from hashslot.node.aof.manifest import BASE, ManifestEntry
 from hashslot.node.aof.writer import IncrementFile
+from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.persistence.options import RDB_VERSION_OLDEST_WRITTEN
 from hashslot.node.persistence.rdb import build_aux_fields
 from hashslot.node.persistence.rdb_saver import BYTES_PER_SLICE, KEYS_PER_SLICE, create_file_snapshot, write_rdb_blocking
@@ -134,6 +135,10 @@ class AofRewrite:
                 self._increment.close()
             self._thread_busy = False
             self._finish()
+            return
+        if self._node.slow_path_flags & SlowPathFlags.BUSY:
+            # The script's writes so far would be in the base, and again in the incremental file when it ends.
+            self._node.io.call_later(0, self._start_snapshot)
             return
         self._thread_busy = False
         node, directory = self._node, self._directory

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import logging
 import os
+import time
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
@@ -20,6 +21,7 @@ from pathlib import Path
 from threading import Event
 from typing import TYPE_CHECKING
 
+from hashslot.node.persistence.files import open_descriptor, sync_file
 from hashslot.node.runtime.logs import NOTICE
 
 if TYPE_CHECKING:
@@ -44,7 +46,7 @@ class IncrementFile:
         """The number of thread jobs that are using the file."""
         self._closing = False
         self._size = path.stat().st_size if path.exists() else 0
-        self._fd = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | getattr(os, "O_CLOEXEC", 0), 0o644)
+        self._fd = open_descriptor(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT)
 
     def write(self, data: bytes) -> tuple[int, OSError | None]:
         """Append `data`, and return the number of bytes written and the error, if any.
@@ -66,10 +68,7 @@ class IncrementFile:
 
     def sync(self) -> None:
         """Fsync the file's data. Raises OSError if that fails."""
-        if hasattr(os, "fdatasync"):
-            os.fdatasync(self._fd)
-        else:
-            os.fsync(self._fd)
+        sync_file(self._fd, data_only=True)
 
     def close(self) -> None:
         """Close the file, or have `on_job_done` close it if a thread is still using it."""
@@ -143,6 +142,8 @@ class AofWriter:
         """Set after a failed fsync, because the kernel may have dropped unknown data, and after the queue was discarded."""
         self.delayed_fsyncs = 0
         """The number of fsyncs that took too long (aof_delayed_fsync)."""
+        self.flush_sleep_us = 0
+        """Microseconds to block before a write, to simulate a slow disk (DEBUG AOF-FLUSH-SLEEP)."""
         self._io = io
         self._on_change = on_change
         self._file: IncrementFile | None = None
@@ -162,7 +163,7 @@ class AofWriter:
         self._last_retry_ms = 0
         self._sync_requested_until = 0
         """The position up to which `request_sync` asked for an fsync."""
-        self._shutting_down = False
+        self._is_flushing_blocking = False
         self._base_is_missing = False
         self._safe_before_reset = 0, 0
         self.on_progress: Callable[[], None] = lambda: None
@@ -282,7 +283,7 @@ class AofWriter:
 
     def flush(self) -> None:
         """Write the queued data to the AOF, and start an fsync if `appendfsync` or `request_sync` calls for one."""
-        if self._shutting_down:
+        if self._is_flushing_blocking:
             return
         while self._queue and self._write_job is None and not self.error and self._file is not None:
             if isinstance(self._queue[0], tuple):
@@ -293,6 +294,8 @@ class AofWriter:
                     self._write_job = self._start_job(self._dequeue_data(), self._on_write_done)
                 return
             data, started_ms = self._dequeue_data(), self._io.monotonic_ms()
+            if self.flush_sleep_us:
+                time.sleep(self.flush_sleep_us / 1e6)
             self._record_write(data, *self._file.write(data))
             self._record_latency("aof-write", self._io.monotonic_ms() - started_ms)
         if (
@@ -427,15 +430,15 @@ class AofWriter:
         self.on_progress()
 
     def flush_blocking(self) -> None:
-        """Write and fsync everything, blocking until done. Used at shutdown.
+        """Write and fsync everything, blocking until done.
 
         Raises: OSError if the disk fails.
         """
-        self._shutting_down = True
+        self._is_flushing_blocking = True
         try:
             self._write_and_sync_all()
         finally:
-            self._shutting_down = False
+            self._is_flushing_blocking = False
         self.on_progress()
 
     def _write_and_sync_all(self) -> None:

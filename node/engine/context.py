@@ -280,7 +280,7 @@ class Context:
         self.discard(key)
         node.stats.expired_keys += 1
         removal = b"UNLINK" if node.config.lazyfree_lazy_expire else b"DEL"
-        node.propagate(self.database, [removal, key])
+        node.propagate_expiry(self.database, [removal, key])
         node.notify_observers(self.database, "expired", key)
 
     def _notify_snapshots(self, key: bytes) -> None:

@@ -95,6 +95,12 @@ class Node(Protocol):
     def propagate(self, database: Database, args: Args) -> None:
         """Send the write command `args`, made in `database`, to the replicas, the AOF and any migration of its slot."""
 
+    def propagate_expiry(self, database: Database, args: Args) -> None:
+        """Propagate `args`, the deletion of an expired key, to all targets, whichever the running script has chosen."""
+
+    def set_propagation_targets(self, targets: int) -> None:
+        """Send the next writes of the running script only to `targets`, a combination of `REPL_AOF` and `REPL_REPLICA`."""
+
     def check_redirect(self, client: Client, command: Command, keys: Sequence[bytes], slot: int, *, asking: bool) -> None:
         """Raise CommandError (MOVED, ASK, TRYAGAIN or CLUSTERDOWN) unless this node may serve `keys` in `slot`.
 

@@ -140,17 +140,17 @@ def dump_chunks(value: object, options: SaveOptions = DEFAULT_OPTIONS) -> Iterat
     yield footer + crc64(footer, crc).to_bytes(8, "little")
 
 
-def restore(payload: bytes, max_string: int = MAX_STRING, relaxed: bool = False) -> object:
+def restore(payload: bytes, max_string: int = MAX_STRING, relaxed: bool = False, *, verify: bool = True) -> object:
     """Decode a DUMP `payload` and return its value.
 
     Strings longer than `max_string` bytes are rejected. `relaxed` accepts RDB versions newer than the known ones
     (`rdb-version-check`). The value must fill the payload exactly; Redis instead reads on into the footer, and ignores
-    trailing bytes.
+    trailing bytes. Unless `verify` is set, the checksum is ignored.
 
     Raises: PayloadError with Redis's message for a wrong version or checksum, or for bad data. If the value's type is
         known but unsupported, the message names the type.
     """
-    end = _verify_footer(payload, relaxed)
+    end = _verify_footer(payload, relaxed, verify=verify)
     if end < 1:
         raise PayloadError(WRONG_FOOTER)
     is_valkey = payload_version(payload) >= RDB_VERSION_VALKEY
@@ -172,10 +172,10 @@ def restore(payload: bytes, max_string: int = MAX_STRING, relaxed: bool = False)
     return value
 
 
-def _verify_footer(payload: bytes, relaxed: bool = False) -> int:
+def _verify_footer(payload: bytes, relaxed: bool = False, *, verify: bool = True) -> int:
     """Check the RDB version and checksum that end a DUMP `payload`, and return the index at which this footer starts.
 
-    Raises: PayloadError if the checksum is wrong, or the version is too new and `relaxed` is off.
+    Raises: PayloadError if the checksum is wrong and `verify` is on, or the version is too new and `relaxed` is off.
     """
     end = len(payload) - _FOOTER_BYTES
     if end < 0:
@@ -183,6 +183,6 @@ def _verify_footer(payload: bytes, relaxed: bool = False) -> int:
     version = payload_version(payload)
     if version > (NEWEST_VALKEY if version >= RDB_VERSION_VALKEY else NEWEST_REDIS) and not relaxed:
         raise PayloadError(WRONG_FOOTER)
-    if crc64(payload[: end + 2]) != int.from_bytes(payload[end + 2 :], "little"):
+    if verify and crc64(payload[: end + 2]) != int.from_bytes(payload[end + 2 :], "little"):
         raise PayloadError(WRONG_FOOTER)
     return end

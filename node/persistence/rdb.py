@@ -113,6 +113,7 @@ class RdbReader:
         """
         self._relaxed = relaxed
         self.bulk_loader: BulkKeyLoader | None = None
+        self.verifies_checksum = True
         self._loaders = LOADERS
         self._is_valkey = False
         self.version = 0
@@ -349,9 +350,9 @@ class RdbReader:
             return False
         crc = crc64(cursor.data[: cursor.pos], self._crc)
         announced = int.from_bytes(cursor.read_exactly(8), "little")
-        if announced and announced != crc:
+        if announced and announced != crc and self.verifies_checksum:
             raise RdbError("Wrong RDB checksum")
-        return announced != 0
+        return announced != 0 and announced == crc
 
 
 def skip_module_item(cursor: RdbCursor) -> bool:

@@ -81,12 +81,15 @@ class LoadProgressLogger:
             log.log(NOTICE, "Loading: %.0f %% of %d MB, %d keys", percent, total_bytes >> 20, keys)
 
 
-def load_rdb_blocking(node: Node, path: Path, *, merge: bool = False) -> None:
+def load_rdb_blocking(node: Node, path: Path, *, merge: bool = False, verify: bool = True) -> None:
     """Add the keys of the RDB file at `path` to the existing data, blocking until done. `merge` overwrites existing keys.
+
+    Unless `verify` is set, the checksum is ignored.
 
     Raises: LoadError if the file cannot be read to its end, or has an existing key and `merge` is off.
     """
     reader, databases = RdbReader(), node.databases
+    reader.verifies_checksum = verify
     try:
         with path.open("rb") as file:
             while chunk := file.read(CHUNK_BYTES):

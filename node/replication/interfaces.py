@@ -12,6 +12,7 @@ from hashslot.node.clients.tracking import ClientTracking
 from hashslot.node.engine.client import Client
 from hashslot.node.engine.interfaces import MigrationHooks
 from hashslot.node.persistence import interfaces
+from hashslot.node.replication.compatibility import CommandGroup
 
 
 class Node(interfaces.Node, Protocol):
@@ -96,6 +97,9 @@ class StreamRecorder(Protocol):
 
     def record(self, data: bytes) -> None:
         """Append `data`, the newest encoded commands of the replication stream, to the AOF."""
+
+    def record_instead(self, group: CommandGroup) -> None:
+        """Append the commands of `group` to the AOF as a transaction, in place of the stream's unrecorded bytes."""
 
     def on_data_discarded(self) -> None:
         """Stop appending to the AOF, because the dataset is being dropped for a full sync. The files are kept for now."""

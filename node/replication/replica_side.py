@@ -22,6 +22,7 @@ from hashslot.node.persistence.records import AuxField, FunctionRecord, KeyRecor
 from hashslot.node.replication import sync_session
 from hashslot.node.replication.discarded import set_files_aside
 from hashslot.node.replication.disk_load import DiskLoad
+from hashslot.node.replication.renames import restore_propagated_name
 from hashslot.node.replication.stream_parser import StreamParser
 from hashslot.node.replication.sync_session import HandshakeInfo, SyncSession, SyncStep
 from hashslot.node.runtime.logs import NOTICE
@@ -625,6 +626,8 @@ def _apply_replicated_command(node: Node, client: Client, args: list[bytes]) -> 
     """
     client.last_seen_ms = node.now_ms
     client.commands += 1
+    if node.commands.has_renames:
+        args = restore_propagated_name(node.commands, args)
     try:
         node.executor.execute(client, args)
     except CommandError as error:

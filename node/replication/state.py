@@ -87,6 +87,8 @@ class Replication:
         """
         self.recorder: StreamRecorder | None = None
         """The AOF, while it is enabled."""
+        self._skips_recorder = False
+        """Whether the stream's newest bytes are kept from the AOF, which gets other commands in their place."""
         self.held_replies = HeldReplies()
         """The replies that wait until the stream has reached the replicas or the disk."""
         self.synchronous = None if node.cluster is None else SynchronousReplication(node, self, node.cluster)
@@ -157,6 +159,25 @@ class Replication:
         if level:
             self._require_level(level, command, group[0][0], 0)
 
+    def feed_separately(self, for_replicas: CommandGroup, for_aof: CommandGroup) -> None:
+        """Propagate a transaction of which the replicas and the AOF get different commands (`redis.set_repl`).
+
+        Replies and WAITAOF wait for an offset to be on disk, so the stream gets a PING if it would not advance otherwise.
+        """
+        if self.recorder is None or for_replicas == for_aof:
+            self.feed_atomic(for_replicas)
+            return
+        if self._pending:
+            self._dispatch_pending()
+        self._skips_recorder = True
+        try:
+            self.feed_atomic(for_replicas or [(self.stream_database, [b"PING"])])
+            self._dispatch_pending()
+        finally:
+            self._skips_recorder = False
+        self.recorder.record_instead(for_aof)
+        self._pending.append(b"")  # Keep the batch non-empty, so that replies still wait for the iteration's end.
+
     def _require_level(self, level: FeatureLevel, args: Args, database: int, size: int) -> None:
         """Disconnect the replicas that cannot apply the write command `args`, which needs the features of `level`.
 
@@ -200,7 +221,7 @@ class Replication:
         assert self.backlog is not None, "the stream has bytes before it has begun"
         self.backlog.append(data)
         self.primary_side.deliver(data)
-        if self.recorder is not None:
+        if self.recorder is not None and not self._skips_recorder:
             self.recorder.record(data)
 
     @property

@@ -34,6 +34,7 @@ from hashslot.node.engine.executor import Executor
 from hashslot.node.engine.gate import ReplyGate
 from hashslot.node.engine.keyspace import Database
 from hashslot.node.engine.pause import PauseState
+from hashslot.node.engine.propagation import REPL_ALL, REPL_AOF, REPL_REPLICA, select_for_target
 from hashslot.node.engine.registry import Args, Command, CommandTable
 from hashslot.node.engine.stats import Stats
 from hashslot.node.memory.key_access import KeyAccessTracker
@@ -138,6 +139,10 @@ class Node:
         self.observers: list[KeyspaceObserver] = []
         self.meters: list[RequestMeter] = []
         self._atomic_batch: list[tuple[int, Args]] | None = None
+        self.propagation_targets = REPL_ALL
+        """Where the writes of the running script go (`redis.set_repl`). `REPL_ALL` outside scripts."""
+        self._target_changes: list[tuple[int, int]] = []
+        """For each change of those targets: the index in `_atomic_batch` from which it applies, and the new targets."""
         self.users = Users(self)
         self.watches = TransactionManager(self)
         self.blocking = BlockedClients(self)
@@ -174,8 +179,6 @@ class Node:
         self.latency = LatencyMonitor(self)
         self.hotkeys = HotKeys(self)
         self.executor = Executor(self)
-        self.suppress_propagation = False
-        """True while a script has turned off propagation to replicas (redis.set_repl)."""
         self.script_runner = ScriptRunner(self)
         self.script_debugging = ScriptDebugMode(self)
         self.scripts, self.libraries = ScriptCache(self.script_runner, self.stats), Libraries(self.script_runner)
@@ -391,12 +394,34 @@ class Node:
         """
         if self.migrations.is_exporting:
             self.migrations.forward_write(self.context.slot, args)
-        if self.suppress_propagation:
-            return
         if self._atomic_batch is not None:
             self._atomic_batch.append((database.index, args))
         elif self.replication.is_feeding:
             self.replication.feed(database.index, args)
+
+    def propagate_expiry(self, database: Database, args: Args) -> None:
+        """Propagate `args`, the deletion of an expired key, to all targets, whichever the running script has chosen."""
+        targets = self.propagation_targets
+        self.set_propagation_targets(REPL_ALL)
+        self.propagate(database, args)
+        self.set_propagation_targets(targets)
+
+    def set_propagation_targets(self, targets: int) -> None:
+        """Send the next writes of the running script only to `targets`, a combination of `REPL_AOF` and `REPL_REPLICA`."""
+        if targets != self.propagation_targets:
+            self.propagation_targets = targets
+            if self._atomic_batch is not None:
+                self._target_changes.append((len(self._atomic_batch), targets))
+
+    @property
+    def suppress_propagation(self) -> bool:
+        """Whether the running script's writes go nowhere."""
+        return not self.propagation_targets
+
+    @suppress_propagation.setter
+    def suppress_propagation(self, suppress: bool) -> None:
+        """Send the running script's writes nowhere, or everywhere."""
+        self.set_propagation_targets(0 if suppress else REPL_ALL)
 
     @contextmanager
     def propagate_atomically(self) -> Iterator[None]:
@@ -413,7 +438,13 @@ class Node:
             yield
         finally:
             self._atomic_batch = None
-            self.replication.feed_atomic(batch)
+            if self._target_changes:
+                changes, self._target_changes = self._target_changes, []
+                self.replication.feed_separately(
+                    select_for_target(batch, changes, REPL_REPLICA), select_for_target(batch, changes, REPL_AOF)
+                )
+            else:
+                self.replication.feed_atomic(batch)
 
     def notify_observers(self, database: Database, event: str, key: bytes) -> None:
         """Report the keyspace `event`, such as "set" or "del", on `key` to the subsystems that are observing key changes.

@@ -18,6 +18,10 @@ SUPPORTED = {
         "File that defines all users, one per line, instead of `user` lines. ACL LOAD reloads it and ACL SAVE writes it."
     ),
     "acllog-max-len": "Maximum number of entries in ACL LOG.",
+    "aof-load-corrupt-tail-max-size": (
+        "If the AOF is malformed fewer than this many bytes before its end, move those bytes to a backup file and start. "
+        "0: startup fails."
+    ),
     "aof-load-truncated": (
         "If the AOF ends in the middle of a command, truncate it there and start. With `no`, startup fails."
     ),
@@ -349,7 +353,6 @@ NO_EFFECT = {name: why for why, names in _NO_EFFECT_BY_REASON.items() for name i
 """Setting name -> why it has no effect."""
 
 UNSUPPORTED = {
-    "aof-load-corrupt-tail-max-size": "A corrupt AOF is not truncated; only an incomplete last command is",
     "key-memory-histograms": "INFO does not report the memory used by keys; use MEMORY USAGE for single keys",
     "slowlog-entry-max-argc": "The limit of 32 arguments per SLOWLOG entry is fixed",
     "slowlog-entry-max-string-len": "The limit of 128 bytes per SLOWLOG argument is fixed",

@@ -24,4 +24,5 @@ class DebugSwitches(Struct):
     close_link_on_drop: bool = False
     disable_deny_scripts: bool = False
     pause_cron: bool = False
+    skip_checksum_validation: bool = False
     quicklist_packed_threshold: int = 1 << 30

@@ -172,8 +172,8 @@ def restore(ctx: Context, args: Args) -> Reply:
     if ttl_ms < 0:
         raise CommandError("ERR Invalid TTL value, must be >= 0")
     try:
-        config = ctx.node.config
-        value = restore_value(args[3], config.proto_max_bulk_len, config.rdb_version_check == "relaxed")
+        config, verify = ctx.node.config, not ctx.node.debug.skip_checksum_validation
+        value = restore_value(args[3], config.proto_max_bulk_len, config.rdb_version_check == "relaxed", verify=verify)
     except PayloadError as error:
         raise CommandError(f"ERR {error}") from None
     replaced = options["replace"] and ctx.delete(key)

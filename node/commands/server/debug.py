@@ -15,6 +15,7 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from hashslot.node.aof.reload import reload_aof
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.common import build_save_options
 from hashslot.node.commands.generic.objects import emulate_refcount
@@ -29,7 +30,7 @@ from hashslot.node.persistence.payload import dump
 from hashslot.node.persistence.rdb_loader import LoadError, load_rdb_blocking
 from hashslot.node.settings.config_rewrite import rewrite_config_file
 from hashslot.node.text.glob import match
-from hashslot.node.text.numbers import ULLONG_MAX, format_double, parse_int, parse_memory
+from hashslot.node.text.numbers import INT_MAX, ULLONG_MAX, format_double, parse_int, parse_memory
 from hashslot.node.text.quoting import quote_bytes
 from hashslot.node.types import get_encoding, get_type_name
 from hashslot.node.types.hash import Hash
@@ -265,12 +266,54 @@ def _debug_reload(ctx: Context, args: Args) -> Reply:
             node.rdb_saver.save_blocking()
         if b"NOFLUSH" not in options:
             node.flush_databases(node.databases)
-        load_rdb_blocking(node, node.rdb_saver.path, merge=b"MERGE" in options)
+        load_rdb_blocking(
+            node, node.rdb_saver.path, merge=b"MERGE" in options, verify=not node.debug.skip_checksum_validation
+        )
     except (OSError, LoadError) as error:
         log.warning("DEBUG RELOAD: %s", error)
         raise CommandError("ERR Error trying to load the RDB dump, check server logs.") from None
     node.aof.on_full_sync_loaded()
     log.warning("DB reloaded by DEBUG RELOAD")
+    return OK
+
+
+def _debug_loadaof(ctx: Context, args: Args) -> Reply:
+    """Handle DEBUG LOADAOF: flush the AOF, drop all data and load the AOF again."""
+    node = ctx.node
+    if not ctx.may_block or node.load_progress is not None:  # The AOF does not have the open transaction's writes yet.
+        raise CommandError("ERR DEBUG LOADAOF is not allowed in a transaction or script, or while data is being loaded")
+    try:
+        reload_aof(node, node.aof, lambda: node.flush_databases(node.databases))
+    except LoadError as error:
+        log.warning("DEBUG LOADAOF: %s", error)
+        raise CommandError("ERR Error trying to load the AOF files, check server logs.") from None
+    node.dirty = 0
+    log.warning("Append Only File loaded by DEBUG LOADAOF")
+    return OK
+
+
+def _debug_aof_flush_sleep(ctx: Context, args: Args) -> Reply:
+    """Handle DEBUG AOF-FLUSH-SLEEP: block for the given microseconds before each write to the AOF."""
+    ctx.node.aof.writer.flush_sleep_us = min(max(0, _atoi(args[2])), INT_MAX)
+    return OK
+
+
+def _debug_set_skip_checksum_validation(ctx: Context, args: Args) -> Reply:
+    """Handle DEBUG SET-SKIP-CHECKSUM-VALIDATION: let RESTORE and DEBUG RELOAD accept wrong checksums (1), or not (0)."""
+    ctx.node.debug.skip_checksum_validation = _atoi(args[2]) != 0
+    return OK
+
+
+def _debug_config_rewrite_force_all(ctx: Context, args: Args) -> Reply:
+    """Handle DEBUG CONFIG-REWRITE-FORCE-ALL: rewrite the configuration file, including settings at their defaults."""
+    node = ctx.node
+    path = node.identity.config_file or node.config.file
+    if not path:
+        raise CommandError("ERR The server is running without a config file")
+    try:
+        rewrite_config_file(path, node.config, node.users.format_config_lines(), force_all=True)
+    except OSError as error:
+        raise CommandError(f"ERR CONFIG-REWRITE-FORCE-ALL failed: {error.strerror}") from None
     return OK
 
 
@@ -389,6 +432,7 @@ def _debug_error(ctx: Context, args: Args) -> Reply:
 SubcommandHandler = Callable[["Context", Args], Reply]
 
 _SUBCOMMANDS: dict[bytes, tuple[int, int, SubcommandHandler, str, str]] = {
+    b"AOF-FLUSH-SLEEP": (3, 3, _debug_aof_flush_sleep, "<microseconds>", "Block this long before each write to the AOF."),
     b"CHANGE-REPL-ID": (
         2,
         2,
@@ -403,6 +447,13 @@ _SUBCOMMANDS: dict[bytes, tuple[int, int, SubcommandHandler, str, str]] = {
         "<0|1>",
         "Also close the bus link when the packet filter drops a packet.",
     ),
+    b"CONFIG-REWRITE-FORCE-ALL": (
+        2,
+        2,
+        _debug_config_rewrite_force_all,
+        "",
+        "Write all settings to the configuration file.",
+    ),
     b"DICT-RESIZING": (3, 3, _debug_no_op, "<0|1>", "Accepted without effect."),
     b"DIGEST": (2, 2, _debug_digest, "", "Return a digest of all data. Servers with equal data have equal digests."),
     b"DIGEST-VALUE": (2, 1 << 30, _debug_digest_value, "<key> [<key> ...]", "Return a digest of each key's value."),
@@ -416,6 +467,7 @@ _SUBCOMMANDS: dict[bytes, tuple[int, int, SubcommandHandler, str, str]] = {
     b"ERROR": (3, 3, _debug_error, "<string>", "Reply with this error."),
     b"JMAP": (2, 1 << 30, _debug_no_op, "", "Accepted without effect."),
     b"LISTPACK": (3, 3, _debug_listpack, "<key>", "Print the serialized form of a small hash to standard output."),
+    b"LOADAOF": (2, 2, _debug_loadaof, "", "Flush the AOF, drop all data, and load it from the AOF."),
     b"LOG": (3, 3, _debug_log, "<message>", "Write the message to the log."),
     b"OBJECT": (3, 4, _debug_object, "<key>", "Show a value's encoding and serialized size."),
     b"PANIC": (2, 2, _debug_panic, "", "Abort the process immediately."),
@@ -452,6 +504,13 @@ _SUBCOMMANDS: dict[bytes, tuple[int, int, SubcommandHandler, str, str]] = {
         _debug_set_disable_deny_scripts,
         "<0|1>",
         "Let scripts call commands flagged noscript.",
+    ),
+    b"SET-SKIP-CHECKSUM-VALIDATION": (
+        3,
+        3,
+        _debug_set_skip_checksum_validation,
+        "<0|1>",
+        "Let RESTORE and DEBUG RELOAD accept wrong checksums.",
     ),
     b"SLEEP": (3, 3, _debug_sleep, "<seconds>", "Block the whole server. Fractions of a second are allowed."),
     b"STRINGMATCH-LEN": (

@@ -305,12 +305,12 @@ def _choose_tag(stream: Stream, options: SaveOptions) -> int:
     When `options` describes a Redis or Valkey replica (`legacy_values` is off), types that not all such servers can
     read are avoided, even if data is lost.
     """
-    if options.version < _VERSION_WITH_ACTIVE_TIME:
-        return TAG_STREAM_7
     if options.legacy_values and any(len(group.nack_consumer.pending) for group in stream.groups.values()):
         return TAG_STREAM_8_8
     if options.legacy_values and stream.producers is not None:
         return TAG_STREAM_8_6
+    if options.version < _VERSION_WITH_ACTIVE_TIME:
+        return TAG_STREAM_7
     consumers = (consumer for group in stream.groups.values() for consumer in group.consumers.values())
     return TAG_STREAM_7_2 if any(consumer.active_ms != consumer.seen_ms for consumer in consumers) else TAG_STREAM_7
 

@@ -101,8 +101,8 @@ cdef class Dispatcher:
             self.service.refresh()
             self.service.select_client(<NativeTransport>engine.link)
         engine.call.out, engine.call.resp = out, resp
-        if self.node.suppress_propagation:
-            engine.call.propagates = False
+        if self.node.propagation_targets != 3:  # REPL_ALL
+            engine.may_expire = False  # only Python can propagate an expiry to targets that the script has turned off
         if self.blocking.ready_keys:
             engine.has_ready_keys = engine.must_return = True
         return 0

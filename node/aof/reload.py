@@ -1,0 +1,49 @@
+"""Replace the data of a running node with that of its AOF (DEBUG LOADAOF). Performs I/O: flushes and reads the AOF."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import TYPE_CHECKING
+
+from hashslot.node.aof.loader import AofLoader
+from hashslot.node.persistence.rdb_loader import LoadError
+
+if TYPE_CHECKING:
+    from hashslot.node.aof.append_only_file import AppendOnlyFile
+    from hashslot.node.aof.interfaces import Node
+
+
+def reload_aof(node: Node, aof: AppendOnlyFile, drop_keys: Callable[[], object]) -> None:
+    """Flush `aof`, call `drop_keys`, and load the AOF into `node`, blocking until done. Nothing is propagated.
+
+    Raises: LoadError. The data is unchanged if there is no complete AOF, and incomplete if the AOF is corrupt.
+    """
+    try:
+        aof.flush_for_reading()
+    except OSError as error:
+        raise LoadError(f"The append-only file cannot be written: {error.strerror}") from None
+    paths = [aof.directory.file_path(entry) for entry in aof.directory.manifest.data_files]
+    if not paths:
+        raise LoadError(f"There is no append-only file in {aof.directory.path}")
+    drop_keys()
+    node.blocking.serve_ready_keys()  # Blocked clients must not consume what the history only holds for a while.
+    node.libraries.replace_all(node.libraries.compile_all(()))
+    with _hide_writes(node):
+        AofLoader(node, aof.directory, lambda error: None).replay_blocking(paths)
+
+
+@contextmanager
+def _hide_writes(node: Node) -> Iterator[None]:
+    """Keep the commands that run inside the context from the replicas, the AOF, the RDB file and observing clients."""
+    context, replication, saver = node.context, node.replication, node.rdb_saver
+    client, observers, was_feeding, could_save = context.client, node.observers[:], replication.is_feeding, saver.can_save
+    node.observers.clear()
+    replication.is_feeding = saver.can_save = False
+    try:
+        yield
+    finally:
+        node.observers[:] = observers
+        replication.is_feeding, saver.can_save = was_feeding, could_save
+        context.client = client
+        context.select_slot(client.database, 0)
