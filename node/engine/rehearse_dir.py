@@ -12,14 +12,24 @@ from __future__ import annotations
 import os
 from contextlib import suppress
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from hashslot.node.engine.adjustable_clock import ClockState
 from hashslot.node.persistence.files import open_descriptor
+
+if TYPE_CHECKING:
+    from hashslot.node.engine.client import Client
+    from hashslot.node.settings.config import Config
 
 DIRECTORY_NAME = "rehearse"
 """Its name in the cluster's directory."""
 CONTROL_CLIENT_NAME = b"hashslot-control"
 """The CLIENT SETNAME of the controlling program's connections, which injected faults do not affect."""
+
+
+def uses_original_names(client: Client, config: Config) -> bool:
+    """Return whether `rename-command` does not apply to `client`: it is this node's primary, or controls a test server."""
+    return client.is_primary or (config.enable_rehearse_command and client.name == CONTROL_CLIENT_NAME)
 
 
 class RehearseDirectory:
