@@ -220,7 +220,7 @@ class AppendOnlyFile:
         """
         cluster = self._node.cluster
         return ReplicationPosition(
-            self._node.replication.id, offset, cluster.shard_name if cluster is not None else ""
+            self._node.replication.id, offset, cluster.data_shard_name if cluster is not None else ""
         ).format_annotation()
 
     # Enabling and disabling -------------------------------------------------------------------------------------------

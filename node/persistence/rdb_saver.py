@@ -206,7 +206,7 @@ class RdbSaver:
         if position is None and replication.offset and replication.offset_is_meaningful:
             aux.append((b"repl-offset", replication.offset))  # No history, but the offset continues from here.
         if node.cluster is not None and replication.offset:
-            aux.append((SHARD_AUX_FIELD, node.cluster.shard_name.encode()))
+            aux.append((SHARD_AUX_FIELD, node.cluster.data_shard_name.encode()))
         return create_file_snapshot(node, aux, RDB_VERSION)
 
     def _record_result(self, ok: bool, started_ms: int) -> None:
