@@ -39,7 +39,8 @@ def find_idle_until_ms(core: ClusterCore, now_ms: int) -> int:
     for member in members:
         if member.flags & MYSELF:
             continue
-        is_unanswered = 0 < member.ping_sent_ms < now_ms or member.meet_sent_ms or member.lease_blocked_until_ms
+        is_meeting = member.meet_sent_ms and member.inbound_link is None
+        is_unanswered = 0 < member.ping_sent_ms < now_ms or is_meeting or member.lease_blocked_until_ms
         if is_unanswered or member.flags & (HANDSHAKE | NOADDR | PFAIL | FAIL) or member.link is None:
             return 0
         if keeps_schedule and not member.ping_sent_ms:
