@@ -17,7 +17,9 @@ from typing import Any
 
 from msgspec import Struct
 
+from hashslot.node.net.cipher_suites import set_cipher_suites
 from hashslot.node.settings.config import Config
+from hashslot.node.text.encodings import normalize_text
 
 log = logging.getLogger("hashslot")
 
@@ -30,7 +32,8 @@ _VERSIONS = {
 """TLS versions by their names in `tls-protocols`, oldest first."""
 _HASHED_NAME = re.compile(r"[0-9a-f]{8}\.r?\d+")
 _CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----", re.DOTALL)
-_EXPIRED, _NOT_YET = 10, 9  # OpenSSL's X509_V_ERR_CERT_* codes
+_EXPIRED, _NOT_YET, _WRONG_PURPOSE = 10, 9, 26  # OpenSSL's X509_V_ERR_CERT_* codes
+_DER_SEQUENCE = b"\x30"
 _PARTIAL_CHAIN = getattr(ssl, "VERIFY_X509_PARTIAL_CHAIN", 0x80000)
 _EXPIRY_WARNING_S = 14 * 86_400
 
@@ -56,7 +59,7 @@ class TlsContexts(Struct, frozen=True):
 def create_tls_contexts(config: Config, *, lenient: bool = False) -> TlsContexts:
     """Create and validate the SSL contexts for the current settings.
 
-    With `lenient`, an expired certificate is logged and used anyway.
+    With `lenient`, a certificate outside its validity period is logged and used anyway.
 
     Raises: TlsError if the settings are incomplete or unusable.
     """
@@ -138,7 +141,7 @@ def _set_protocol_versions(context: ssl.SSLContext, text: str) -> None:
 def _set_ciphers(context: ssl.SSLContext, config: Config) -> None:
     """Apply `tls-ciphers` and `tls-ciphersuites` to `context`.
 
-    Raises: TlsError if OpenSSL rejects them, or this Python cannot set cipher suites.
+    Raises: TlsError if OpenSSL rejects them, or this Python cannot restrict the cipher suites.
     """
     if config.tls_ciphers:
         try:
@@ -146,18 +149,15 @@ def _set_ciphers(context: ssl.SSLContext, config: Config) -> None:
         except ssl.SSLError:
             raise TlsError(f"tls-ciphers {config.tls_ciphers}: OpenSSL supports none of these ciphers") from None
     if config.tls_ciphersuites:
-        set_ciphersuites = getattr(context, "set_ciphersuites", None)
-        if set_ciphersuites is None:
-            raise TlsError(
-                "tls-ciphersuites needs Python 3.15. With an older version, set `Ciphersuites = ...` in the OpenSSL "
-                "configuration file named by OPENSSL_CONF, or use tls-protocols TLSv1.2 and tls-ciphers"
-            )
         try:
-            set_ciphersuites(config.tls_ciphersuites)
-        except ssl.SSLError:
+            is_applied = set_cipher_suites(context, config.tls_ciphersuites)
+        except ValueError:
+            raise TlsError(f"tls-ciphersuites {config.tls_ciphersuites}: OpenSSL does not support these suites") from None
+        if not is_applied:
             raise TlsError(
-                f"tls-ciphersuites {config.tls_ciphersuites}: OpenSSL does not support all of these suites"
-            ) from None
+                "tls-ciphersuites cannot restrict the suites with this build of Python. Use Python 3.15, or set "
+                "`Ciphersuites = ...` in the OpenSSL configuration file named by OPENSSL_CONF"
+            )
 
 
 def _load_pem_file(name: str, path: str, load: Callable[[str], object]) -> None:
@@ -175,12 +175,20 @@ def _load_pem_file(name: str, path: str, load: Callable[[str], object]) -> None:
 def _read_setting_file(name: str, path: str) -> str:
     """Return the contents of `path`, the file of the setting `name`.
 
-    Raises: TlsError if it cannot be read.
+    Raises: TlsError if it cannot be read, or is in a form that OpenSSL does not take for PEM.
     """
     try:
-        return Path(path).read_text(encoding="latin-1")
+        data = Path(path).read_bytes()
     except OSError as error:
         raise TlsError(f"{name} {path} cannot be read: {error.strerror}") from None
+    if b"-----BEGIN" in normalize_text(data):
+        if not data.endswith(normalize_text(data)):
+            raise TlsError(f"{name} {path} is UTF-16 or has CR line endings: save it as ASCII with LF or CR LF line endings")
+    elif data.startswith(_DER_SEQUENCE):
+        raise TlsError(
+            f"{name} {path} is binary (DER or PKCS #12), not PEM: convert it with openssl's -inform DER or pkcs12"
+        )
+    return data.decode("latin-1")
 
 
 def _load_certificate_and_key(config: Config, context: ssl.SSLContext, cert_name: str, key_name: str, password: str) -> None:
@@ -201,7 +209,7 @@ def _load_certificate_and_key(config: Config, context: ssl.SSLContext, cert_name
             raise TlsError(f"{key_name} {key} does not match {cert_name} {cert}: set both in one CONFIG SET") from None
         if "ENCRYPTED" in text:
             raise TlsError(f"{key_name} {key} is encrypted, and {key_name}-pass does not decrypt it") from None
-        reason = (error.reason or str(error)).replace("_", " ").lower()
+        reason = error.reason.replace("_", " ").lower() if error.reason else "one of them is not a valid PEM file"
         raise TlsError(f"{cert_name} {cert} and {key_name} {key} cannot be used: {reason}") from None
 
 
@@ -222,9 +230,10 @@ def _load_trusted_cas(config: Config, ssl_contexts: Sequence[ssl.SSLContext], *,
     if directory and not (
         Path(directory).is_dir() and any(_HASHED_NAME.fullmatch(item.name) for item in Path(directory).iterdir())
     ):
-        raise TlsError(
-            f"tls-ca-cert-dir {directory} has no certificates with hashed names: run `openssl rehash {directory}`"
-        )
+        text = f"tls-ca-cert-dir {directory} has no certificates with hashed names: run `openssl rehash {directory}`"
+        if needed and not file:
+            raise TlsError(text)
+        log.warning("%s", text)
     for item in ssl_contexts:
         if file:
             _load_pem_file("tls-ca-cert-file", file, item.load_verify_locations)
@@ -232,11 +241,13 @@ def _load_trusted_cas(config: Config, ssl_contexts: Sequence[ssl.SSLContext], *,
             item.load_verify_locations(capath=directory)
     expiry_times = [ssl.cert_time_to_seconds(str(item["notAfter"])) for item in ssl_contexts[0].get_ca_certs()]
     if file and expiry_times and max(expiry_times) < time.time():
-        _report_expired(f"tls-ca-cert-file {file} has expired: get a current one from your certificate authority", lenient)
+        _report_out_of_date(
+            f"tls-ca-cert-file {file} has expired: get a current one from your certificate authority", lenient
+        )
 
 
-def _report_expired(text: str, lenient: bool) -> None:
-    """Report an expired certificate: raise TlsError with the message `text`, or only log a warning if `lenient`.
+def _report_out_of_date(text: str, lenient: bool) -> None:
+    """Report a certificate outside its validity period: raise TlsError with `text`, or only log it if `lenient`.
 
     Startup is lenient, because the node can still serve plain-text clients, and peers that do not verify its
     certificate.
@@ -256,7 +267,7 @@ def _verify_own_certificate(
 
     `name` is the setting that holds the certificate's path. If `server` is None, `context` is tested as a TLS server.
     Otherwise `server` is this node's server context, and `context` is tested as a client. Logs a warning if the
-    certificate expires soon, or has expired and `lenient` is set.
+    certificate expires soon, if it is out of date and `lenient` is set, or if only some peers reject its key usage.
 
     Raises: TlsError if the handshake fails for any other reason.
     """
@@ -276,12 +287,16 @@ def _verify_own_certificate(
         certificate = _handshake_in_memory(verifier, context, verifier_is_server=server is not None)
     except ssl.SSLCertVerificationError as error:
         if error.verify_code == _EXPIRED:
-            _report_expired(f"{name} {path} has expired: renew it, and set it together with its key", lenient)
-            return
-        reason = (
-            "is not valid yet: wait until it is, or correct this machine's clock" if error.verify_code == _NOT_YET else ""
-        )
-        raise TlsError(f"{name} {path} {reason or f'failed verification: {error.verify_message}'}") from None
+            _report_out_of_date(f"{name} {path} has expired: renew it, and set it together with its key", lenient)
+        elif error.verify_code == _NOT_YET:
+            _report_out_of_date(
+                f"{name} {path} is not valid yet: wait until it is, or correct this machine's clock", lenient
+            )
+        elif error.verify_code == _WRONG_PURPOSE:
+            _report_wrong_purpose(config, f"{name} {path}", as_client=server is not None)
+        else:
+            raise TlsError(f"{name} {path} failed verification: {error.verify_message}") from None
+        return
     except ssl.SSLError as error:
         reason = (error.reason or str(error)).replace("_", " ").lower()
         raise TlsError(f"{name} {path} does not work with tls-protocols and tls-ciphers: {reason}") from None
@@ -292,6 +307,26 @@ def _verify_own_certificate(
             path,
             certificate["notAfter"],
         )
+
+
+def _report_wrong_purpose(config: Config, certificate: str, *, as_client: bool) -> None:
+    """Report that the key usage of `certificate`, a setting and its path, does not allow the role of client or server.
+
+    That only matters to a peer that verifies it. Public authorities issue certificates for servers only, and a primary
+    with `tls-auth-clients no` does not ask for another.
+
+    Raises: TlsError if the cluster bus uses TLS, because there each node verifies the other in both roles.
+    """
+    usage, remedy = (
+        ("clientAuth", "set tls-client-cert-file and tls-client-key-file to one that does")
+        if as_client
+        else ("serverAuth", "use one that does")
+    )
+    text = f"{certificate} failed verification: unsuitable purpose, because it does not allow {usage}"
+    if config.tls_cluster and config.cluster_enabled:
+        raise TlsError(f"{text}, which the cluster bus needs; {remedy}") from None
+    if config.tls_auth_clients != "no" if as_client else config.tls_port:
+        log.warning("%s. Peers that verify it will refuse the connection; %s.", text, remedy)
 
 
 def _handshake_in_memory(verifier: ssl.SSLContext, candidate: ssl.SSLContext, *, verifier_is_server: bool) -> dict[str, Any]:

@@ -65,6 +65,18 @@ def test_slow_reader_gets_all_data_and_a_clean_tls_shutdown(tmp_path: Path, good
         assert node.client.strlen("long") == 40_000
 
 
+@pytest.mark.parametrize("kind", ["hashslot", "redis"])
+def test_replication_works_with_a_certificate_for_servers_only(kind: str, tmp_path: Path, good: CertificateSet) -> None:
+    port, certificate = free_port(), good.sign(f"servers-{kind}", extensions="extendedKeyUsage = serverAuth")
+    options = [*good.build_server_options(), "--tls-replication", "yes", "--tls-cert-file", str(certificate)]
+    options += "--tls-ciphersuites", "TLS_AES_256_GCM_SHA384:TLS_CHACHA20_POLY1305_SHA256:TLS_AES_128_GCM_SHA256"
+    with start(kind, tmp_path, *options, "--tls-port", str(port), "--repl-diskless-sync-delay", "0") as primary:
+        primary.client.set("k", "v")
+        with start(kind, tmp_path, *options, "--replicaof", f"127.0.0.1 {port}") as replica:
+            replica.until_in_sync()
+            assert replica.client.get("k") == b"v"
+
+
 @pytest.mark.parametrize(("primary", "replica"), [("hashslot", "hashslot"), ("hashslot", "redis"), ("redis", "hashslot")])
 def test_replication_works_over_tls(primary: str, replica: str, tmp_path: Path, good: CertificateSet) -> None:
     port = free_port()
