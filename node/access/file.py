@@ -11,7 +11,7 @@ from hashslot.node.access.catalog import CommandCatalog
 from hashslot.node.access.selectors import UNKNOWN, AclRuleError, has_spaces
 from hashslot.node.access.user import User, merge_selector_args
 from hashslot.node.persistence.files import write_atomically
-from hashslot.node.text.encodings import normalize_text
+from hashslot.node.text.encodings import explain_invisible_character, normalize_text
 
 
 class AclFileError(Exception):
@@ -34,7 +34,10 @@ def load_users(path: str, catalog: CommandCatalog, *, all_channels: bool) -> dic
     for number, line in enumerate(text.split(b"\n"), 1):
         tokens = line.strip(b" \t\r\n").split(b" ")
         if tokens != [b""] and not tokens[0].startswith(b"#"):
-            errors += _parse_user_line(tokens, f"{path}:{number}", users, catalog, all_channels=all_channels)
+            line_errors = _parse_user_line(tokens, f"{path}:{number}", users, catalog, all_channels=all_channels)
+            errors += line_errors
+            if line_errors and (note := explain_invisible_character(line.rstrip(b" \t\r"), allowed=" ")):
+                errors.append(note.lstrip() + " ")
     if errors:
         raise AclFileError("".join(errors))
     return users

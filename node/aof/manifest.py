@@ -13,7 +13,7 @@ from collections.abc import Iterable, Iterator
 from msgspec import Struct
 from msgspec.structs import replace
 
-from hashslot.node.text.encodings import normalize_text
+from hashslot.node.text.encodings import explain_invisible_character, normalize_text
 from hashslot.node.text.quoting import quote_bytes, split_arguments
 
 BASE, INCREMENT, HISTORY = b"b", b"i", b"h"
@@ -115,7 +115,10 @@ def _iter_entries(data: bytes) -> Iterator[tuple[int, ManifestEntry]]:
     """Yield (line number, entry) for each line that is not blank or a comment."""
     for number, line in enumerate(data.splitlines(), 1):
         if line.strip() and not line.startswith(b"#"):
-            yield number, _parse_entry(line, number)
+            try:
+                yield number, _parse_entry(line, number)
+            except ManifestError as error:
+                raise ManifestError(f"{error}{explain_invisible_character(line)}") from None
 
 
 def _parse_entry(line: bytes, line_number: int) -> ManifestEntry:

@@ -15,7 +15,7 @@ from typing import BinaryIO
 from hashslot.node.settings.config import BY_NAME, Config
 from hashslot.node.settings.setting_types import SettingError, quote, to_bytes, to_text
 from hashslot.node.settings.unsupported import check_line_supported
-from hashslot.node.text.encodings import normalize_text
+from hashslot.node.text.encodings import explain_invisible_character, normalize_text
 from hashslot.node.text.quoting import split_arguments
 
 # Settings of old Redis versions that a file may still contain. They are accepted and ignored.
@@ -130,7 +130,7 @@ class ConfigLoader:
         """
         return ConfigFileError(
             f"\n*** FATAL CONFIG FILE ERROR (Redis {self.version}) ***\n"
-            f"Reading the configuration file, at line {number}\n>>> '{line}'\n{reason}"
+            f"Reading the configuration file, at line {number}\n>>> '{line}'\n{reason}{explain_invisible_character(line)}"
         )
 
     def check_loaded_config(self) -> None:
@@ -254,10 +254,9 @@ class ConfigLoader:
         Raises: SettingError if the includes form a cycle.
         """
         directory = self.config.dir
-        if any(special in pattern for special in "*?["):
-            paths = sorted(glob.glob(os.path.join(directory, pattern)))
-        else:
-            paths = [os.path.join(directory, pattern)]
+        paths = [os.path.join(directory, pattern)]
+        if any(special in pattern for special in "*?[") and not os.path.isfile(paths[0]):
+            paths = sorted(glob.glob(os.path.join(glob.escape(directory), pattern)))
         for path in paths:
             if path in self._including:
                 raise SettingError(f"include of '{pattern}' forms a cycle: the file includes itself")

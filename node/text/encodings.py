@@ -1,8 +1,9 @@
-"""Converts text files saved by any editor to UTF-8 with LF line endings."""
+"""Converts text files saved by any editor to UTF-8 with LF line endings, and points out invisible characters."""
 
 from __future__ import annotations
 
 import codecs
+import unicodedata
 
 _BYTE_ORDER_MARKS = (
     (codecs.BOM_UTF8, "utf-8"),
@@ -20,6 +21,19 @@ def normalize_text(data: bytes) -> bytes:
     """
     text = _convert_to_utf8(data)
     return text if b"\n" in text else text.replace(b"\r", b"\n")
+
+
+def explain_invisible_character(line: str | bytes, *, allowed: str = " \t\r\n") -> str:
+    """Return a note for the error message about `line` if it has a character that looks like a space or like nothing.
+
+    Such characters come with text that is copied from a web page or a terminal. Return "" if all of them are `allowed`.
+    """
+    text = line.decode("utf-8", "replace") if isinstance(line, bytes) else line
+    for column, character in enumerate(text, 1):
+        if character not in allowed and unicodedata.category(character) in ("Zs", "Zl", "Zp", "Cc", "Cf"):
+            name = "tab" if character == "\t" else unicodedata.name(character, "control character").lower()
+            return f" (column {column} has a {name}, U+{ord(character):04X}: delete it, or type a space in its place)"
+    return ""
 
 
 def _convert_to_utf8(data: bytes) -> bytes:

@@ -224,6 +224,30 @@ def test_corrupt_aof_is_reported_and_left_unchanged(change: object, says: str, t
     assert path.read_bytes() == damaged
 
 
+def test_aof_with_converted_line_endings_is_reported_with_a_remedy_that_works(tmp_path: Path) -> None:
+    server = start(tmp_path)
+    server.run("SET", "k", "a\r\nb\n")
+    directory = server.node.aof.directory
+    path = directory.file_path(directory.manifest.increments[-1])
+    path.write_bytes(path.read_bytes().replace(b"\n", b"\r\n"))
+    with pytest.raises(StartupFailed, match=r"text mode.*replace every CR LF in it with LF"):
+        start(tmp_path, aof_load_corrupt_tail_max_size="4096")
+    path.write_bytes(path.read_bytes().replace(b"\r\n", b"\n"))
+    assert dataset(start(tmp_path)) == dataset(server)
+
+
+def test_rewrite_keeps_the_nacked_entries_and_producers_of_a_stream(tmp_path: Path) -> None:
+    server = start(tmp_path)
+    first = server.run("XADD", "x", "IDMP", "producer", "1", "*", "f", "v")
+    server.run("XGROUP", "CREATE", "x", "g", 0)
+    server.run("XREADGROUP", "GROUP", "g", "ann", "STREAMS", "x", ">")
+    server.run("XNACK", "x", "g", "FAIL", "IDS", 1, first)
+    rewrite(server)
+    restarted = start(tmp_path, server.world, 7001)
+    assert restarted.run("XADD", "x", "IDMP", "producer", "1", "*", "f", "v") == first
+    assert restarted.run("XACK", "x", "g", first) == 1
+
+
 def test_trailing_zeros_after_a_power_loss_are_ignored(tmp_path: Path) -> None:
     server = start(tmp_path)
     server.run("SET", "k", "v")
