@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import os
 import re
-import shutil
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -16,7 +14,7 @@ from hashslot.node.aof.file_format import CorruptAofError
 from hashslot.node.aof.manifest import ManifestError, parse_manifest
 from hashslot.node.engine.errors import ProtocolError
 from hashslot.node.persistence.errors import RdbError
-from hashslot.node.persistence.files import LockHeldError, acquire_lock, lock_file_path
+from hashslot.node.persistence.files import LockHeldError, acquire_lock, lock_file_path, truncate_with_backup
 from hashslot.node.persistence.rdb import RdbReader
 from hashslot.node.replication.stream_parser import StreamParser
 
@@ -163,7 +161,7 @@ def check(path: Path, fix: bool) -> None:
                     )
                 if _is_in_use(file):
                     _exit_with_error("A running server is using this file. Stop it first.")
-                backup = _truncate_with_backup(file, valid_bytes)
+                backup = truncate_with_backup(file, valid_bytes)
                 click.echo(f"{file} was truncated to {valid_bytes} bytes. The removed bytes are in {backup}")
                 return
             click.echo(f"{file}: valid, {count} requests")
@@ -188,15 +186,3 @@ def _is_in_use(path: Path) -> bool:
     except LockHeldError:
         return True
     return False
-
-
-def _truncate_with_backup(path: Path, size: int) -> Path:
-    """Truncate `path` to `size` bytes. Return the path of a new file that holds the removed bytes."""
-    backup = path.with_name(f"{path.name}.from-{size}")
-    with path.open("rb") as file, backup.open("wb") as rest:
-        file.seek(size)
-        shutil.copyfileobj(file, rest)
-        rest.flush()
-        os.fsync(rest.fileno())
-    os.truncate(path, size)
-    return backup

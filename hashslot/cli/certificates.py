@@ -122,7 +122,7 @@ def _generate_serial() -> str:
 def _generate_key(path: Path) -> None:
     """Write a new P-256 private key to `path`, readable only by the current user."""
     path.unlink(missing_ok=True)
-    os.close(os.open(path, os.O_CREAT | os.O_WRONLY, 0o600))
+    path.touch(0o600)
     _run_openssl_checked("ecparam", "-name", "prime256v1", "-genkey", "-noout", "-out", str(path))
 
 
