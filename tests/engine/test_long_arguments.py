@@ -44,7 +44,8 @@ def test_long_values_are_stored_as_sent(requests: list[list[bytes]], copied: boo
     assert replies.count(b"\r\n") == len(requests) and b"-" not in replies
     value = stage.node.databases[0].get_mapping(b"k")[b"k"]
     if NATIVE:
-        assert (value.__alloc__() == len(value) + 1) == copied, "an adopted receive buffer has spare capacity"
+        exact_size = bytearray(len(value)).__alloc__()
+        assert (value.__alloc__() == exact_size) == copied, "an adopted receive buffer has spare capacity"
     for expected in (LONG, LONG + b"more"):
         stages = [stage] if replica is None else [stage, replica.stage]
         assert [bytes(one.node.databases[0].get_mapping(b"k")[b"k"]) == expected for one in stages] == [True] * len(stages)

@@ -2,16 +2,21 @@
 #include "bridge/pyclass.h"
 #include <structmember.h>
 
+/* Return the offset of the slot `name` in instances of `type`, or 0 if neither the type nor a base declares it. */
+static Py_ssize_t find_slot_offset(PyTypeObject *type, const char *name) {
+    for (; type; type = PyType_GetSlot(type, Py_tp_base))
+        for (const PyMemberDef *member = PyType_GetSlot(type, Py_tp_members); member && member->name; member++)
+            if (!strcmp(member->name, name)) return member->offset;
+    return 0;
+}
+
 int class_resolve(ClassLayout *class) {
     PyObject *module = PyImport_ImportModule(class->module);
     PyObject *type = module ? PyObject_GetAttrString(module, class->name) : NULL;
     int missing = !type || !PyType_Check(type);
     for (int attr = 0; !missing && attr < CLASS_ATTRS_MAX && class->slots[attr]; attr++) {
-        PyObject *member = PyObject_GetAttrString(type, class->slots[attr]);
-        if (member && Py_TYPE(member) == &PyMemberDescr_Type)
-            class->offsets[attr] = ((PyMemberDescrObject *)member)->d_member->offset;
-        else missing = 1;
-        Py_XDECREF(member);
+        class->offsets[attr] = find_slot_offset((PyTypeObject *)type, class->slots[attr]);
+        missing = !class->offsets[attr];
     }
     Py_XDECREF(module);
     if (missing) {
@@ -35,7 +40,7 @@ int check_all_created(PyObject **objects, int count) {
 int list_insert(PyObject *list, Py_ssize_t index, PyObject *element) {
     if (PyList_Append(list, element)) return -1;
     Py_DECREF(element);
-    PyObject **items = ((PyListObject *)list)->ob_item + index;
+    PyObject **items = PySequence_Fast_ITEMS(list) + index;
     size_t following = (size_t)(PyList_GET_SIZE(list) - 1 - index);
     memmove(items + 1, items, following * sizeof *items);
     *items = element;
@@ -43,7 +48,7 @@ int list_insert(PyObject *list, Py_ssize_t index, PyObject *element) {
 }
 
 PyObject *list_pop(PyObject *list, Py_ssize_t index) {
-    PyObject **items = ((PyListObject *)list)->ob_item + index, *element = *items;
+    PyObject **items = PySequence_Fast_ITEMS(list) + index, *element = *items;
     Py_ssize_t size = PyList_GET_SIZE(list) - 1;
     memmove(items, items + 1, (size_t)(size - index) * sizeof *items);
     Py_SET_SIZE(list, size);

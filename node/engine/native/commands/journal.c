@@ -41,7 +41,7 @@ static void finish_growth(const Change *change, int keep) {
     Py_ssize_t size = (Py_ssize_t)change->before, grown = Py_SIZE(container);
     if (keep || size == grown) return;
     Py_SET_SIZE((PyVarObject *)container, size); /* resizing could allocate */
-    for (Py_ssize_t i = size; PyList_Check(container) && i < grown; i++) Py_DECREF(((PyListObject *)container)->ob_item[i]);
+    for (Py_ssize_t i = size; PyList_Check(container) && i < grown; i++) Py_DECREF(PySequence_Fast_ITEMS(container)[i]);
 }
 
 int stage_growth(PyObject *container) {

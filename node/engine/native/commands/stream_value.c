@@ -85,7 +85,13 @@ StreamId attr_get_id(PyObject *object, const ClassLayout *class, int attr) {
 }
 
 /* Convert an ID to a new Python int. Return NULL if out of memory. */
-static PyObject *id_to_python(StreamId id) { return _PyLong_FromByteArray((unsigned char *)&id, sizeof id, 1, 0); }
+static PyObject *id_to_python(StreamId id) {
+#if PY_VERSION_HEX >= 0x030d0000
+    return PyLong_FromUnsignedNativeBytes(&id, sizeof id, Py_ASNATIVEBYTES_LITTLE_ENDIAN);
+#else
+    return _PyLong_FromByteArray((unsigned char *)&id, sizeof id, 1, 0);
+#endif
+}
 
 int stage_id_attr(PyObject *object, const ClassLayout *class, int attr, StreamId id) {
     return stage_attr(object, class, attr, id_to_python(id));
@@ -116,7 +122,7 @@ static int open_packed(Stream *stream, const Entry *e, int writes) {
 static int open_object(Stream *stream, const Entry *e) {
     int overflow;
     PyObject *object = stream->object = entry_instance(e, &STREAM_CLASS);
-    if (!object || !array_layout_matches() || (!NODE_CLASS.type && class_resolve(&NODE_CLASS))) return 0;
+    if (!object || (!NODE_CLASS.type && class_resolve(&NODE_CLASS))) return 0;
     stream->now = (StreamCounters){attr_get_int(object, &STREAM_CLASS, START),
                                    PyList_GET_SIZE(attr_get(object, &STREAM_CLASS, NODES)),
                                    attr_get_int(object, &STREAM_CLASS, LENGTH),
@@ -171,9 +177,9 @@ static void get_node(const Stream *stream, int64_t index, StreamNode *node) {
                          .first = attr_get_id(object, &NODE_CLASS, FIRST),
                          .head = bytes_as_slice(attr_get(object, &NODE_CLASS, HEAD)),
                          .body = PyByteArray_AS_STRING(body),
-                         .offsets = ((ArrayObject *)offsets)->items,
+                         .offsets = array_items(offsets),
                          .body_size = PyByteArray_GET_SIZE(body),
-                         .entries = array_size(offsets),
+                         .entries = Py_SIZE(offsets),
                          .count = attr_get_int(object, &NODE_CLASS, COUNT),
                          .deleted = attr_get_int(object, &NODE_CLASS, DELETED),
                          .start = attr_get_int(object, &NODE_CLASS, NODE_START)};
@@ -442,9 +448,8 @@ static int append_to_packed(Stream *stream, Slice encoded) {
 /* Append an encoded entry to a node that is an object. */
 static int append_to_object(const StreamNode *node, Slice encoded) {
     PyObject *body = attr_get(node->object, &NODE_CLASS, BODY), *offsets = attr_get(node->object, &NODE_CLASS, OFFSETS);
-    uint32_t *offset = stage_growth(offsets) ? array_insert(offsets, node->entries, 4) : NULL;
-    if (!offset || !stage_growth(body) || PyByteArray_Resize(body, node->body_size + (Py_ssize_t)encoded.size)) return 0;
-    *offset = (uint32_t)node->body_size;
+    if (!stage_growth(offsets) || !array_append(offsets, (uint32_t)node->body_size)) return 0;
+    if (!stage_growth(body) || PyByteArray_Resize(body, node->body_size + (Py_ssize_t)encoded.size)) return 0;
     memcpy(PyByteArray_AS_STRING(body) + node->body_size, encoded.data, encoded.size);
     return stage_attr(node->object, &NODE_CLASS, COUNT, PyLong_FromLongLong(node->count + 1));
 }

@@ -1,7 +1,7 @@
 /* Writes entries as RDB records. rdb/rdb.h documents the public functions. */
-#include <stdlib.h>
 #include "rdb/rdb.h"
 #include "commands/doubles.h"
+#include <stdlib.h>
 #include "rdb/listpack.h"
 #include "store/packed.h"
 #include "store/packed_sequence.h"
