@@ -12,6 +12,7 @@ from __future__ import annotations
 import argparse
 import hashlib
 import os
+import runpy
 import shlex
 import shutil
 import subprocess
@@ -39,7 +40,10 @@ NOT_BUILT = "not_built.txt"
 """Written instead of the module if it cannot be built. It holds the reason, which node/engine/choice.py reports."""
 CYTHON = "cython>=3.1"
 
-FLAGS = ("-O2", "-DNDEBUG", "-fPIC", "-fvisibility=hidden", "-fno-strict-aliasing", "-fwrapv")
+FLAGS = (
+    *("-O2", "-DNDEBUG", "-fPIC", "-fvisibility=hidden", "-fno-strict-aliasing", "-fwrapv"),
+    "-ffp-contract=off",  # On ARM, compilers fuse multiplications and additions, which rounds differently than Python.
+)
 WARNINGS = ("-Wall", "-Wextra", "-Wno-unused-parameter")
 LINK = ("-bundle", "-undefined", "dynamic_lookup") if sys.platform == "darwin" else ("-shared",)
 SANITIZE = (
@@ -97,7 +101,7 @@ def build(target: Path, objects: Path, extra: Sequence[str] = ()) -> int:
         """Translate core.pyx to C with Cython and compile it. Return the object file and whether it was rebuilt."""
         return compile_file(cythonize(objects), ["-w"])  # Warnings about generated code are not useful.
 
-    with ThreadPoolExecutor(os.cpu_count()) as pool:
+    with ThreadPoolExecutor(count_usable_cpus()) as pool:
         futures = [pool.submit(compile_core)]  # The slowest file goes first.
         futures += [pool.submit(compile_file, path) for path in sorted(SOURCES.glob("*/*.c"))]
         results = [future.result() for future in futures]
@@ -109,6 +113,12 @@ def build(target: Path, objects: Path, extra: Sequence[str] = ()) -> int:
     shutil.copy(linked, target.with_suffix(".new"))
     target.with_suffix(".new").replace(target)
     return sum(changed for _, changed in results)
+
+
+def count_usable_cpus() -> int:
+    """Return how many compilers to run at once. The package cannot be imported while it is being built."""
+    count: int = runpy.run_path(str(ROOT / "node" / "runtime" / "cpu_affinity.py"))["count_usable_cpus"]()
+    return count
 
 
 def cythonize(objects: Path) -> Path:

@@ -1,10 +1,17 @@
-"""Applies `server_cpulist`, the CPUs that the node may run on. Performs I/O: a system call."""
+"""Sets and counts the CPUs that this process may use. Performs I/O: system calls and cgroup files.
+
+The build hook runs this file before hashslot is installed, so it may import only the standard library.
+"""
 
 from __future__ import annotations
 
 import logging
+import math
 import os
 import re
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path, PurePosixPath
 
 log = logging.getLogger("hashslot")
 
@@ -34,3 +41,33 @@ def set_cpu_affinity(text: str) -> None:
         os.sched_setaffinity(0, parse_cpu_list(text))
     except (ValueError, OSError, AttributeError) as error:  # AttributeError: unavailable on macOS and Windows.
         log.warning("server_cpulist %s has no effect: %s", text, error)
+
+
+def count_usable_cpus(root: Path = Path("/")) -> int:
+    """Return how many CPUs this process can keep busy: those of its affinity mask, limited by its cgroups' CPU quotas.
+
+    In a container, `os.cpu_count` returns the host's number. `root` is the directory that contains proc and sys.
+    """
+    count = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
+    return min([count, *map(math.ceil, _read_cpu_quotas(root))])
+
+
+def _read_cpu_quotas(root: Path) -> Iterator[float]:
+    """Yield the CPU quota, in CPUs, of each cgroup (version 1 or 2) that has one and contains this process."""
+    try:
+        memberships = (root / "proc/self/cgroup").read_text(errors="surrogateescape").splitlines()
+    except OSError:
+        return
+    for line in memberships:
+        controllers, _, name = line.partition(":")[2].partition(":")
+        if controllers and "cpu" not in controllers.split(","):
+            continue
+        files = ("cpu.cfs_quota_us", "cpu.cfs_period_us") if controllers else ("cpu.max",)
+        # The quotas of parents apply too. A container may also see its own cgroup as the root, whatever its name.
+        group = PurePosixPath(name.lstrip("/"))
+        for ancestor in (group, *group.parents):
+            directory = root / "sys/fs/cgroup" / controllers / ancestor
+            with suppress(OSError, ValueError):  # "max" means no quota.
+                quota_us, period_us = map(int, " ".join((directory / file).read_text() for file in files).split())
+                if quota_us > 0 and period_us > 0:
+                    yield quota_us / period_us
