@@ -178,7 +178,10 @@ def test_tenacity_limits_eviction_time_per_request() -> None:
     assert redis.run("SET", "new", 1) == "OK", "writes are accepted while eviction is still in progress"
     assert len(redis.node.databases[0]) == 100 - 16 + 1
     assert ("call_later", 0) in redis.io.calls
-    assert redis.node.memory.get_exceeded_times_ms()[0] >= 0
+    before_ms, _ = redis.node.memory.get_exceeded_times_ms()
+    redis.io.ticks += 250_000_000
+    total_ms, current_ms = redis.node.memory.get_exceeded_times_ms()
+    assert total_ms == current_ms and total_ms - before_ms in (250, 251)
 
 
 def test_blocked_watched_and_subscribed_names_count_as_client_memory() -> None:

@@ -153,3 +153,12 @@ def test_cluster_client_finds_the_new_primary_under_freezegun():
         client.set("a", 1, ex=60)
         cluster.kill("a")
         assert client.ttl("a") == 60
+
+
+def test_cluster_client_finds_the_new_primary_if_freezegun_is_told_to_ignore_it():
+    freezegun = require_module("freezegun", "freezegun")
+    cluster = Cluster(nodes=4, replicas=1)
+    with cluster, freezegun.freeze_time(NEW_YEAR, ignore=["redis.cluster"]), cluster.get_client() as client:
+        client.set("a", 1)
+        cluster.kill("a")
+        assert client.get("a") == b"1"
