@@ -1,13 +1,15 @@
 """Creates a private certificate authority and one certificate that all nodes share. Performs I/O: files, `openssl`.
 
-The `openssl` program is available wherever `hashslot up` runs. A Python library for this would be hashslot's largest
-dependency, and most users would never need it.
+Linux and macOS come with the `openssl` program. Windows does not, but Git for Windows and conda include it. A Python
+library for this would be hashslot's largest dependency, and most users would never need it.
 """
 
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
+import sys
 from collections.abc import Iterable
 from ipaddress import ip_address
 from pathlib import Path
@@ -139,15 +141,25 @@ def _run_openssl(*args: str, check: bool = False) -> int:
 
     Raises: CertificateError if it is not installed, or if it fails and `check` is true.
     """
-    try:
-        result = subprocess.run(["openssl", *args], capture_output=True, text=True, check=False)
-    except FileNotFoundError:
-        raise CertificateError(
-            "Cannot create certificates: openssl is not installed. Install it (`apt-get install openssl`, "
-            "`brew install openssl`), or supply your own certificates with --tls-cert-file, --tls-key-file and "
-            "--tls-ca-cert-file"
-        ) from None
+    result = subprocess.run([_find_openssl(), *args], capture_output=True, text=True, check=False)
     if check and result.returncode:
         last_line = result.stderr.strip().rpartition("\n")[2]
         raise CertificateError(f"openssl {args[0]}: {last_line or f'exit status {result.returncode}'}")
     return result.returncode
+
+
+def _find_openssl() -> str:
+    """Return the path of `openssl`: from PATH, or from where conda and Git for Windows keep theirs without adding it.
+
+    Raises: CertificateError if there is none.
+    """
+    directories = [os.environ.get("PATH", os.defpath), str(Path(sys.base_prefix, "Library", "bin"))]
+    if git := shutil.which("git"):
+        directories.append(str(Path(git).parent.parent / "usr" / "bin"))
+    if found := shutil.which("openssl", path=os.pathsep.join(directories)):
+        return found
+    raise CertificateError(
+        "Cannot create certificates: openssl is not installed. Install it (`apt-get install openssl`, "
+        "`brew install openssl`, or on Windows `winget install Git.Git`, which includes it), or supply your own "
+        "certificates with --tls-cert-file, --tls-key-file and --tls-ca-cert-file"
+    )

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import shlex
 import subprocess
+import sys
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -32,12 +33,23 @@ class ChildNode(SupervisedProcess):
         self.id = id
         self.is_joining = is_joining
         self.process: subprocess.Popen[bytes] | None = None
-        """Set only on systems without fork, where the node is started as a subprocess."""
+        """Set only if the node is a new interpreter and not a fork."""
         self.restart_at = 0.0
 
     def poll(self) -> int | None:
         """Return the process's exit status (the negated signal number if it was killed), or None while it is running."""
         return super().poll() if self.process is None else self.process.poll()
+
+    def terminate(self) -> None:
+        """Ask the node to shut down gracefully. On Windows every signal kills, so its standard input is closed instead."""
+        if sys.platform == "win32" and self.process is not None and self.process.stdin is not None:
+            self.process.stdin.close()
+        else:
+            super().terminate()
+
+    def kill(self) -> None:
+        """End the process at once. Does nothing if it has already exited."""
+        (self.process or super()).kill()
 
 
 def format_node_command(arguments: Sequence[str]) -> str:

@@ -7,6 +7,7 @@ cluster.json        the manifest: the requested options and the initial members
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Any
@@ -24,6 +25,7 @@ from hashslot.node.text.encodings import normalize_text
 
 MANIFEST_FILE = "cluster.json"
 NODES_CONF = "nodes.conf"
+_INPUT_PATH_OPTION = re.compile(r"--(aclfile|include|tls-[a-z-]+-(file|dir))")
 
 
 class CorruptManifestError(Exception):
@@ -185,11 +187,11 @@ def _make_member(node: SavedNode, directory: Path | None) -> StoredMember:
     return StoredMember(node.id, node.address, directory, slot_count)
 
 
-def make_aclfile_absolute(options: list[str]) -> list[str]:
-    """Return `options` with the `--aclfile` path made absolute, because each node runs in its own directory."""
+def make_input_paths_absolute(options: list[str]) -> list[str]:
+    """Return `options` with absolute paths for the files that all nodes read, because each runs in its own directory."""
     names = ["", *(argument.lower() for argument in options)]
     return [
-        str(Path(argument).absolute()) if name == "--aclfile" else argument
+        str(Path(argument).absolute()) if argument and _INPUT_PATH_OPTION.fullmatch(name) else argument
         for name, argument in zip(names, options, strict=False)
     ]
 

@@ -3,6 +3,7 @@
 The parent writes the topology into each node's nodes.conf, so that the nodes know each other from the start. It then
 forks one child per node (all code is already imported, and memory pages stay shared), waits until the cluster is
 usable, and supervises the nodes. Each child watches a pipe and exits when the parent does, however the parent dies.
+On macOS and Windows each child is a new interpreter instead, and that pipe is its standard input.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ from hashslot.cli.certificates import CertificateError
 from hashslot.cli.children import LOG_FILE, ChildNode, format_node_command
 from hashslot.cli.cluster_dir import ClusterManifest, StoredMember
 from hashslot.cli.readiness import ReadinessCheck, StatusFields
-from hashslot.cli.supervisor import NodeSupervisor, SupervisedProcess
+from hashslot.cli.supervisor import CAN_WATCH_PARENT, NodeSupervisor, SupervisedProcess
 from hashslot.cluster.nodes_conf import format_nodes_conf
 from hashslot.cluster.topology import PlannedNode, TopologyError, build_saved_state, plan_topology
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, NodeId
@@ -37,7 +38,7 @@ from hashslot.node.engine.choice import NATIVE
 from hashslot.node.engine.rehearse_dir import DIRECTORY_NAME as REHEARSE_DIR
 from hashslot.node.persistence.files import LockHeldError, acquire_lock, fsync_directory, write_atomically
 from hashslot.node.runtime.process import EXIT_ON_STDIN_EOF_VARIABLE, read_config, run_node
-from hashslot.node.runtime.subprocesses import IMPORT_ROOT, build_hashslot_command, build_node_command
+from hashslot.node.runtime.subprocesses import IMPORT_ROOT, build_hashslot_command, build_node_command, can_fork_without_exec
 from hashslot.node.settings.config import Config
 from hashslot.node.settings.config_file import ConfigFileError
 
@@ -91,10 +92,11 @@ class Launcher(NodeSupervisor):
 
         Creates a temporary directory for the cluster unless `requested.directory` is set.
         """
-        self._requested = replace(requested, options=cluster_dir.make_aclfile_absolute(requested.options))
+        self._requested = replace(requested, options=cluster_dir.make_input_paths_absolute(requested.options))
         self._temporary = requested.directory is None
         self.directory = requested.directory or Path(tempfile.mkdtemp(prefix="hashslot-"))
-        super().__init__((), str(self.directory) if self._temporary else "", os.getppid() if requested.with_parent else 0)
+        parent_pid = os.getppid() if requested.with_parent and CAN_WATCH_PARENT else 0
+        super().__init__((), str(self.directory) if self._temporary else "", parent_pid)
         self.children: list[ChildNode] = []
         self._alive_reader, self._alive_writer = os.pipe()
         self._lock: IO[str] | None = None
@@ -218,7 +220,7 @@ class Launcher(NodeSupervisor):
         except CertificateError as error:
             raise LaunchError(str(error)) from error
         except OSError as error:
-            raise LaunchError(f"Cannot load the TLS files ({error}). Check them, and use absolute paths.") from error
+            raise LaunchError(f"Cannot load the TLS files ({error}). Check their paths and contents.") from error
 
     def _open_directory(self) -> ClusterManifest | None:
         """Create and lock the cluster directory, and return its parsed cluster.json, or None if the cluster is new.
@@ -345,7 +347,7 @@ class Launcher(NodeSupervisor):
             import hashslot.node.types.native_entries  # noqa: F401
         # Keep shared pages from being copied. A child would otherwise write to them when the type cache releases names,
         # and when the garbage collector updates object headers.
-        sys._clear_type_cache()
+        getattr(sys, "_clear_internal_caches" if sys.version_info >= (3, 13) else "_clear_type_cache")()
         gc.freeze()
         for child in self.children:
             if self.stop_requested:
@@ -360,7 +362,7 @@ class Launcher(NodeSupervisor):
     def kill_node(self, child: ChildNode) -> None:
         """Kill `child` with SIGKILL if it is running, and wait for it to exit."""
         if child.pid:
-            child.send_signal(getattr(signal, "SIGKILL", signal.SIGTERM))
+            child.kill()
             while child.poll() is None:
                 time.sleep(0.001)
             child.pid = 0
@@ -424,14 +426,11 @@ class Launcher(NodeSupervisor):
         return _format_options(options) + list(self._manifest.options)
 
     def _spawn(self, child: ChildNode, options: Sequence[str] = ()) -> None:
-        """Start the node `child` in a new process and record its PID. Uses fork, or a subprocess where there is no fork."""
+        """Start the node `child` in a new process and record its PID. Uses fork where that is safe."""
         arguments = [*self.build_node_arguments(child), *options]
         child.command = format_node_command(arguments)
-        if not hasattr(os, "fork"):
-            command, environment = build_node_command(arguments)
-            environment[EXIT_ON_STDIN_EOF_VARIABLE] = "1"
-            child.process = subprocess.Popen(command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL)
-            child.pid = child.process.pid
+        if not can_fork_without_exec():
+            self._spawn_interpreter(child, arguments)
             return
         sys.stdout.flush()
         # Block these signals until the child has installed its handlers and the parent has recorded its PID.
@@ -457,6 +456,19 @@ class Launcher(NodeSupervisor):
         finally:
             sys.stdout.flush()
             os._exit(status)
+
+    def _spawn_interpreter(self, child: ChildNode, arguments: Sequence[str]) -> None:
+        """Start the node `child` as a new `hashslot node` with `arguments`, which ends when its standard input is closed."""
+        command, environment = build_node_command(arguments)
+        environment[EXIT_ON_STDIN_EOF_VARIABLE] = "1"
+        # Like a fork, the node holds the cluster's locks, so that they last until the last process has exited.
+        inherits_locks = os.name == "posix"
+        if inherits_locks and self._lock is not None:
+            os.set_inheritable(self._lock.fileno(), True)
+        child.process = subprocess.Popen(
+            command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, close_fds=not inherits_locks
+        )
+        child.pid = child.process.pid
 
     def wait_until_usable(self, report: Callable[[str], None]) -> dict[str, StatusFields]:
         """Wait until every node reports `cluster_state:ok` and every replica is in sync. Return INFO fields by node name.
@@ -553,7 +565,7 @@ class Launcher(NodeSupervisor):
         and the call never returns.
         """
         starts_nodes = self._requested.restart or self.serve_control_port is not None
-        if hasattr(os, "fork") and not starts_nodes and self._lock is not None:
+        if can_fork_without_exec() and not starts_nodes and self._lock is not None:
             port_descriptors = [] if self._free_ports is None else self._free_ports.file_descriptors
             self.exec_minimal_supervisor(IMPORT_ROOT, [self._alive_writer, self._lock.fileno(), *port_descriptors])
         super().supervise()

@@ -6,7 +6,6 @@ Heavy modules are imported where they are used, because starting a single node n
 from __future__ import annotations
 
 import os
-import signal
 import sys
 from importlib import import_module
 from pathlib import Path
@@ -136,12 +135,15 @@ def up(ctx: click.Context, /, options: tuple[str, ...], detach: bool, as_json: b
         hashslot up --cluster-node-timeout 2000 --requirepass secret
     """
     from hashslot.cli.suggestions import find_invalid_argument
+    from hashslot.cli.supervisor import CAN_WATCH_PARENT
 
     flags = {parameter.name: parameter for parameter in ctx.command.params if isinstance(parameter, click.Option)}
     if problem := find_invalid_argument(options, [name.lstrip("-") for flag in flags.values() for name in flag.opts]):
         _fail("up", problem)
     if given["standalone"] and (given["directory"] or given["replicas"] or given["nodes"] not in (None, 1)):
         _fail("up", "--standalone starts one temporary server. For one that keeps its data, use `hashslot node`.")
+    if given["with_parent"] and not CAN_WATCH_PARENT:
+        _fail("up", "--with-parent is not available on Windows. End this process instead: its nodes then shut down.")
     if not detach:
         _run_cluster(list(options), as_json, **given)
     elif given["with_parent"]:
@@ -181,9 +183,7 @@ def _run_cluster(
     defaults = {**(SYNC_SETTINGS if sync else {}), **(REHEARSE_SETTINGS if rehearse or control_port is not None else {})}
     given |= {"directory": given["directory"] and given["directory"].absolute(), **({"nodes": 1} if standalone else {})}
     launcher = Launcher(LaunchOptions(**given, clustered=not standalone, options=[*format_arguments(defaults), *options]))
-    for name in ("SIGINT", "SIGTERM", "SIGHUP"):
-        if hasattr(signal, name):
-            signal.signal(getattr(signal, name), launcher.request_stop)
+    launcher.install_signal_handlers()
     if as_json:  # Only the JSON may reach the real standard output, whichever process prints.
         json_output = os.fdopen(os.dup(sys.stdout.fileno()), "w")
         os.dup2(sys.stderr.fileno(), sys.stdout.fileno())

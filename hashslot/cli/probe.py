@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
-import re
 import socket
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
+
+import hiredis
 
 from hashslot.node.engine import resp
 
 if TYPE_CHECKING:
     import ssl
 
-_AUTH_ERROR = re.compile(r"^-((?:NOAUTH|NOPERM) .*?)\s*$", re.MULTILINE)
+_QUERIES = ([b"CLUSTER", b"INFO"], [b"INFO", b"replication", b"persistence"], [b"CLUSTER", b"NODES"])
 
 
 class StatusProbe:
@@ -39,14 +40,15 @@ class StatusProbe:
                 self._connect()
                 if self._login:
                     self._execute([b"AUTH", *self._login])
-            text = self._execute([b"CLUSTER", b"INFO"]) + self._execute([b"INFO", b"replication", b"persistence"])
-            nodes = self._execute([b"CLUSTER", b"NODES"])
-        except OSError:
+            replies = [self._execute(query) for query in _QUERIES]
+        except (OSError, hiredis.ProtocolError):
             self.close()
             return {}
-        if refusal := _AUTH_ERROR.search(text + nodes):
-            return {"refusal": refusal[1]}
-        pairs = (line.partition(":") for line in text.splitlines() if ":" in line)
+        for reply in replies:
+            if isinstance(reply, hiredis.ReplyError) and str(reply).startswith(("NOAUTH ", "NOPERM ")):
+                return {"refusal": str(reply)}
+        cluster_info, info, nodes = (reply if isinstance(reply, str) else "" for reply in replies)
+        pairs = (line.partition(":") for line in (cluster_info + info).splitlines() if ":" in line)
         fields = {name: value for name, _, value in pairs}
         own_line = next((line.split() for line in nodes.splitlines() if "myself" in line), [])
         return {**fields, "id": "".join(own_line[:1]), "slots": " ".join(own_line[8:]), "nodes": nodes}
@@ -70,14 +72,16 @@ class StatusProbe:
             self._socket.close()
             self._socket = None
 
-    def _execute(self, args: list[bytes]) -> str:
-        """Send one request and return its reply as text. The reply must be a simple string, an error or a bulk string."""
+    def _execute(self, args: list[bytes]) -> object:
+        """Send one request and return its reply: text, or a `hiredis.ReplyError`.
+
+        Raises: OSError if the connection fails; hiredis.ProtocolError if the reply is not RESP.
+        """
         assert self._socket is not None
         self._socket.sendall(resp.encode_request(args))
-        stream = self._socket.makefile("rb")
-        first = stream.readline()
-        if not first:
-            raise ConnectionResetError("the node closed the connection")
-        if first[:1] != b"$":
-            return first.decode(errors="replace")
-        return stream.read(int(first[1:]) + 2).decode(errors="replace")
+        reader = hiredis.Reader(encoding="utf-8", errors="replace")
+        while (reply := reader.gets()) is False:
+            if not (data := self._socket.recv(1 << 16)):
+                raise ConnectionResetError("the node closed the connection")
+            reader.feed(data)
+        return reply

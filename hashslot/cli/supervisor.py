@@ -15,12 +15,13 @@ import time
 from contextlib import suppress
 
 STOP_TIMEOUT_S = 60.0
+CAN_WATCH_PARENT = sys.platform != "win32"
+"""On Windows, a process keeps its parent's ID after the parent has exited."""
 _POLL_INTERVAL_S = 0.05
 _STATE_VARIABLE = "HASHSLOT_WATCHES"
 """The environment variable that passes the supervisor's state across the exec."""
 _PROCESS_NAME_FILE = "/proc/self/comm"
 """The Linux file with the process name that `ps` and `pkill` use."""
-_SIGCONT = getattr(signal, "SIGCONT", None)
 _STOP_SIGNALS = [getattr(signal, name) for name in ("SIGINT", "SIGTERM", "SIGHUP") if hasattr(signal, name)]
 
 
@@ -44,6 +45,16 @@ class SupervisedProcess:
         """Send the signal `number` to the process. Does nothing if the process no longer exists."""
         with suppress(ProcessLookupError):
             os.kill(self.pid, number)
+
+    def terminate(self) -> None:
+        """Ask the node to shut down gracefully."""
+        self.send_signal(signal.SIGTERM)
+        if hasattr(signal, "SIGCONT"):
+            self.send_signal(signal.SIGCONT)  # A suspended process handles SIGTERM only after SIGCONT.
+
+    def kill(self) -> None:
+        """End the process at once."""
+        self.send_signal(signal.SIGKILL)
 
     def poll(self) -> int | None:
         """Return the exit status (the negated signal number if it was killed), or None while the process is running."""
@@ -96,6 +107,12 @@ class NodeSupervisor:
     def nodes(self) -> tuple[SupervisedProcess, ...]:
         """The supervised processes."""
         return self._nodes
+
+    def install_signal_handlers(self) -> None:
+        """Stop the cluster on SIGINT, SIGTERM and SIGHUP. SIGHUP stays ignored if it already is, as under `nohup`."""
+        for number in _STOP_SIGNALS:
+            if number.name != "SIGHUP" or signal.getsignal(number) != signal.SIG_IGN:
+                signal.signal(number, self.request_stop)
 
     def request_stop(self, number: int = 0, frame: object = None) -> None:
         """Set `stop_requested`, so that the supervising loop stops all nodes. Serves as a signal handler.
@@ -151,12 +168,10 @@ class NodeSupervisor:
             shutil.rmtree(self._temporary_directory, ignore_errors=True)
 
     def stop_nodes(self) -> None:
-        """Send SIGTERM to all nodes and wait for them to exit. Kill those that are still running after `STOP_TIMEOUT_S`."""
+        """Ask all nodes to shut down and wait for them to exit. Kill those that still run after `STOP_TIMEOUT_S`."""
         running = [node for node in self.nodes if node.pid]
         for node in running:
-            node.send_signal(signal.SIGTERM)
-            if _SIGCONT is not None:
-                node.send_signal(_SIGCONT)  # A suspended process handles SIGTERM only after SIGCONT.
+            node.terminate()
         deadline = time.monotonic() + STOP_TIMEOUT_S
         while running:
             for node in running:
@@ -165,7 +180,7 @@ class NodeSupervisor:
             running = [node for node in running if node.pid]
             if running and time.monotonic() > deadline:
                 for node in running:
-                    node.send_signal(getattr(signal, "SIGKILL", signal.SIGTERM))
+                    node.kill()
                 deadline = time.monotonic() + STOP_TIMEOUT_S
             time.sleep(0.01)
 
@@ -204,10 +219,10 @@ def _read_process_name() -> str:
 
 
 def _print_line(line: str) -> None:
-    """Print `line`. If stdout is a closed pipe, discard this and all further output."""
+    """Print `line`. If stdout is a closed pipe or terminal, discard this and all further output."""
     try:
         print(line, flush=True)
-    except BrokenPipeError:
+    except OSError:
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
 
 
@@ -218,8 +233,7 @@ def main() -> None:
     """
     directory, parent, name, nodes = marshal.loads(bytes.fromhex(os.environ[_STATE_VARIABLE]))
     supervisor = NodeSupervisor(tuple(SupervisedProcess(*node) for node in nodes), directory, parent)
-    for number in _STOP_SIGNALS:
-        signal.signal(number, supervisor.request_stop)
+    supervisor.install_signal_handlers()
     signal.pthread_sigmask(signal.SIG_UNBLOCK, _STOP_SIGNALS)
     if name:
         with open(_PROCESS_NAME_FILE, "w") as file:

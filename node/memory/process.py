@@ -20,6 +20,8 @@ def read_resident_bytes() -> int:
     """Return the resident set size, or its peak on systems that do not report the current value."""
     if sys.platform == "darwin":
         return _read_resident_bytes_on_macos() or read_peak_resident_bytes()
+    if sys.platform == "win32":
+        return _read_working_set_on_windows()[0]
     try:
         with open("/proc/self/statm", "rb", buffering=0) as file:
             return int(file.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
@@ -37,8 +39,27 @@ def _read_resident_bytes_on_macos() -> int:
     return int(task_info[1]) if size == ctypes.sizeof(task_info) else 0
 
 
+if sys.platform == "win32":
+
+    def _read_working_set_on_windows() -> tuple[int, int]:
+        """Return the current and the peak working set size from PROCESS_MEMORY_COUNTERS, or zeros on failure."""
+        # Two 32-bit fields, then eight sizes.
+        counters = (ctypes.c_size_t * (8 + 8 // ctypes.sizeof(ctypes.c_size_t)))()
+        this_process = ctypes.c_void_p(-1)
+        ctypes.windll.kernel32.K32GetProcessMemoryInfo(this_process, counters, ctypes.sizeof(counters))
+        return counters[-7], counters[-8]
+
+    def _read_total_memory_on_windows() -> int:
+        """Return the machine's physical memory from MEMORYSTATUSEX, or 0 on failure."""
+        status = (ctypes.c_uint64 * 8)(64)  # It starts with its own size and the load, as two 32-bit fields.
+        ctypes.windll.kernel32.GlobalMemoryStatusEx(status)
+        return status[1]
+
+
 def read_peak_resident_bytes() -> int:
     """Return the peak resident set size, or 0 if it is unavailable."""
+    if sys.platform == "win32":
+        return _read_working_set_on_windows()[1]
     if resource is None:
         return 0
     peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
@@ -47,6 +68,8 @@ def read_peak_resident_bytes() -> int:
 
 def read_total_memory_bytes() -> int:
     """Return the machine's physical memory, or 0 if it is unavailable."""
+    if sys.platform == "win32":
+        return _read_total_memory_on_windows()
     try:
         return os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
     except (ValueError, OSError, AttributeError):

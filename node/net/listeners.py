@@ -121,6 +121,8 @@ class ClientListeners:
         self._ports = [_TcpPort(config, create_listener, encrypted=encrypted) for encrypted in (False, True)]
         self._create_unix_listener = create_unix_listener
         self._unix: Listener | None = None
+        self._unix_path = Path(config.dir, config.unixsocket)
+        """Fixed now, because CONFIG SET dir does not move the socket."""
 
     async def open(self) -> None:
         """Open all configured listeners.
@@ -142,7 +144,7 @@ class ClientListeners:
             port.close()
         if self._unix is not None:
             self._unix.close()
-            Path(self._config.unixsocket).unlink(missing_ok=True)
+            self._unix_path.unlink(missing_ok=True)
 
     async def _open_unix(self) -> Listener:
         """Listen on `unixsocket`, applying `unixsocketperm` and `unixsocketgroup`.

@@ -111,7 +111,8 @@ def enable_keepalive(sock: socket.socket, interval_s: int) -> None:
     if not interval_s:
         return
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    for option, value in (("TCP_KEEPIDLE", interval_s), ("TCP_KEEPINTVL", max(1, interval_s // 3)), ("TCP_KEEPCNT", 3)):
+    idle = "TCP_KEEPIDLE" if hasattr(socket, "TCP_KEEPIDLE") else "TCP_KEEPALIVE"  # The second is its name on macOS.
+    for option, value in ((idle, interval_s), ("TCP_KEEPINTVL", max(1, interval_s // 3)), ("TCP_KEEPCNT", 3)):
         if hasattr(socket, option):
             sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, option), value)
 
@@ -200,7 +201,11 @@ def raise_open_files_limit(clients_max: int) -> int:
         return clients_max
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = clients_max + RESERVED_FDS
-    if 0 <= soft < wanted:
-        soft = wanted if hard < 0 else min(wanted, hard)
-        resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
+    attempt = wanted if hard < 0 else min(wanted, hard)
+    while 0 <= soft < attempt:
+        try:
+            resource.setrlimit(resource.RLIMIT_NOFILE, (attempt, hard))
+            soft = attempt
+        except (ValueError, OSError):  # macOS reports no hard limit, but has one.
+            attempt -= attempt // 16 + 1
     return clients_max if soft < 0 else min(clients_max, soft - RESERVED_FDS)

@@ -1,6 +1,6 @@
 """Logging in the formats of Redis and Valkey, so that tools that parse their logs also parse ours.
 
-The formats are `pid:role date time level text` (legacy), logfmt and JSON.
+The formats are `pid:role date time level text` (legacy), logfmt and JSON. Performs I/O: the log file and syslog.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ import logging
 import os
 import sys
 from collections.abc import Callable
+from contextlib import suppress
 from datetime import datetime
 
 _LEVEL_MARKS = {logging.DEBUG: ".", logging.INFO: "-", 25: "*", logging.WARNING: "#", logging.ERROR: "#"}
@@ -76,6 +77,36 @@ class _RedisLogFormatter(logging.Formatter):
         return f"{now:%d %b %Y %H:%M:%S}.{now.microsecond // 1000:03d}"
 
 
+class _ReopeningFileHandler(logging.FileHandler):
+    """Appends each line to whichever file has the log's path by then, as Redis does, so that rotation needs no signal.
+
+    Unlike the standard `WatchedFileHandler`, it keeps the old file if it cannot open a new one, follows CONFIG SET dir, and
+    keeps its file descriptor, which `faulthandler` also writes to.
+    """
+
+    def __init__(self, path: str) -> None:
+        """Open the log file at `path`, which may be relative to the working directory.
+
+        Raises: OSError if it cannot be opened.
+        """
+        super().__init__(path, encoding="utf-8")
+        self._path = path
+
+    def emit(self, record: logging.LogRecord) -> None:
+        """Write `record`, after switching to a new file if the open one has been renamed or deleted."""
+        if self.stream is not None and not self._is_at_path(self.stream.fileno()):
+            with suppress(OSError), open(self._path, "ab") as new:
+                os.dup2(new.fileno(), self.stream.fileno(), inheritable=False)
+        super().emit(record)
+
+    def _is_at_path(self, descriptor: int) -> bool:
+        """Return whether the log's path still names the file that is open as `descriptor`."""
+        try:
+            return os.path.samestat(os.stat(self._path), os.fstat(descriptor))
+        except OSError:
+            return False
+
+
 def set_up(logfile: str, level: str, role: Callable[[], str], syslog: tuple[str, str] | None = None) -> None:
     """Configure the "hashslot" logger to write messages of `level` and above to `logfile`, or to stdout if that is "".
 
@@ -85,9 +116,7 @@ def set_up(logfile: str, level: str, role: Callable[[], str], syslog: tuple[str,
     Raises: OSError if the file cannot be opened.
     """
     logging.addLevelName(NOTICE, "NOTICE")
-    handler: logging.Handler = (
-        logging.FileHandler(logfile, encoding="utf-8") if logfile else logging.StreamHandler(sys.stdout)
-    )
+    handler: logging.Handler = _ReopeningFileHandler(logfile) if logfile else logging.StreamHandler(sys.stdout)
     handler.setFormatter(_RedisLogFormatter(role))
     log = logging.getLogger("hashslot")
     for old in list(log.handlers):

@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import io
 import logging
 import os
 import random
 import signal
+import subprocess
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -40,35 +42,62 @@ from hashslot.node.runtime import logs
 from hashslot.node.runtime.cpu_affinity import set_cpu_affinity
 from hashslot.node.runtime.logs import NOTICE
 from hashslot.node.runtime.node import COMMANDS
-from hashslot.node.runtime.subprocesses import build_node_command
+from hashslot.node.runtime.subprocesses import build_node_command, can_fork_without_exec
 from hashslot.node.runtime.version import HASHSLOT_VERSION, REDIS_VERSION
 from hashslot.node.settings.config import Config, list_ineffective_settings
-from hashslot.node.settings.config_file import ConfigLoader, load_command_line
+from hashslot.node.settings.config_file import ConfigFileError, ConfigLoader, load_command_line
 from hashslot.node.settings.process import ProcessIdentity
 from hashslot.node.text.encodings import normalize_text
 
 log = logging.getLogger("hashslot")
 
 EXIT_ON_STDIN_EOF_VARIABLE = "HASHSLOT_ENDS_WITH_INPUT"
-"""Set by a launcher that cannot fork. It makes the node shut down when its standard input is closed."""
+"""Set by a launcher that does not fork. It makes the node shut down when its standard input is closed."""
+_IS_DAEMON_VARIABLE = "HASHSLOT_IS_DAEMON"
+"""Set for the new process that `daemonize` starts where it does not fork."""
+
+_UNAVAILABLE_ON_WINDOWS = {
+    "daemonize": "Run the node as a service, or in another terminal.",
+    "server_cpulist": "Start the node with `start /affinity`.",
+    "supervised": "Remove the setting.",
+    "syslog-enabled": "Use logfile.",
+    "unixsocket": "Connect through a TCP port.",
+}
+"""Settings that cannot work on Windows, each with a remedy. CONFIG SET can change none of them."""
 
 
 class StartError(Exception):
     """The node cannot start. The message is written to the log and to stderr."""
 
 
+class _RecordingStdin(io.BytesIO):
+    """Standard input, which keeps the configuration that was read from it, for a daemon that is a new process."""
+
+    def read(self, size: int | None = -1) -> bytes:
+        """Return all of standard input, whatever `size` is."""
+        self.write(sys.stdin.buffer.read())
+        return self.getvalue()
+
+
+_STDIN = _RecordingStdin()
+
+
 def read_config(arguments: Sequence[str]) -> Config:
     """Return the configuration for the command line `arguments` (`[FILE] [--option value ...]`).
 
-    Raises: ConfigFileError if the file or an option is invalid.
+    Raises: ConfigFileError if the file or an option is invalid, or a setting cannot work on this system.
     """
     config = Config()
     validate_user = partial(validate_user_directive, COMMANDS)
     loader = ConfigLoader(
         config, REDIS_VERSION, lambda name: COMMANDS.find_by_full_name(name.encode()) is not None, validate_user
     )
-    load_command_line(arguments, config, loader)
+    load_command_line(arguments, config, loader, _STDIN)
     loader.check_loaded_config()
+    if sys.platform == "win32":
+        for name, remedy in _UNAVAILABLE_ON_WINDOWS.items():
+            if config.format_value(name) not in ("", "no", "auto"):
+                raise ConfigFileError(f"{name} is not available on Windows. {remedy}")
     return config
 
 
@@ -78,33 +107,26 @@ def run_node(config: Config, arguments: Sequence[str] = (), parent_alive: int | 
     `arguments` is the node's command line, which DEBUG RESTART reuses. `parent_alive` is the read end of a pipe whose
     write end the launcher holds; the node shuts down when that pipe is closed.
     """
+    if hasattr(signal, "SIGHUP"):  # As in Redis, neither a closed terminal nor a log rotation script stops the node.
+        signal.signal(signal.SIGHUP, signal.SIG_IGN)
     if config.daemonize and not detect_supervisor(config.supervised):
-        _daemonize()
+        _daemonize(arguments)
+    start_directory = os.getcwd()
     server: NodeServer | None = None
 
     def role() -> str:
         """Return the role letter for log lines: "S" for a replica, otherwise "M"."""
         return "S" if server and server.node.replication.replica_side else "M"
 
-    try:
-        _change_directory(config.dir)  # Before opening the log: as in Redis, `logfile` is relative to `dir`.
-    except StartError as error:
-        print(f"hashslot: {error}", file=sys.stderr)
+    # Before opening any file: as in Redis, relative paths in settings start at `dir`, also after CONFIG SET has changed it.
+    if problem := _change_directory(config.dir) or _set_up_logging(config, role):
+        print(problem, file=sys.stderr)
         return 1
-    try:
-        syslog = (config.syslog_ident, config.syslog_facility) if config.syslog_enabled else None
-        logs.set_up(config.logfile, config.loglevel, role, syslog)
-        logs.set_format(config.log_format, config.log_timestamp_format)
-        logs.set_crash_logging(config.crash_log_enabled)
-        config.on_change("crash-log-enabled", logs.set_crash_logging)
-        config.on_change("loglevel", logs.set_level)
-        for name in ("log-format", "log-timestamp-format"):
-            config.on_change(name, lambda _value: logs.set_format(config.log_format, config.log_timestamp_format))
-    except OSError as error:
-        print(f"Can't open the log file: {error.strerror}", file=sys.stderr)
-        return 1
+    config.on_change("dir", _change_directory)
+    pidfile = _get_pidfile_path(config)
     exclude_imports()
     try:
+        _write_pidfile(pidfile)
         server, _nodes_conf_lock = _create_server(config, arguments)
         if config.aclfile:
             server.node.users.load()
@@ -120,45 +142,83 @@ def run_node(config: Config, arguments: Sequence[str] = (), parent_alive: int | 
         print(f"hashslot: {error}", file=sys.stderr)
         return 1
     finally:
-        _remove_pidfile(config)
+        _remove_pidfile(pidfile)
         server.loop.close()
     if server.load_error and config.logfile:
         print(f"hashslot: {server.load_error}", file=sys.stderr)
     if server.restart:
-        _restart(arguments)
+        _restart(_pin_dir_option(arguments, config.dir), start_directory, parent_alive)
     return server.exit_status
 
 
-def _restart(arguments: Sequence[str]) -> None:
+def _set_up_logging(config: Config, role: Callable[[], str]) -> str | None:
+    """Open the log and make it follow its settings. Return an error message on failure, else None.
+
+    `role` returns the role letter for log lines.
+    """
+    try:
+        syslog = (config.syslog_ident, config.syslog_facility) if config.syslog_enabled else None
+        logs.set_up(config.logfile, config.loglevel, role, syslog)
+        logs.set_format(config.log_format, config.log_timestamp_format)
+        logs.set_crash_logging(config.crash_log_enabled)
+    except OSError as error:
+        return f"Can't open the log file: {error.strerror}"
+    config.on_change("crash-log-enabled", logs.set_crash_logging)
+    config.on_change("loglevel", logs.set_level)
+    for name in ("log-format", "log-timestamp-format"):
+        config.on_change(name, lambda _value: logs.set_format(config.log_format, config.log_timestamp_format))
+    return None
+
+
+def _pin_dir_option(arguments: Sequence[str], directory: str) -> list[str]:
+    """Return the command line `arguments` with the absolute path `directory` as the value of each `--dir`.
+
+    A relative `--dir` would start at the `dir` that DEBUG RESTART has just written to the configuration file.
+    """
+    pinned: list[str] = []
+    for argument in arguments:
+        if pinned and pinned[-1].lower() == "--dir":
+            pinned.append(directory)
+        else:
+            pinned += ["--dir", directory] if argument.lower().startswith("--dir ") else [argument]
+    return pinned
+
+
+def _restart(arguments: Sequence[str], start_directory: str, parent_alive: int | None) -> None:
     """Replace this process with a new `hashslot node` that has the command line `arguments` (DEBUG RESTART).
 
-    The exec releases this process's locks and sockets.
+    It starts in `start_directory`, as this one did, so that relative paths keep their meaning. It also watches the
+    launcher's pipe `parent_alive`, if there is one. The exec releases this process's locks and sockets.
     """
     command, environment = build_node_command(arguments)
-    os.execve(command[0], command, environment)
+    _change_directory(start_directory)
+    if parent_alive is not None:
+        os.dup2(parent_alive, 0)
+        os.set_blocking(0, True)
+        environment[EXIT_ON_STDIN_EOF_VARIABLE] = "1"
+    if sys.platform == "win32":  # Its exec also starts a new process, but does not quote the arguments.
+        subprocess.Popen(command, env=environment)
+    else:
+        os.execve(command[0], command, environment)
 
 
-def _change_directory(directory: str) -> None:
-    """Change the working directory to `directory`, unless it is "".
-
-    Raises: StartError if that fails.
-    """
-    if directory:
-        try:
-            os.chdir(directory)
-        except OSError as error:
-            raise StartError(f"Can't chdir to '{directory}': {error.strerror}") from error
+def _change_directory(directory: str) -> str | None:
+    """Change the working directory to `directory`. Return an error message on failure, else None."""
+    try:
+        os.chdir(directory)
+    except OSError as error:
+        return f"Can't chdir to '{directory}': {error.strerror}"
+    return None
 
 
 def _create_server(config: Config, arguments: Sequence[str]) -> tuple[NodeServer, IO[str] | None]:
     """Create the node's server without opening sockets. Return it and the nodes.conf lock (None if standalone).
 
-    This also writes the PID file, locks the AOF, raises the open-file limit and loads nodes.conf. `arguments` is the
+    This also locks the AOF, raises the open-file limit and loads nodes.conf. `arguments` is the
     node's command line. The caller must keep a reference to the lock for as long as the node runs.
 
     Raises: StartError if the node cannot start with this configuration.
     """
-    _write_pidfile(config)
     log.log(NOTICE, "oO0OoO0OoO0Oo hashslot is starting oO0OoO0OoO0Oo")
     log.log(NOTICE, "hashslot version=%s, redis commands=%s, pid=%d", HASHSLOT_VERSION, REDIS_VERSION, os.getpid())
     log.log(NOTICE, "Engine: %s", ENGINE)
@@ -300,12 +360,13 @@ async def _serve(server: NodeServer, parent_alive: int | None) -> None:
     """
     exits_on_stdin_eof = bool(os.environ.get(EXIT_ON_STDIN_EOF_VARIABLE))
     server.install_signal_handlers(("SIGTERM",) if parent_alive is not None or exits_on_stdin_eof else ("SIGTERM", "SIGINT"))
+    if exits_on_stdin_eof:
+        signal.signal(signal.SIGINT, signal.SIG_IGN)  # The launcher handles Ctrl-C and stops its nodes.
     CollectorPolicy().install()
     await server.start()
     if parent_alive is not None:
         server.loop.add_reader(parent_alive, _on_launcher_exit, server, parent_alive)
     if exits_on_stdin_eof:
-        signal.signal(signal.SIGINT, signal.SIG_IGN)  # The launcher handles Ctrl-C and stops its nodes.
         Thread(target=_shut_down_on_stdin_eof, args=(server,), daemon=True).start()
     await server.run()
 
@@ -314,7 +375,8 @@ def _shut_down_on_stdin_eof(server: NodeServer) -> None:
     """Block until stdin is closed, which means that the launcher has exited, then shut down. Runs in a thread."""
     while os.read(0, 4096):
         pass
-    server.loop.call_soon_threadsafe(server.request_shutdown)
+    with suppress(RuntimeError):  # The node has already shut down.
+        server.loop.call_soon_threadsafe(server.request_shutdown)
 
 
 def _on_launcher_exit(server: NodeServer, parent_alive: int) -> None:
@@ -324,38 +386,45 @@ def _on_launcher_exit(server: NodeServer, parent_alive: int) -> None:
 
 
 def _get_pidfile_path(config: Config) -> str:
-    """Return the configured `pidfile`, Redis's default path if the node is daemonized, or "" for none."""
-    return config.pidfile or ("/var/run/redis.pid" if config.daemonize else "")
+    """Return the absolute path of `pidfile`, Redis's default path if the node is daemonized, or "" for none."""
+    return os.path.join(config.dir, config.pidfile) if config.pidfile else "/var/run/redis.pid" if config.daemonize else ""
 
 
-def _write_pidfile(config: Config) -> None:
+def _write_pidfile(pidfile: str) -> None:
     """Write the PID file, if any. As in Redis, a failure is only logged: the default path is writable only by root."""
-    if pidfile := _get_pidfile_path(config):
+    if pidfile:
         try:
             Path(pidfile).write_text(f"{os.getpid()}\n")
         except OSError as error:
             log.warning("Failed to write PID file %s: %s", pidfile, error.strerror)
 
 
-def _remove_pidfile(config: Config) -> None:
-    """Delete the PID file, unless it contains the PID of another process."""
-    pidfile = _get_pidfile_path(config)
+def _remove_pidfile(pidfile: str) -> None:
+    """Delete the PID file, if any, unless it contains the PID of another process."""
     with suppress(OSError):
         if pidfile and Path(pidfile).read_text().strip() == str(os.getpid()):
             Path(pidfile).unlink()
 
 
-def _daemonize() -> None:
-    """Continue in the background: fork, start a new session, and redirect the standard streams to /dev/null.
+def _daemonize(arguments: Sequence[str]) -> None:
+    """Continue in the background, in a new session and with the standard streams redirected to /dev/null.
 
-    Raises: StartError on systems without fork.
+    Returns only in the background process. That is a fork, or else a new `hashslot node` with the command line `arguments`.
     """
-    if not hasattr(os, "fork"):
-        raise StartError("daemonize is not supported on systems without fork.")
     sys.stdout.flush()
-    if os.fork():
+    if can_fork_without_exec():
+        if os.fork():
+            os._exit(0)
+        os.setsid()
+    elif not os.environ.pop(_IS_DAEMON_VARIABLE, ""):
+        command, environment = build_node_command(arguments)
+        daemon = subprocess.Popen(
+            command, env={**environment, _IS_DAEMON_VARIABLE: "1"}, stdin=subprocess.PIPE, start_new_session=True
+        )
+        assert daemon.stdin is not None
+        with daemon.stdin:
+            daemon.stdin.write(_STDIN.getvalue())
         os._exit(0)
-    os.setsid()
     devnull = os.open(os.devnull, os.O_RDWR)
     for stream in (0, 1, 2):
         os.dup2(devnull, stream)

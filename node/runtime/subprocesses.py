@@ -20,6 +20,15 @@ def build_hashslot_command(args: Sequence[str]) -> tuple[list[str], dict[str, st
     """Return the command line and environment that run `hashslot` with `args`, whether it is installed or in a checkout.
 
     The user's PYTHONPATH is preserved, because dependencies may be installed there (`pip install --target`).
+    The working directory is not searched (`-P`), because it may hold another copy of hashslot.
     """
     path = os.pathsep.join([IMPORT_ROOT, *filter(None, [os.environ.get("PYTHONPATH")])])
-    return [sys.executable, "-m", "hashslot", *args], {**os.environ, "PYTHONPATH": path}
+    return [sys.executable, "-P", "-m", "hashslot", *args], {**os.environ, "PYTHONPATH": path}
+
+
+def can_fork_without_exec() -> bool:
+    """Return whether a forked copy of this process can safely run a node.
+
+    Windows has no fork. On macOS, system libraries, including the one that looks up host names, can crash in the copy.
+    """
+    return hasattr(os, "fork") and sys.platform != "darwin"
