@@ -2,12 +2,36 @@
 
 from __future__ import annotations
 
+import codecs
 import json
 from collections.abc import Iterator
 from pathlib import Path
 from typing import IO, Any
 
+import msgspec
+
 from hashslot.lab.metrics import Frame
+
+_ADVICE = "Create recordings with `hashslot lab --record`"
+
+
+class _RequiredNodeFields(msgspec.Struct):
+    """The fields that every recording has for each node."""
+
+    id: str
+    name: str
+    state: str
+    role: str
+    follows: str
+    slots: int
+
+
+class _RequiredFrameFields(msgspec.Struct):
+    """The fields that every recording has in each frame."""
+
+    t: float
+    nodes: list[_RequiredNodeFields]
+    slots: list[list[Any]]
 
 
 class InvalidRecordingError(Exception):
@@ -27,25 +51,21 @@ def read_frames(path: Path) -> Iterator[Frame]:
 
     Raises: InvalidRecordingError if another line is invalid or there are no frames; OSError if the file cannot be read.
     """
-    with path.open(encoding="utf-8-sig", errors="replace") as file:
-        count, invalid_line = 0, 0
+    with path.open("rb") as start:
+        is_utf_16 = start.read(2) in (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)  # As PowerShell redirects `--json`.
+    count = 0
+    with path.open(encoding="utf-16" if is_utf_16 else "utf-8-sig", errors="replace") as file:
         for number, line in enumerate(file, 1):
             if not line.strip():
                 continue
-            if invalid_line:
-                break
             try:
-                frame: Any = json.loads(line)
-                float(frame["t"])
-                frame["nodes"], frame["slots"]
-            except (ValueError, KeyError, TypeError):
-                invalid_line = number
-                continue
+                frame: Frame = msgspec.json.decode(line)
+                msgspec.convert(frame, _RequiredFrameFields)
+            except msgspec.DecodeError as error:
+                if count and not line.endswith("\n") and not isinstance(error, msgspec.ValidationError):
+                    return
+                raise InvalidRecordingError(f"{path}, line {number}: not a valid frame. {_ADVICE} ({error})") from None
             count += 1
             yield frame
-        else:
-            if count:
-                return
-    raise InvalidRecordingError(
-        f"{path}, line {invalid_line or 1}: not a valid frame. Create recordings with `hashslot lab --record`."
-    )
+    if not count:
+        raise InvalidRecordingError(f"{path} is empty. {_ADVICE}.")
