@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hashslot.admin.options import INTERRUPTED_STATUS, parse_host_argument, parse_setting_options, with_connection_options
+from hashslot.testing.options import SYNC_SETTINGS
 from hashslot.verify.fault_names import FAULTS
 
 if TYPE_CHECKING:
@@ -97,7 +98,7 @@ def _build_options(access: ConnectOptions, entry: HostPort | None, flags: dict[s
         faults=_parse_faults(flags["faults"]) if entry is None else [],
         nodes=flags["nodes"] or 6,
         replicas=flags["replicas"],
-        settings=({"sync-eligible": "yes"} if flags["sync"] else {}) | parse_setting_options(flags["setting"]),
+        settings=(SYNC_SETTINGS if flags["sync"] else {}) | parse_setting_options(flags["setting"]),
     )
 
 
