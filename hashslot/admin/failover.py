@@ -5,9 +5,9 @@ from __future__ import annotations
 import time
 
 from hashslot.admin import display, resharding
-from hashslot.admin.connection import AdminError, ConnectOptions
+from hashslot.admin.connection import AdminError, ConnectOptions, ErrorReply
 from hashslot.admin.options import confirm_plan
-from hashslot.admin.remote_cluster import RemoteCluster, all_nodes_agree
+from hashslot.admin.remote_cluster import RemoteCluster, all_nodes_agree, query_node
 from hashslot.cluster.admin.checks import format_slots
 from hashslot.cluster.admin.observed import HostPort, ObservedCluster, ObservedNode
 from hashslot.gossip.ids import NodeId
@@ -40,7 +40,12 @@ def run_failover(seed: HostPort, connect_options: ConnectOptions, node: str, *, 
         if not confirm_plan(yes, dry_run):
             return
         for _ in range(_ATTEMPTS):
-            cluster.execute(member.id, "CLUSTER", "FAILOVER")
+            try:
+                cluster.execute(member.id, "CLUSTER", "FAILOVER")
+            except ErrorReply:
+                # The node refuses if it has been promoted since it was last queried.
+                if not query_node(cluster.connection_to(member.id)).is_primary:
+                    raise
             if _wait_for_promotion(cluster, member.id):
                 break
         else:
@@ -71,13 +76,16 @@ def _require_synced_primary(observed: ObservedCluster, replica: ObservedNode) ->
 
 
 def _wait_for_promotion(cluster: RemoteCluster, node: NodeId) -> bool:
-    """Poll until `node` is a primary, for at most `_ATTEMPT_S` seconds. Return whether it became one."""
+    """Poll `node` until it is a primary, for at most `_ATTEMPT_S` seconds. Return whether it became one.
+
+    Raises: NodeUnreachable if it does not answer.
+    """
     deadline = time.monotonic() + _ATTEMPT_S
-    while time.monotonic() < deadline:
-        if cluster.refresh().members[node].is_primary:
-            return True
+    while not query_node(cluster.connection_to(node)).is_primary:
+        if time.monotonic() > deadline:
+            return False
         time.sleep(0.05)
-    return False
+    return True
 
 
 def _is_failover_complete(observed: ObservedCluster, node: NodeId, others: set[NodeId]) -> bool:

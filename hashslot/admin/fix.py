@@ -44,7 +44,8 @@ def fix_cluster(
     Raises: AdminError if errors remain afterward.
     """
     migrate_options = MigrateOptions(pipeline, migrate_timeout, OnConflict(on_conflict))
-    with RemoteCluster(seed, connect_options) as cluster:
+    # A node whose keys are about to be abandoned gets the whole timeout to show that it is alive.
+    with RemoteCluster(seed, connect_options, wait_for_failed=unreachable) as cluster:
         cluster.let_gossip_settle()  # Problems that gossip is about to resolve need no repair.
         plan = _build_plan(cluster, strays, unreachable)
         for line in plan.skipped:

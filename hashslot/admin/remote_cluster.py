@@ -1,13 +1,18 @@
 """A client for a running cluster: queries all nodes in parallel and keeps a connection to each. Performs I/O.
 
 Nodes are discovered through each other's CLUSTER NODES replies, including nodes that only some of the others know.
+
+A node that hangs would cost the whole timeout at every query. So one that is flagged as failing, or that did not answer
+the last time, gets only a brief probe, and one for which both hold is not queried until the flag is cleared.
 """
 
 from __future__ import annotations
 
+import dataclasses
 import time
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from types import TracebackType
 from typing import Any, Self
 
@@ -27,6 +32,7 @@ from hashslot.gossip.ids import NodeId
 
 SETTLE_TIMEOUT_S = 30.0
 _POLL_S = 0.1
+_PROBE_TIMEOUT_S = 0.5
 _MAX_THREADS = 16
 _CLUSTER_DISABLED = "it is not in cluster mode: start it with cluster-enabled yes"
 
@@ -104,8 +110,10 @@ class RemoteCluster:
     Raises: AdminError if the seed node does not answer.
     """
 
-    def __init__(self, seed: HostPort, connect_options: ConnectOptions) -> None:
+    def __init__(self, seed: HostPort, connect_options: ConnectOptions, wait_for_failed: bool = False) -> None:
         """Connect to the node at `seed`, discover and query the whole cluster, and store the result in `observed`.
+
+        With `wait_for_failed`, this first query gives even the nodes that are flagged as failing the whole timeout.
 
         Raises: AdminError if the seed node does not answer.
         """
@@ -114,6 +122,7 @@ class RemoteCluster:
         self._connections: dict[HostPort, AdminConnection] = {}
         self._supported: dict[tuple[NodeId, str], bool] = {}
         self.observed = ObservedCluster({})
+        self._wait_for_failed = wait_for_failed
         self.refresh()
 
     def __enter__(self) -> Self:
@@ -133,7 +142,8 @@ class RemoteCluster:
         members: dict[NodeId, ObservedNode] = {first.id: replace(first, entry=self._fill_in_seed_host(first.entry))}
         with ThreadPoolExecutor(_MAX_THREADS) as pool:
             while unknown := self._find_unvisited(members):
-                for member in pool.map(self._visit_node, unknown):
+                known = ObservedCluster(dict(members))
+                for member in pool.map(self._visit_node, unknown, [known.is_reported_down(entry.id) for entry in unknown]):
                     members[member.id] = member
         self.observed = ObservedCluster(members)
         return self.observed
@@ -161,21 +171,37 @@ class RemoteCluster:
                     best[entry.id] = entry
         return list(best.values())
 
-    def _visit_node(self, entry: NodeEntry) -> ObservedNode:
+    def _visit_node(self, entry: NodeEntry, is_flagged: bool) -> ObservedNode:
         """Query the node that the CLUSTER NODES `entry` describes, and return its state.
 
         The result is marked as unreachable if the query fails or a node with a different ID answers at that address.
+        `is_flagged` says whether another node flags it as failing.
         """
         host = HostPort(entry.host or entry.hostname, entry.port)
         if "noaddr" in entry.flags or not host.name or not host.port:
             return ObservedNode(entry, host, error="its address is unknown")
+        previous = self.observed.members.get(entry.id)
+        was_silent = previous is not None and previous.host == host and not previous.is_reachable
+        if previous is not None and was_silent and is_flagged:
+            return ObservedNode(entry, host, error=previous.error)
         try:
-            member = query_node(self.connection_to_address(host))
+            is_suspect = was_silent or (is_flagged and not self._wait_for_failed)
+            member = self._probe_node(host) if is_suspect else query_node(self.connection_to_address(host))
         except NodeUnreachable as error:
             return ObservedNode(entry, host, error=error.reason)
         if member.id != entry.id:
             return ObservedNode(entry, host, error=f"a different node answers at its address ({member.id[:8]})")
         return replace(member, entry=member.entry if member.entry.host else replace(member.entry, host=entry.host))
+
+    def _probe_node(self, host: HostPort) -> ObservedNode:
+        """Query the node at `host` with a short timeout.
+
+        Raises: NodeUnreachable if it does not answer in time.
+        """
+        self.connection_to_address(host).close()  # If the node has restarted, this connection is broken.
+        timeout_s = min(_PROBE_TIMEOUT_S, self.connect_options.timeout_s)
+        with closing(AdminConnection(host, dataclasses.replace(self.connect_options, timeout_s=timeout_s))) as connection:
+            return query_node(connection)
 
     def connection_to_address(self, host: HostPort) -> AdminConnection:
         """Return the cached connection to `host`, creating it if necessary."""
@@ -208,6 +234,9 @@ class RemoteCluster:
             """Run `requests` on `node` and return its replies, or one `NodeUnreachable` per request if
             it does not answer.
             """
+            member = self.observed.members[node]
+            if not member.is_reachable and self.observed.is_reported_down(node):
+                return [NodeUnreachable(member.host, member.error)] * len(requests)
             try:
                 return self.connection_to(node).execute_many(requests)
             except NodeUnreachable as error:
