@@ -222,7 +222,52 @@ def reshard(
     _plan_and_move(connect_options, entry, plan, **more_options)
 
 
+_WATCH_ONLY_OPTIONS = {
+    "interval_s": "--interval",
+    "cooldown_s": "--cooldown",
+    "max_slots_per_minute": "--max-slots-per-minute",
+}
+_LOAD_OPTIONS = combine_options(
+    click.option(
+        "--by",
+        type=click.Choice(("slots", "cpu", "requests", "memory", "keys")),
+        default="slots",
+        show_default=True,
+        help="What to even out. cpu and requests need cluster-slot-stats-enabled.",
+    ),
+    click.option(
+        "--sample",
+        "sample_s",
+        type=click.FloatRange(0.1, 86_400),
+        metavar="SECONDS",
+        help="How long to measure cpu or requests.  [default: 10]",
+    ),
+    click.option("--watch", is_flag=True, help="Keep balancing by load until Ctrl-C, without asking."),
+    click.option(
+        "--interval",
+        "interval_s",
+        type=click.FloatRange(0.1, 86_400),
+        metavar="SECONDS",
+        help="With --watch: the time between samples.  [default: 2]",
+    ),
+    click.option(
+        "--cooldown",
+        "cooldown_s",
+        type=click.FloatRange(0),
+        metavar="SECONDS",
+        help="With --watch: the time without moves after a move or a failure.  [default: 10]",
+    ),
+    click.option(
+        "--max-slots-per-minute",
+        type=click.IntRange(1),
+        metavar="N",
+        help="With --watch: the most slots to move in any minute.  [default: 4096]",
+    ),
+)
+
+
 @admin_command(cluster, "rebalance")
+@_LOAD_OPTIONS
 @click.option(
     "--weight",
     "weights",
@@ -233,9 +278,9 @@ def reshard(
 @click.option(
     "--threshold",
     type=click.FloatRange(0),
-    default=2.0,
-    show_default=True,
-    help="Do nothing if every node is within this percentage of its share.",
+    metavar="PERCENT",
+    help="Do nothing if every node is this close to its share of the slots [default: 2] or, with --by, if the busiest "
+    "node is this close to the best possible placement [default: 5].",
 )
 @click.option(
     "--use-empty-primaries",
@@ -250,32 +295,84 @@ def reshard(
 def rebalance(
     connect_options: ConnectOptions,
     entry: HostPort,
+    by: str,
     weights: tuple[str, ...],
-    threshold: float,
+    threshold: float | None,
     use_empty: bool,
     **more_options: Any,
 ) -> None:
-    """Spread slots over the primaries, evenly or by weight.
+    """Even out the primaries' slots or load.
 
-    Moves as few slots as possible, and no slot twice.
+    Moves as few slots as possible, and no slot twice. With --by, it measures the load of each slot, and names any slot
+    or key that is too hot for a move to help.
 
     \b
       hashslot cluster rebalance 127.0.0.1:7000
       hashslot cluster rebalance 127.0.0.1:7000 --use-empty-primaries --dry-run
       hashslot cluster rebalance 127.0.0.1:7000 --weight 127.0.0.1:7001=2 --weight 3f2a=0
+      hashslot cluster rebalance 127.0.0.1:7000 --by cpu
+      hashslot cluster rebalance 127.0.0.1:7000 --by requests --watch
     """
     from hashslot.admin.resharding import find_primary, parse_weights
     from hashslot.cluster.admin import moves
     from hashslot.cluster.admin.observed import ObservedCluster
 
     named_weights = parse_weights(weights)
+    _check_load_options(by, more_options)
+    if by != "slots":
+        _rebalance_by_load(connect_options, entry, by, named_weights, use_empty, threshold=threshold, **more_options)
+        return
 
     def plan(observed: ObservedCluster) -> list[moves.Move]:
         """Return the slot moves that balance the `observed` primaries according to --weight and --threshold."""
         by_id = {find_primary(observed, name).id: weight for name, weight in named_weights}
-        return moves.plan_rebalance(observed.slots, by_id, threshold=threshold, use_empty=use_empty)
+        return moves.plan_rebalance(
+            observed.slots, by_id, threshold=2.0 if threshold is None else threshold, use_empty=use_empty
+        )
 
     _plan_and_move(connect_options, entry, plan, **more_options)
+
+
+def _check_load_options(by: str, options: dict[str, Any]) -> None:
+    """Check that each of the `rebalance` command's `options` has an effect.
+
+    Raises: click.UsageError otherwise.
+    """
+    if options["watch"] and by == "slots":
+        raise click.UsageError("--watch needs --by cpu, requests, memory or keys")
+    if options["sample_s"] is not None and (options["watch"] or by not in ("cpu", "requests")):
+        raise click.UsageError("--sample needs --by cpu or --by requests; with --watch, use --interval")
+    for name, option in _WATCH_ONLY_OPTIONS.items():
+        if options[name] is not None and not options["watch"]:
+            raise click.UsageError(f"{option} needs --watch")
+
+
+def _rebalance_by_load(
+    connect_options: ConnectOptions,
+    entry: HostPort,
+    by: str,
+    named_weights: list[tuple[str, float]],
+    use_empty: bool,
+    **options: Any,
+) -> None:
+    """Run `rebalance --by` with the command's remaining `options`, of which those that were not given are None."""
+    from hashslot.admin.rebalance_by_load import run_rebalance_by_load
+    from hashslot.admin.resharding import build_move_options
+    from hashslot.cluster.admin.watch_policy import WatchSettings
+
+    given = {name: options[name] for name in ("threshold", *_WATCH_ONLY_OPTIONS) if options[name] is not None}
+    run_rebalance_by_load(
+        entry,
+        connect_options,
+        by,
+        WatchSettings(use_empty=use_empty, **given),
+        build_move_options(options["method"], options["pipeline"], options["migrate_timeout"], options["replace"]),
+        named_weights=named_weights,
+        sample_s=options["sample_s"] or 10.0,
+        watch=options["watch"],
+        yes=options["yes"],
+        dry_run=options["dry_run"],
+    )
 
 
 # Repairing ------------------------------------------------------------------------------------------------------------

@@ -14,6 +14,7 @@ from rich.text import Text
 
 from hashslot.cluster.admin.checks import KeyCounts, Problem, Severity, format_slots
 from hashslot.cluster.admin.layout import PlannedShard
+from hashslot.cluster.admin.load_plan import LoadPlan
 from hashslot.cluster.admin.moves import Move
 from hashslot.cluster.admin.observed import ObservedCluster, ObservedNode
 from hashslot.cluster.admin.repairs import RepairPlan
@@ -220,6 +221,19 @@ def print_slot_counts(observed: ObservedCluster, moves: Sequence[Move]) -> None:
     table = _make_table("primary", "slots now", "afterwards", right=("slots now", "afterwards"))
     for node, slots in observed.slots.items():
         _add_row(table, observed.display_name(node), f"{len(slots):,}", f"{after[node]:,}")
+    make_console().print(table)
+
+
+_LOAD_UNITS = {"cpu": "CPU us/s", "requests": "requests/s", "memory": "bytes", "keys": "keys"}
+
+
+def print_loads(observed: ObservedCluster, plan: LoadPlan, by: str, total: float) -> None:
+    """Print each primary's load before and after `plan`, whose loads are shares of `total` in the metric `by`."""
+    columns = (_LOAD_UNITS[by], "share now", *(["afterwards"] if plan.moves else []))
+    table = _make_table("primary", *columns, right=columns)
+    for node, share in plan.before.items():
+        cells = f"{share * total:,.0f}", f"{share:.1%}", f"{abs(plan.after[node]):.1%}"
+        _add_row(table, observed.display_name(node), *cells[: len(columns)])
     make_console().print(table)
 
 

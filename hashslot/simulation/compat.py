@@ -37,7 +37,7 @@ _OLD_MODULES: dict[str, tuple[str, dict[str, str]]] = {
     "node.simulation.loads": (
         "hashslot.simulation.slot_loads",
         {
-            "KEYS": "KEY_COUNT_METRIC",
+            "KEYS": "KEY_COUNT",
             "Loads": "SlotLoads",
             "ask": "fetch_slot_loads",
             "read": "read_slot_loads",

@@ -7,12 +7,12 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
-from hashslot.admin.connection import AdminError, ConnectOptions, ErrorReply, parse_host_port
+from hashslot.admin.connection import AdminError, ConnectOptions, parse_host_port
+from hashslot.admin.load_sampler import CPU_USEC, KEY_COUNT, merge_slot_metrics, query_slot_metrics
 from hashslot.admin.options import AUTH_VARIABLES
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.cluster.slots import slots_to_ranges
@@ -20,8 +20,6 @@ from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.simulation.compat import with_old_names
 from hashslot.simulation.values import ScenarioError
-
-KEY_COUNT_METRIC, CPU_METRIC = "key-count", "cpu-usec"
 
 
 @with_old_names
@@ -37,7 +35,7 @@ class SlotLoads:
 
     def choose_default_metric(self) -> str:
         """Return the most informative metric: CPU time if the cluster has counted it, otherwise the number of keys."""
-        return CPU_METRIC if any(self.costs.get(CPU_METRIC, ())) else KEY_COUNT_METRIC
+        return CPU_USEC if any(self.costs.get(CPU_USEC, ())) else KEY_COUNT
 
 
 def save_slot_loads(path: Path, loads: SlotLoads) -> None:
@@ -100,27 +98,8 @@ def fetch_slot_loads(entry: str) -> SlotLoads:
 def _collect_slot_loads(cluster: RemoteCluster) -> SlotLoads:
     """Return the slots that each primary of `cluster` owns, and the load metrics of each slot from CLUSTER SLOT-STATS.
 
-    If a server lacks that command, the only metric is the number of keys in each slot.
+    Only the metrics that all primaries report are included. The number of keys is always among them.
     """
-    names = {primary.id: NodeId(str(primary.host)) for primary in cluster.observed.primaries}
-    loads = SlotLoads({names[node]: list(owned) for node, owned in cluster.observed.slots.items()})
-    answers = cluster.execute_on_each(list(names), [("CLUSTER", "SLOT-STATS", "SLOTSRANGE", 0, SLOT_COUNT - 1)])
-    for (answer,) in answers.values():
-        if isinstance(answer, ErrorReply):  # The server predates CLUSTER SLOT-STATS.
-            counts = cluster.count_keys(range(SLOT_COUNT))
-            loads.costs = {
-                KEY_COUNT_METRIC: [sum(owned.get(slot, 0) for owned in counts.values()) for slot in range(SLOT_COUNT)]
-            }
-            return loads
-        if isinstance(answer, AdminError):
-            raise answer
-        for slot, costs in answer:
-            _add_slot_costs(loads, int(slot), costs)
-    return loads
-
-
-def _add_slot_costs(loads: SlotLoads, slot: int, costs: Sequence[bytes | int]) -> None:
-    """Add the metrics of `slot` to `loads`. `costs` alternates between metric names and values, as in the RESP2 reply."""
-    for name, cost in zip(costs[::2], costs[1::2], strict=True):
-        metric = name.decode() if isinstance(name, bytes) else str(name)
-        loads.costs.setdefault(metric, [0] * SLOT_COUNT)[slot] += int(cost)
+    observed = cluster.observed
+    slots = {NodeId(str(observed.members[node].host)): list(owned) for node, owned in observed.slots.items()}
+    return SlotLoads(slots, merge_slot_metrics(cluster, query_slot_metrics(cluster)))

@@ -24,9 +24,9 @@ SMALL_RUNS: dict[str, dict[str, Any]] = {
     "hot-key": {"skew": 1, "keys": 200},
     "lost-writes": {"fault": "cut", "wait": 0, "node_timeout": "300ms"},
     "placement": {"keys": "tagged", "count": 300, "nodes": 3},
-    "what-if": {"of": SHOP},
+    "what-if": {"of": SHOP, "plan": ["as it is", "rebalance", "new node"]},
 }
-"""Parameters that keep each built-in scenario short."""
+"""Parameters that keep each built-in scenario short. The released what-if has its own planner for an even load."""
 
 
 @pytest.mark.parametrize("name", SMALL_RUNS)
@@ -37,6 +37,14 @@ def test_released_copy_gives_the_same_results_as_the_built_in_scenario(name: str
     assert released.rows() == simulate.run(name, jobs=1, **SMALL_RUNS[name]).rows()
     assert sys.path == path_before
     assert not {"node", "cluster", "gossip"} & sys.modules.keys()
+
+
+def test_released_what_if_evens_the_load_with_no_fewer_moves_than_the_built_in_one() -> None:
+    parameters = {"of": SHOP, "plan": ["even load", "new node with even load"]}
+    released = simulate.run(SCENARIOS / "what_if.py", **parameters).rows()
+    for old, new in zip(released, simulate.run("what-if", **parameters).rows(), strict=True):
+        assert new["slots_moved"] <= old["slots_moved"]
+        assert new["busiest_percent"] == pytest.approx(old["busiest_percent"], rel=0.021)
 
 
 def test_released_copy_runs_in_worker_processes() -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -10,18 +11,18 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-from hashslot.cluster.admin.moves import Move
+from hashslot.cluster.admin.load_plan import plan_by_load
 from hashslot.cluster.slots import key_slot
-from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.simulation.cli import simulate
 from hashslot.simulation.keys import load_key_weights, split_key_lines
 from hashslot.simulation.placement import SCHEMES, HashedKeys, jump_hash
 from hashslot.simulation.ready import gossip, hot_key, placement, what_if
 from hashslot.simulation.scripted_cluster import ScriptedCluster
-from hashslot.simulation.slot_loads import fetch_slot_loads
+from hashslot.simulation.slot_loads import fetch_slot_loads, read_slot_loads
 from hashslot.simulation.values import ScenarioError
 from tests.clients.up import UpProcess
+from tests.servers import ROOT
 
 WORDS = ["user:1", "cafe\u0301", "{a}b", "two words"]
 
@@ -98,12 +99,13 @@ def test_node_among_scripted_peers_sends_as_much_as_in_a_full_cluster() -> None:
     assert crowd.size / 8000 == pytest.approx(whole["sent_kb"], rel=0.15)
 
 
-def test_load_is_evened_by_whole_slots() -> None:
-    a, b, new = NodeId("a"), NodeId("b"), NodeId("new")
-    costs = [0] * SLOT_COUNT
-    costs[0], costs[1], costs[2], costs[9] = 50, 30, 20, 20
-    assert what_if.plan_even_load({a: [0, 1, 2], b: [9], new: []}, costs) == [Move(a, new, (0,)), Move(a, b, (2,))]
-    assert what_if.plan_even_load({a: [0], b: [1, 2]}, costs) == []
+def test_what_if_uses_the_planner_of_rebalance() -> None:
+    shop = ROOT / "docs" / "simulation" / "shop.json"
+    loads = read_slot_loads(shop)
+    plan = plan_by_load(loads.slots, loads.costs["cpu-usec"])
+    metrics = what_if.scenario(of=str(shop), by="cpu", plan="even load")
+    assert metrics["slots_moved"] == len(plan.slots) > 0
+    assert metrics["busiest_percent"] == round(100 * max(plan.after.values()) / sum(plan.after.values()), 2)
 
 
 def test_what_if_commands_cover_all_planned_slots(tmp_path: Path) -> None:
@@ -113,8 +115,8 @@ def test_what_if_commands_cover_all_planned_slots(tmp_path: Path) -> None:
     file.write_text(json.dumps({"slots": {"127.0.0.1:7000": [[0, SLOT_COUNT - 1]]}, "costs": costs}))
     metrics = what_if.scenario(of=str(file), plan="new node with even load")
     added, moved = metrics["commands"].splitlines()
-    assert added == "hashslot cluster add-node NEW 127.0.0.1:7000" and metrics["busiest_percent"] == 50
-    assert len(moved.rpartition(" ")[2].split(",")) == metrics["slots_moved"] == SLOT_COUNT // 4
+    assert added == "hashslot cluster add-node NEW 127.0.0.1:7000" and 50 <= metrics["busiest_percent"] <= 51
+    assert len(moved.rpartition(" ")[2].split(",")) == metrics["slots_moved"] == math.ceil(0.49 * SLOT_COUNT / 2)
     result = CliRunner().invoke(simulate, ["what-if", f"of={file}", "plan=new node with even load"])
     assert "more characters (-o FILE.jsonl has all)" in result.output and len(result.output) < 3000
 

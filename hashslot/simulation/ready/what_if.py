@@ -1,13 +1,13 @@
 """What would a rebalance or a new node change in a running cluster?
 
 `of` is the address of any node (HOST:PORT, redis://USER:PASSWORD@HOST:PORT, or rediss:// for TLS), or a file written
-with save=FILE. The cluster is only queried; nothing is moved. `by` is the CLUSTER SLOT-STATS metric that counts as
-load. It defaults to CPU time if the cluster counts that (`cluster-slot-stats-enabled yes`), and otherwise to the number
-of keys.
+with save=FILE. The cluster is only queried; nothing is moved. `by` is what counts as load: cpu, requests, memory,
+keys or a metric of CLUSTER SLOT-STATS, each as the nodes have counted it so far. It defaults to CPU time if the cluster
+counts that (`cluster-slot-stats-enabled yes`), and otherwise to the number of keys.
 
 The plans are:
 - rebalance: every node gets the same number of slots, as with `hashslot cluster rebalance`.
-- even load: slots move from busy nodes to others until the load is as even as whole slots allow.
+- even load: as few slots as possible move to relieve the busiest node, as with `hashslot cluster rebalance --by`.
 - new node: one node is added and gets its share of the slots.
 - new node with even load: one node is added and gets its share of the load.
 
@@ -21,10 +21,12 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Any
 
+from hashslot.admin.load_sampler import BYTES_IN, CPU_USEC, KEY_COUNT, MEMORY_BYTES
 from hashslot.cluster.admin import moves
+from hashslot.cluster.admin.load_plan import plan_by_load
 from hashslot.cluster.admin.moves import Move
 from hashslot.gossip.ids import NodeId
-from hashslot.simulation.slot_loads import KEY_COUNT_METRIC, SlotLoads, fetch_slot_loads, read_slot_loads, save_slot_loads
+from hashslot.simulation.slot_loads import SlotLoads, fetch_slot_loads, read_slot_loads, save_slot_loads
 from hashslot.simulation.values import ScenarioError, resolve_name
 
 CHART = {"y": "busiest_percent", "x": "plan"}
@@ -32,6 +34,8 @@ HERE = True
 """Run in this process, so that the cluster is queried only once."""
 PLANS = ("as it is", "rebalance", "even load", "new node", "new node with even load")
 NEW = NodeId("new")
+METRICS = {"cpu": CPU_USEC, "requests": BYTES_IN, "memory": MEMORY_BYTES, "keys": KEY_COUNT}
+"""The choices of `rebalance --by`, each with the nearest metric of CLUSTER SLOT-STATS."""
 
 
 def scenario(of: str = "127.0.0.1:7000", by: str = "", plan: str = PLANS, save: str = "") -> dict[str, Any]:  # type: ignore[assignment]
@@ -47,7 +51,7 @@ def scenario(of: str = "127.0.0.1:7000", by: str = "", plan: str = PLANS, save: 
     if save:
         save_slot_loads(Path(save), loads)
     metric = (
-        resolve_name(by, [name.replace("-", "_") for name in loads.costs], "metric").replace("_", "-")
+        resolve_name(METRICS.get(by, by), [name.replace("-", "_") for name in loads.costs], "metric").replace("_", "-")
         if by
         else loads.choose_default_metric()
     )
@@ -57,7 +61,7 @@ def scenario(of: str = "127.0.0.1:7000", by: str = "", plan: str = PLANS, save: 
         slots[NEW] = []
     planned: Sequence[Move] = ()
     if plan.endswith("even load"):
-        planned = plan_even_load(slots, costs)
+        planned = plan_by_load(slots, costs).moves
     elif plan != "as it is":
         planned = moves.plan_rebalance(slots, {}, use_empty=True)
     for move in planned:
@@ -69,7 +73,7 @@ def scenario(of: str = "127.0.0.1:7000", by: str = "", plan: str = PLANS, save: 
     return {
         "busiest_percent": round(100 * max(shares.values()), 2),
         "slots_moved": len(moved),
-        "keys_moved": sum(loads.costs.get(KEY_COUNT_METRIC, costs)[slot] for slot in moved),
+        "keys_moved": sum(loads.costs.get(KEY_COUNT, costs)[slot] for slot in moved),
         "shares": f"{plan}, {metric}: " + ", ".join(f"{node} {share:.1%}" for node, share in shares.items()),
         "commands": "\n".join(_format_commands(plan, planned, next(iter(loads.slots)))),
     }
@@ -94,23 +98,3 @@ def _format_commands(plan: str, planned: Sequence[Move], entry: str) -> list[str
 def _get_slot_loads(source: str) -> SlotLoads:
     """Return the slot statistics from the file or the running cluster that `source` names, caching the result."""
     return read_slot_loads(Path(source)) if Path(source).is_file() else fetch_slot_loads(source)
-
-
-def plan_even_load(slots: dict[NodeId, list[int]], costs: Sequence[int]) -> list[Move]:
-    """Return moves that equalize the nodes' load as far as whole slots allow, moving the most expensive slots first.
-
-    `slots` maps each node to its slots, and `costs` has the load of each slot.
-    """
-    load = {node: sum(costs[slot] for slot in owned) for node, owned in slots.items()}
-    mean = sum(load.values()) / len(load)
-    transfers: dict[tuple[NodeId, NodeId], list[int]] = {}
-    for source in sorted(slots, key=lambda node: (-load[node], node)):
-        for slot in sorted(slots[source], key=lambda slot: (-costs[slot], slot)):
-            target = min(load, key=lambda node: (load[node], node))
-            cost = costs[slot]
-            if load[source] <= mean or not cost:
-                break
-            if load[source] - cost >= mean - cost / 2 and load[target] + cost <= mean + cost / 2:
-                load[source], load[target] = load[source] - cost, load[target] + cost
-                transfers.setdefault((source, target), []).append(slot)
-    return [Move(source, target, tuple(sorted(moved))) for (source, target), moved in transfers.items()]

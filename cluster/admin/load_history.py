@@ -1,0 +1,126 @@
+"""Estimate each slot's load, and the error of each node's, from a series of noisy samples.
+
+Moving slots because of noise would never end, so three kinds of it are taken out:
+
+- A spike in a single sample, such as a request whose measured CPU time includes a preemption, is capped.
+- Among slots that see only a few requests, those that look busiest were mostly lucky. Their estimates are shrunk
+  towards the mean, as far as the variation between samples explains their differences (empirical Bayes).
+- The remaining error of a node's load is estimated from how much it varies from one sample to the next.
+
+A slot's load does not depend on its owner, so samples stay valid when slots move. They are dropped when the load shifts.
+"""
+
+from __future__ import annotations
+
+import math
+from array import array
+from collections import deque
+from collections.abc import Mapping, Sequence
+from itertools import pairwise
+from statistics import fmean, median
+
+from hashslot.cluster.admin.moves import SlotsByNode
+from hashslot.gossip.ids import NodeId
+
+MIN_SAMPLES = 3
+"""With fewer samples, a spike cannot be told from a lasting load."""
+MIN_RATE = 20.0
+"""Below this many requests, or microseconds of CPU time, per second, a cluster counts as idle."""
+_SMALL_SLOT = 0.01
+"""A slot is small if it has less than this part of a node's mean load."""
+_MEDIAN_STEP = 0.954
+"""The median distance between two draws from a normal distribution, in standard deviations."""
+_MIN_RELIABILITY = 0.2
+"""If noise explains all but this part of the variance among small slots, they count as equal."""
+
+
+class LoadHistory:
+    """The latest `length` samples of each slot's share of the load."""
+
+    def __init__(self, length: int) -> None:
+        """Create an empty history."""
+        self._samples: deque[Sequence[float]] = deque(maxlen=length)
+        self._node_shares: deque[dict[NodeId, float]] = deque(maxlen=length)
+        """For each sample, the share of each node under the placement `_slots`."""
+        self._slots: SlotsByNode = {}
+
+    def __len__(self) -> int:
+        return len(self._samples)
+
+    def add(self, slots: SlotsByNode, costs: Sequence[float]) -> None:
+        """Add a sample: the `costs` of all slots, which `slots` assigns to nodes now."""
+        total = sum(costs) or 1.0
+        self._samples.append(array("d", [cost / total for cost in costs]))
+        outdated = [self._samples[-1]]
+        if slots != self._slots:
+            self._slots, outdated = slots, list(self._samples)
+            self._node_shares.clear()
+        for sample in outdated:
+            self._node_shares.append({node: sum(map(sample.__getitem__, owned)) for node, owned in slots.items()})
+
+    def keep_latest(self, count: int) -> None:
+        """Drop all but the latest `count` samples."""
+        while len(self._samples) > count:
+            self._samples.popleft()
+            self._node_shares.popleft()
+
+    def has_shifted(self, min_change: float) -> bool:
+        """Return whether a node's share in the latest samples differs from before, by `min_change` and beyond noise."""
+        if len(self) <= MIN_SAMPLES:
+            return False
+        for node, deviation in self._estimate_deviations().items():
+            shares = [sample[node] for sample in self._node_shares]
+            usual, margin = median(shares[:-MIN_SAMPLES]), max(min_change, 3 * deviation)
+            if min(shares[-MIN_SAMPLES:]) > usual + margin or max(shares[-MIN_SAMPLES:]) < usual - margin:
+                return True
+        return False
+
+    def compute_median_shares(self) -> dict[NodeId, float]:
+        """Return each node's median share of the load."""
+        return {node: median(sample[node] for sample in self._node_shares) for node in self._slots}
+
+    def discount_noise(self, shares: Mapping[NodeId, float], standard_errors: float) -> dict[NodeId, float]:
+        """Return the nodes' `shares` of the load, each lowered by `standard_errors` times the error of its estimate."""
+        deviations = self._estimate_deviations()
+        return {node: share - standard_errors * deviations[node] / math.sqrt(len(self)) for node, share in shares.items()}
+
+    def _estimate_deviations(self) -> dict[NodeId, float]:
+        """Return the standard deviation of each node's share in one sample.
+
+        The median step between successive samples is not misled by a shift. A node's own few steps may be small by
+        chance, so the result is at least that of all loaded nodes together.
+        """
+        steps = {node: [abs(new[node] - old[node]) for old, new in pairwise(self._node_shares)] for node in self._slots}
+        pooled = median([step for own in steps.values() if any(own) for step in own] or [0.0])
+        return {node: max(pooled, median(own or [0.0])) / _MEDIAN_STEP for node, own in steps.items()}
+
+    def estimate_costs(self) -> list[float]:
+        """Return each slot's estimated share of the load, indexed by slot. The shares add up to 1, unless all are 0."""
+        count = len(self)
+        if count < MIN_SAMPLES:
+            return list(self._samples[-1])
+        small = _SMALL_SLOT / len(self._slots)
+        costs, noise = [], []
+        for values in zip(*self._samples, strict=True):
+            if max(values) > small:
+                ceiling = 2 * sorted(values)[-2 - count // 10] + small
+                values = tuple(min(value, ceiling) for value in values)
+            mean = sum(values) / count
+            costs.append(mean)
+            noise.append((math.hypot(*values) ** 2 / count - mean**2) / (count - 1) if mean else 0.0)
+        for owned in self._slots.values():
+            _shrink_to_mean([slot for slot in owned if costs[slot] < small], costs, noise)
+        total = sum(costs) or 1.0
+        return [cost / total for cost in costs]
+
+
+def _shrink_to_mean(slots: Sequence[int], costs: list[float], noise: Sequence[float]) -> None:
+    """Move the `costs` of `slots` towards their mean, by the part of their variance that their `noise` variance explains."""
+    if not slots:
+        return
+    mean = fmean(costs[slot] for slot in slots)
+    variance = fmean((costs[slot] - mean) ** 2 for slot in slots)
+    if variance:
+        reliability = min(1.0, 1 - fmean(noise[slot] for slot in slots) / variance)
+        for slot in slots:
+            costs[slot] = mean + (reliability * (costs[slot] - mean) if reliability >= _MIN_RELIABILITY else 0.0)

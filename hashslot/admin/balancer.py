@@ -1,0 +1,262 @@
+"""Keep a cluster balanced by load, for `rebalance --watch` and the lab. Performs I/O: sockets and a thread.
+
+`WatchPolicy` decides. This module takes the samples, performs the moves and reports both as events.
+"""
+
+from __future__ import annotations
+
+import shlex
+import threading
+import time
+from collections.abc import Callable
+from contextlib import suppress
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from hashslot.admin.connection import AdminError, ConnectOptions, NodeUnreachable
+from hashslot.admin.hot_slots import METRIC_NOUNS, explain_hot_slot
+from hashslot.admin.interrupt import Interrupted, InterruptHandler
+from hashslot.admin.load_sampler import RATE_COUNTERS, LoadSampler
+from hashslot.admin.options import to_command_line_args
+from hashslot.admin.remote_cluster import RemoteCluster
+from hashslot.admin.slot_mover import MoveOptions, SlotMover
+from hashslot.cluster.admin.checks import format_slots
+from hashslot.cluster.admin.load_plan import LoadPlan
+from hashslot.cluster.admin.moves import MoveError
+from hashslot.cluster.admin.observed import HostPort
+from hashslot.cluster.admin.watch_policy import WatchDecision, WatchPolicy, WatchSettings, WatchState
+
+_POLL_S = 0.05
+_MEMORY_DUTY_CYCLE = 0.1
+"""Measuring memory key by key is expensive, so it may take only this part of the time."""
+
+
+class BalanceEvent(Struct, frozen=True):
+    """Something that the balancer has found or done. A state is reported once, when it begins."""
+
+    kind: str
+    """One of "sampling", "idle", "balanced", "moving", "moved", "hot", "limited", "paused" and "error"."""
+    text: str
+    """One line for the user."""
+    slots: tuple[int, ...] = ()
+    """The slots that move, or the one that is too hot."""
+    key: str = ""
+    """The key that makes a slot too hot, if it is known."""
+    advice: tuple[str, ...] = ()
+    before: float = 0.0
+    """The busiest node's share of the load, from 0 to 1."""
+    after: float = 0.0
+    """Its predicted share after the moves."""
+
+
+class Balancer:
+    """Balances the cluster at `seed` by the metric `by` until it is stopped. It can run only once.
+
+    Use `start` and `stop` to run it in a thread of its own, in which `on_event` is then called, or call `run`.
+    """
+
+    def __init__(
+        self,
+        seed: HostPort,
+        connect_options: ConnectOptions,
+        on_event: Callable[[BalanceEvent], None],
+        by: str = "requests",
+        settings: WatchSettings | None = None,
+        move_options: MoveOptions | None = None,
+        dry_run: bool = False,
+    ) -> None:
+        """Prepare the balancer without connecting. With `dry_run`, it reports its plans and moves nothing."""
+        self._seed = seed
+        self._connect_options = connect_options
+        self._on_event = on_event
+        self._by = by
+        self._settings = settings or WatchSettings()
+        self._move_options = move_options or MoveOptions()
+        self._dry_run = dry_run
+        self._policy = WatchPolicy(self._settings, is_rate=by in RATE_COUNTERS)
+        self._thread = threading.Thread(target=self._run_reporting_errors, name="balancer", daemon=True)
+        self._state = ""
+        """What was last reported: an event's kind or, for a pause, its text."""
+        self.interrupt = InterruptHandler(lambda text: on_event(BalanceEvent("paused", text)))
+        """Ends `run` when `stop_requested` is set. As a context manager, it lets Ctrl-C do that."""
+
+    @property
+    def command(self) -> str:
+        """The command line that does the same, apart from weights and the migration method."""
+        settings, defaults = self._settings, WatchSettings()
+        args = ["hashslot", "cluster", "rebalance", str(self._seed), "--by", self._by, "--watch"]
+        for option, value, default in (
+            ("--threshold", settings.threshold, defaults.threshold),
+            ("--interval", settings.interval_s, defaults.interval_s),
+            ("--cooldown", settings.cooldown_s, defaults.cooldown_s),
+            ("--max-slots-per-minute", settings.max_slots_per_minute, defaults.max_slots_per_minute),
+        ):
+            args += [option, f"{value:g}"] if value != default else []
+        args += ["--use-empty-primaries"] if settings.use_empty else []
+        return shlex.join([*args, *to_command_line_args(self._connect_options)])
+
+    @property
+    def is_running(self) -> bool:
+        """Whether the balancer's thread has started and not ended."""
+        return self._thread.is_alive()
+
+    def start(self) -> None:
+        """Start balancing in a new thread. If that is impossible, it ends with an "error" event."""
+        self._thread.start()
+
+    def stop(self) -> None:
+        """Stop balancing, and wait for the thread to end. A move in progress is cancelled and leaves no slot open."""
+        self.interrupt.stop_requested = True
+        if self._thread.is_alive():
+            self._thread.join()
+
+    def _run_reporting_errors(self) -> None:
+        """Call `run`, and report its failure as an event."""
+        try:
+            self.run()
+        except (AdminError, MoveError) as error:
+            self._report(BalanceEvent("error", f"Cannot balance: {error}"))
+
+    def run(self) -> None:
+        """Balance until `interrupt.stop_requested` is set. A failure after the first sample only pauses balancing.
+
+        Raises: AdminError if the cluster cannot be sampled at the start, or MoveError if a weight is 0.
+        """
+        with RemoteCluster(self._seed, self._connect_options) as cluster, suppress(Interrupted):
+            sampler = LoadSampler(cluster, self._by)
+            has_sampled = False
+            while not self.interrupt.stop_requested:
+                wait_s = self._settings.interval_s
+                try:
+                    if reason := self._check_health(cluster):
+                        self._pause(reason, sampler)
+                    else:
+                        began_s = time.monotonic()
+                        costs = sampler.take_sample()
+                        has_sampled = True
+                        if self._by == "memory":
+                            wait_s = max(wait_s, (time.monotonic() - began_s) / _MEMORY_DUTY_CYCLE)
+                        if not self._state or self._state.startswith("Paused"):
+                            self._report(BalanceEvent("sampling", f"Sampling the {METRIC_NOUNS[self._by]} of each slot."))
+                        if costs is not None:
+                            decision = self._policy.on_sample(cluster.observed.slots, costs, time.monotonic())
+                            self._act(cluster, sampler, decision)
+                except AdminError as error:
+                    if not has_sampled and not isinstance(error, NodeUnreachable):
+                        raise
+                    self._policy.on_failure(time.monotonic())
+                    self._pause(str(error), sampler)
+                self._sleep(wait_s)
+
+    def _sleep(self, duration_s: float) -> None:
+        """Wait for `duration_s`, or until the balancer is stopped."""
+        deadline = time.monotonic() + duration_s
+        while not self.interrupt.stop_requested and (left_s := deadline - time.monotonic()) > 0:
+            time.sleep(min(_POLL_S, left_s))
+
+    def _check_health(self, cluster: RemoteCluster) -> str:
+        """Query all nodes, and return why balancing must pause, or "".
+
+        Raises: NodeUnreachable if the seed node does not answer. The next call then uses another node.
+        """
+        try:
+            observed = cluster.refresh()
+        except NodeUnreachable:
+            hosts = [member.host for member in cluster.observed.members.values()]
+            cluster.seed = hosts[(hosts.index(cluster.seed) + 1) % len(hosts)]
+            raise
+        return self._policy.check_health(observed, time.monotonic())
+
+    def _pause(self, reason: str, sampler: LoadSampler) -> None:
+        """Report that nothing is moved because of `reason`."""
+        sampler.reset()
+        self._report_state(BalanceEvent("paused", f"Paused: {reason}."))
+
+    def _report(self, event: BalanceEvent) -> None:
+        """Send `event`, which begins a new state."""
+        self._state = event.text if event.kind == "paused" else event.kind
+        self._on_event(event)
+
+    def _report_state(self, event: BalanceEvent) -> None:
+        """Send `event`, unless the balancer is in that state already."""
+        if self._state not in (event.kind, event.text):
+            self._report(event)
+
+    def _act(self, cluster: RemoteCluster, sampler: LoadSampler, decision: WatchDecision) -> None:
+        """Report `decision`, and perform its moves.
+
+        Raises: AdminError if a move fails, or Interrupted if the balancer is stopped during one.
+        """
+        noun, plan = METRIC_NOUNS[self._by], decision.plan
+        for slot, share in decision.hot_slots.items():
+            report = explain_hot_slot(cluster, slot, share, self._by)
+            self._on_event(BalanceEvent("hot", report.text, (slot,), report.key, report.advice, decision.busiest))
+        if decision.state is WatchState.IDLE:
+            self._report_state(BalanceEvent("idle", "Idle: there is too little load to balance."))
+        elif decision.state is WatchState.BALANCED:
+            text = f"Balanced as far as whole slots allow: the busiest node has {decision.busiest:.1%} of the {noun}."
+            self._report_state(BalanceEvent("balanced", text, before=decision.busiest))
+        elif decision.state is WatchState.LIMITED:
+            text = f"Waiting: at most {self._settings.max_slots_per_minute:,} slots may move per minute."
+            self._report_state(BalanceEvent("limited", text, before=decision.busiest))
+        elif decision.state is WatchState.MOVING:
+            assert plan is not None
+            self._move(cluster, plan)
+        if decision.hot_slots or decision.state is WatchState.MOVING:
+            # Migration and HOTKEYS cause load of their own, which must not be in the next sample.
+            sampler.reset()
+            if self._by in RATE_COUNTERS:
+                sampler.take_sample()
+
+    def _move(self, cluster: RemoteCluster, plan: LoadPlan) -> None:
+        """Perform the moves of `plan`, checking before each that no node has begun to fail.
+
+        Raises: AdminError if one has or a move fails, or Interrupted if the balancer is stopped.
+        """
+        slots = plan.slots
+        busiest = max(plan.before, key=lambda node: plan.before[node] / plan.weights[node])
+        before, after = max(plan.before.values()), max(plan.after.values())
+        text = (
+            f"{cluster.observed.display_name(busiest)} has {plan.before[busiest]:.1%} of the {METRIC_NOUNS[self._by]}. "
+            f"{'Would move' if self._dry_run else 'Moving'} {format_slots(slots)}, "
+            f"which leaves the busiest node {after:.1%}."
+        )
+        event = BalanceEvent("moving", text, tuple(slots), before=before, after=after)
+        if self._dry_run:
+            self._report_state(event)
+            return
+        self._report(event)
+        began_s, log = time.monotonic(), _MoveLog(self._on_event)
+        mover = SlotMover(cluster, self._move_options, log, self.interrupt)
+        try:
+            for move in plan.moves:
+                cluster.refresh()
+                cluster.let_gossip_settle()
+                if reason := self._policy.check_health(cluster.observed, time.monotonic()):
+                    raise AdminError(reason)
+                if any(cluster.observed.owners[slot] != move.source for slot in move.slots):
+                    raise AdminError("slots have changed owners since the moves were planned")
+                mover.run([move])
+            cluster.wait_until_agreed()
+        finally:
+            self._policy.on_moved(log.slots_moved, time.monotonic())
+        text = f"Moved {len(slots):,} slot{'s' if len(slots) > 1 else ''} in {time.monotonic() - began_s:.1f} s."
+        self._report(replace(event, kind="moved", text=text))
+
+
+class _MoveLog:
+    """The balancer's `ProgressReporter`: it passes the remarks of a move on as events."""
+
+    def __init__(self, on_event: Callable[[BalanceEvent], None]) -> None:
+        """Create a reporter that calls `on_event`."""
+        self._on_event = on_event
+        self.slots_moved = 0
+
+    def advance(self, slots: int, keys: int) -> None:
+        """Count `slots` more moved slots."""
+        self.slots_moved += slots
+
+    def print_line(self, text: str) -> None:
+        """Report `text`, such as that an atomic move is repeated key by key."""
+        self._on_event(BalanceEvent("moving", text))

@@ -1,0 +1,83 @@
+"""Measure `hashslot cluster rebalance --watch`, with its default options, on six real primaries under a shifting load.
+
+    python -m tests.balance.measure [LOAD ...] [--server hashslot|redis8|valkey] [--by requests|cpu]
+
+Each load runs for a minute, and the last one then goes on unchanged. The busiest node's share is computed from the
+load's true distribution and the slots' owners, not from the balancer's samples. Exits with status 1 if a load is not
+within 10% of the best placement after its minute, a client sees an error, or a slot moves under the steady load.
+"""
+
+from __future__ import annotations
+
+import argparse
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from contextlib import ExitStack
+from random import Random
+
+from tests.balance.loads import LOADS, PRIMARIES, compute_excess
+from tests.balance.traffic import Traffic, query_owners
+from tests.servers import ROOT, start
+
+TARGET_PERCENT = 10
+PHASE_S = 60
+COMMAND = [sys.executable, "-m", "hashslot", "cluster"]
+
+
+def observe(address, load, duration_s):
+    """Watch the slots for `duration_s`. Return the first and last excess, since when it meets the target, and the moves."""
+    began, owners = time.monotonic(), query_owners(address)
+    first = excess = compute_excess(load, owners)
+    within_since, moved = 0.0, 0
+    while time.monotonic() - began < duration_s - 1:
+        time.sleep(1)
+        previous, owners = owners, query_owners(address)
+        if owners != previous:
+            moved += sum(old != new for old, new in zip(previous, owners, strict=True))
+            if excess > TARGET_PERCENT:
+                within_since = time.monotonic() - began
+            excess = compute_excess(load, owners)
+    return first, excess, within_since, moved
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("loads", nargs="*", metavar="LOAD", help=", ".join(LOADS))
+    parser.add_argument("--server", default="hashslot", choices=("hashslot", "redis8", "valkey"))
+    parser.add_argument("--by", default="requests", choices=("requests", "cpu"))
+    parser.add_argument("--rate", type=int, default=2000, help="requests per second")
+    parser.add_argument("--steady", type=int, default=120, help="seconds of steady load at the end")
+    parser.add_argument("--seed", type=int, default=1)
+    options = parser.parse_args()
+    if unknown := set(options.loads) - set(LOADS):
+        parser.error(f"unknown load: {', '.join(unknown)}")
+    random = Random(options.seed)
+    loads = [(name, LOADS[name](random)) for name in options.loads or ("zipf", "hot-spot", "hot-range", "steep-zipf")]
+    with ExitStack() as stack:
+        directory = stack.enter_context(tempfile.TemporaryDirectory())
+        settings = "--cluster-enabled", "yes", "--cluster-slot-stats-enabled", "yes"
+        nodes = [stack.enter_context(start(options.server, directory, *settings)) for _ in range(PRIMARIES)]
+        addresses = [f"127.0.0.1:{node.port}" for node in nodes]
+        subprocess.run([*COMMAND, "create", *addresses, "--yes"], cwd=ROOT, check=True, stdout=subprocess.DEVNULL)
+        traffic = stack.enter_context(Traffic(addresses[0], loads[0][1], options.rate, random))
+        watcher = subprocess.Popen([*COMMAND, "rebalance", addresses[0], "--by", options.by, "--watch"], cwd=ROOT)
+        stack.callback(watcher.wait)
+        stack.callback(watcher.send_signal, signal.SIGINT)
+        is_met = True
+        for name, load in loads:
+            traffic.set_load(load)
+            first, last, since_s, moved = observe(addresses[0], load, PHASE_S)
+            is_met &= last <= TARGET_PERCENT
+            reached = f"within {TARGET_PERCENT}% after {since_s:.0f} s" if last <= TARGET_PERCENT else "TARGET MISSED"
+            print(f"== {name}: {first:.1f}% above the best, then {last:.1f}%; {reached}; {moved} slots moved", flush=True)
+        moved = observe(addresses[0], loads[-1][1], options.steady)[-1]
+        print(f"== steady for {options.steady} s: {moved} slots moved", flush=True)
+        print(f"== {traffic.requests:,} requests, {len(traffic.errors)} errors", *traffic.errors[:5], sep="\n", flush=True)
+        sys.exit(0 if is_met and not moved and not traffic.errors and watcher.poll() is None else 1)
+
+
+if __name__ == "__main__":
+    main()
