@@ -6,6 +6,7 @@ Only click is imported at module level, so that `hashslot --help` stays fast.
 from __future__ import annotations
 
 import functools
+import os
 import sys
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -50,10 +51,18 @@ def parse_setting_options(texts: tuple[str, ...]) -> dict[str, str]:
 CLUSTER_ARGUMENT = click.argument("entry", metavar="CLUSTER", callback=parse_host_argument)
 """The address of any node of the cluster."""
 
+
+def get_default_address() -> str:
+    """Return the address of the local node: on the port HASHSLOT_PORT in a container, else the first of `hashslot up`."""
+    port = os.environ.get("HASHSLOT_PORT", "")
+    # Kubernetes sets this variable to a URL in every pod beside a Service called hashslot.
+    return f"127.0.0.1:{port if port.isdecimal() else 7000}"
+
+
 OPTIONAL_CLUSTER_ARGUMENT = click.argument(
-    "entry", metavar="[CLUSTER]", default="127.0.0.1:7000", callback=parse_host_argument
+    "entry", metavar="[CLUSTER]", default=get_default_address, callback=parse_host_argument
 )
-"""For read-only commands: like `CLUSTER_ARGUMENT`, but defaults to the first node of `hashslot up`."""
+"""For read-only commands: like `CLUSTER_ARGUMENT`, but defaults to the local node."""
 
 _CONNECTION_OPTIONS = [
     click.option("-a", "--password", envvar=AUTH_VARIABLES, help="Password  [env: HASHSLOT_AUTH, REDISCLI_AUTH]"),
