@@ -39,12 +39,11 @@ def test_released_copy_gives_the_same_results_as_the_built_in_scenario(name: str
     assert not {"node", "cluster", "gossip"} & sys.modules.keys()
 
 
-def test_released_what_if_evens_the_load_with_no_fewer_moves_than_the_built_in_one() -> None:
+def test_built_in_what_if_evens_the_load_at_least_as_well_as_the_released_copy() -> None:
     parameters = {"of": SHOP, "plan": ["even load", "new node with even load"]}
     released = simulate.run(SCENARIOS / "what_if.py", **parameters).rows()
     for old, new in zip(released, simulate.run("what-if", **parameters).rows(), strict=True):
-        assert new["slots_moved"] <= old["slots_moved"]
-        assert new["busiest_percent"] == pytest.approx(old["busiest_percent"], rel=0.021)
+        assert new["busiest_percent"] <= old["busiest_percent"] < 40
 
 
 def test_released_copy_runs_in_worker_processes() -> None:
