@@ -12,7 +12,7 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Any
 
-from msgspec import Struct
+from msgspec import Struct, ValidationError, convert
 from msgspec.structs import replace
 
 from hashslot.cluster.nodes_conf import NodesConfError, format_nodes_conf, parse_nodes_conf
@@ -82,7 +82,7 @@ def read_manifest(directory: Path) -> ClusterManifest | None:
     if not path.exists():
         return None
     try:
-        data = json.loads(path.read_text(encoding="utf-8"))
+        data = json.loads(normalize_text(path.read_bytes()))
         members = tuple(
             {
                 **member,
@@ -95,8 +95,11 @@ def read_manifest(directory: Path) -> ClusterManifest | None:
         )
         options = tuple(map(str, data.get("options", ())))  # Absent in files written before 0.1.0.
         tls = bool(data.get("tls"))
-        return ClusterManifest(data["nodes"], data["replicas"], data["port"], data["bind"], options, members, tls)
-    except (ValueError, KeyError, TypeError) as error:
+        fields = {**data, "options": options, "members": members, "tls": tls}
+        return convert(fields, ClusterManifest, strict=False)
+    except KeyError as error:
+        raise CorruptManifestError(f"{error} is missing") from error
+    except (ValueError, TypeError, OverflowError, ValidationError) as error:
         raise CorruptManifestError(str(error)) from error
 
 
