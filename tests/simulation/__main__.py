@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import gc
 import multiprocessing
-import os
 import sys
 import time
 from collections.abc import Iterator
@@ -23,6 +22,7 @@ from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn, TimeRemainingColumn
 from rich.table import Table
 
+from hashslot.node.runtime.cpu_affinity import count_usable_cpus
 from tests.simulation import broken_rules, compiled
 from tests.simulation.fault_schedule import SHAPES, SYNC_SHAPES, FaultRunOutcome, default_shape
 from tests.simulation.faults import DEFAULT_KINDS, KINDS, SYNC_KINDS
@@ -85,7 +85,7 @@ def _iter_outcomes(
     Only a few runs are submitted ahead, so that the caller can stop at any time.
     """
     waiting = []
-    ahead = 4 * (os.cpu_count() or 1)
+    ahead = 4 * count_usable_cpus()
     for seed in seeds:
         waiting.append(pool.submit(broken_rules.run, seed, shape or default_shape(seed, sync=sync), kinds, rule))
         if len(waiting) >= ahead:
@@ -155,7 +155,7 @@ def _build_table(sums: dict[str, RunTotals]) -> Table:
 )
 @click.option("--minutes", type=float, help="Time limit in minutes.")
 @click.option(
-    "--jobs", type=click.IntRange(1), default=os.cpu_count(), show_default=True, help="Number of worker processes."
+    "--jobs", type=click.IntRange(1), default=count_usable_cpus(), show_default=True, help="Number of worker processes."
 )
 @click.option("--compiled", "is_compiled", is_flag=True, help="Compile with mypyc first: four times as fast.")
 def main(
