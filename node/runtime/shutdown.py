@@ -73,8 +73,10 @@ class ShutdownController:
             if "nosave" not in flags:
                 raise CommandError(node.script_runner.busy_error)
             flags = {*flags, "now"}  # Do not wait for replicas to receive a partly executed script.
+        # The latest request decides, except that only NOSAVE cancels the save that a waiting client has asked for.
+        keeps_save = self.is_pending and "save" in self._flags and "nosave" not in flags
+        self._flags = frozenset({*flags, "save"} if keeps_save else flags)
         if not self.is_pending:
-            self._flags = frozenset(flags)
             node.replication.flush()
             self._offset = node.replication.offset
             if "failover" in flags and "now" not in flags:
