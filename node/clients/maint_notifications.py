@@ -171,9 +171,8 @@ class MaintenanceNotifier:
         node, cluster = self._node, self._node.cluster
         node_number = 0 if cluster is None else int(cluster.myself.id[:8], 16) % _SEQUENCE_STRIDE
         self._sequence = max(node.io.monotonic_ms() * _SEQUENCE_STRIDE + node_number, self._sequence + _SEQUENCE_STRIDE)
-        node.pubsub.send(
-            [client for client in clients if client.protocol == 3], Push([message[0], self._sequence, *message[1:]])
-        )
+        receivers = [client for client in clients if client.protocol == 3 and (cluster is None or _knows_slot_moves(client))]
+        node.pubsub.send(receivers, Push([message[0], self._sequence, *message[1:]]))
 
     def _send_moving(self, host: str, port: int) -> None:
         """Push MOVING to the subscribed clients, telling them to reconnect to the new primary at `host`:`port`.
@@ -212,6 +211,14 @@ class MaintenanceNotifier:
         address is unknown.
         """
         return get_viewer(self._node, client), client.local_address.rpartition(":")[0]
+
+
+def _knows_slot_moves(client: Client) -> bool:
+    """Return whether the client's library understands SMIGRATING and SMIGRATED.
+
+    redis-py 7.0 and 7.1 ask for notifications by default, but pass these two to the application as pub/sub messages.
+    """
+    return not (client.lib_name.startswith(b"redis-py") and client.lib_version.startswith((b"7.0.", b"7.1.")))
 
 
 def _get_slots_by_owner(cluster: ClusterMachine) -> dict[NodeId, int]:

@@ -119,6 +119,18 @@ def test_slot_notifications_use_each_clients_endpoint_type() -> None:
     assert silent.read_messages() == []
 
 
+@pytest.mark.parametrize(("version", "count"), [("7.0.1", 0), ("7.1.0", 0), ("7.2.0", 1), ("7.10.0", 1), ("8.2.0", 1)])
+def test_slot_notifications_skip_redis_py_versions_that_take_them_for_messages(version: str, count: int) -> None:
+    redis = Harness(cluster=make_single_node_cluster())
+    add_other_primary(redis)
+    subscriber = connect_listener(redis)
+    subscriber.run("CLIENT", "SETINFO", "LIB-NAME", "redis-py")
+    subscriber.run("CLIENT", "SETINFO", "LIB-VER", version)
+    redis.run("CLUSTER", "SETSLOT", 5, "MIGRATING", B)
+    redis.node.on_slots_changed()
+    assert len(read_notifications(subscriber)) == count
+
+
 def test_late_subscriber_is_notified_of_maintenance_in_progress() -> None:
     redis = Harness(cluster=make_single_node_cluster())
     add_other_primary(redis)
