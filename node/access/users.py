@@ -29,6 +29,11 @@ _RULES_CHANGED = (
     "ACLs rules changed between the moment the transaction was accumulated and the EXEC call. This command is no longer "
     "allowed for the following reason: "
 )
+_CHANGED_RULE_REASONS = {
+    DenialReason.COMMAND: "no permission to execute the command or subcommand",
+    DenialReason.KEY: "no permission to touch the specified keys",
+    DenialReason.CHANNEL: "no permission to access one of the channels used as arguments",
+}
 
 
 def create_default_user(catalog: CommandCatalog, password: str = "") -> User:
@@ -308,10 +313,16 @@ class Users:
         that it selects.
         """
         if request_denial := self.find_denial(client, command, args):
-            raise CommandError("NOPERM " + self.record_denial(client, command, args, request_denial))
+            raise CommandError("NOPERM " + self._record_denial(client, command, args, request_denial))
         transaction = client.transaction
         if command.name == "select" and transaction is not None and transaction.queued is not None:
             transaction.selected = parse_int(args[1])
+
+    def check_script_permissions(self, client: Client, command: Command, args: Args, script_command: bytes) -> None:
+        """Like `check_permissions`, for a command in a script that `client` has sent with `script_command`."""
+        if request_denial := self.find_denial(client, command, args):
+            reason = self._record_denial(client, command, args, request_denial, "lua", [script_command])
+            raise CommandError(f"ERR ACL failure in script: {reason}")
 
     def can_read_all_keys(self, client: Client, args: Args) -> bool:
         """Return whether one ACL selector of the client's user both allows the request `args` and may read every key.
@@ -332,21 +343,25 @@ class Users:
         request_denial = self.find_denial(client, command, args)
         if request_denial is None:
             return None
-        error = CommandError(f"NOPERM {_RULES_CHANGED}{self.record_denial(client, command, args, request_denial, 'multi')}")
+        message = self._record_denial(client, command, args, request_denial, "multi", [b"exec"])
+        reason = _CHANGED_RULE_REASONS.get(request_denial.reason, message)
+        error = CommandError(f"NOPERM {_RULES_CHANGED}{reason}")
         self._node.stats.record_error(error.code)
         return error
 
-    def record_denial(self, client: Client, command: Command, args: Args, denial: Denial, context: str = "") -> str:
+    def _record_denial(
+        self, client: Client, command: Command, args: Args, denial: Denial, context: str = "", outer: Args | None = None
+    ) -> str:
         """Record in ACL LOG and the statistics that the request `args` of `client` failed an ACL check with `denial`.
 
         Returns the error message for the client, without its NOPERM prefix. `context` overrides the log entry's context
-        field, which is otherwise "toplevel" or "multi".
+        field, which is otherwise "toplevel" or "multi". `outer` is the EXEC or EVAL request that `args` is part of.
         """
         names_argument = denial.arg_index and denial.reason is not DenialReason.COMMAND
         self._log_denial(
             client,
             denial.reason,
-            args,
+            outer or args,
             args[denial.arg_index] if names_argument else command.name.encode(),
             client.user,
             context,

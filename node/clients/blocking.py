@@ -12,20 +12,19 @@ client cannot block, so `ctx.block` returns the timeout reply at once. Redis 7.2
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Container, Sequence
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
 from hashslot.cluster.routing import DOWN
-from hashslot.cluster.slots import key_slot
 from hashslot.node.engine.client import Client, SlowPathFlags
 from hashslot.node.engine.context import STILL_BLOCKED
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.gate import Deferred
 from hashslot.node.engine.keyspace import Database
 from hashslot.node.engine.registry import Args, Command, Flag
-from hashslot.node.engine.resp import Reply
+from hashslot.node.engine.resp import EncodedReply, Reply, append_messages
 from hashslot.node.text.numbers import LLONG_MAX
 from hashslot.node.types.list import List
 from hashslot.node.types.stream import Stream
@@ -88,6 +87,11 @@ class BlockedClients:
     def key_count(self) -> int:
         """The number of keys with blocked clients (INFO total_blocking_keys)."""
         return len(self.observed_keys)
+
+    @property
+    def deletable_key_count(self) -> int:
+        """The number of keys whose deletion unblocks a client, as in XREADGROUP (INFO total_blocking_keys_on_nokey)."""
+        return len({key for waiter in self._by_client.values() if waiter.kind is None for key in waiter.keys})
 
     @property
     def timeout_count(self) -> int:
@@ -170,17 +174,15 @@ class BlockedClients:
 
         The command is not run again, but counts as one call in the command statistics.
         """
-        if isinstance(reply, CommandError):
-            waiter.command.failed += 1
-        self._node.executor.record_call(waiter.client, waiter.command, waiter.args, 0)
-        self._send_reply(waiter, reply)
+        self._node.executor.record_unblocked(waiter.client, waiter.command, waiter.args, reply)
+        self._send_reply(waiter, reply, [])
 
-    def _send_reply(self, waiter: BlockedRequest, reply: Reply) -> None:
-        """Unblock the client that sent the request `waiter`, and send it `reply`."""
+    def _send_reply(self, waiter: BlockedRequest, reply: Reply, messages: list[EncodedReply]) -> None:
+        """Unblock the client that sent the request `waiter`, and send it `reply` followed by the push `messages`."""
         if isinstance(reply, CommandError):
             self._node.stats.record_error(reply.code)
         self.remove_client(waiter.client)
-        waiter.deferred.resolve(reply)
+        waiter.deferred.resolve(append_messages(reply, messages))
 
     def time_out(self, client: Client) -> bool:
         """Unblock `client` with its timeout reply (CLIENT UNBLOCK). Return False if it is not blocked on keys."""
@@ -236,27 +238,24 @@ class BlockedClients:
             elif cluster is not None and not cluster.ok:  # Even if reads are allowed, no write will wake the client.
                 self.unblock(waiter.client, CommandError(DOWN.text))
             else:
-                self._redirect_if_moved(waiter)
+                self._redirect_if_moved(waiter, ("MOVED", "CLUSTERDOWN"))
 
     def on_slots_changed(self) -> None:
-        """Send MOVED or ASK to the blocked clients whose keys' slot has a new owner or is migrating away, unblocking them.
-
-        Clients that are blocked on a slot that this node is importing got in with ASKING, and keep waiting.
-        """
-        cluster = self._node.cluster
+        """Unblock the clients whose keys' slot has a new owner with MOVED."""
         for waiter in list(self._by_client.values()):
-            if cluster is not None and key_slot(waiter.keys[0][1]) not in cluster.slotmap.importing:
-                self._redirect_if_moved(waiter, ("MOVED", "ASK"))
+            self._redirect_if_moved(waiter, ("MOVED",))
 
-    def _redirect_if_moved(self, waiter: BlockedRequest, codes: Container[str] | None = None) -> None:
-        """Unblock the request `waiter` with an error, such as MOVED or CLUSTERDOWN, if this node no longer serves its keys.
+    def _redirect_if_moved(self, waiter: BlockedRequest, codes: tuple[str, ...]) -> None:
+        """Unblock the request `waiter` if routing it again gives an error with one of the `codes`.
 
-        If `codes` is given, only errors with one of those codes unblock it.
+        As in Redis, a client keeps waiting while its slot is migrating, and so does one that got into an importing slot
+        with ASKING.
         """
+        flags = waiter.client.slow_path_flags | SlowPathFlags.ASKING
         try:
-            self._node.executor.bind_context(waiter.client, waiter.command, waiter.args, waiter.client.slow_path_flags)
+            self._node.executor.bind_context(waiter.client, waiter.command, waiter.args, flags)
         except CommandError as error:
-            if codes is None or error.code in codes:
+            if error.code in codes:
                 self._finish_without_retry(waiter, error)
 
     # KeyspaceObserver -------------------------------------------------------------------------------------------------
@@ -318,9 +317,12 @@ class BlockedClients:
 
     def _retry(self, waiter: BlockedRequest) -> None:
         """Run a blocked request again, and send its reply unless it is still blocked."""
-        try:
-            reply = self._node.executor.retry_blocked(waiter.client, waiter.command, waiter.args)
-        except CommandError as error:
-            reply = error
+        with self._node.pubsub.hold_messages(waiter.client) as messages:
+            try:
+                reply = self._node.executor.retry_blocked(waiter.client, waiter.command, waiter.args)
+            except CommandError as error:
+                reply = error
         if reply is not STILL_BLOCKED:
-            self._send_reply(waiter, reply)
+            self._send_reply(waiter, reply, messages)
+        elif messages:
+            waiter.client.send(b"".join(messages))

@@ -15,7 +15,7 @@ from hashslot.cluster.views import ClusterView, client_endpoint, client_port
 from hashslot.node.engine.adjustable_clock import AdjustableClock, ClockState
 from hashslot.node.engine.baseline import Baselines
 from hashslot.node.engine.client import NOT_QUEUED_IN_MULTI, Client, SlowPathFlags
-from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.errors import CommandError, InjectedError
 from hashslot.node.engine.executor import Postponed
 from hashslot.node.engine.redirection import get_viewer
 from hashslot.node.engine.registry import Args, Command
@@ -194,9 +194,7 @@ class FaultInjector:
         if fault.closes:
             client.close()
         if fault.error or fault.redirect:
-            if command.name == "exec":
-                self._node.watches.end(client)  # As after a real error, the client is no longer in MULTI.
-            raise CommandError(fault.error or f"{fault.redirect} {key_slot(key)} {fault.target or self._locate(client)}")
+            raise InjectedError(fault.error or f"{fault.redirect} {key_slot(key)} {fault.target or self._locate(client)}")
         if fault.delay_ms:
             self._delayed[client.id] = False
             self._update_slow_path_flag()

@@ -45,6 +45,8 @@ class PubSub:
         self.buffering_client: Client | None = None
         """The client whose request is running, if it can receive push messages."""
         self._buffered: list[EncodedReply] = []
+        self._woken_client: Client | None = None
+        self._held: list[EncodedReply] = []
 
     # Subscriptions ----------------------------------------------------------------------------------------------------
 
@@ -183,8 +185,22 @@ class PubSub:
             return
         if client is self.buffering_client:
             self._buffered.append(EncodedReply(data))
+        elif client is self._woken_client:
+            self._held.append(EncodedReply(data))
         else:
             client.send(data)
+
+    @contextmanager
+    def hold_messages(self, client: Client) -> Iterator[list[EncodedReply]]:
+        """Like `buffer_own_messages`, while the blocked request of `client` runs again.
+
+        The request that has woken it has not ended yet, so the messages for that request's client are still buffered too.
+        """
+        self._woken_client, self._held = client, []
+        try:
+            yield self._held
+        finally:
+            self._woken_client = None
 
     @contextmanager
     def buffer_own_messages(self, client: Client) -> Iterator[list[EncodedReply]]:

@@ -167,7 +167,9 @@ class ClientTracking:
         The client whose request made the change gets none if it uses NOLOOP, unless `event` is an expiry or an
         eviction.
         """
-        self.on_key_written(key, None if event in _SERVER_EVENTS else self._node.pubsub.buffering_client)
+        context = self._node.context
+        writer = context.client if context.is_retry else self._node.pubsub.buffering_client
+        self.on_key_written(key, None if event in _SERVER_EVENTS else writer)
 
     def on_key_written(self, key: bytes, writer: Client | None) -> None:
         """Send an invalidation for `key` to the clients that have read it, and queue one for matching BCAST clients.

@@ -1,11 +1,21 @@
-"""Admission checks for requests on the slow path, in the order of Redis's `processCommand`.
+"""The admission rules: whether a command may run now, wherever it comes from. No I/O.
 
-`check_client` decides whether the client may make the request at all. `find_rejection` then decides whether the node
-can serve it in its current state.
+`_find_forbidding_states` says which states of the node forbid a command with given flags. Every way of calling a command
+asks it, and differs only in which states it waives and, as in Redis, in the order and wording of the errors:
+
+    a client's request, or one being queued    `check_client`, then `find_rejection`
+    EXEC                                       the same, with the combined flags of the queued commands
+    a script or function                       the same, with the flags that it declares; then `check_script_start`
+    a command in a script                      `check_script_call`
+    the retry of a blocked command             `check_retry`
+
+The native engine has no rules of its own: in any of these states it leaves the affected commands to this module.
+`tests/oracle/test_admission.py` compares all combinations with real servers.
 """
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from hashslot.node.engine import errors
@@ -32,54 +42,229 @@ _OUT_OF_MEMORY = int(SlowPathFlags.OUT_OF_MEMORY)
 _REDIRECTED = int(SlowPathFlags.REDIRECTED)
 _READONLY = int(SlowPathFlags.READONLY)
 
+_DISK_FAILED = _SAVE_FAILED | _AOF_FAILED
+_UNWRITABLE = _DISK_FAILED | _TOO_FEW_REPLICAS | _REPLICA
+_RESTRICTING = _UNWRITABLE | _OUT_OF_MEMORY | _STALE | _LOADING | _BUSY | _SUBSCRIBED | _REDIRECTED
+
+_WRITE = int(Flag.WRITE)
+_DENYOOM = int(Flag.DENYOOM)
+_NOSCRIPT = int(Flag.NOSCRIPT)
+_ALLOWS_STALE = int(Flag.STALE)
+_ALLOWS_LOADING = int(Flag.LOADING)
+_ALLOWS_BUSY = int(Flag.ALLOW_BUSY)
+_READS = int(Flag.READONLY)
+_REPLICATES = int(Flag.WRITE | Flag.MAY_REPLICATE)
+
+SCRIPT_COMMANDS = frozenset(("eval", "evalsha", "fcall", "eval_ro", "evalsha_ro", "fcall_ro"))
+"""The commands that run a script or function."""
+
 _ALLOWED_WHILE_SUBSCRIBED = frozenset(
     ("subscribe", "unsubscribe", "psubscribe", "punsubscribe", "ssubscribe", "sunsubscribe", "ping", "quit", "reset")
 )
 """The commands allowed to a subscribed RESP2 client, for which messages look like replies."""
 
+_CLIENT_REPORTS = frozenset(f"client|{name}" for name in ("id", "getname", "getredir", "info", "list", "trackinginfo"))
+_REPORTS = _CLIENT_REPORTS | {"acl|whoami", "config|get", "role"}
+_DEBUG_REPORTS = frozenset((b"digest", b"digest-value", b"error", b"object", b"protocol", b"sleep"))
 
-def check_client(node: Node, client: Client, command: Command, args: Args, flags: int, slow_path_flags: int) -> None:
-    """Raise CommandError if the client is unauthenticated, the command is forbidden in MULTI, or the ACL denies it.
+_REQUEST_ORDER = (
+    _REDIRECTED, _OUT_OF_MEMORY, _SAVE_FAILED, _AOF_FAILED, _TOO_FEW_REPLICAS, _REPLICA, _SUBSCRIBED, _STALE, _LOADING,
+    _BUSY,
+)  # fmt: skip
+_SCRIPT_ORDER = (_STALE, _REPLICA, _SAVE_FAILED, _AOF_FAILED, _TOO_FEW_REPLICAS, _OUT_OF_MEMORY)
+"""If several states forbid a command, the first of them gives the error."""
 
-    These checks do not depend on the node's state. `flags` are the command's flags; for EXEC, those of the queued
-    commands. `slow_path_flags` combines the client's and the node's `SlowPathFlags`.
+_ERRORS = {
+    _OUT_OF_MEMORY: errors.OUT_OF_MEMORY,
+    _SAVE_FAILED: errors.SAVE_FAILED,
+    _TOO_FEW_REPLICAS: errors.NO_REPLICAS,
+    _REPLICA: errors.READ_ONLY,
+    _STALE: errors.MASTER_DOWN,
+    _LOADING: errors.LOADING,
+}
+_SCRIPT_START_ERRORS = {
+    _STALE: "MASTERDOWN Link with MASTER is down, replica-serve-stale-data is set to 'no' and 'allow-stale' flag is not set "
+    "on the script.",
+    _REPLICA: "READONLY Can not run script with write flag on readonly replica",
+    _SAVE_FAILED: "MISCONF Redis is configured to save RDB snapshots, but it's currently unable to persist to disk. "
+    "Writable scripts are blocked. Use 'no-writes' flag for read only scripts.",
+    _OUT_OF_MEMORY: "OOM allow-oom flag is not set on the script, can not run it when used memory > 'maxmemory'",
+}
+_NOT_ALLOWED_IN_SCRIPT = "ERR This Redis command is not allowed from script"
+_STALE_IN_SCRIPT = "ERR Can not execute the command on a stale replica"
+_WRITE_IN_READ_ONLY_SCRIPT = "ERR Write commands are not allowed from read-only scripts."
+
+
+# The rules ------------------------------------------------------------------------------------------------------------
+
+
+def _find_forbidding_states(node: Node, command: Command | None, flags: int, states: int) -> int:
+    """Return those of the `states`, a mask of `SlowPathFlags`, that forbid a command with these `flags`."""
+    forbidding = 0
+    if flags & _WRITE:
+        forbidding = _UNWRITABLE | _REDIRECTED
+    elif flags & _READS and not states & _READONLY:
+        forbidding = _REDIRECTED
+    if flags & _DENYOOM:
+        forbidding |= _OUT_OF_MEMORY
+    if not flags & _ALLOWS_STALE:
+        forbidding |= _STALE
+    if not flags & _ALLOWS_LOADING:
+        forbidding |= _LOADING
+    if not flags & _ALLOWS_BUSY:
+        forbidding |= _BUSY
+    if command is not None and command.name == "ping":
+        forbidding |= _DISK_FAILED  # So that health checks notice.
+    if command is not None and command.name not in _ALLOWED_WHILE_SUBSCRIBED:
+        forbidding |= _SUBSCRIBED
+    if not node.config.replica_read_only:
+        forbidding &= ~_REPLICA
+    return forbidding & states
+
+
+def _get_first_state(states: int, order: Sequence[int]) -> int:
+    """Return the first state in `order` that is among `states`."""
+    return next(state for state in order if state & states)
+
+
+def _get_error(node: Node, state: int) -> str:
+    """Return the error text for a command that the node's `state` forbids."""
+    if state == _AOF_FAILED:
+        return node.aof.write_error
+    if state == _BUSY:
+        return node.script_runner.busy_error
+    if state == _REDIRECTED:
+        primary = node.replication.replica_side
+        return errors.READ_ONLY if primary is None else f"REDIRECT {primary.host}:{primary.port}"
+    return _ERRORS[state]
+
+
+# Requests -------------------------------------------------------------------------------------------------------------
+
+
+def get_request_flags(node: Node, client: Client, command: Command, args: Args) -> int:
+    """Return the command flags by which a request is admitted, paused and routed.
+
+    A script that declares flags has those. EXEC writes if any queued command does, and may run on a stale or loading
+    node only if all of them may.
     """
-    if slow_path_flags & _UNAUTHENTICATED and not flags & Flag.NO_AUTH:
+    if command.name in SCRIPT_COMMANDS:
+        return node.script_runner.get_request_flags(command, args)
+    if command.name != "exec" or client.transaction is None or client.transaction.queued is None:
+        return int(command.flags)
+    some, every = 0, _ALLOWS_STALE | _ALLOWS_LOADING
+    for queued in client.transaction.queued:
+        flags = get_request_flags(node, client, *queued)
+        some, every = some | flags, every & flags
+    return some & (_REPLICATES | _DENYOOM | _READS) | every
+
+
+def check_client(node: Node, client: Client, command: Command, args: Args, slow_path_flags: int) -> None:
+    """Check what does not depend on the node's state. `slow_path_flags` combines the client's and the node's.
+
+    Raises: CommandError if the client is unauthenticated, the command is forbidden in MULTI, or the ACL denies it.
+    """
+    if slow_path_flags & _UNAUTHENTICATED and not command.flags & Flag.NO_AUTH:
         raise CommandError(errors.NO_AUTH)
-    if slow_path_flags & _QUEUEING and flags & Flag.NO_MULTI and not client.is_primary:
+    if slow_path_flags & _QUEUEING and command.flags & Flag.NO_MULTI and not client.is_primary:
         raise CommandError("ERR Command not allowed inside a transaction")
     if slow_path_flags & _RESTRICTED and not client.is_primary:
         node.users.check_permissions(client, command, args)
 
 
 def find_rejection(node: Node, client: Client, command: Command, flags: int, slow_path_flags: int) -> str:
-    """Return the error text (OOM, LOADING, READONLY ...) if the node's or client's state forbids `command`, else "".
+    """Return the error text (OOM, LOADING, READONLY ...) if the node's or client's state forbids a request, else "".
 
-    `flags` are the command's flags; for EXEC, those of the queued commands. `slow_path_flags` holds the special states
-    of the client and the node, such as subscribed or loading. May evict keys to free memory.
+    `flags` come from `get_request_flags`. May evict keys to free memory.
     """
-    writes = bool(flags & Flag.WRITE)
-    primary = node.replication.replica_side if slow_path_flags & _REDIRECTED else None
-    if primary is not None and (writes or (flags & Flag.READONLY and not slow_path_flags & _READONLY)):
-        return f"REDIRECT {primary.host}:{primary.port}"
-    if slow_path_flags & _OUT_OF_MEMORY and not node.memory.evict_if_needed() and flags & Flag.DENYOOM:
-        return errors.OUT_OF_MEMORY
-    if slow_path_flags & _SAVE_FAILED and not slow_path_flags & _REPLICA and (writes or command.name == "ping"):
-        return errors.SAVE_FAILED
-    if slow_path_flags & _AOF_FAILED and not slow_path_flags & _REPLICA and (writes or command.name == "ping"):
-        return node.aof.write_error
-    if writes and slow_path_flags & _TOO_FEW_REPLICAS:
-        return errors.NO_REPLICAS
-    # On a cluster replica, routing answers a write with keys with MOVED instead.
-    redirects = node.clustered and command.key_index != 0
-    if writes and slow_path_flags & _REPLICA and node.config.replica_read_only and not redirects:
-        return errors.READ_ONLY
-    if slow_path_flags & _SUBSCRIBED and client.resp == 2 and command.name not in _ALLOWED_WHILE_SUBSCRIBED:
-        return errors.ONLY_SUBSCRIBING.format(command.name)
-    if slow_path_flags & _STALE and not flags & Flag.STALE:
-        return errors.MASTER_DOWN
-    if slow_path_flags & _LOADING and not flags & Flag.LOADING:
-        return errors.LOADING
-    if slow_path_flags & _BUSY and not flags & Flag.ALLOW_BUSY:
-        return node.script_runner.busy_error
-    return ""
+    if not slow_path_flags & _RESTRICTING or client.is_primary:
+        return ""
+    if slow_path_flags & _OUT_OF_MEMORY and node.memory.evict_if_needed():
+        slow_path_flags &= ~_OUT_OF_MEMORY
+    if client.resp != 2:
+        slow_path_flags &= ~_SUBSCRIBED
+    states = _find_forbidding_states(node, command, flags, slow_path_flags)
+    if not states:
+        return ""
+    state = _get_first_state(states, _REQUEST_ORDER)
+    return errors.ONLY_SUBSCRIBING.format(command.name) if state == _SUBSCRIBED else _get_error(node, state)
+
+
+def check_retry(node: Node, client: Client, command: Command, args: Args) -> None:
+    """Check that a blocked request may run again. It only moves or removes data, so it needs no free memory.
+
+    Raises: CommandError if the ACL or the node's state now forbids it.
+    """
+    if client.slow_path_flags & _RESTRICTED:
+        node.users.check_permissions(client, command, args)
+    if rejection := find_rejection(node, client, command, command.flags, node.slow_path_flags & (_UNWRITABLE | _STALE)):
+        raise CommandError(rejection)
+
+
+# Scripts --------------------------------------------------------------------------------------------------------------
+
+
+def _get_script_states(node: Node, client: Client) -> int:
+    """Return the states that can forbid a script of `client`, or a command in it. Nothing is evicted in a script."""
+    if client.is_primary:
+        return 0
+    return node.slow_path_flags & (_UNWRITABLE | _STALE) | (_OUT_OF_MEMORY if node.memory.is_full else 0)
+
+
+def check_script_start(node: Node, client: Client, flags: int | None, *, read_only: bool) -> None:
+    """Check that a script may start. Its request has been admitted, but a transaction may have changed the state since.
+
+    Args:
+        flags: The command flags that the script's own flags imply, or None if it declares none.
+        read_only: It was sent with EVAL_RO, EVALSHA_RO or FCALL_RO.
+
+    Raises: CommandError if it may not start.
+    """
+    states = _get_script_states(node, client)
+    if flags is None:
+        if states & _STALE:
+            raise CommandError(errors.MASTER_DOWN)
+        return
+    states = _find_forbidding_states(node, None, flags, states)
+    if read_only and flags & _WRITE and not states & (_STALE | _REPLICA | _DISK_FAILED):
+        raise CommandError("ERR Can not execute a script with write flag using *_ro command.")
+    if states:
+        state = _get_first_state(states, _SCRIPT_ORDER)
+        raise CommandError(_SCRIPT_START_ERRORS.get(state) or _get_error(node, state))
+
+
+def check_script_call(
+    node: Node, client: Client, command: Command, args: Args, *, read_only: bool, allow_oom: bool, has_written: bool
+) -> None:
+    """Check that the running script of `client` may call `command`.
+
+    Args:
+        read_only: The script declares `no-writes`, or was sent with EVAL_RO, EVALSHA_RO or FCALL_RO.
+        allow_oom: The script declares flags, so that memory was checked when it started, or need not be.
+        has_written: The script has written. No state may refuse its other writes then, which would leave it half done.
+
+    Raises: CommandError if it may not.
+    """
+    flags = int(command.flags)
+    if flags & _NOSCRIPT and not (node.debug.disable_deny_scripts and _is_report(command, args)):
+        raise CommandError(_NOT_ALLOWED_IN_SCRIPT)
+    states = _get_script_states(node, client)
+    if states:
+        waived = _UNWRITABLE | _OUT_OF_MEMORY if has_written else _OUT_OF_MEMORY if allow_oom else 0
+        states = _find_forbidding_states(node, None, flags, states) & ~waived
+    if states & _STALE:
+        raise CommandError(_STALE_IN_SCRIPT)
+    if client.slow_path_flags & _RESTRICTED:
+        node.users.check_script_permissions(client, command, args, node.script_runner.command_name)
+    if read_only and flags & _REPLICATES:
+        raise CommandError(_WRITE_IN_READ_ONLY_SCRIPT)
+    if states:
+        raise CommandError(_get_error(node, _get_first_state(states, _SCRIPT_ORDER)))
+
+
+def _is_report(command: Command, args: Args) -> bool:
+    """Return whether a `noscript` command changes nothing, so that DEBUG SET-DISABLE-DENY-SCRIPTS may allow it.
+
+    The others could start a second script, reload the data or take over the connection in the middle of a script.
+    """
+    return command.name in _REPORTS or (command.name == "debug" and args[1].lower() in _DEBUG_REPORTS)

@@ -12,7 +12,7 @@ from enum import Enum, IntFlag
 from typing import TYPE_CHECKING
 
 from hashslot.node.engine import resp
-from hashslot.node.engine.registry import Args, Command, Flag
+from hashslot.node.engine.registry import Args, Command
 
 if TYPE_CHECKING:
     from hashslot.node.engine.gate import Deferred
@@ -57,8 +57,6 @@ class SlowPathFlags(IntFlag):
 
 NATIVE_SAFE_FLAGS = int(SlowPathFlags.READONLY | SlowPathFlags.QUEUEING | SlowPathFlags.SUBSCRIBED | SlowPathFlags.TRACKED)
 """The states of a client that the native engine handles by itself."""
-_WRITES = int(Flag.WRITE | Flag.MAY_REPLICATE | Flag.DENYOOM)
-_NEEDS_NO_DATA = int(Flag.STALE | Flag.LOADING)
 
 NOT_QUEUED_IN_MULTI = frozenset(("exec", "discard", "multi", "watch", "quit", "reset"))
 """The commands that run immediately inside MULTI. (MULTI and WATCH then reply with an error.)"""
@@ -95,19 +93,6 @@ class Transaction:
         self.queued.append((command, args))
         self.queued_bytes += sum(map(len, args))
         return "QUEUED"
-
-    @property
-    def flags(self) -> int:
-        """The command flags that decide whether EXEC may run, combined from those of the queued commands.
-
-        EXEC counts as a write if any queued command does. EXEC may run on a stale or loading node only if every queued
-        command may.
-        """
-        some, every = 0, _NEEDS_NO_DATA
-        for command, _ in self.queued or ():
-            some |= command.flags
-            every &= command.flags
-        return (some & _WRITES) | every
 
 
 class SubscriptionKind(Enum):

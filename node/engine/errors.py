@@ -31,6 +31,9 @@ ONLY_SUBSCRIBING = (
 )
 CLIENT_GONE = "ERR No such client"
 
+ROUTING_CODES = frozenset(("MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN", "CROSSSLOT", "REDIRECT"))
+"""The error codes that say where or when a request can be served. Client libraries act on them."""
+
 
 class CommandError(Exception):
     """Raised by a handler to send an error reply.
@@ -48,6 +51,10 @@ class CommandError(Exception):
     def code(self) -> str:
         """The error code (the first word), by which INFO errorstats counts."""
         return self.text.partition(" ")[0]
+
+
+class InjectedError(CommandError):
+    """An error that a test has asked for (REHEARSE). The client gets exactly this text, even for EXEC."""
 
 
 class ProtocolError(Exception):

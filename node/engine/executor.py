@@ -2,7 +2,7 @@
 
 A request on the fast path costs one dict lookup, an arity check, one mask test and one lookup in the table of served
 slots. Any special state of the client or the node sets a bit in the mask (`SlowPathFlags`). Only then does `_admit` run
-its checks, in the order of Redis's `processCommand`.
+the checks of `admission.py`, in the order of Redis's `processCommand`.
 """
 
 from __future__ import annotations
@@ -17,14 +17,16 @@ from hashslot.cluster.routing import UNBOUND
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.engine import errors
-from hashslot.node.engine.admission import check_client, find_rejection
+from hashslot.node.engine.admission import SCRIPT_COMMANDS, check_client, check_retry, find_rejection, get_request_flags
 from hashslot.node.engine.client import NOT_QUEUED_IN_MULTI, Client, SlowPathFlags
 from hashslot.node.engine.context import STILL_BLOCKED
 from hashslot.node.engine.cross_protocol import HTTP_COMMANDS, CrossProtocolGuard
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.gate import Deferred
 from hashslot.node.engine.metering import RequestMetering
+from hashslot.node.engine.redirection import check_routing
 from hashslot.node.engine.registry import Args, Command, Flag
+from hashslot.node.engine.rehearse_dir import uses_original_names
 from hashslot.node.engine.resp import Reply, append_messages, keep_only_messages
 
 if TYPE_CHECKING:
@@ -40,16 +42,7 @@ _BRACE = ord("{")  # Searching for an int is five times faster than searching fo
 _RESTRICTED = int(SlowPathFlags.RESTRICTED)
 _ASKING = int(SlowPathFlags.ASKING)
 _FROM_PRIMARY = int(SlowPathFlags.FROM_PRIMARY)
-_UNWRITABLE = (
-    SlowPathFlags.TOO_FEW_REPLICAS | SlowPathFlags.SAVE_FAILED | SlowPathFlags.AOF_FAILED | SlowPathFlags.OUT_OF_MEMORY
-)
-_NODE_UNAVAILABLE = int(SlowPathFlags.LOADING | SlowPathFlags.STALE | _UNWRITABLE)
-_REPLICA = int(SlowPathFlags.REPLICA)
 _PAUSED = int(SlowPathFlags.PAUSED)
-_COMMAND_DEPENDENT = (
-    _NODE_UNAVAILABLE | _REPLICA | _PAUSED | int(SlowPathFlags.BUSY | SlowPathFlags.UNAUTHENTICATED) | _RESTRICTED
-)
-"""The states in which some commands may run and others may not."""
 _MONITORED = int(SlowPathFlags.MONITORED)
 _QUEUEING = int(SlowPathFlags.QUEUEING)
 _RECORDING_ACCESS = int(SlowPathFlags.RECORDING_ACCESS)
@@ -62,6 +55,7 @@ _TRACKED = int(SlowPathFlags.TRACKED)
 _DEBUGGED = int(SlowPathFlags.DEBUGGED)
 _RECEIVES_PUSHES = _TRACKED | int(SlowPathFlags.SUBSCRIBED)
 _NO_REPLIES = _FROM_PRIMARY | _REPLY_OFF
+_NOT_MONITORED = int(Flag.SKIP_MONITOR | Flag.ADMIN)
 
 
 class Postponed(Exception):
@@ -196,7 +190,10 @@ class Executor:
         slow_path_flags = client.slow_path_flags or self._node.slow_path_flags
         if command is None or slow_path_flags or not command.min_args <= len(args) <= command.max_args:
             return self._execute_slow_path(client, args)
-        self.bind_context(client, command, args, 0)
+        try:
+            self.bind_context(client, command, args, 0)
+        except CommandError as error:
+            raise self._reject(client, command, args, error) from None
         return self.call(command, args)
 
     def _execute_slow_path(self, client: Client, args: Args) -> Reply:
@@ -209,33 +206,54 @@ class Executor:
         slow_path_flags = client.slow_path_flags | self._node.slow_path_flags
         command = None
         try:
-            if self._table.has_renames and not slow_path_flags & _FROM_PRIMARY:
+            if self._table.has_renames and not uses_original_names(client, self._node.config):
                 args = self._table.restore_original_name(args)
             command = self._table.resolve(args)
-            if not command.min_args <= len(args) <= command.max_args:
-                command.rejected += 1
-                command.check_arity(args)
+            command.check_arity(args)
             if slow_path_flags:
                 self._admit(client, command, args, slow_path_flags)
             self.bind_context(client, command, args, slow_path_flags)
             if slow_path_flags & _DEBUGGED and command.name.startswith("eval"):
+                _end_asking(client)
                 return self._node.script_debugging.run(client, command, args)
-        except CommandError:
+        except CommandError as error:
             if args[0].lower() in HTTP_COMMANDS:
                 return self._cross_protocol.reject(client, self._node.now_ms)
-            if slow_path_flags & _QUEUEING and client.transaction is not None:
-                client.transaction.aborted = True
-            if client.tracking is not None:
-                self._node.tracking.end_request(client, command)
-            raise
+            raise self._reject(client, command, args, error) from None
         if slow_path_flags & _QUEUEING and client.transaction is not None and command.name not in NOT_QUEUED_IN_MULTI:
             return client.transaction.queue(command, args)
-        if slow_path_flags & _RECEIVES_PUSHES:
-            return self._call_buffering_pushes(client, command, args, slow_path_flags)
-        reply = self._metering.call(client, command, args) if slow_path_flags & _MEASURED else self.call(command, args)
+        try:
+            if slow_path_flags & _RECEIVES_PUSHES:
+                return self._call_buffering_pushes(client, command, args, slow_path_flags)
+            measured = slow_path_flags & _MEASURED
+            reply = self._metering.call(client, command, args) if measured else self.call(command, args)
+        finally:
+            if slow_path_flags & _ASKING and command.name != "asking":
+                _end_asking(client)
         if slow_path_flags & _NO_REPLIES and self._should_suppress_reply(client, command):
             return _suppress_reply(reply)
         return reply
+
+    def _reject(self, client: Client, command: Command | None, args: Args, error: CommandError) -> CommandError:
+        """End a request that was refused with `error` before it ran, and return the error for the client.
+
+        A refused command makes its transaction fail at EXEC, and a refused EXEC discards the transaction.
+        """
+        node = self._node
+        if command is not None:
+            command.rejected += 1
+        if command is not None and command.name == "exec":
+            node.watches.end(client)
+            if error.code not in errors.ROUTING_CODES and not isinstance(error, errors.InjectedError):
+                error = CommandError(f"EXECABORT Transaction discarded because of: {error.text.removeprefix('ERR ')}")
+                if node.slow_path_flags & _MONITORED:
+                    node.feed_monitors(client, args)
+        elif client.slow_path_flags & _QUEUEING and client.transaction is not None:
+            client.transaction.aborted = True
+        if client.tracking is not None:
+            node.tracking.end_request(client, command)
+        _end_asking(client)
+        return CommandError(error.text)  # The encoders know no subclasses.
 
     def bind_context(self, client: Client, command: Command, args: Args, slow_path_flags: int) -> None:
         """Point the shared handler `Context` at the client, its database and the hash slot of the request's keys.
@@ -320,11 +338,14 @@ class Executor:
             return self._encode_internal_error(client, args)
 
     def call(self, command: Command, args: Args) -> Reply:
-        """Call the command's handler, record its statistics, propagate its changes, and return its reply.
+        """Call the command's handler, record its statistics, show it to MONITOR, propagate it, and return its reply.
 
         `bind_context` must have been called for this request. A CommandError from the handler is re-raised.
         """
         context, client, ticks_ns = self._context, self._context.client, self._ticks_ns
+        is_monitored = self._node.slow_path_flags & _MONITORED and not context.is_retry
+        if is_monitored and command.name in SCRIPT_COMMANDS:
+            self._node.feed_monitors(client, args)  # A script comes before its commands; any other command after it ran.
         began_ns = ticks_ns()
         try:
             reply = command.handler(context, args)
@@ -335,6 +356,8 @@ class Executor:
         finally:
             if client.slow_path_flags & _TRACKED:
                 self._node.tracking.record_read(client, command, args)
+            if is_monitored and not command.flags & _NOT_MONITORED:
+                self._node.feed_monitors(client, args, from_script=self._node.script_runner.is_running)
         ns = ticks_ns() - began_ns
         if reply is STILL_BLOCKED or (reply.__class__ is Deferred and self._node.blocking.is_blocked(client)):
             client.spent_ns += ns  # A blocked request counts as one call, when it completes.
@@ -402,16 +425,29 @@ class Executor:
             return STILL_BLOCKED
         if self._node.slow_path_flags & _EXPORTING and self._node.migrations.must_postpone(client, command, args):
             return STILL_BLOCKED
-        if client.slow_path_flags & _RESTRICTED:
-            self._node.users.check_permissions(client, command, args)
-        # A client blocked on an importing slot was admitted with ASKING.
-        self.bind_context(client, command, args, client.slow_path_flags | self._node.slow_path_flags | _ASKING)
+        try:
+            check_retry(self._node, client, command, args)
+            # A client blocked on an importing slot was admitted with ASKING.
+            self.bind_context(client, command, args, client.slow_path_flags | self._node.slow_path_flags | _ASKING)
+        except CommandError:
+            command.rejected += 1
+            client.spent_ns = 0
+            raise
         context.is_retry, measured = True, self._node.slow_path_flags & _MEASURED
         try:
             with self._node.propagate_atomically():
                 return self._metering.call(client, command, args) if measured else self.call(command, args)
         finally:
             context.is_retry = False
+
+    def record_unblocked(self, client: Client, command: Command, args: Args, reply: Reply) -> None:
+        """Count a blocked request that ends with `reply` without running again, as after a timeout, as one call."""
+        began_ns = command.nsec
+        self.record_call(client, command, args, 0)
+        if isinstance(reply, CommandError):
+            command.failed += 1
+        elif self._node.slow_path_flags & _MEASURED:
+            self._metering.record_unblocked(client, command, args, reply, began_ns)
 
     def _route_transaction(self, client: Client, queued: Sequence[tuple[Command, Args]], slow_path_flags: int) -> None:
         """Check that all keys of the `queued` MULTI commands are in one slot, and that this node may serve that slot.
@@ -427,8 +463,9 @@ class Executor:
             self._raise_if_unassigned(slot)
             raise CommandError(errors.CROSS_SLOT)
         if not self._served[slot] and not client.is_primary:
-            writing = next((candidate for candidate, _, _ in keyed if candidate.flags & Flag.WRITE), keyed[0][0])
-            self._node.check_redirect(client, writing, keys, slot, asking=bool(slow_path_flags & _ASKING))
+            node = self._node
+            writes = any(get_request_flags(node, client, command, args) & Flag.WRITE for command, args in queued)
+            check_routing(node, client, keyed[0][0], keys, slot, writes=writes, asking=bool(slow_path_flags & _ASKING))
 
     def _should_suppress_reply(self, client: Client, command: Command) -> bool:
         """Return whether `client` must get no reply to `command`.
@@ -487,72 +524,42 @@ class Executor:
     # The slow path ----------------------------------------------------------------------------------------------------
 
     def _admit(self, client: Client, command: Command, args: Args, slow_path_flags: int) -> None:
-        """Check that a request may run now (ACL, node state, pauses, migration), then feed MONITOR and update LRU data.
+        """Check that a request may run now (ACL, node state, pauses, migration), then update LRU data.
 
         These are the steps that the fast path skips.
 
         Raises: CommandError if the request is rejected, or Postponed if it has to wait.
         """
-        flags: int = command.flags
-        try:
-            if slow_path_flags & _COMMAND_DEPENDENT and command.name == "exec" and not client.is_primary:
-                flags = self._admit_exec(client, command, args, slow_path_flags)
-            else:
-                self._check_admission(client, command, args, flags, slow_path_flags)
-        except CommandError:
-            command.rejected += 1
-            raise
-        if slow_path_flags & _MIGRATING_KEYS and self._node.key_transit.must_postpone(client, command, args):
+        node = self._node
+        check_client(node, client, command, args, slow_path_flags)
+        flags = get_request_flags(node, client, command, args)
+        if rejection := find_rejection(node, client, command, flags, slow_path_flags):
+            self._redirect_early(client, command, args, slow_path_flags)  # This node may just have been replaced.
+            raise CommandError(rejection)
+        if slow_path_flags & _MIGRATING_KEYS and node.key_transit.must_postpone(client, command, args):
             raise Postponed(args)
-        if slow_path_flags & _EXPORTING and self._node.migrations.must_postpone(client, command, args):
+        if slow_path_flags & _EXPORTING and node.migrations.must_postpone(client, command, args):
             raise Postponed(args)
-        if slow_path_flags & _PAUSED and self._node.pause.should_postpone(client, command, flags):
+        if slow_path_flags & _PAUSED and node.pause.should_postpone(client, command, flags):
+            if node.pause.until_ms and not node.pause.admitted_client_id:
+                self._redirect_early(client, command, args, slow_path_flags)  # CLIENT PAUSE does not delay redirects.
             raise Postponed(args)
         if slow_path_flags & _FAULT_INJECTION:
-            self._node.fault_injection.inject_fault(client, command, args)
-        if slow_path_flags & _ASKING:
-            client.set_slow_path_flag(SlowPathFlags.ASKING, False)
-        if slow_path_flags & _MONITORED and not command.flags & (Flag.SKIP_MONITOR | Flag.ADMIN):
-            self._node.feed_monitors(client, args)
+            node.fault_injection.inject_fault(client, command, args)
         if slow_path_flags & _RECORDING_ACCESS and command.key_index:
-            self._node.key_access.record_access(client, command, args)
+            node.key_access.record_access(client, command, args)
 
-    def _admit_exec(self, client: Client, command: Command, args: Args, slow_path_flags: int) -> int:
-        """Check that EXEC may run now, judging by the combined flags of its queued commands, and return those flags.
+    def _redirect_early(self, client: Client, command: Command, args: Args, slow_path_flags: int) -> None:
+        """Route a request that cannot run now, because its client can act on a redirect at once.
 
-        The check is repeated because the node's state (out of memory, replica and so on) may have changed since the
-        commands were queued.
-
-        Raises: CommandError (EXECABORT or a routing error), after discarding the transaction.
+        Raises: CommandError if this node does not serve the request's keys or, for EXEC, those of the queued commands.
         """
-        queued = None if client.transaction is None else client.transaction.queued
-        flags = command.flags if client.transaction is None or queued is None else client.transaction.flags
-        try:
-            if self._clustered and queued:
-                self._route_transaction(client, queued, slow_path_flags)
-            try:
-                self._check_admission(client, command, args, flags, slow_path_flags)
-            except CommandError as error:
-                raise CommandError(f"EXECABORT Transaction discarded because of: {error.text}") from None
-        except CommandError:
-            self._node.watches.end(client)
-            raise
-        return flags
-
-    def _check_admission(self, client: Client, command: Command, args: Args, flags: int, slow_path_flags: int) -> None:
-        """Raise CommandError if the client may not make this request, or the node's current state forbids it.
-
-        Examples are NOAUTH, NOPERM, OOM and LOADING. `flags` are the command's flags; for EXEC, those of the queued
-        commands. `slow_path_flags` holds the special states of the client and the node.
-        """
-        check_client(self._node, client, command, args, flags, slow_path_flags)
-        if client.is_primary:
+        if not self._clustered:
             return
-        if slow_path_flags & _NODE_UNAVAILABLE and self._clustered and command.key_index:
-            # Redirect before reporting this node's own problems: it may just have been replaced.
+        if command.name == "exec" and client.transaction is not None:
+            self._route_transaction(client, client.transaction.queued or (), slow_path_flags)
+        elif command.key_index:
             self.bind_context(client, command, args, slow_path_flags)
-        if reason := find_rejection(self._node, client, command, flags, slow_path_flags):
-            raise CommandError(reason)
 
     def _find_common_slot(self, command: Command, args: Args) -> int:
         """Return the slot shared by all keys of a request, or -1 if it has no keys.
@@ -572,7 +579,6 @@ class Executor:
         slot = key_slot(first)
         for key in keys:
             if key_slot(key) != slot:
-                command.rejected += 1
                 self._raise_if_unassigned(slot)
                 raise CommandError(errors.CROSS_SLOT)
         return slot
@@ -592,11 +598,14 @@ class Executor:
         if client.is_primary:
             return
         asking = bool(slow_path_flags & _ASKING) or bool(command.flags & Flag.ASKING)
-        try:
-            self._node.check_redirect(client, command, command.get_keys(args), slot, asking=asking)
-        except CommandError:
-            command.rejected += 1
-            raise
+        writes = bool(get_request_flags(self._node, client, command, args) & Flag.WRITE)
+        check_routing(self._node, client, command, command.get_keys(args), slot, writes=writes, asking=asking)
+
+
+def _end_asking(client: Client) -> None:
+    """End the effect of ASKING after a request, unless that has opened a transaction or is part of one."""
+    if client.slow_path_flags & (_ASKING | _QUEUEING) == _ASKING:
+        client.set_slow_path_flag(SlowPathFlags.ASKING, False)
 
 
 def _suppress_reply(reply: Reply) -> Reply:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from hashslot.node.engine.admission import SCRIPT_COMMANDS
 from hashslot.node.engine.client import Client, SlowPathFlags
 from hashslot.node.engine.context import STILL_BLOCKED
 from hashslot.node.engine.errors import CommandError
@@ -37,7 +38,7 @@ class RequestMetering:
     def call(self, client: Client, command: Command, args: Args) -> Reply:
         """Run a request and return its reply, reporting its duration and traffic to CLUSTER SLOT-STATS and HOTKEYS.
 
-        Requests without keys, and requests that block, are not reported.
+        Requests without keys are not reported, and a request that blocks is reported when it ends.
         """
         if not command.key_index:
             return self._run(command, args)
@@ -51,11 +52,25 @@ class RequestMetering:
                 reply = client.encode_reply(reply)
                 sent = len(reply)
         except CommandError as error:
-            self._report_to_meters(command, args, slot, began_ns, len(client.encode_reply(error)))
+            self._report_to_meters(
+                command, args, self._get_slot(command, args, slot), began_ns, len(client.encode_reply(error))
+            )
             raise
+        slot = self._get_slot(command, args, slot)
         node.slot_stats.add_traffic(slot, (stream.offset - start_offset) * stream.replica_count)
         self._report_to_meters(command, args, slot, began_ns, sent)
         return reply
+
+    def _get_slot(self, command: Command, args: Args, routed_slot: int) -> int:
+        """Return the slot to charge for a request that has run, or -1 for a script without keys or with several slots."""
+        if command.name not in SCRIPT_COMMANDS or not self._node.clustered:
+            return routed_slot
+        return -1 if self._node.script_runner.take_cross_slot_mark() or not command.get_keys(args) else routed_slot
+
+    def record_unblocked(self, client: Client, command: Command, args: Args, reply: Reply, began_ns: int) -> None:
+        """Report a blocked request that has ended with `reply` without running again."""
+        slot = client.database.get_slot(command.get_keys(args)[0])
+        self._report_to_meters(command, args, slot, began_ns, len(client.encode_reply(reply)))
 
     def _report_to_meters(self, command: Command, args: Args, slot: int, began_ns: int, sent: int) -> None:
         """Report a request's duration and reply size (`sent` bytes) to CLUSTER SLOT-STATS and HOTKEYS, if active.

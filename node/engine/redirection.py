@@ -52,10 +52,12 @@ def count_present_keys(node: Node, slot: int, keys: Sequence[bytes]) -> KeyPrese
     return KeyPresence(existing, len(keys) - existing, any(key != keys[0] for key in keys))
 
 
-def check_routing(node: Node, client: Client, command: Command, keys: Sequence[bytes], slot: int, *, asking: bool) -> None:
+def check_routing(
+    node: Node, client: Client, command: Command, keys: Sequence[bytes], slot: int, *, writes: bool, asking: bool
+) -> None:
     """Raise CommandError (MOVED, ASK, TRYAGAIN or CLUSTERDOWN) unless this node may serve `keys` in `slot`.
 
-    `asking` is true if the client sent ASKING first, or the command implies it.
+    `writes` is true if the request may write. `asking` is true if the client sent ASKING first, or the command implies it.
     """
     assert node.cluster is not None
     redirect = route(
@@ -63,7 +65,7 @@ def check_routing(node: Node, client: Client, command: Command, keys: Sequence[b
         slot,
         lambda: count_present_keys(node, slot, keys),
         get_viewer(node, client),
-        writes=bool(command.flags & Flag.WRITE),
+        writes=writes,
         readonly=bool(client.slow_path_flags & SlowPathFlags.READONLY),
         asking=asking,
         sharded_pubsub=bool(command.flags & Flag.PUBSUB),

@@ -18,9 +18,11 @@ from typing import TYPE_CHECKING, Any, Final, cast
 from hashslot.cluster.routing import UNBOUND
 from hashslot.cluster.slots import key_slot
 from hashslot.node.engine import errors, resp
+from hashslot.node.engine.admission import check_script_call
 from hashslot.node.engine.client import Client, SlowPathFlags
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.gate import Deferred
+from hashslot.node.engine.propagation import REPL_ALL
 from hashslot.node.engine.registry import Args, Command, Flag
 from hashslot.node.engine.resp import Reply
 from hashslot.node.runtime.logs import NOTICE
@@ -48,21 +50,14 @@ NO_COMMAND = "ERR Please specify at least one argument for this redis lib call"
 BAD_ARGUMENT_TYPE = "ERR Lua redis lib command arguments must be strings or integers"
 UNKNOWN_COMMAND = "ERR Unknown Redis command called from script"
 WRONG_ARITY = "ERR Wrong number of args calling Redis command from script"
-NOT_ALLOWED = "ERR This Redis command is not allowed from script"
-READ_ONLY_SCRIPT = "ERR Write commands are not allowed from read-only scripts."
 NON_LOCAL_KEY = "ERR Script attempted to access a non local key in a cluster node"
 CLUSTER_DOWN = "ERR Script attempted to execute a command while the cluster is down"
 SLOT_NOT_SERVED = "ERR Script attempted to access a slot not served"
 CROSS_SLOT = "ERR Script attempted to access keys that do not hash to the same slot"
 KEY_MIGRATING = "TRYAGAIN A key that the script did not declare is being migrated to another node"
 
-REPL_REPLICA: Final = 2
-"""The only flag of `redis.set_repl` that has an effect here: the AOF is written from the replication stream."""
-
 _LOG_LEVELS = (logging.DEBUG, logging.INFO, NOTICE, logging.WARNING)
 _MIGRATING = int(SlowPathFlags.MIGRATING_KEYS | SlowPathFlags.EXPORTING)
-_MONITORED = int(SlowPathFlags.MONITORED)
-_RESTRICTED = int(SlowPathFlags.RESTRICTED)
 
 
 def encode_version(version: str) -> int:
@@ -92,10 +87,14 @@ class ScriptCalls:
         self._executor = node.executor
         self.client = node.context.client
         """The client that the script runs for."""
+        self.command_name = b""
+        """The command that has started the script, such as EVALSHA."""
         self._database = node.context.database
         """The client's database. A SELECT in the script lasts only until it ends."""
         self.slot = -1
         """The slot of the script's declared keys, or else of the first key that it has used; -1 if there is none."""
+        self.is_cross_slot = False
+        """Whether the script has used a key outside `slot`."""
         self._single_slot = self._read_only = self._allow_oom = False
         self._protocol = 2
         """The RESP version that the script chose with `redis.setresp`."""
@@ -113,7 +112,7 @@ class ScriptCalls:
             "call_with_table": self._call_with_table,
             "log": _log,
             "sha1hex": _sha1hex,
-            "set_replication": self._set_replication,
+            "set_replication": self._node.set_propagation_targets,
             "may_run": self._check_acl,
             "flags": " ".join(FLAGS).encode(),
             "both_bits": operator.and_,
@@ -125,8 +124,8 @@ class ScriptCalls:
 
     # Before and after a script ----------------------------------------------------------------------------------------
 
-    def begin(self, client: Client, slot: int, flags: ScriptFlag | None, *, read_only: bool) -> None:
-        """Set the restrictions on the commands of a script that `client` runs.
+    def begin(self, client: Client, command_name: bytes, slot: int, flags: ScriptFlag | None, *, read_only: bool) -> None:
+        """Set the restrictions on the commands of a script that `client` has sent with the command `command_name`.
 
         Args:
             slot: the slot of the declared keys, or -1 if there are none.
@@ -136,13 +135,13 @@ class ScriptCalls:
         self.client, self._database, self.slot, self._protocol = client, client.database, slot, 2
         self._read_only = read_only or (flags is not None and ScriptFlag.NO_WRITES in flags)
         self._single_slot = flags is not None and self._node.clustered and ScriptFlag.ALLOW_CROSS_SLOT_KEYS not in flags
-        self._allow_oom = flags is not None and ScriptFlag.ALLOW_OOM in flags
+        self.command_name, self.is_cross_slot, self._allow_oom = command_name, False, flags is not None
         self._busy.has_written = False
 
     def end(self) -> None:
         """Undo the SELECT and `redis.set_repl` of a script that has ended."""
         self.client.database = self._database
-        self._node.suppress_propagation = False
+        self._node.set_propagation_targets(REPL_ALL)
 
     # redis.call -------------------------------------------------------------------------------------------------------
 
@@ -177,7 +176,6 @@ class ScriptCalls:
             if debugger is not None:
                 debugger.on_command(args)
             command, args = self._admit_command(args)
-            self._route_command(command, args)
         except CommandError as error:
             if debugger is not None:
                 debugger.on_command_rejected(error)
@@ -224,9 +222,7 @@ class ScriptCalls:
         return self._call(protocol, *(table[index] for index in range(1, count + 1)))
 
     def _admit_command(self, args: Args) -> tuple[Command, Args]:
-        """Look up the command that a script calls with `args`, and check that the script may run it.
-
-        The command is also shown to MONITOR clients.
+        """Look up the command that a script calls with `args`, check that the script may run it, and route it.
 
         Returns: (command, `args`). If `rename-command` applies, the returned `args` start with the original name.
 
@@ -240,54 +236,19 @@ class ScriptCalls:
         except CommandError:
             raise CommandError(UNKNOWN_COMMAND) from None
         try:
-            self._check_command(command, args)
+            if not command.min_args <= len(args) <= command.max_args:
+                raise CommandError(WRONG_ARITY)
+            check_script_call(
+                node, self.client, command, args,
+                read_only=self._read_only, allow_oom=self._allow_oom, has_written=self._busy.has_written,
+            )  # fmt: skip
+            self._route_command(command, args)
         except CommandError:
             command.rejected += 1
             raise
         if command.flags & Flag.WRITE:
             self._busy.has_written = True
-        if node.slow_path_flags & _MONITORED and not command.flags & (Flag.SKIP_MONITOR | Flag.ADMIN):
-            node.feed_monitors(self.client, args, from_script=True)
         return command, args
-
-    def _check_command(self, command: Command, args: Args) -> None:
-        """Check the command's arity, its `noscript` flag, the user's ACL rules and whether the script may write.
-
-        Raises: CommandError if a check fails.
-        """
-        node = self._node
-        if not command.min_args <= len(args) <= command.max_args:
-            raise CommandError(WRONG_ARITY)
-        if command.flags & Flag.NOSCRIPT:
-            raise CommandError(NOT_ALLOWED)
-        if self.client.slow_path_flags & _RESTRICTED and (denial := node.users.find_denial(self.client, command, args)):
-            raise CommandError(
-                f"ERR ACL failure in script: {node.users.record_denial(self.client, command, args, denial, 'lua')}"
-            )
-        if command.flags & Flag.WRITE:
-            if self._read_only:
-                raise CommandError(READ_ONLY_SCRIPT)
-            self._check_write_allowed(command)
-
-    def _check_write_allowed(self, command: Command) -> None:
-        """Check that the node accepts the write `command` in its current state.
-
-        Raises: CommandError on a read-only replica, after a failed save or AOF write, with too few replicas, or when
-            memory is full.
-        """
-        flags = self._node.slow_path_flags
-        if self.client.is_primary:
-            return
-        if flags & SlowPathFlags.REPLICA and self._node.config.replica_read_only:
-            raise CommandError(errors.READ_ONLY)
-        if flags & SlowPathFlags.SAVE_FAILED:
-            raise CommandError(errors.SAVE_FAILED)
-        if flags & SlowPathFlags.AOF_FAILED:
-            raise CommandError(self._node.aof.write_error)
-        if flags & SlowPathFlags.TOO_FEW_REPLICAS:
-            raise CommandError(errors.NO_REPLICAS)
-        if command.flags & Flag.DENYOOM and self._node.memory.is_full and not (self._allow_oom or self._busy.has_written):
-            raise CommandError(errors.OUT_OF_MEMORY)
 
     def _route_command(self, command: Command, args: Args) -> None:
         """Check that a script may access the keys of `command` on this node, and make their hash slot the current one.
@@ -320,14 +281,12 @@ class ScriptCalls:
         slot = self._context.slot
         if keys and self.slot < 0:
             self.slot = slot
-        elif keys and self._single_slot and slot != self.slot:
-            raise CommandError(CROSS_SLOT)
+        elif keys and slot != self.slot:
+            if self._single_slot:
+                raise CommandError(CROSS_SLOT)
+            self.is_cross_slot = True
 
     # The rest of the Lua API ------------------------------------------------------------------------------------------
-
-    def _set_replication(self, flags: int) -> None:
-        """Implement `redis.set_repl`: stop propagating the script's writes unless `flags` includes REPL_REPLICA."""
-        self._node.suppress_propagation = not flags & REPL_REPLICA
 
     def _check_acl(self, *lua_args: Any) -> bool | bytes:
         """Implement `redis.acl_check_cmd`: return whether the user may run the command, or an error message if it is
@@ -341,7 +300,8 @@ class ScriptCalls:
         except CommandError:
             return b"Invalid command passed to redis.acl_check_cmd()"
         return (
-            not self.client.slow_path_flags & _RESTRICTED or self._node.users.find_denial(self.client, command, args) is None
+            not self.client.slow_path_flags & SlowPathFlags.RESTRICTED
+            or self._node.users.find_denial(self.client, command, args) is None
         )
 
 

@@ -8,15 +8,18 @@ from hashslot.node.access.users import Users
 from hashslot.node.clients.pubsub import PubSub
 from hashslot.node.engine import interfaces
 from hashslot.node.engine.executor import Executor
+from hashslot.node.scripts.libraries import Libraries
 from hashslot.node.scripts.runner import ScriptRunner
+from hashslot.node.scripts.script_cache import ScriptCache
 
 
 class Node(interfaces.Node, Protocol):
     """The node that scripts run on."""
 
     executor: Executor
+    libraries: Libraries
     pubsub: PubSub
-    suppress_propagation: bool
+    scripts: ScriptCache
 
     @property
     def script_runner(self) -> ScriptRunner:

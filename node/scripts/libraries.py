@@ -31,11 +31,12 @@ class LibraryFunction(Struct, eq=False):
 
 
 class Library(Struct, eq=False):
-    """A loaded library. `code` is its source as given to FUNCTION LOAD."""
+    """A loaded library. `code` is its source as given to FUNCTION LOAD, and `vm_bytes` its Lua memory."""
 
     name: str
     code: bytes
     functions: list[LibraryFunction]
+    vm_bytes: int
 
 
 class LibrarySet:
@@ -81,6 +82,11 @@ class Libraries:
         """The number of functions in all libraries."""
         return len(self.functions)
 
+    @property
+    def vm_bytes(self) -> int:
+        """The part of Lua's memory that the libraries took when they were loaded (INFO used_memory_vm_functions)."""
+        return min(sum(library.vm_bytes for library in self.by_name.values()), self._runner.memory_used)
+
     def load(self, code: bytes, *, replace: bool) -> str:
         """Load a library from its source (FUNCTION LOAD) and return its name. `replace` allows overwriting one of that
         name.
@@ -102,14 +108,15 @@ class Libraries:
         """
         name, text = parse_library_header(code)
         functions = []
-        for function_name, body, index, description, flag_text in self._runner.load_library(text):
+        registered, vm_bytes = self._runner.load_library(text)
+        for function_name, body, index, description, flag_text in registered:
             flag_names = flag_text.decode().split()
             flags = parse_flags(flag_names, "unknown flag given: ")
             description_text = description if isinstance(description, bytes) and description else None
             functions.append(LibraryFunction(function_name, body, index, description_text, flag_names, flags))
         if not functions:
             raise CommandError("ERR No functions registered")
-        return Library(name, code, functions)
+        return Library(name, code, functions, vm_bytes)
 
     def delete(self, name: str) -> None:
         """Delete the library called `name` (FUNCTION DELETE).

@@ -10,16 +10,16 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Protocol
 
-from hashslot.node.engine import errors
-from hashslot.node.engine.client import Client, SlowPathFlags
+from hashslot.node.engine.admission import check_script_start
+from hashslot.node.engine.client import Client
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.gate import Deferred
-from hashslot.node.engine.registry import Args
+from hashslot.node.engine.registry import Args, Command, Flag
 from hashslot.node.engine.resp import EncodedReply, Reply
 from hashslot.node.scripts import limits
 from hashslot.node.scripts.busy import BusyScript, ScriptKind
 from hashslot.node.scripts.calls import ScriptCalls
-from hashslot.node.scripts.source import ScriptFlag
+from hashslot.node.scripts.source import ScriptFlag, to_command_flags
 
 if TYPE_CHECKING:
     from greenlet import greenlet
@@ -28,21 +28,13 @@ if TYPE_CHECKING:
     from hashslot.node.scripts.interfaces import Node
     from hashslot.node.scripts.interpreter import Failure, Interpreter, Outcome, RegisteredFunction
 
-_RESTRICTING_STATES = int(
-    SlowPathFlags.REPLICA
-    | SlowPathFlags.STALE
-    | SlowPathFlags.SAVE_FAILED
-    | SlowPathFlags.AOF_FAILED
-    | SlowPathFlags.TOO_FEW_REPLICAS
-)
+_DECLARABLE_FLAGS = int(Flag.WRITE | Flag.MAY_REPLICATE | Flag.DENYOOM | Flag.STALE)
 _DEBUG_TIMEOUT_MS = 5000
+_LOAD_GARBAGE_MAX = 256 << 10
+"""A library that has allocated more than this is measured after a garbage collection."""
 _COLLECT_DELAY_MS = 1000
 _DELAYED_GARBAGE_MAX = 32 << 20
 """Less garbage than this waits for `_COLLECT_DELAY_MS`, so that a series of large scripts shares one collection."""
-STALE = (
-    "MASTERDOWN Link with MASTER is down, replica-serve-stale-data is set to 'no' and 'allow-stale' flag is not set on the "
-    "script."
-)
 
 
 class Runnable(Protocol):
@@ -88,6 +80,16 @@ class ScriptRunner:
         """Whether the command that Python is executing comes from a script."""
         return self.calls.is_executing
 
+    @property
+    def command_name(self) -> bytes:
+        """The command that has started the running script, such as EVALSHA."""
+        return self.calls.command_name
+
+    def take_cross_slot_mark(self) -> bool:
+        """Return whether the last script has used keys of several slots, unless an earlier call has reported that."""
+        is_cross_slot, self.calls.is_cross_slot = self.calls.is_cross_slot, False
+        return is_cross_slot
+
     def poll(self, has_written: bool) -> bytes | None:
         """Let a long script yield to the event loop, and return the error that must end it, or None.
 
@@ -113,16 +115,22 @@ class ScriptRunner:
         finally:
             self._release_garbage()
 
-    def load_library(self, text: bytes) -> list[RegisteredFunction]:
-        """Run the function library source `text` under the FUNCTION LOAD time limit, and return what it registered.
+    def load_library(self, text: bytes) -> tuple[list[RegisteredFunction], int]:
+        """Run the function library source `text` under the FUNCTION LOAD time limit.
+
+        Returns: The functions that it registered, and an estimate of the Lua memory that it keeps, in bytes.
 
         Raises: CommandError if it does not compile or fails.
         """
         from hashslot.node.scripts.interpreter import CompileError, RegistrationError
 
         try:
+            before = self.interpreter.get_memory_used()
             with self.busy.limit_load_time():
-                return self.interpreter.load_library(text)
+                functions = self.interpreter.load_library(text)
+            if self.memory_used > before + _LOAD_GARBAGE_MAX:
+                self.collect_garbage()
+            return functions, max(len(text), self.memory_used - before)
         except CompileError as error:
             raise CommandError(f"ERR Error compiling function: {error}") from None
         except RegistrationError as error:
@@ -205,6 +213,18 @@ class ScriptRunner:
 
     # Running ----------------------------------------------------------------------------------------------------------
 
+    def get_request_flags(self, command: Command, args: Args) -> int:
+        """Return the flags of `command`, such as EVAL, adjusted to those that the script in `args` declares."""
+        node = self._node
+        if command.name in ("eval", "eval_ro"):
+            declared = node.scripts.find_flags(args[1])
+        else:
+            known = node.libraries.functions if command.name.startswith("fcall") else node.scripts.by_name
+            script = known.get(args[1].lower())
+            declared = None if script is None else script.flags
+        flags = int(command.flags)
+        return flags if declared is None else flags & ~_DECLARABLE_FLAGS | to_command_flags(declared)
+
     def run(self, client: Client, script: Runnable, count: int, request: Args, *, read_only: bool) -> Reply:
         """Run `script` for `client` and return its reply. With `read_only`, the script may not write.
 
@@ -212,15 +232,18 @@ class ScriptRunner:
 
         Raises: CommandError if the script is rejected or fails.
         """
-        if script.flags is not None:
-            self._check_flags(client, script.flags, read_only)
+        flags = script.flags
+        if flags is not None and self._node.clustered and ScriptFlag.NO_CLUSTER in flags:
+            raise CommandError("ERR Can not run script on cluster, 'no-cluster' flag is set.")
+        check_script_start(self._node, client, None if flags is None else to_command_flags(flags), read_only=read_only)
         self.busy.name, self.busy.request = script.name, request
         return self.busy.run(lambda: self._run_admitted(client, script, count, request, read_only))
 
     def _run_admitted(self, client: Client, script: Runnable, count: int, request: Args, read_only: bool) -> Reply:
         """Do the work of `run` after its checks, propagating the script's writes as one transaction."""
         node, context = self._node, self._node.context
-        self.calls.begin(client, -1 if node.clustered and not count else context.slot, script.flags, read_only=read_only)
+        slot = -1 if node.clustered and not count else context.slot
+        self.calls.begin(client, request[0], slot, script.flags, read_only=read_only)
         may_block, context.may_block = context.may_block, False
         try:
             with node.propagate_atomically():
@@ -234,34 +257,6 @@ class ScriptRunner:
         if not isinstance(outcome, bytes):
             raise self._make_error(outcome, script.name)
         return _decode_reply(outcome)
-
-    def _check_flags(self, client: Client, flags: ScriptFlag, read_only: bool) -> None:
-        """Check that a script with the declared `flags` may run in the node's current state, such as out of memory.
-
-        `read_only` is true for EVAL_RO, EVALSHA_RO and FCALL_RO, which require the `no-writes` flag.
-
-        Raises: CommandError, with Redis's message, if the script may not run.
-        """
-        node = self._node
-        if node.memory.is_full and not (flags & (ScriptFlag.ALLOW_OOM | ScriptFlag.NO_WRITES) or client.is_primary):
-            raise CommandError(errors.OUT_OF_MEMORY)
-        if flags & ScriptFlag.NO_CLUSTER and node.clustered:
-            raise CommandError("ERR Can not run script on cluster, 'no-cluster' flag is set.")
-        state = node.slow_path_flags & _RESTRICTING_STATES
-        if state & SlowPathFlags.STALE and not flags & ScriptFlag.ALLOW_STALE:
-            raise CommandError(STALE)
-        if flags & ScriptFlag.NO_WRITES or client.is_primary:
-            return
-        if state & SlowPathFlags.REPLICA and node.config.replica_read_only:
-            raise CommandError("READONLY Can not run script with write flag on readonly replica.")
-        if state & SlowPathFlags.SAVE_FAILED:
-            raise CommandError(errors.SAVE_FAILED)
-        if state & SlowPathFlags.AOF_FAILED:
-            raise CommandError(node.aof.write_error)
-        if read_only:
-            raise CommandError("ERR Can not execute a script with write flag using *_ro command.")
-        if state & SlowPathFlags.TOO_FEW_REPLICAS:
-            raise CommandError(errors.NO_REPLICAS)
 
     def _make_error(self, failure: Failure | None, name: bytes) -> CommandError:
         """Return the error reply of the script called `name`. A `failure` of None means that it ran out of memory."""
@@ -285,9 +280,11 @@ class ScriptRunner:
         if self._interpreter is not None:
             set_native_lua(self._interpreter.native)
 
-    def enter_from_native(self, client: Client, script: Runnable, slot: int, read_only: int, elapsed_ns: int) -> None:
+    def enter_from_native(
+        self, client: Client, command_name: bytes, script: Runnable, slot: int, read_only: int, elapsed_ns: int
+    ) -> None:
         """Take note of a script that a native handler has been running for `elapsed_ns`, before it first calls Python."""
-        self.calls.begin(client, slot, script.flags, read_only=bool(read_only))
+        self.calls.begin(client, command_name, slot, script.flags, read_only=bool(read_only))
         self.busy.begin_native(elapsed_ns)
 
     def finish_native(self, script: Runnable, failure: Failure | bool | None) -> bytes | None:

@@ -118,6 +118,15 @@ class ScriptCache:
         script.recently_used = True
         return script
 
+    def find_flags(self, text: bytes) -> ScriptFlag | None:
+        """Return the flags that the source `text` declares, or None if it has no valid shebang line. Compiles nothing."""
+        if not text.startswith(b"#!"):
+            return None
+        try:
+            return self.by_text[text].flags if text in self.by_text else parse_shebang(text)[0]
+        except CommandError:
+            return None
+
     def flush(self) -> None:
         """Remove all scripts (SCRIPT FLUSH)."""
         self.by_name.clear()

@@ -5,8 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 from enum import IntFlag
+from functools import cache
 
 from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.registry import Flag
 from hashslot.node.text.quoting import split_arguments
 
 
@@ -22,6 +24,15 @@ class ScriptFlag(IntFlag):
 
 
 FLAGS = {flag.name.lower().replace("_", "-"): flag for flag in ScriptFlag if flag and flag.name}
+
+
+@cache
+def to_command_flags(flags: ScriptFlag) -> int:
+    """Return the flags of a command that the admission rules treat like a script that declares `flags`."""
+    implied = Flag.STALE if flags & ScriptFlag.ALLOW_STALE else Flag.NONE
+    if not flags & ScriptFlag.NO_WRITES:
+        implied |= Flag.WRITE if flags & ScriptFlag.ALLOW_OOM else Flag.WRITE | Flag.DENYOOM
+    return int(implied)
 
 
 def parse_flags(names: Iterable[str], error_prefix: str) -> ScriptFlag:

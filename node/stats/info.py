@@ -118,7 +118,7 @@ def _build_clients_section(node: Node) -> InfoFields:
             {key for client in clients if (transaction := client.transaction) for key in transaction.watched}
         ),
         "total_blocking_keys": node.blocking.key_count,
-        "total_blocking_keys_on_nokey": 0,
+        "total_blocking_keys_on_nokey": node.blocking.deletable_key_count,
         **_build_pause_fields(node),
     }
 
@@ -146,6 +146,7 @@ def _build_memory_section(node: Node) -> InfoFields:
     """Return the fields of INFO memory: used, peak and resident memory, and the shares of scripts, clients and buffers."""
     usage, config, total = build_memory_report(node), node.config, read_total_memory_bytes()
     lua, library_bytes = node.script_runner.memory_used, sum(map(len, node.libraries.list_sources()))
+    functions_vm = node.libraries.vm_bytes
     script_bytes = sum(len(script.text) for script in node.scripts.by_name.values())
     active = usage.used + usage.idle
     return {
@@ -162,14 +163,14 @@ def _build_memory_section(node: Node) -> InfoFields:
         "allocator_active": active,
         "allocator_resident": usage.resident,
         **_build_size_fields("total_system_memory", total),
-        "used_memory_lua": lua,
-        "used_memory_vm_eval": lua,
-        "used_memory_lua_human": format_human_size(lua),
+        "used_memory_lua": lua - functions_vm,
+        "used_memory_vm_eval": lua - functions_vm,
+        "used_memory_lua_human": format_human_size(lua - functions_vm),
         "used_memory_scripts_eval": script_bytes,
         "number_of_cached_scripts": len(node.scripts.by_name),
         "number_of_functions": node.libraries.functions_count,
         "number_of_libraries": len(node.libraries.by_name),
-        "used_memory_vm_functions": 0,
+        "used_memory_vm_functions": functions_vm,
         **_build_size_fields("used_memory_vm_total", lua),
         "used_memory_functions": library_bytes,
         **_build_size_fields("used_memory_scripts", script_bytes + library_bytes),

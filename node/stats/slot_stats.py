@@ -67,13 +67,14 @@ class SlotStats:
         self._bytes_out = array("Q", zeros)
 
     def record_request(self, command: Command, args: Args, slot: int, ns: int, bytes_out: int) -> None:
-        """Add one request's CPU time and traffic to the counters of `slot`."""
-        self._cpu_ns[slot] += ns
-        self.add_traffic(slot, bytes_out, compute_request_size(args))
+        """Add one request's CPU time and traffic to the counters of `slot`, unless that is -1."""
+        if slot >= 0:
+            self._cpu_ns[slot] += ns
+            self.add_traffic(slot, bytes_out, compute_request_size(args))
 
     def add_traffic(self, slot: int, bytes_out: int, bytes_in: int = 0) -> None:
         """Add network traffic to the counters of `slot`, including traffic to replicas and subscribers."""
-        if self.enabled:
+        if self.enabled and slot >= 0:
             self._bytes_in[slot] += bytes_in
             self._bytes_out[slot] += bytes_out
 

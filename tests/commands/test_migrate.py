@@ -434,17 +434,19 @@ def make_three_shard_node() -> tuple[Harness, int, str]:
     return redis, slot, key
 
 
-@pytest.mark.parametrize("step", ["MIGRATING", "NODE"])
-def test_blocked_client_is_redirected_when_its_slot_moves(step: str) -> None:
+def test_blocked_client_waits_while_its_slot_migrates_and_then_gets_moved() -> None:
     redis, slot, key = make_three_shard_node()
     other = redis.connect()
     waiting = redis.node.executor.execute(redis.client, [b"BLPOP", key.encode(), b"0"])
     elsewhere = next(one for one in map(str, range(1000)) if slot != key_slot(one.encode()) < THIRD)
     stays = redis.node.executor.execute(other, [b"BLPOP", elsewhere.encode(), b"0"])
     assert isinstance(waiting, Deferred) and isinstance(stays, Deferred)
-    redis.node.executor.execute(redis.connect(), [b"CLUSTER", b"SETSLOT", b"%d" % slot, step.encode(), B.encode()])
-    redis.node.on_slots_changed()
-    assert waiting.value.text == f"{'ASK' if step == 'MIGRATING' else 'MOVED'} {slot} 10.0.0.11:7000"
+    for step in (b"MIGRATING", b"NODE"):
+        redis.node.blocking.recheck_routing()
+        assert not waiting.ready
+        redis.node.executor.execute(redis.connect(), [b"CLUSTER", b"SETSLOT", b"%d" % slot, step, B.encode()])
+        redis.node.on_slots_changed()
+    assert waiting.value.text == f"MOVED {slot} 10.0.0.11:7000"
     assert not stays.ready
 
 

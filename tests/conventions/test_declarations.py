@@ -70,7 +70,7 @@ def test_flags_and_keys_agree(command: Command) -> None:
         assert spec.flags.split()[0] in ("RO", "RW", "OW", "RM", "not_key"), spec.flags
         if spec.flags.startswith(("RW", "OW", "RM")) and "variable_flags" not in spec.flags:
             # PFCOUNT is a read that caches its result in the value. Whether a script writes is known only after it ran.
-            writes = command.flags & (Flag.WRITE | Flag.MAY_REPLICATE) or command.name == "pfcount"
+            writes = command.flags & (Flag.WRITE | Flag.MAY_REPLICATE)
             assert writes, f"{spec.flags} without WRITE"
     if command.flags & Flag.DENYOOM:
         assert command.flags & Flag.WRITE

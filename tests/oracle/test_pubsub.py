@@ -8,13 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Container, Iterator
 from itertools import groupby
-from typing import Any
 
 import pytest
 
 from hashslot.node.commands.pubsub import commands as pubsub
 from hashslot.node.engine import resp
-from hashslot.node.engine.registry import Command
 from tests.oracle.command_metadata import fetch_metadata, get_declared_metadata
 from tests.oracle.conftest import ReferenceServers
 from tests.oracle.oracle import split_arguments
@@ -247,12 +245,6 @@ def check_scenario(
 COMMANDS = {item.name: item for command in pubsub.group.commands for item in (command, *command.subcommands.values())}
 
 
-def _get_visible_metadata(command: Command) -> dict[str, Any]:
-    metadata = get_declared_metadata(command)
-    # COMMAND does not report this flag.
-    return metadata | {"flags": [flag for flag in metadata["flags"] if flag != "may_replicate"]}
-
-
 @pytest.mark.parametrize("kind", ["redis", "valkey"])
 @pytest.mark.parametrize("name", COMMANDS)
 def test_metadata_matches(servers: ReferenceServers, kind: str, name: str) -> None:
@@ -261,7 +253,7 @@ def test_metadata_matches(servers: ReferenceServers, kind: str, name: str) -> No
         parent = name.partition("|")[0]
         metadata = fetch_metadata(servers.get_connection(kind, 3), parent)
     assert metadata is not None
-    ours = _get_visible_metadata(COMMANDS[name])
+    ours = get_declared_metadata(COMMANDS[name])
     if (kind, name) == ("redis", "punsubscribe"):
         ours["complexity"] = ["O(N+M)"]  # 7.2 counts only this client's patterns
     assert metadata == ours

@@ -124,7 +124,7 @@ def test_replica_runs_only_scripts_that_read(redis: Harness) -> None:
     redis.node.set_slow_path_flag(SlowPathFlags.REPLICA, True)
     assert redis.run("EVAL", "return redis.call('get', 'k')", 0) == b"v"
     assert redis.error("EVAL", "return redis.call('set', 'k', 1)", 0).startswith("READONLY You can't write")
-    assert redis.error("EVAL", "#!lua\nreturn 1", 0) == "READONLY Can not run script with write flag on readonly replica."
+    assert redis.error("EVAL", "#!lua\nreturn 1", 0) == "READONLY You can't write against a read only replica."
     assert redis.run("EVAL", "#!lua flags=no-writes\nreturn redis.call('get', 'k')", 0) == b"v"
 
 
@@ -133,7 +133,10 @@ def test_monitor_shows_a_scripts_commands(redis: Harness) -> None:
     watcher.send = seen.append
     redis.node.run(watcher, [b"MONITOR"])
     redis.run("EVAL", "return redis.call('get', 'k')", 0)
-    assert [line.partition(b" [")[2] for line in seen] == [b'0 lua] "get" "k"\r\n']
+    assert [line.partition(b" [")[2] for line in seen] == [
+        b"""0 ] "EVAL" "return redis.call('get', 'k')" "0"\r\n""",
+        b'0 lua] "get" "k"\r\n',
+    ]
 
 
 class TestCluster:

@@ -16,7 +16,7 @@ from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import Args, CommandGroup, CommandTable, Flag
 from hashslot.node.engine.resp import NO_REPLY, OK, Reply, Verbatim
 from hashslot.node.memory.clients import estimate_client_memory, get_queued_bytes
-from hashslot.node.text.numbers import parse_int
+from hashslot.node.text.numbers import LLONG_MAX, parse_int
 
 if TYPE_CHECKING:
     from hashslot.node.commands.context import Context
@@ -366,6 +366,9 @@ def _disconnect_clients(ctx: Context, victims: list[Client]) -> None:
 )
 def client_pause(ctx: Context, args: Args) -> Reply:
     """Handle CLIENT PAUSE: suspend all client commands, or only writes, for the given number of milliseconds."""
+    if len(args) > 4:
+        name = args[1].decode()
+        raise CommandError(f"ERR unknown subcommand or wrong number of arguments for '{name}'. Try CLIENT HELP.")
     only_writes = False
     if len(args) > 3:
         if args[3].lower() not in (b"write", b"all"):
@@ -376,6 +379,8 @@ def client_pause(ctx: Context, args: Args) -> Reply:
         raise CommandError("ERR timeout is not an integer or out of range")
     if timeout_ms < 0:
         raise CommandError("ERR timeout is negative")
+    if timeout_ms > LLONG_MAX - ctx.now_ms:
+        raise CommandError("ERR timeout is out of range")
     ctx.node.pause_clients(ctx.now_ms + timeout_ms, only_writes)
     return OK
 

@@ -85,7 +85,7 @@ def pfadd(ctx: Context, args: Args) -> Reply:
 @group.command(
     "PFCOUNT key [key ...]",
     arity=-2,
-    flags=Flag.READONLY,
+    flags=Flag.READONLY | Flag.MAY_REPLICATE,
     keys=(
         KeySpec("RW access", last=-1, notes="RW, because the result is cached in the value and that change is replicated"),
     ),

@@ -19,7 +19,8 @@ if TYPE_CHECKING:
 
 group = CommandGroup("server")
 
-_FLAG_NAMES = [(flag, (flag.name or "").lower()) for flag in Flag if flag and flag is not Flag.PROTECTED]
+_HIDDEN_FLAGS = Flag.PROTECTED | Flag.MAY_REPLICATE
+_FLAG_NAMES = [(flag, (flag.name or "").lower()) for flag in Flag if flag & ~_HIDDEN_FLAGS]
 
 
 # COMMAND INFO ---------------------------------------------------------------------------------------------------------

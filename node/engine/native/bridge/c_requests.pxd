@@ -18,7 +18,7 @@ cdef extern from "net/tracking.h":
 cdef extern from "net/command_table.h":
     int COMMANDS_MAX, KEY_SPECS_MAX
     int IS_CONTAINER, HAS_UNKNOWN_KEYS, IS_NOSCRIPT, IS_QUEUEABLE, IS_TRACKABLE, IS_BLOCKING, IS_METERED_IN_PYTHON
-    int NEEDS_CONNECTION, NOT_WHILE_SUBSCRIBED, IS_MULTI, IS_EXEC, ENDS_TRANSACTION, USES_DATA
+    int NEEDS_CONNECTION, NOT_WHILE_SUBSCRIBED, IS_MULTI, IS_EXEC, ENDS_TRANSACTION, USES_DATA, MAY_REPLICATE
     ctypedef struct KeyRange:
         int first, end, step
     KeyRange find_key_range(const Request *request, int spec)

@@ -50,7 +50,8 @@ cdef dict NAMED_TRAITS = {
     **dict.fromkeys(("echo", "ping", "publish", "time", "unwatch"), IS_QUEUEABLE),
     **dict.fromkeys(("subscribe", "unsubscribe"), NOT_WHILE_SUBSCRIBED),
 }
-cdef object loaded_commands = None  # the CommandTable whose commands the native table borrows
+cdef object borrowed_commands = None  # the CommandTable whose commands the native table borrows
+cdef object loaded_commands = None  # the same, once all of them have been loaded
 
 
 cdef int load_command_metadata(commands) except -1:
@@ -58,7 +59,8 @@ cdef int load_command_metadata(commands) except -1:
 
     A command that has been renamed or disabled is left to Python.
     """
-    global loaded_commands, WRITE_FLAG, READONLY_FLAG, MAY_REPLICATE_FLAG, NOSCRIPT_FLAG, BLOCKING_FLAG, UNQUEUEABLE_FLAGS
+    global borrowed_commands, loaded_commands
+    global WRITE_FLAG, READONLY_FLAG, MAY_REPLICATE_FLAG, NOSCRIPT_FLAG, BLOCKING_FLAG, UNQUEUEABLE_FLAGS
     from hashslot.node.engine.registry import Flag
     cdef int i
     WRITE_FLAG, READONLY_FLAG, MAY_REPLICATE_FLAG = Flag.WRITE, Flag.READONLY, Flag.MAY_REPLICATE
@@ -66,12 +68,13 @@ cdef int load_command_metadata(commands) except -1:
     clear_command_cache()
     for i in range(command_count):
         command_table[i].python, command_table[i].histogram = NULL, NULL
-    loaded_commands = commands
+    borrowed_commands, loaded_commands = commands, None
     for name, declared in commands.by_name.items():
         if declared.name.encode() == name:
             load_command(declared)
             for subcommand in declared.subcommands.values():
                 load_command(subcommand)
+    loaded_commands = commands
     return 0
 
 
@@ -114,6 +117,8 @@ cdef int find_traits(declared) except -1:
         traits |= HAS_UNKNOWN_KEYS
     if flags & NOSCRIPT_FLAG:
         traits |= IS_NOSCRIPT if traits & (IS_MULTI | IS_EXEC) else IS_NOSCRIPT | NEEDS_CONNECTION
+    if flags & MAY_REPLICATE_FLAG:
+        traits |= MAY_REPLICATE
     if flags & BLOCKING_FLAG:
         traits |= IS_BLOCKING
     if flags & READONLY_FLAG and declared.keys and not is_script:

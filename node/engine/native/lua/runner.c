@@ -137,9 +137,10 @@ PyObject *slices_to_list(const Slice *slices, int count) {
 int announce_script(Sandbox *sandbox) {
     RunningScript *running = &sandbox->running;
     if (!running->call || running->has_entered) return 0;
-    PyObject *result =
-        PyObject_CallMethod(sandbox->runner, "enter_from_native", "OOiiL", running->call->client, running->script,
-                            running->state.slot, running->state.read_only, (long long)running->elapsed_ns);
+    const Slice *name = running->args - FIRST_SCRIPT_ARG;
+    PyObject *result = PyObject_CallMethod(sandbox->runner, "enter_from_native", "ONOiiL", running->call->client,
+                                           PyBytes_FromStringAndSize(name->data, (Py_ssize_t)name->size), running->script,
+                                           running->state.slot, running->state.read_only, (long long)running->elapsed_ns);
     running->has_entered = result != NULL;
     Py_XDECREF(result);
     return result ? 0 : -1;

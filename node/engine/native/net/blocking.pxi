@@ -15,6 +15,7 @@ cdef class NativeBlocking:
     cdef dict waiters, by_client  # `BlockedClients.observed_keys` and `_by_client`
     cdef object ready_keys
     cdef set replaced_keys
+    cdef bint is_serving  # whether the changes being reported are those of woken clients
 
     def __cinit__(self, Dispatcher dispatcher, node):
         from hashslot.node.clients import blocking
@@ -48,6 +49,8 @@ cdef class NativeBlocking:
         )
         self.by_client[client] = waiter
         client.blocked_key_count, client.arg_bytes = len(keys), size
+        if self.dispatcher.engine.costs.ns != NULL:
+            client.spent_ns = self.dispatcher.service.counters.ticks_to_ns(self.dispatcher.engine.last_cost.ticks)
         for key in keys:
             waiting = self.waiters.get(key)
             if waiting is None:
@@ -88,6 +91,7 @@ cdef class NativeBlocking:
         """Retry the requests that are blocked on changed keys, like `BlockedClients.serve_ready_keys`."""
         cdef NativeService service = self.dispatcher.service
         cdef dict waiting
+        self.set_serving(True)
         while self.ready_keys:
             key = self.ready_keys.popleft()
             waiting = self.waiters.get(key)
@@ -98,7 +102,16 @@ cdef class NativeBlocking:
                     self.registry.serve_waiter(waiter, key)
                     service.refresh()
             self.replaced_keys.discard(key)
+        self.set_serving(False)
         service.engine.has_ready_keys = False
+        return 0
+
+    cdef int set_serving(self, bint is_serving) except -1:
+        """Begin or end serving blocked clients, whose changes NOLOOP must not hide from the client that has woken them."""
+        if self.dispatcher.engine.receives_pushes or self.is_serving:
+            if self.dispatcher.engine.tracking.changed.size:
+                self.dispatcher.service.flush_invalidations()
+            self.is_serving = is_serving
         return 0
 
     cdef bint serve_waiter(self, waiter, tuple key) except -1:

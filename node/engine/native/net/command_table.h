@@ -45,6 +45,7 @@ enum {
     IS_EXEC = 1024,
     ENDS_TRANSACTION = 2048, /* EXEC and DISCARD */
     USES_DATA = 4096,        /* its reply may depend on the keyspace */
+    MAY_REPLICATE = 8192,    /* it is no write, but may be propagated, so a read-only script may not call it */
 };
 
 /* Stands for a name that only Python can resolve or reject. */

@@ -163,6 +163,7 @@ static int execute_timing_group(Engine *engine, int from, const char *chunk, uin
         if (status == DECLINED) break;
         if (status == BLOCKED) { /* it counts as a call when it completes */
             engine->is_blocked = engine->must_return = 1;
+            if (engine->costs.ns) engine->last_cost.ticks = ticks_now() - *start_ticks;
             break;
         }
         RequestCost cost = {0, r->end - r->start, engine->call.out->size - reply_start};
@@ -246,7 +247,8 @@ int suspend_script(Call *call, PyObject *deferred) {
 
 /* Return whether a script's command may be tried natively. */
 static int may_call_natively(const Engine *engine, const ScriptState *script, const Request *r) {
-    if (r->command->traits & IS_NOSCRIPT || (script->read_only && r->command->flags & CMD_WRITE)) return 0;
+    if (r->command->traits & IS_NOSCRIPT) return 0;
+    if (script->read_only && (r->command->flags & CMD_WRITE || r->command->traits & MAY_REPLICATE)) return 0;
     return (!r->table || r->table - engine->call.slots->tables == script->slot) && !needs_slow_path(engine, r);
 }
 

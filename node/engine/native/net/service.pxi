@@ -579,7 +579,7 @@ cdef class NativeService:
         cdef Command *last = engine.batch.requests[index - 1].command if index > first else NULL
         self.record_writes()
         if is_buffering:
-            if engine.has_ready_keys and engine.deferred == NULL:  # what the woken clients change counts as its own change
+            if engine.has_ready_keys and engine.deferred == NULL:  # messages about their changes follow its reply
                 self.dispatcher.blocking.serve_ready_keys()
                 self.select_client(link)
             self.dispatcher.pubsub.end_buffering(link, last)

@@ -57,7 +57,8 @@ cdef class NativeTracking:
     cdef int invalidate(self, const Slice *text) except -1:
         """Send the invalidation messages for a key that the fast path has changed, like `ClientTracking.on_key_written`."""
         cdef NativeService service = self.dispatcher.service
-        key, writer = text.data[: text.size], self.dispatcher.pubsub.buffering_client
+        key = text.data[: text.size]
+        writer = None if self.dispatcher.blocking.is_serving else self.dispatcher.pubsub.buffering_client
         if service.engine.tracking.prefixes.size:
             service.needs_event_loop = True
             self.registry.on_key_written(key, writer)
