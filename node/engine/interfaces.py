@@ -25,6 +25,7 @@ from hashslot.node.engine.registry import Args, Command, CommandTable
 from hashslot.node.engine.resp import EncodedReply, Reply
 from hashslot.node.engine.stats import Stats
 from hashslot.node.settings.config import Config
+from hashslot.node.settings.process import DebugSwitches
 
 
 class Node(Protocol):
@@ -36,6 +37,7 @@ class Node(Protocol):
     commands: CommandTable
     config: Config
     databases: list[Database]
+    debug: DebugSwitches
     dirty: int
     next_field_expiry_ms: int
     reply_gate: ReplyGate
@@ -101,12 +103,6 @@ class Node(Protocol):
     def set_propagation_targets(self, targets: int) -> None:
         """Send the next writes of the running script only to `targets`, a combination of `REPL_AOF` and `REPL_REPLICA`."""
 
-    def check_redirect(self, client: Client, command: Command, keys: Sequence[bytes], slot: int, *, asking: bool) -> None:
-        """Raise CommandError (MOVED, ASK, TRYAGAIN or CLUSTERDOWN) unless this node may serve `keys` in `slot`.
-
-        `asking` is true if the client sent ASKING first, or the command implies it.
-        """
-
     # Services of the higher layers. The engine uses only a few members of each.
     @property
     def key_access(self) -> KeyAccessHooks:
@@ -158,7 +154,7 @@ class Node(Protocol):
 
     @property
     def script_runner(self) -> ScriptRunnerHooks:
-        """The runner of Lua scripts, which supplies the BUSY error while a script runs too long."""
+        """The runner of Lua scripts and functions."""
 
     @property
     def slot_stats(self) -> SlotStatsHooks:
@@ -186,6 +182,9 @@ class AclHooks(Protocol):
 
     def check_permissions(self, client: Client, command: Command, args: Args) -> None:
         """Raise CommandError (NOPERM), and log the denial, if the client's ACL user may not make this request."""
+
+    def check_script_permissions(self, client: Client, command: Command, args: Args, script_command: bytes) -> None:
+        """Like `check_permissions`, for a command in a script that `client` has sent with `script_command`."""
 
     def can_read_all_keys(self, client: Client, args: Args) -> bool:
         """Return whether the client's ACL allows the request `args` together with read access to every key.
@@ -313,7 +312,17 @@ class FollowedPrimary(Protocol):
 
 
 class ScriptRunnerHooks(Protocol):
-    """The BUSY error for other clients during a long script. Implemented in `node/scripts/runner.py`."""
+    """The flags of scripts, and the state of the running one. Implemented in `node/scripts/runner.py`."""
+
+    def get_request_flags(self, command: Command, args: Args) -> int:
+        """Return the flags of `command`, such as EVAL, adjusted to those that the script in `args` declares."""
+
+    @property
+    def command_name(self) -> bytes:
+        """The command that has started the running script, such as EVALSHA."""
+
+    def take_cross_slot_mark(self) -> bool:
+        """Return whether the last script has used keys of several slots, unless an earlier call has reported that."""
 
     @property
     def busy_error(self) -> str:
@@ -429,7 +438,8 @@ class RequestMeter(Protocol):
     def record_request(self, command: Command, args: Args, slot: int, ns: int, bytes_out: int) -> None:
         """Add one finished request on `slot` to the meter's statistics (CLUSTER SLOT-STATS or HOTKEYS).
 
-        The request took `ns` nanoseconds and got a reply of `bytes_out` bytes.
+        The request took `ns` nanoseconds and got a reply of `bytes_out` bytes. `slot` is -1 for a script that has no
+        single slot.
         """
 
 

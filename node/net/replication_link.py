@@ -228,7 +228,7 @@ class _PrimaryConnection(asyncio.Protocol):
         self._has_new_input = True
         if not self._link.replica_side.on_data(data):
             return
-        if self._held_output is None and not self._transport.is_closing():
+        if self._held_output is None and not self._transport.is_closing() and not self._link.replica_side.may_read_ahead:
             self._transport.pause_reading()
         if not self._applying:
             self._applying = True

@@ -42,6 +42,8 @@ BYTES_PER_SLICE, _FIRST_BYTES = 16 * 1024, 1024
 The first slice is smaller: its keys are parsed in Python, because the kind of sync is not known yet.
 """
 _EXTRA_ACKS = 10
+_READ_AHEAD_MAX = 16 << 20
+_READ_AHEAD_CHUNK = 64 << 10
 _RETRY_FIRST_MS = 20
 _RETRY_MAX_MS = 1000
 
@@ -160,15 +162,28 @@ class ReplicaSide:
     def on_data(self, data: bytes) -> bool:
         """Buffer `data` received from the primary, and process a bounded amount: handshake replies, RDB bytes or commands.
 
-        Return True if work remains. The caller must then stop reading, and call `process_slice` in the next event-loop
-        iteration.
+        Return True if work remains. The caller must then stop reading, unless `may_read_ahead`, and call `process_slice`
+        in the next event-loop iteration.
         """
         if self._session is None:
             return False
         self._last_io_ms = self._node.io.monotonic_ms()
         self._node.stats.net_repl_input_bytes += len(data)
-        self._unprocessed.append(data)
+        if self.may_read_ahead and self._unprocessed and len(self._unprocessed[-1]) < _READ_AHEAD_CHUNK:
+            self._unprocessed[-1] += data
+        else:
+            self._unprocessed.append(data)
         return self.process_slice()
+
+    @property
+    def may_read_ahead(self) -> bool:
+        """Whether to keep reading during CLIENT PAUSE, so that the primary need not buffer the stream meanwhile."""
+        return self._node.pause.pauses_replication and self.is_connected and self._unapplied_bytes < _READ_AHEAD_MAX
+
+    @property
+    def _unapplied_bytes(self) -> int:
+        """The bytes of the replication stream that have been received but not applied."""
+        return sum(map(len, self._unprocessed)) + self._parser.buffered_bytes if self.is_connected else 0
 
     def process_slice(self) -> bool:
         """Process a bounded amount of the input buffered from the primary: handshake replies, RDB bytes or commands.
@@ -589,7 +604,7 @@ class ReplicaSide:
             "master_link_status": "up" if self.is_connected else "down",
             "master_last_io_seconds_ago": max(0, now_ms - self._last_io_ms) // 1000 if self.is_connected else -1,
             "master_sync_in_progress": int(syncing),
-            "slave_read_repl_offset": offset,
+            "slave_read_repl_offset": offset + self._unapplied_bytes,
             "slave_repl_offset": offset,
         }
         if syncing:

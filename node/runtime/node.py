@@ -26,7 +26,7 @@ from hashslot.node.commands import GROUPS, TEST_ONLY_GROUPS
 from hashslot.node.commands.connection.client import format_client_line
 from hashslot.node.commands.context import Context
 from hashslot.node.commands.generic import migrate
-from hashslot.node.engine import redirection, resp
+from hashslot.node.engine import resp
 from hashslot.node.engine.client import Client, SlowPathFlags
 from hashslot.node.engine.context import KeyspaceObserver
 from hashslot.node.engine.errors import CommandError
@@ -35,7 +35,7 @@ from hashslot.node.engine.gate import ReplyGate
 from hashslot.node.engine.keyspace import Database
 from hashslot.node.engine.pause import PauseState
 from hashslot.node.engine.propagation import REPL_ALL, REPL_AOF, REPL_REPLICA, select_for_target
-from hashslot.node.engine.registry import Args, Command, CommandTable
+from hashslot.node.engine.registry import Args, CommandTable
 from hashslot.node.engine.stats import Stats
 from hashslot.node.memory.key_access import KeyAccessTracker
 from hashslot.node.memory.limit import MemoryLimiter
@@ -265,10 +265,8 @@ class Node:
         if from_script:
             address = "lua"
         line = b"%d.%06d [%d %b] %b" % (seconds, ms * 1000, client.database.index, address.encode(), formatted)
-        is_reset = args[0].lower() == b"reset"  # A monitor does not see its own RESET.
-        for monitor in self.monitors.values():
-            if not (is_reset and monitor is client):
-                monitor.send(b"+%b\r\n" % line)
+        for monitor in tuple(self.monitors.values()):
+            monitor.send(b"+%b\r\n" % line)
 
     # Client pausing ---------------------------------------------------------------------------------------------------
 
@@ -330,6 +328,8 @@ class Node:
     def _resume_clients(self) -> None:
         """Update the PAUSED flag after a pause has ended, and retry the requests of paused clients."""
         self.set_slow_path_flag(SlowPathFlags.PAUSED, self.pause.is_active)
+        if self.config.maxmemory:
+            self.memory.check_limits()  # `maxmemory` is not enforced during a pause, and must be before the held writes run.
         self.io.resume_clients()
 
     @property
@@ -351,17 +351,7 @@ class Node:
             else own_slots & (slots_to_bits(slotmap.migrating) | self.migrations.exporting_bitmap)
         )
 
-    # Routing, expiry and propagation ----------------------------------------------------------------------------------
-
-    def check_redirect(self, client: Client, command: Command, keys: Sequence[bytes], slot: int, *, asking: bool) -> None:
-        """Raise a redirect or error unless this node may run `command` on `keys` in `slot`.
-
-        Called when the node does not simply serve the slot, as when it is migrating or belongs to another node.
-        `asking` says that the client sent ASKING.
-
-        Raises: CommandError with MOVED, ASK, TRYAGAIN or CLUSTERDOWN.
-        """
-        redirection.check_routing(self, client, command, keys, slot, asking=asking)
+    # Expiry and propagation -------------------------------------------------------------------------------------------
 
     def can_expire_keys(self) -> bool:
         """Return whether this node may delete expired keys now.
