@@ -403,16 +403,6 @@ class Node:
             if self._atomic_batch is not None:
                 self._target_changes.append((len(self._atomic_batch), targets))
 
-    @property
-    def suppress_propagation(self) -> bool:
-        """Whether the running script's writes go nowhere."""
-        return not self.propagation_targets
-
-    @suppress_propagation.setter
-    def suppress_propagation(self, suppress: bool) -> None:
-        """Send the running script's writes nowhere, or everywhere."""
-        self.set_propagation_targets(0 if suppress else REPL_ALL)
-
     @contextmanager
     def propagate_atomically(self) -> Iterator[None]:
         """Collect the commands propagated inside the context, and propagate them together, in MULTI/EXEC if there are
