@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import ipaddress
 import string
+from pathlib import PurePath
 
 from hashslot.cluster.networks import parse_networks
 from hashslot.gossip.fields import is_ip
@@ -28,23 +29,28 @@ _MAX_IP = 45
 _NO_RDMA = "No RDMA building support."
 
 
+def _is_path(name: str) -> bool:
+    """Return whether `name` has a slash or a backslash, as Redis checks on every system, or starts with a Windows drive."""
+    return "/" in name or "\\" in name or bool(PurePath(name).drive)
+
+
 def check_dbfilename(name: str) -> str | None:
     """Return an error message if the `dbfilename` value is a path, else None."""
-    return "dbfilename can't be a path, just a filename" if "/" in name else None
+    return "dbfilename can't be a path, just a filename" if _is_path(name) else None
 
 
 def check_appendfilename(name: str) -> str | None:
     """Return an error message if the `appendfilename` value is empty or a path, else None."""
     if not name:
         return "appendfilename can't be empty"
-    return "appendfilename can't be a path, just a filename" if "/" in name else None
+    return "appendfilename can't be a path, just a filename" if _is_path(name) else None
 
 
 def check_appenddirname(name: str) -> str | None:
     """Return an error message if the `appenddirname` value is empty or a path, else None."""
     if not name:
         return "appenddirname can't be empty"
-    return "appenddirname can't be a path, just a dirname" if "/" in name else None
+    return "appenddirname can't be a path, just a dirname" if _is_path(name) else None
 
 
 def check_announce_ip(text: str) -> str | None:
