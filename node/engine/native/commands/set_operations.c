@@ -3,9 +3,10 @@
  *
  * An operation collects its members in `result`, which is then replied or stored. */
 #include "commands/set_value.h"
+#include "store/packed_sequence.h"
 #include <stdlib.h>
 
-enum { RETAINED_BYTES_MAX = 1 << 20 };
+enum { RETAINED_BYTES_MAX = 1 << 20, INDEX_MEMBERS_MIN = 16, INDEX_SLOTS_MAX = 1024 };
 
 static Buffer result; /* each member's size as a size_t, followed by its bytes */
 static int64_t result_count;
@@ -69,12 +70,52 @@ static const SetRef *find_smallest(const Operands *operands) {
     return smallest;
 }
 
+/* A temporary hash index of a packed set. Without it, each lookup scans the set, and filtering takes quadratic time. */
+typedef struct {
+    const SetRef *set; /* NULL if no set is indexed */
+    size_t mask;
+    uint16_t offsets[INDEX_SLOTS_MAX]; /* of the members in `set->packed`; 0 in a free slot */
+} PackedIndex;
+
+/* Index `set` if it is packed, and if that pays for a lookup of each member of `source`. */
+static void build_index(PackedIndex *index, const SetRef *set, const SetRef *source) {
+    if (set->form != AS_PACKED || set->packed.size > UINT16_MAX) return;
+    int64_t count = set_count(set);
+    if (count < INDEX_MEMBERS_MIN || count > INDEX_SLOTS_MAX / 2 || set_count(source) < INDEX_MEMBERS_MIN) return;
+    size_t slots = INDEX_SLOTS_MAX;
+    while (slots > 8 * (size_t)count) slots /= 2;
+    index->set = set;
+    index->mask = slots - 1;
+    memset(index->offsets, 0, slots * sizeof *index->offsets);
+    SetIterator it = {.set = set};
+    for (Slice member; set_next(&it, &member);) {
+        size_t slot = hash_bytes(member.data, member.size) & index->mask;
+        while (index->offsets[slot]) slot = (slot + 1) & index->mask;
+        index->offsets[slot] = (uint16_t)(member.data - set->packed.data);
+    }
+}
+
+/* Return whether `set` contains `member`, using the index if it is that of `set`. */
+static inline int contains_member(const PackedIndex *index, const SetRef *set, const Slice *member) {
+    if (set != index->set) return set_contains(set, member);
+    size_t slot = hash_bytes(member->data, member->size) & index->mask;
+    for (; index->offsets[slot]; slot = (slot + 1) & index->mask) {
+        const char *text = set->packed.data + index->offsets[slot];
+        if (strlen(text) == member->size && bytes_equal(text, member->data, member->size)) return 1;
+    }
+    return 0;
+}
+
 /* Collect up to `limit` members of `source` that are in all other sets, or in none of them unless `in_others`. */
 static int filter_members(const Operands *operands, const SetRef *source, int in_others, int64_t limit) {
-    const SetRef *end = operands->sets + operands->count, *other;
+    const SetRef *end = operands->sets + operands->count, *other = operands->sets + (source == operands->sets);
+    PackedIndex index;
+    index.set = NULL;
+    if (other < end) build_index(&index, other, source); /* only the first is searched for every member */
     SetIterator it = {.set = source};
     for (Slice member; result_count < limit && set_next(&it, &member);) {
-        for (other = operands->sets; other < end && (other == source || set_contains(other, &member) == in_others);) other++;
+        other = operands->sets;
+        while (other < end && (other == source || contains_member(&index, other, &member) == in_others)) other++;
         if (other == end && !add_to_result(&member)) return 0;
     }
     return 1;
@@ -143,7 +184,7 @@ static int reply_operation(Call *call, Request *r, int (*compute)(const Operands
     Operands operands;
     Slice member;
     int ok = open_operands(call, r, 1, r->argc, &operands) && compute(&operands) && reply_set(call, result_count);
-    for (size_t offset = 0; ok && read_result(&offset, &member);) ok = reply_slice(call, &member);
+    for (size_t offset = 0; ok && read_result(&offset, &member);) ok = reply_element(call, member.data, member.size);
     return end_operation(ok);
 }
 
