@@ -153,3 +153,15 @@ def test_a_count_chooses_distinct_members_unless_it_is_negative(form: str) -> No
         assert engines.plain.run("SREM", "k", *popped) == count
         members -= set(popped)
         engines.compare(b"k")
+
+
+@pytest.mark.parametrize("sizes", [(15, 16), (16, 16), (100, 40), (40, 128), (512, 513)])
+def test_filtering_by_an_indexed_set_matches_the_python_handlers(sizes: tuple[int, int]) -> None:
+    random = seeded_random(f"indexed sets {sizes}")
+    engines = StrictComparison(random, _KEYS, {"set-max-listpack-entries": 600})
+    members = [b"", *(b"m%d" % number for number in range(2 * max(sizes)))]
+    for key, size in zip(_KEYS, (*sizes, 20), strict=True):
+        engines.check(b"SADD", key, *random.sample(members, size))
+    for keys in (b"a b", b"b a", b"a a", b"a b c", b"c a b"):
+        engines.check(b"SINTER", *keys.split())
+        engines.check(b"SDIFF", *keys.split())
