@@ -215,6 +215,11 @@ def _split_into_chunks(random: Random, requests: list[Args]) -> list[list[bytes]
     chunks: list[list[bytes]] = [[]]
     cut = random.choice((0.0, 0.0, 1 / len(requests), 0.1))
     for request in requests:
+        if request[:2] == [
+            b"CLIENT",
+            b"PAUSE",
+        ]:  # On the Python engine, the push that it may cause overtakes earlier replies.
+            chunks.append([])
         for data in _encode_with_noise(random, request):
             if random.random() < cut:
                 at = random.randrange(len(data))

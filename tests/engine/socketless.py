@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from random import Random
 from typing import Any, cast
 
@@ -13,11 +14,14 @@ from hashslot.gossip.messages import NodeFlag
 from hashslot.node.net.replication_link import ReplicaLink, _PrimaryConnection
 from hashslot.node.net.server import NodeServer
 from hashslot.node.replication.state import _GETACK
+from hashslot.node.runtime.node import Node
 from hashslot.node.settings.config import Config
 from tests.commands.test_cluster import make_saved_node, restore_machine
 from tests.engine.fake_time import CLOCK, FakeClockLoop
 
 ME, OTHER = NodeId("a" * 40), NodeId("b" * 40)
+_MIRRORED_SETTINGS = ("zset-max-listpack-entries", "zset-max-listpack-value")
+"""As in Redis, what ZREMRANGEBYLEX removes from members with different scores depends on the encoding."""
 
 
 def two_node_cluster() -> ClusterMachine:
@@ -117,6 +121,11 @@ class ClientTransport(asyncio.Transport):
         return got
 
 
+def _propagate_setting(node: Node, name: str, value: int) -> None:
+    """Make the replicas of `node` change a setting at the same point of the stream as `node` does."""
+    node.propagate(node.context.client.database, [b"CONFIG", b"SET", name.encode(), b"%d" % value])
+
+
 class ReplicaTransport(ClientTransport):
     """The primary's end of a connection to a replica. `received` holds what the replica is sent."""
 
@@ -126,6 +135,8 @@ class ReplicaTransport(ClientTransport):
         self.stage.node.replication.follow("127.0.0.1", 1)
         link = ReplicaLink(self.stage.node, self.stage.transports, "127.0.0.1", 1)
         self.other = _ReplicaSideTransport(self, link)
+        for name in _MIRRORED_SETTINGS:
+            stage.config.on_change(name, partial(_propagate_setting, stage.node, name))
 
     def write(self, data: Any) -> None:
         super().write(data)
@@ -147,6 +158,8 @@ class _ReplicaSideTransport(asyncio.Transport):
         self._reads, self._ended = True, False
         link._connect = lambda: None  # type: ignore[method-assign]
         self.protocol = _PrimaryConnection(link)
+        # A jump of the fake clock is no stall. Catching up would delay ACKs by a time that depends on the engine.
+        self.protocol._catch_up_if_stalled = lambda: None  # type: ignore[method-assign]
         self.protocol.connection_made(self)
 
     def on_data(self, data: bytes) -> None:
