@@ -51,7 +51,12 @@ def find_real_server(kind: str) -> ServerProgram:
 
 
 def prepare_hashslot(repository: Path = REPOSITORY, name: str = OURS) -> ServerProgram:
-    """Return the program for a hashslot node in `repository`, byte-compiled because startup time is measured too."""
+    """Return the program for a hashslot node in `repository`, byte-compiled because startup time is measured too.
+
+    Raises: BenchError if `repository` has no package to run, because Python would run the installed one instead.
+    """
+    if not (repository / "hashslot" / "__main__.py").exists():
+        raise BenchError(f"{repository} has no hashslot/__main__.py: name the root of a checkout that has one")
     for package in ("gossip", "cluster", "node", "hashslot"):
         compileall.compile_dir(repository / package, quiet=2)
     return ServerProgram(name, (sys.executable, "-m", "hashslot", "node"), repository)
