@@ -1,4 +1,4 @@
-"""Draw line charts, bar charts and host timelines as small SVG files.
+"""Draw line charts and bar charts as small SVG files.
 
 No plotting library is used, so the same data gives the same bytes on every machine, and a chart is small enough to
 commit. Charts follow the reader's light or dark color scheme. The palette is colorblind-safe, and lines also differ by
@@ -11,7 +11,6 @@ import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from html import escape
-from itertools import pairwise
 
 WIDTH, LEFT, RIGHT, PLOT_HEIGHT = 760, 76, 24, 300
 COLOURS = ("#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#56b4e9", "#8a6d3b", "#666699")
@@ -36,7 +35,7 @@ class ChartLine:
     points: list[tuple[float, float, float, float]] = field(default_factory=list)
 
 
-class _Axis:
+class ChartAxis:
     """A linear or logarithmic scale that maps `values` to the pixels from `first_px` to `last_px`."""
 
     def __init__(self, values: Sequence[float], first_px: float, last_px: float, *, from_zero: bool = False) -> None:
@@ -83,20 +82,18 @@ def _choose_log_ticks(low: float, high: float) -> list[float]:
 
 
 def format_tick(value: float) -> str:
-    """Format an axis label, abbreviating large values with k or M."""
-    if abs(value) >= 10_000:
-        return f"{value / 1000:,.0f}k" if abs(value) < 1e6 else f"{value / 1e6:g}M"
-    return f"{value:g}"
+    """Format an axis label, with thousands separators."""
+    return f"{value:,.0f}" if abs(value) >= 1000 else f"{value:g}"
 
 
-def _escape_xml(text: str) -> str:
+def escape_xml(text: str) -> str:
     """Escape `text` for XML, replacing unprintable characters with `?`."""
     return escape("".join(letter if letter.isprintable() else "?" for letter in text))
 
 
-def _svg_text(x: float, y: float, text: str, attributes: str = "") -> str:
+def svg_text(x: float, y: float, text: str, attributes: str = "") -> str:
     """Return an SVG `<text>` element at (`x`, `y`), with extra `attributes` inserted verbatim."""
-    return f'<text x="{x:g}" y="{y:g}"{attributes}>{_escape_xml(text)}</text>'
+    return f'<text x="{x:g}" y="{y:g}"{attributes}>{escape_xml(text)}</text>'
 
 
 def _wrap_title(text: str) -> list[str]:
@@ -120,7 +117,7 @@ def _svg_marker(kind: str, x: float, y: float, colour: str) -> str:
     return shapes[kind]
 
 
-class _ChartCanvas:
+class ChartCanvas:
     """An SVG drawing that is laid out from top to bottom: title, legend, plot area."""
 
     def __init__(self, title: str, names: Sequence[str], colours: Sequence[str] = COLOURS, *, marks: bool = False) -> None:
@@ -133,7 +130,7 @@ class _ChartCanvas:
         self._title = title
         for line in _wrap_title(title):
             self.top += 18
-            self.parts.append(_svg_text(20, self.top, line, ' class="h"'))
+            self.parts.append(svg_text(20, self.top, line, ' class="h"'))
         x, self.top = 20.0, self.top + 22
         for index, name in enumerate(names):
             width = 28 + len(name) * CHARACTER_WIDTH
@@ -141,43 +138,43 @@ class _ChartCanvas:
                 x, self.top = 20.0, self.top + 18
             colour = colours[index % len(colours)]
             self.parts.append(_svg_marker(MARKERS[index % len(MARKERS)] if marks else "square", x + 5, self.top - 4, colour))
-            self.parts.append(_svg_text(x + 16, self.top, name))
+            self.parts.append(svg_text(x + 16, self.top, name))
             x += width
         self.top += 14 if names else -8
         self.bottom = self.top + PLOT_HEIGHT
 
-    def draw_y_axis(self, axis: _Axis, label: str) -> None:
+    def draw_y_axis(self, axis: ChartAxis, label: str) -> None:
         """Draw the horizontal grid lines, their tick labels and the y-axis `label`."""
         for tick in axis.ticks:
             y = axis.to_pixel(tick)
             self.parts.append(f'<path class="g" d="M{LEFT} {y:g}H{WIDTH - RIGHT}"/>')
-            self.parts.append(_svg_text(LEFT - 8, y + 4, format_tick(tick), ' text-anchor="end"'))
+            self.parts.append(svg_text(LEFT - 8, y + 4, format_tick(tick), ' text-anchor="end"'))
         middle = (self.top + self.bottom) / 2
-        self.parts.append(_svg_text(18, middle, label, f' text-anchor="middle" transform="rotate(-90 18 {middle:g})"'))
+        self.parts.append(svg_text(18, middle, label, f' text-anchor="middle" transform="rotate(-90 18 {middle:g})"'))
 
     def draw_x_axis(self, label: str) -> None:
         """Draw the x-axis line and its `label`."""
         self.parts.append(f'<path class="a" d="M{LEFT} {self.bottom:g}H{WIDTH - RIGHT}"/>')
-        self.parts.append(_svg_text((LEFT + WIDTH - RIGHT) / 2, self.bottom + 40, label, ' text-anchor="middle"'))
+        self.parts.append(svg_text((LEFT + WIDTH - RIGHT) / 2, self.bottom + 40, label, ' text-anchor="middle"'))
 
     def render_svg(self) -> str:
         """Return the finished SVG document."""
         height = round(self.bottom + 54)
         head = f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {height}" width="{WIDTH}" role="img">'
-        style = f"<title>{_escape_xml(self._title)}</title><style>{_STYLE}</style>"
+        style = f"<title>{escape_xml(self._title)}</title><style>{_STYLE}</style>"
         return "\n".join([head, style, *self.parts, "</svg>"]) + "\n"
 
 
 def draw_line_chart(title: str, x_label: str, y_label: str, lines: Sequence[ChartLine]) -> str:
     """Return an SVG line chart. Each line connects medians, with error bars from minimum to maximum."""
-    canvas = _ChartCanvas(title, [line.name for line in lines] if len(lines) > 1 else [], marks=True)
-    x_axis = _Axis([point[0] for line in lines for point in line.points], LEFT + 14, WIDTH - RIGHT - 14)
+    canvas = ChartCanvas(title, [line.name for line in lines] if len(lines) > 1 else [], marks=True)
+    x_axis = ChartAxis([point[0] for line in lines for point in line.points], LEFT + 14, WIDTH - RIGHT - 14)
     values = [value for line in lines for point in line.points for value in point[1:]]
-    y_axis = _Axis(values, canvas.bottom, canvas.top, from_zero=True)
+    y_axis = ChartAxis(values, canvas.bottom, canvas.top, from_zero=True)
     canvas.draw_y_axis(y_axis, y_label)
     x_values = sorted({point[0] for line in lines for point in line.points})
     for tick in x_values if len(x_values) <= 8 else x_axis.ticks:
-        canvas.parts.append(_svg_text(x_axis.to_pixel(tick), canvas.bottom + 18, format_tick(tick), ' text-anchor="middle"'))
+        canvas.parts.append(svg_text(x_axis.to_pixel(tick), canvas.bottom + 18, format_tick(tick), ' text-anchor="middle"'))
     for index, line in enumerate(lines):
         colour, mark = COLOURS[index % len(COLOURS)], MARKERS[index % len(MARKERS)]
         pixels = [(x_axis.to_pixel(x), *map(y_axis.to_pixel, ys)) for x, *ys in line.points]
@@ -192,71 +189,31 @@ def draw_line_chart(title: str, x_label: str, y_label: str, lines: Sequence[Char
 
 
 def draw_bar_chart(
-    title: str, x_label: str, y_label: str, groups: Sequence[str], bars: Mapping[str, Sequence[float]]
+    title: str, x_label: str, y_label: str, groups: Sequence[str], bars: Mapping[str, Sequence[float | None]]
 ) -> str:
-    """Return an SVG chart of grouped bars, labelled with their values. `bars` maps each series to one value per group."""
-    canvas = _ChartCanvas(title, list(bars) if len(bars) > 1 else [])
-    axis = _Axis([0.0, *(value for row in bars.values() for value in row)], canvas.bottom, canvas.top, from_zero=True)
+    """Return an SVG chart of grouped bars, labelled with their values.
+
+    `bars` maps each series to one value per group, or None for no bar.
+    """
+    canvas = ChartCanvas(title, list(bars) if len(bars) > 1 else [])
+    axis = ChartAxis(
+        [0.0, *(value or 0.0 for row in bars.values() for value in row)], canvas.bottom, canvas.top, from_zero=True
+    )
     canvas.draw_y_axis(axis, y_label)
     group_width = (WIDTH - RIGHT - LEFT) / len(groups)
     width = min(60.0, group_width * 0.84 / len(bars))
     for index, group in enumerate(groups):
         middle = LEFT + group_width * (index + 0.5)
-        canvas.parts.append(_svg_text(middle, canvas.bottom + 18, group, ' text-anchor="middle"'))
+        canvas.parts.append(svg_text(middle, canvas.bottom + 18, group, ' text-anchor="middle"'))
         for series_index, row in enumerate(bars.values()):
-            x, y = middle + (series_index - len(bars) / 2) * width, axis.to_pixel(row[index])
+            if (value := row[index]) is None:
+                continue
+            x, y = middle + (series_index - len(bars) / 2) * width, axis.to_pixel(value)
             colour = COLOURS[series_index % len(COLOURS)]
             outline = f"M{x + 1:.1f} {canvas.bottom:g}V{y:g}h{width - 2:.1f}V{canvas.bottom:g}z"
             canvas.parts.append(f'<path d="{outline}" fill="{colour}"/>')
             if width >= 22:
-                value_label = f"{row[index]:.3g}" if row[index] < 1000 else format_tick(round(row[index]))
-                canvas.parts.append(
-                    _svg_text(round(x + width / 2, 1), y - 4, value_label, ' class="v" text-anchor="middle"')
-                )
+                value_label = f"{value:.3g}" if value < 1000 else format_tick(value)
+                canvas.parts.append(svg_text(round(x + width / 2, 1), y - 4, value_label, ' class="v" text-anchor="middle"'))
     canvas.draw_x_axis(x_label)
-    return canvas.render_svg()
-
-
-def draw_timeline_chart(
-    title: str,
-    length_ms: int,
-    lanes: Mapping[str, Sequence[tuple[int, str]]],
-    colours: Mapping[str, str],
-    marks: Sequence[tuple[int, str]],
-) -> str:
-    """Return an SVG timeline with one lane per host, colored by the host's state.
-
-    `lanes` maps each host to its (start time in ms, state) changes, and `colours` maps states to colors. Each (time in
-    ms, label) in `marks` is drawn as a labelled vertical line.
-    """
-    drawn = {
-        state
-        for lane in lanes.values()
-        for (since_ms, state), (until_ms, _) in pairwise([*lane, (length_ms, "")])
-        if (until_ms - since_ms) * (WIDTH - RIGHT - LEFT) > length_ms
-    }
-    states = [state for state in colours if state in drawn]
-    canvas = _ChartCanvas(title, states, [colours[state] for state in states])
-    canvas.top += 14 * len(marks)
-    row = 26
-    canvas.bottom = canvas.top + row * len(lanes) + 6
-    axis = _Axis([0.0, length_ms / 1000], LEFT, WIDTH - RIGHT)
-    for index, (name, lane) in enumerate(lanes.items()):
-        y = canvas.top + index * row + 6
-        canvas.parts.append(_svg_text(LEFT - 8, y + 14, name, ' text-anchor="end"'))
-        for (since_ms, state), (until_ms, _) in pairwise([*lane, (length_ms, "")]):
-            x, end = axis.to_pixel(since_ms / 1000), axis.to_pixel(until_ms / 1000)
-            if state in drawn and end > x:
-                colour = colours[state]
-                outline = f"M{x:g} {y:g}H{end:g}v{row - 6}H{x:g}z"
-                canvas.parts.append(f'<path d="{outline}" fill="{colour}"><title>{state}</title></path>')
-    for index, (time_ms, name) in enumerate(marks):
-        x, y = axis.to_pixel(time_ms / 1000), canvas.top - 14 * (len(marks) - index) + 8
-        is_right = x > (LEFT + WIDTH) * 0.6
-        anchor = ' text-anchor="end"' if is_right else ""
-        canvas.parts.append(f'<path class="a" d="M{x:g} {y - 8:g}V{canvas.bottom:g}"/>')
-        canvas.parts.append(_svg_text(x - 4 if is_right else x + 4, y, name, anchor))
-    for tick in axis.ticks:
-        canvas.parts.append(_svg_text(axis.to_pixel(tick), canvas.bottom + 18, format_tick(tick), ' text-anchor="middle"'))
-    canvas.draw_x_axis("time, s")
     return canvas.render_svg()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import sys
 from contextlib import nullcontext
 from pathlib import Path
@@ -64,6 +65,8 @@ def simulate(
     """
     from hashslot.simulation.values import ScenarioError
 
+    if isinstance(sys.stdout, io.TextIOWrapper):
+        sys.stdout.reconfigure(errors="backslashreplace")  # A scenario's text may not fit the terminal's encoding.
     try:
         if scenario is None:
             _list_scenarios()
@@ -146,6 +149,22 @@ def _create_progress_bar() -> Any:
     return RunProgressBar()
 
 
+def _format_events(report: Report) -> list[str]:
+    """Return the lines of a single run's timeline. A long one is shortened, but keeps all faults and elections."""
+
+    def format_lines(major: bool | None) -> list[str]:
+        """Return the lines of the events that `major` selects."""
+        return [f"{time:>10}  {host:<4} {text}" for time, host, text in report.timeline(major)]
+
+    if len(lines := format_lines(None)) <= _MAX_EVENTS:
+        return lines
+    major, others = format_lines(True), format_lines(False)
+    lines = ["Faults, elections and lost writes:", *major, "Other events:", *others[:_MAX_EVENTS]]
+    if len(others) > _MAX_EVENTS:
+        lines.append(f"... and {len(others) - _MAX_EVENTS} more events (-o FILE.jsonl writes all)")
+    return lines
+
+
 def _print_report(report: Report) -> None:
     """Print a simulation's `report`: its title, fixed parameters, results table, timeline and text results."""
     from rich.console import Console
@@ -172,11 +191,8 @@ def _print_report(report: Report) -> None:
     for row in rows:
         table.add_row(*map(Text, row))
     console.print(table)
-    events = report.timeline()
-    for time, host, text in events[:_MAX_EVENTS]:
-        print_line(f"{time:>10}  {host:<4} {text}")
-    if len(events) > _MAX_EVENTS:
-        print_line(f"... and {len(events) - _MAX_EVENTS} more events (-o FILE.jsonl writes all)")
+    for line in _format_events(report):
+        print_line(line)
     for run in report.runs[:_MAX_RUNS_WITH_TEXT]:
         for line in (line for text in run.figures.values() if isinstance(text, str) for line in text.splitlines()):
             excess = len(line) - _MAX_LINE_LENGTH

@@ -10,28 +10,14 @@ from dataclasses import dataclass
 from statistics import median
 from typing import Any
 
-from hashslot.simulation import timeline
-from hashslot.simulation.charts import ChartLine, draw_bar_chart, draw_line_chart, draw_timeline_chart
+from hashslot.simulation.charts import ChartLine, draw_bar_chart, draw_line_chart
 from hashslot.simulation.compat import with_old_names
 from hashslot.simulation.scenario import Scenario, ScenarioRun
+from hashslot.simulation.timeline_chart import draw_timeline_chart
 from hashslot.simulation.values import ScenarioError, format_heading, format_label, format_name, format_value, resolve_name
 
-STATE_COLOURS = {
-    timeline.SERVES: "#0072b2",
-    timeline.REPLICA: "#9ac3dd",
-    timeline.STOPPED: "#e69f00",
-    timeline.PAUSED: "#cc79a7",
-    timeline.DOWN: "#d55e00",
-    timeline.EMPTY: "#bbbbbb",
-}
-_MARKED_EVENTS = (
-    "is killed",
-    "loses power",
-    "is paused",
-    "is partitioned",
-    "Failover election won",
-    "starts a manual failover",
-)
+_MIN_MS_FOR_SECONDS = 2000
+"""An axis in milliseconds that reaches this value is drawn in seconds."""
 
 
 @with_old_names
@@ -60,9 +46,12 @@ class Report:
 
     @property
     def figures(self) -> list[str]:
-        """The names of the metrics that are numeric in every run."""
+        """The names of the numeric metrics. A run may lack some of them, or return None for them."""
+        names = dict.fromkeys(name for run in self.runs for name in run.figures)
         return [
-            name for name in self.runs[0].figures if all(isinstance(run.figures.get(name), int | float) for run in self.runs)
+            name
+            for name in names
+            if (values := _collect(name, self.runs)) and all(isinstance(v, int | float) for v in values)
         ]
 
     @property
@@ -76,8 +65,8 @@ class Report:
         return [{**run.parameters, "seed": run.seed, **run.figures} for run in self.runs]
 
     def summarize(self, figure: str, runs: Iterable[ScenarioRun]) -> tuple[float, float, float]:
-        """Return the minimum, median and maximum of the metric `figure` over `runs`."""
-        values = [run.figures[figure] for run in runs]
+        """Return the minimum, median and maximum of the metric `figure` over those `runs` that have it."""
+        values = _collect(figure, runs)
         return min(values), median(values), max(values)
 
     def group_runs(self) -> dict[tuple[Any, ...], list[ScenarioRun]]:
@@ -102,6 +91,9 @@ class Report:
         for values, runs in self.group_runs().items():
             cells = []
             for name in names:
+                if not _collect(name, runs):
+                    cells.append("-")
+                    continue
                 lowest, middle, highest = self.summarize(name, runs)
                 cells.append(
                     format_value(middle)
@@ -111,24 +103,22 @@ class Report:
             rows.append([*map(format_value, values), *cells])
         return [*map(format_heading, self.swept), *map(format_heading, names)], rows
 
-    def timeline(self) -> list[tuple[str, str, str]]:
+    def timeline(self, major: bool | None = None) -> list[tuple[str, str, str]]:
         """Return the (time, hosts, event) entries of a single run's timeline, or an empty list if there were several runs.
 
-        Identical events at the same time on several hosts are merged into one entry.
+        Identical events at the same time on several hosts are merged into one entry. `major` selects only the faults,
+        elections and lost writes (True), or only the other events (False).
         """
         recorded = self.runs[0].timeline
-        lines: list[tuple[str, str, str]] = []
-        hosts: dict[tuple[int, str], list[str]] = {}
-        for event in recorded.events if recorded is not None else ():
-            hosts.setdefault((event.time_ms, event.text), []).append(event.host)
-        for (time_ms, text), names in hosts.items():
-            lines.append((f"{time_ms / 1000:.3f} s", ", ".join(dict.fromkeys(names)), text))
-        return lines
+        return [
+            (f"{time_ms / 1000:.3f} s", ", ".join(hosts), text)
+            for time_ms, hosts, text in (recorded.merge_events(major) if recorded is not None else ())
+        ]
 
     def csv(self) -> str:
         """Return the results as CSV with a header and one line per run."""
         rows, text = self.rows(), io.StringIO()
-        writer = csv.DictWriter(text, list(rows[0]), lineterminator="\n", restval="", extrasaction="ignore")
+        writer = csv.DictWriter(text, list(dict.fromkeys(name for row in rows for name in row)), lineterminator="\n")
         writer.writeheader()
         writer.writerows(rows)
         return text.getvalue()
@@ -150,8 +140,9 @@ class Report:
 
         Raises: ScenarioError if there is no such metric.
         """
+        title = f"{self.scenario.question} ({self.seeds})"
         if len(self.runs) == 1 and self.runs[0].timeline is not None and not figure:
-            return self._draw_timeline()
+            return draw_timeline_chart(title, self.runs[0].timeline)
         metric = figure or self.scenario.chart.y or (self.figures[0] if self.figures else "")
         if not metric:
             raise ScenarioError("There is no metric to plot. Return one from the scenario, such as {'gap_ms': 12}.")
@@ -161,24 +152,27 @@ class Report:
         by = self.scenario.chart.by
         if by in others:
             others = [by, *(name for name in others if name != by)]
-        title = f"{self.scenario.question} ({self.seeds})"
         groups: dict[str, dict[Any, list[ScenarioRun]]] = {}
-        for run in self.runs:
+        for run in (run for run in self.runs if run.figures.get(metric) is not None):
             name = ", ".join(
                 _format_legend_value(parameter, run.parameters[parameter]) for parameter in others
             ) or format_label(metric)
             groups.setdefault(name, {}).setdefault(run.parameters[x] if x else "", []).append(run)
         xs = list(dict.fromkeys(run.parameters[x] if x else "" for run in self.runs))
+        y_label, y_unit = _choose_unit(metric, _collect(metric, self.runs))
+        summaries = {
+            name: {x_value: [value / y_unit for value in self.summarize(metric, runs)] for x_value, runs in row.items()}
+            for name, row in groups.items()
+        }
         if all(isinstance(value, int | float) for value in xs) and len(xs) > 1:
+            x_label, x_unit = _choose_unit(x, xs)
             lines = [
-                ChartLine(name, [(float(x_value), *self.summarize(metric, runs)) for x_value, runs in sorted(row.items())])
-                for name, row in groups.items()
+                ChartLine(name, [(at / x_unit, low, middle, high) for at, (low, middle, high) in sorted(row.items())])
+                for name, row in summaries.items()
             ]
-            return draw_line_chart(title, format_label(x), format_label(metric), lines)
-        bars = {name: [self.summarize(metric, row[x_value])[1] for x_value in xs] for name, row in groups.items()}
-        return draw_bar_chart(
-            title, format_label(x) if x else "", format_label(metric), [str(x_value) for x_value in xs], bars
-        )
+            return draw_line_chart(title, x_label, y_label, lines)
+        bars = {name: [row[at][1] if at in row else None for at in xs] for name, row in summaries.items()}
+        return draw_bar_chart(title, format_label(x) if x else "", y_label, [str(x_value) for x_value in xs], bars)
 
     def _choose_x_parameter(self) -> str:
         """Return the name of the parameter to plot on the x-axis, among those that vary between runs; "" if none does.
@@ -190,29 +184,22 @@ class Report:
         numbers = [name for name in self.swept if isinstance(self.runs[0].parameters[name], int | float)]
         return [*numbers, *self.swept, ""][0]
 
-    def _draw_timeline(self) -> str:
-        """Return an SVG chart of each host's state over time, for a report that has a single run.
-
-        Up to eight faults and elections are marked on it.
-        """
-        recorded = self.runs[0].timeline
-        assert recorded is not None
-        marks: dict[str, int] = {}
-        for event in recorded.events:
-            if any(phrase in event.text for phrase in _MARKED_EVENTS):
-                marks.setdefault(f"{event.host} {'is elected' if 'won' in event.text else event.text}", event.time_ms)
-        title = f"{self.scenario.question} ({self.seeds})"
-        return draw_timeline_chart(
-            title,
-            recorded.length_ms,
-            recorded.lanes,
-            STATE_COLOURS,
-            [(time_ms, name) for name, time_ms in marks.items()][:8],
-        )
-
     def _repr_svg_(self) -> str:
         """Return the chart that Jupyter displays for this report."""
         return self.svg()
+
+
+def _collect(metric: str, runs: Iterable[ScenarioRun]) -> list[Any]:
+    """Return the values of `metric` in those `runs` that have one."""
+    return [value for run in runs if (value := run.figures.get(metric)) is not None]
+
+
+def _choose_unit(name: str, values: list[float]) -> tuple[str, int]:
+    """Return the axis label for the parameter or metric `name`, and the number to divide its `values` by."""
+    label = format_label(name)
+    if label.endswith(", ms") and max(values) >= _MIN_MS_FOR_SECONDS:
+        return f"{label.removesuffix('ms')}s", 1000
+    return label, 1
 
 
 def _format_legend_value(name: str, value: Any) -> str:

@@ -12,6 +12,9 @@ ParameterValue = int | float | str
 
 _UNITS = {"": 1, "ms": 1, "s": 1000, "min": 60_000, "h": 3_600_000, "%": 0.01}
 _NUMBER = re.compile(r"([+-]?(?:\d[\d_]*)?(?:\.\d+)?(?:e[+-]?\d+)?)\s*(ms|s|min|h|%|)", re.IGNORECASE)
+_DURATIONS = ("node_timeout", "latency", "disk")
+_COUNTS = ("nodes", "replicas", "writes", "wait", "sync", "count", "keys", "clients", "parts")
+"""The built-in parameters that are durations even without a unit, and those that never are."""
 
 
 class ScenarioError(Exception):
@@ -35,19 +38,26 @@ def parse_value(given: Any) -> ParameterValue:
     return int(number) if number.is_integer() and "." not in match[1] and match[2] != "%" else round(number, 9)
 
 
-def parse_duration_ms(given: Any, kind: str = "duration") -> int:
-    """Parse a duration such as "2s" into milliseconds, the default unit. `kind` names the value in the error message.
+def parse_exact_duration_ms(given: Any, kind: str = "duration") -> float:
+    """Parse a duration such as "0.5ms" or "2s" into milliseconds, the default unit. `kind` names it in the error message.
 
     Raises: ScenarioError if `given` is not a non-negative duration.
     """
     value = parse_value(given)
-    if isinstance(value, str) or value < 0:
+    if isinstance(value, str) or value < 0 or not isfinite(value):
         raise ScenarioError(f"Invalid {kind} {given!r}. Use a value such as 500ms, 2s or 1min.")
-    return round(value)
+    return value
+
+
+def parse_duration_ms(given: Any, kind: str = "duration") -> int:
+    """Parse a duration like `parse_exact_duration_ms`, and round it to the simulated clock's whole milliseconds."""
+    return round(parse_exact_duration_ms(given, kind))
 
 
 def coerce_parameter(name: str, given: Any, default: Any) -> Any:
     """Convert the value `given` for the parameter `name` to the type of its `default`. Functions are returned unchanged.
+
+    A duration may have a fraction even if its default is an integer.
 
     Raises: ScenarioError if the value does not fit that type.
     """
@@ -58,9 +68,11 @@ def coerce_parameter(name: str, given: Any, default: Any) -> Any:
     value = parse_value(given)
     if default is None:
         return value
-    if isinstance(value, str):
+    if isinstance(value, str) or not isfinite(value):
         raise ScenarioError(f"{format_name(name)} must be a number such as {default}, not {given!r}.")
     if isinstance(default, int) and value != int(value):
+        if name in _DURATIONS or (name not in _COUNTS and str(given).strip().lower().endswith(("s", "min", "h"))):
+            return value
         raise ScenarioError(f"{format_name(name)} must be an integer, not {given!r}.")
     return int(value) if isinstance(default, int) else float(value)
 
