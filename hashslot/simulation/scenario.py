@@ -10,12 +10,14 @@ from __future__ import annotations
 
 import importlib
 import inspect
+import re
 import tomllib
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, NoReturn
 
+from hashslot.node.text.encodings import explain_invisible_character, normalize_text
 from hashslot.simulation.cluster import DEFAULTS, SimulatedCluster
 from hashslot.simulation.compat import execute_user_file, with_old_names
 from hashslot.simulation.timeline import Timeline
@@ -219,11 +221,14 @@ def _load_toml_scenario(path: Path) -> Scenario:
     Raises: ScenarioError if the file is invalid.
     """
     try:
-        document = tomllib.loads(path.read_bytes().decode("utf-8-sig"))
+        text = normalize_text(path.read_bytes()).decode()
+        document = tomllib.loads(text)
     except UnicodeDecodeError:
         raise ScenarioError(f"Cannot read {path}: it is not UTF-8. Save it as UTF-8.") from None
     except tomllib.TOMLDecodeError as error:
-        raise ScenarioError(f"{path}: {error}") from None
+        line = re.search(r"at line (\d+)", str(error))
+        note = explain_invisible_character(text.split("\n")[int(line[1]) - 1]) if line else ""
+        raise ScenarioError(f"{path}: {error}{note}") from None
     defaults = dict(DEFAULTS)
     for key, value in document.items():
         name = resolve_name(key, [*DEFAULTS, *_TOP_LEVEL_KEYS], "key")

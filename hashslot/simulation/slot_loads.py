@@ -63,8 +63,12 @@ def read_slot_loads(path: Path) -> SlotLoads:
             for node, ranges in document["slots"].items()
         }
         costs = {name: [int(row.get(str(slot), 0)) for slot in range(SLOT_COUNT)] for name, row in document["costs"].items()}
-    except (ValueError, KeyError, TypeError, AttributeError):
-        raise ScenarioError(f"{path} has no slot statistics. Save those of a running cluster with save=FILE.") from None
+    except (ValueError, KeyError, TypeError, AttributeError, OverflowError) as error:
+        causes = {KeyError: f"{error} is missing", json.JSONDecodeError: str(error)}
+        cause = causes.get(type(error), "slots and costs must be whole numbers")
+        raise ScenarioError(
+            f"{path} has no slot statistics. Save those of a running cluster with save=FILE. ({cause})"
+        ) from None
     return SlotLoads(slots, costs)
 
 

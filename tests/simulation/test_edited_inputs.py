@@ -1,0 +1,37 @@
+"""The simulator's input files give the same result however an editor has saved them, or an error with the cause."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from hashslot.simulation.scenario import load_scenario
+from hashslot.simulation.slot_loads import read_slot_loads
+from hashslot.simulation.values import ScenarioError
+
+TOML = 'question = "Größe?"\nnodes = 9\n\n[[faults]]\nat = "2s"\nkill = "p1"\n'
+LOADS = '{"slots": {"a": [[0, 16383]]},\n"costs": {"cpu": {"5": 1200}}}\n'
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
+def test_files_load_in_every_encoding_and_line_ending(encoding: str, end: str, tmp_path: Path) -> None:
+    (tmp_path / "a.toml").write_bytes(TOML.replace("\n", end).encode(encoding))
+    scenario = load_scenario(str(tmp_path / "a.toml"))
+    assert (scenario.question, scenario.defaults["nodes"]) == ("Größe?", 9)
+    (tmp_path / "a.json").write_bytes(LOADS.replace("\n", end).encode(encoding))
+    assert read_slot_loads(tmp_path / "a.json").costs["cpu"][5] == 1200
+
+
+def test_no_break_space_in_a_scenario_is_named(tmp_path: Path) -> None:
+    (tmp_path / "a.toml").write_text(TOML.replace("nodes = ", "nodes =\xa0"), encoding="utf-8")
+    with pytest.raises(ScenarioError, match=r"line 2.*no-break space"):
+        load_scenario(str(tmp_path / "a.toml"))
+
+
+@pytest.mark.parametrize(("old", "new", "cause"), [("}}}", "}},}", "line 2"), ("costs", "x", "'costs' is missing")])
+def test_invalid_slot_statistics_are_rejected_with_the_cause(old: str, new: str, cause: str, tmp_path: Path) -> None:
+    (tmp_path / "a.json").write_text(LOADS.replace(old, new))
+    with pytest.raises(ScenarioError, match=cause):
+        read_slot_loads(tmp_path / "a.json")
