@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import gc
 import itertools
-import os
 import pickle
 import subprocess
 import sys
@@ -16,6 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 from queue import SimpleQueue
 from typing import Any
 
+from hashslot.node.runtime.cpu_affinity import count_usable_cpus
 from hashslot.node.runtime.subprocesses import build_hashslot_command
 from hashslot.simulation.scenario import Scenario, ScenarioRun, load_scenario
 from hashslot.simulation.values import ScenarioError
@@ -42,7 +42,7 @@ def run_sweep(
     names = list(choices)
     combinations = [dict(zip(names, values, strict=True)) for values in itertools.product(*choices.values())]
     planned = [(combination, seed) for combination in combinations for seed in seeds]
-    jobs = min(jobs or os.cpu_count() or 1, len(planned))
+    jobs = min(jobs or count_usable_cpus(), len(planned))
     results = list[ScenarioRun]()
     if on_progress is not None:
         on_progress(0, len(planned))
