@@ -20,11 +20,13 @@ from hashslot.cluster.settings import MachineSettings
 from hashslot.cluster.views import EndpointType, LinkView
 from hashslot.gossip.codec import decode, encode, frame_length
 from hashslot.gossip.fields import CodecError
+from hashslot.gossip.hostnames import list_hostnames_to_resolve
 from hashslot.gossip.messages import Message
 from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.engine.gate import LeaseGuard
 from hashslot.node.net.bus_protection import enforce_bus_protection
 from hashslot.node.net.clock import get_wall_clock_offset_ms, monotonic_ms
+from hashslot.node.net.hostname_resolver import HostnameResolver
 from hashslot.node.net.sockets import open_listeners
 from hashslot.node.net.transports import TransportFactory, get_bus_port, get_replication_port
 from hashslot.node.persistence.files import write_atomically
@@ -179,6 +181,7 @@ class ClusterBus:
         self._links: dict[int, _BusConnection] = {}
         self._connecting: dict[int, asyncio.Task[None]] = {}
         self._listeners: list[asyncio.Server] = []
+        self._resolver = HostnameResolver(self._loop, self._on_hostname_resolved)
         self._encoded: tuple[Message, bytes] | None = None
         self._unsynced_ms: int | None = None
         """Since when nodes.conf has had changes that are not fsynced."""
@@ -222,6 +225,7 @@ class ClusterBus:
 
     def close(self) -> None:
         """Close all links and listeners."""
+        self._resolver.close()
         for listener in self._listeners:
             listener.close()
         for task in self._connecting.values():
@@ -258,6 +262,12 @@ class ClusterBus:
                     self._cluster.links_limit_exceeded += 1
                     link.abort()
         self.step(events.Tick())
+        if self._node.config.cluster_dynamic_addresses and self._resolver.is_idle:
+            self._resolver.start_round(list_hostnames_to_resolve(self._cluster.gossip, monotonic_ms()))
+
+    def _on_hostname_resolved(self, hostname: str, ips: list[str]) -> None:
+        """Pass the addresses `ips` of an unreachable member's `hostname` to the state machine."""
+        self._run_machine(lambda now_ms: self._cluster.on_hostname_resolved(hostname, ips, now_ms))
 
     def _report_replication_state(self) -> None:
         """Give the state machine the replication offset, the loading state and the state of the link to the primary."""

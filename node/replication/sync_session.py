@@ -54,6 +54,8 @@ class HandshakeInfo(Struct, frozen=True):
     """Send `PSYNC ... FAILOVER`, which promotes the other side, until now a replica of this node."""
     relaxed: bool = False
     """Accept a payload with an RDB version newer than the known ones (`rdb-version-check`)."""
+    primary_id: str = ""
+    """If set, PSYNC is sent only to the cluster node with this ID. Another shard's primary may have taken its address."""
 
 
 class SendToPrimary(Struct, frozen=True):
@@ -241,20 +243,29 @@ class SyncSession:
         requests.append([b"REPLCONF", *(arg for capability in capabilities for arg in (b"capa", capability))])
         requests.append([b"REPLCONF", b"version", info.version.encode()])
         self._awaited_replies += ["REPLCONF"] * (len(requests) - len(self._awaited_replies))
+        if info.primary_id:
+            requests.append([b"CLUSTER", b"MYID"])
+            self._awaited_replies.append("MYID")
         self.step = SyncStep.REPLCONF
         events.append(SendToPrimary(b"".join(map(resp.encode_request, requests))))
 
     def _on_setup_reply(self, text: str, events: list[SyncEvent]) -> None:
-        """Handle the primary's reply `text` to AUTH or REPLCONF. After the last one, add the PSYNC request to `events`.
+        """Handle the primary's reply `text` to AUTH, REPLCONF or CLUSTER MYID. After the last one, add PSYNC to `events`.
 
-        An authentication error adds `SyncFailed` instead. Other REPLCONF errors are ignored, as in Redis.
+        An authentication error or an unexpected node ID adds `SyncFailed` instead. Other REPLCONF errors are ignored, as in
+        Redis.
         """
+        if self._awaited_replies[0] == "MYID" and text.startswith("$"):
+            return  # The ID is on the next line.
         awaited = self._awaited_replies.pop(0)
         if awaited == "AUTH" and text.startswith("-"):
             self._fail(f"Unable to AUTH to MASTER: {text}", events)
             return
         if text.startswith("-NOAUTH"):
             self._fail(f"the primary requires a password (masterauth): {text}", events)
+            return
+        if awaited == "MYID" and text != self._info.primary_id:
+            self._fail(f"expected the primary {self._info.primary_id} here, but CLUSTER MYID returned: {text}", events)
             return
         if not self._awaited_replies:
             self.step = SyncStep.PSYNC

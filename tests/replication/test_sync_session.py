@@ -167,3 +167,21 @@ def test_overlong_line_fails_the_session() -> None:
 
 def test_continue_without_a_replid_is_accepted() -> None:
     assert session_awaiting_psync_reply(ID, 5).feed(b"+CONTINUE\r\n") == [sync_session.PartialResync("")]
+
+
+@pytest.mark.parametrize(
+    ("reply", "is_primary"),
+    [
+        (b"$40\r\n%b\r\n" % ID.encode(), True),
+        (b"$40\r\n%b\r\n" % OTHER_ID.encode(), False),
+        (b"-ERR This instance has cluster support disabled\r\n", False),
+    ],
+)
+def test_psync_is_sent_only_to_the_expected_cluster_node(reply: bytes, is_primary: bool) -> None:
+    session = SyncSession(HandshakeInfo(port=7001, primary_id=ID))
+    events = session.feed(b"+PONG\r\n")
+    for byte in b"+OK\r\n" * 3 + reply:
+        events += session.feed(bytes([byte]))
+    _, (setup, *sent), _, names = summary(events)
+    assert setup.endswith(resp.encode_request([b"CLUSTER", b"MYID"]))
+    assert (sent, names) == (([resp.encode_request([b"PSYNC", b"?", b"-1"])], []) if is_primary else ([], ["SyncFailed"]))
