@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from bisect import bisect
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import replace
 from random import Random
 from typing import Any
 
@@ -19,7 +20,14 @@ from hashslot.simulation.compat import with_old_names
 from hashslot.simulation.hosts import SimulatedHost
 from hashslot.simulation.network import NetworkFaults, SimClock, SimNetwork, random_below
 from hashslot.simulation.timeline import TimelineRecorder
-from hashslot.simulation.values import ScenarioError, parse_duration_ms, parse_value, resolve_name, split_values
+from hashslot.simulation.values import (
+    ScenarioError,
+    parse_duration_ms,
+    parse_exact_duration_ms,
+    parse_value,
+    resolve_name,
+    split_values,
+)
 from hashslot.simulation.world import World
 
 UNTIL_SERVED_TIMEOUTS = 20
@@ -54,6 +62,7 @@ class SimulatedCluster(World):
     fault with `lasts` is undone after that duration.
 
     Durations are milliseconds or strings with a unit, such as "2s", and are rounded to whole milliseconds.
+    `latency` and `disk` are rounded at random each time they apply, so that their mean is exact.
 
     Args:
         seed: The same seed gives the same run.
@@ -109,7 +118,7 @@ class SimulatedCluster(World):
         for name, (value, maximum) in limits.items():
             if not 0 <= value <= maximum:
                 raise ScenarioError(f"{name}={value} is out of range. Set {name} from 0 to {maximum}.")
-        self.disk_ms = parse_duration_ms(disk, "disk time")
+        self.disk_ms = parse_exact_duration_ms(disk, "disk time")
         self.primary_count = max(1, nodes // (replicas + 1))
         self._first_slots = [round(index * SLOT_COUNT / self.primary_count) for index in range(self.primary_count)]
         """The first slot of each shard in the initial layout."""
@@ -124,7 +133,7 @@ class SimulatedCluster(World):
         self.run_until(self.has_converged, 20 * self.timeout_ms + 60_000, "cluster convergence")
         self.run(max(1000, self.timeout_ms))
         self._started_ms = self.now_ms
-        self.recorder: TimelineRecorder | None = TimelineRecorder(self) if tells else None
+        self.recorder: TimelineRecorder | None = TimelineRecorder(self, writes) if tells else None
         self._client_random = Random(f"{seed} clients")
         self._wait_replicas = wait
         self._writes_per_second = writes * self.primary_count
@@ -260,11 +269,11 @@ class SimulatedCluster(World):
 
         TCP retransmits them after a delay. The loss ends after the duration `lasts`, or at `heal`.
         """
-        faults = NetworkFaults(loss=_parse_loss_rate(share), delay_ms=self._baseline_faults.delay_ms)
+        faults = replace(self._baseline_faults, loss=_parse_loss_rate(share))
         self.set_network_faults(faults)
         self._record_event("", f"packet loss is {faults.loss:.1%}")
         if lasts is not None:
-            self.clock.call_later(parse_duration_ms(lasts), lambda: self.set_network_faults(self._baseline_faults))
+            self.clock.call_later(parse_duration_ms(lasts), lambda: self.lose(self._baseline_faults.loss))
 
     def failover(self, who: str) -> None:
         """Run CLUSTER FAILOVER on the replica `who`, which then replaces its primary without losing writes.
@@ -360,16 +369,18 @@ class SimulatedCluster(World):
         if not kept:
             self.unknown += 1
         elif self._wait_replicas:
-            host.wait_for_replicas(self._wait_replicas, lambda: self._acknowledge(value))
+            host.wait_for_replicas(self._wait_replicas, lambda: self._acknowledge(host, value))
         else:
-            self._acknowledge(value)
+            self._acknowledge(host, value)
 
-    def _acknowledge(self, value: int) -> None:
-        """Record the client write identified by `value` as acknowledged, and update its shard's longest write outage."""
+    def _acknowledge(self, host: SimulatedHost, value: int) -> None:
+        """Record that `host` has acknowledged the client write `value`, and update its shard's longest write outage."""
         shard = self._find_shard(value)
         self._longest_gap_ms[shard] = self.longest_outage_ms(shard)
         self._last_ack_ms[shard] = self.now_ms
         self.acknowledged.append(value)
+        if self.recorder is not None:
+            self.recorder.record_acknowledgement(host, value)
 
     def _find_shard(self, value: int) -> int:
         """Return the index of the shard that a simulated write belongs to in the initial slot layout.
@@ -383,7 +394,11 @@ class SimulatedCluster(World):
         return max(self._longest_gap_ms[shard], self.now_ms - self._last_ack_ms[shard])
 
     def count_lost_writes(self) -> int:
-        """Return the number of acknowledged writes that are missing on their shard's current primary.
+        """Return the number of acknowledged writes that are missing on their shard's current primary."""
+        return len(self.find_lost_writes())
+
+    def find_lost_writes(self) -> list[int]:
+        """Return the acknowledged writes that are missing on their shard's current primary.
 
         If several running primaries claim a shard, the one with the highest config epoch counts.
         """
@@ -397,7 +412,7 @@ class SimulatedCluster(World):
                         owners[shard] = host
         stored = {shard: set(host.writes) for shard, host in owners.items()}
         empty = set[int]()
-        return sum(value not in stored.get(self._find_shard(value), empty) for value in self.acknowledged)
+        return [value for value in self.acknowledged if value not in stored.get(self._find_shard(value), empty)]
 
     def figures(self) -> dict[str, float]:
         """Return the run's metrics by name, or an empty dict if clients do not write (`writes=0`).
@@ -429,8 +444,10 @@ def _parse_loss_rate(given: Any) -> float:
 
 def _build_network_faults(latency: Any, loss: Any) -> NetworkFaults:
     """Return the simulated network's delay range and loss rate for a mean one-way `latency` and a packet `loss` rate."""
-    mean_ms = parse_duration_ms(latency, "latency")
-    return NetworkFaults(loss=_parse_loss_rate(loss), delay_ms=(mean_ms // 2, mean_ms + (mean_ms + 1) // 2))
+    mean_ms = parse_exact_duration_ms(latency, "latency")
+    whole_ms = int(mean_ms)
+    delay_ms = whole_ms // 2, whole_ms + (whole_ms + 1) // 2
+    return NetworkFaults(loss=_parse_loss_rate(loss), delay_ms=delay_ms, delay_fraction_ms=mean_ms - whole_ms)
 
 
 def _start_if_down(host: SimulatedHost) -> None:

@@ -13,7 +13,7 @@ from hashslot.cluster.saved_state import SavedState
 from hashslot.cluster.settings import MachineSettings
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.simulation.compat import with_old_names
-from hashslot.simulation.network import ConnectionEnd, SimConnection
+from hashslot.simulation.network import ConnectionEnd, SimConnection, round_randomly
 from hashslot.simulation.serving import ServingNode
 
 if TYPE_CHECKING:
@@ -166,7 +166,8 @@ class SimulatedHost(ServingNode):
         """
         super()._persist(lasting)
         if self.world.disk_ms and lasting:
-            self._busy_until_ms = max(self._busy_until_ms, self.world.now_ms) + self.world.disk_ms
+            disk_ms = round_randomly(self.world.random, self.world.disk_ms)
+            self._busy_until_ms = max(self._busy_until_ms, self.world.now_ms) + disk_ms
             self.world.network.busy_until_ms[self.name] = self._busy_until_ms
 
     def kill(self) -> None:

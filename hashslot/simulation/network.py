@@ -29,6 +29,8 @@ class NetworkFaults:
     duplication: float = 0.0
     reorder: float = 0.0
     delay_ms: tuple[int, int] = (0, 3)
+    delay_fraction_ms: float = 0.0
+    """A further mean delay below 1 ms."""
 
 
 def random_below(random: Random, count: int) -> int:
@@ -38,6 +40,12 @@ def random_below(random: Random, count: int) -> int:
     while drawn >= count:
         drawn = random.getrandbits(bits)
     return drawn
+
+
+def round_randomly(random: Random, duration_ms: float) -> int:
+    """Round `duration_ms` to the clock's whole milliseconds, up or down at random so that the mean is exact."""
+    whole = int(duration_ms)
+    return whole + 1 if duration_ms > whole and random.random() < duration_ms - whole else whole
 
 
 class SimClock:
@@ -158,7 +166,9 @@ class SimNetwork:
     def draw_delay_ms(self) -> int:
         """Return a random delay for the next message."""
         min_ms, max_ms = self.faults.delay_ms
-        return min_ms + random_below(self.random, max_ms + 1 - min_ms)
+        delay_ms = min_ms + random_below(self.random, max_ms + 1 - min_ms)
+        fraction_ms = self.faults.delay_fraction_ms
+        return delay_ms + round_randomly(self.random, fraction_ms) if fraction_ms else delay_ms
 
     def draw_retransmit_delay_ms(self, timeout_ms: int) -> int:
         """Return a random extra delay for a message that TCP has to retransmit, drawn from the simulated loss rate.
