@@ -146,7 +146,8 @@ class ReplicaSide:
     def _build_handshake_info(self) -> HandshakeInfo:
         """Return what this node announces in the handshake, including the position that PSYNC asks for."""
         config = self._node.config
-        replication = self._replication
+        replication, cluster = self._replication, self._node.cluster
+        primary = cluster.myself.primary if cluster is not None and config.cluster_dynamic_addresses else None
         return HandshakeInfo(
             port=config.replica_announce_port or (config.tls_replication and config.tls_port) or config.port,
             ip=config.replica_announce_ip,
@@ -157,6 +158,7 @@ class ReplicaSide:
             offset=replication.offset + 1 if self._has_history else -1,
             failover=replication.failover.in_progress,
             relaxed=config.rdb_version_check == "relaxed",
+            primary_id="" if primary is None else primary.id,
         )
 
     def on_data(self, data: bytes) -> bool:
