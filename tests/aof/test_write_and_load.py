@@ -248,6 +248,15 @@ def test_rewrite_keeps_the_nacked_entries_and_producers_of_a_stream(tmp_path: Pa
     assert restarted.run("XACK", "x", "g", first) == 1
 
 
+@pytest.mark.parametrize("claim", ["XCLAIM x g bob 0 1-1", "XAUTOCLAIM x g bob 0 0"])
+def test_nacked_entry_that_a_claim_has_dropped_stays_dropped(claim: str, tmp_path: Path) -> None:
+    server = start(tmp_path)
+    lines = "XADD x 1-1 f v|XGROUP CREATE x g 0|XREADGROUP GROUP g ann STREAMS x >|XNACK x g FAIL IDS 1 1-1|XDEL x 1-1"
+    for line in (*lines.split("|"), claim):
+        server.run(*line.split())
+    assert start(tmp_path).run("XPENDING", "x", "g")[0] == server.run("XPENDING", "x", "g")[0] == 0
+
+
 def test_trailing_zeros_after_a_power_loss_are_ignored(tmp_path: Path) -> None:
     server = start(tmp_path)
     server.run("SET", "k", "v")

@@ -52,12 +52,17 @@ def _release_deleted_entry(
     """Drop `entry_id`, which no longer exists in the stream, from the group's pending entries list.
 
     Return whether it was pending. The removal is propagated as an XCLAIM, using `key_and_group` (the key and the
-    group's name) and `id_text` (the formatted ID).
+    group's name) and `id_text` (the formatted ID). For an entry without a consumer that XCLAIM would stand for XNACK, so
+    XACK and the group's position are propagated instead.
     """
     delivery = consumer_group.pending.find(entry_id)
     if delivery is None:
         return False
-    propagate_delivery(ctx, key_and_group, consumer_group, id_text, delivery)
+    if delivery.consumer_name:
+        propagate_delivery(ctx, key_and_group, consumer_group, id_text, delivery)
+    else:
+        ctx.propagate(b"XACK", *key_and_group, id_text)
+        propagate_group_position(ctx, key_and_group, consumer_group)
     consumer_group.remove_pending(entry_id)
     ctx.dirty += 1
     return True

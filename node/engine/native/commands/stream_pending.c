@@ -166,6 +166,7 @@ static enum ClaimResult claim_entry(Call *call, Claim *claim, StreamId id, const
     if (!e && !claim->force) return CLAIM_HANDLED;
     if (!stream_find(&claim->stream, id, &cursor)) {
         if (!e) return CLAIM_HANDLED;
+        if (!delivery.consumer.size) return CLAIM_FAILED; /* Python propagates the removal of a NACKed entry */
         call->changes++;
         int ok = !propagate_delivery(call, &claim->group, id, id_text, delivery) && stage_acknowledgement(&claim->group, e);
         return ok ? CLAIM_FOUND_DELETED : CLAIM_FAILED;
