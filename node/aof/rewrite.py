@@ -37,7 +37,8 @@ _SLICES_PER_WRITE = 32
 def create_base_snapshot(node: Node) -> IncrementalSnapshot:
     """Return a new incremental snapshot of the data of `node`, which produces the RDB contents of an AOF base file.
 
-    It uses an RDB version that Redis 7.0 can read, unless hash fields have expiry times.
+    It uses an RDB version that Redis 7.0 can read, unless hash fields have expiry times. A stream that uses XNACK or
+    IDMP has a newer type all the same, because the older one would lose that state.
     """
     aux = build_aux_fields(node.replication.server_version, node.now_ms // 1000, node.memory.used, True)
     return create_file_snapshot(node, aux, RDB_VERSION_OLDEST_WRITTEN)

@@ -260,7 +260,7 @@ SUPPORTED = {
         "This node's certificate, followed by any intermediate certificates. Setting the same path again reloads the file."
     ),
     "tls-ciphers": "Ciphers for TLS 1.2 and earlier, in OpenSSL's syntax. Empty: OpenSSL's default.",
-    "tls-ciphersuites": "Cipher suites for TLS 1.3. Requires Python 3.15 or later. Empty: OpenSSL's default.",
+    "tls-ciphersuites": "Cipher suites for TLS 1.3, separated by colons. Empty: OpenSSL's default.",
     "tls-client-cert-file": "Certificate for outgoing connections to other nodes, if it differs from `tls-cert-file`.",
     "tls-client-key-file": "Private key of `tls-client-cert-file`.",
     "tls-client-key-file-pass": "Passphrase of `tls-client-key-file`, if it is encrypted.",
