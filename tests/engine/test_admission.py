@@ -76,12 +76,6 @@ def test_read_only_script_cannot_call_a_command_that_may_be_replicated(scene, ca
         assert scene.client.execute([*request, "0"]).startswith(b"-ERR Write commands are not allowed from read-only")
 
 
-@pytest.mark.parametrize("count", [7995, 7996, 7997])
-def test_script_passes_as_many_arguments_as_lua_can_unpack(scene, count):
-    script = f"local t = {{}} for i = 1, {count} do t[i] = i end return redis.call('rpush', KEYS[1], unpack(t))"
-    assert scene.client.execute(["EVAL", script, "1", "l"]) == b":%d\r\n" % count
-
-
 def test_debug_switch_lets_scripts_call_noscript_commands_that_change_nothing(make_scene):
     scene = make_scene(settings={"enable-debug-command": "yes"})
 

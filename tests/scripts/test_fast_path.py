@@ -60,6 +60,13 @@ def test_every_form_runs_without_python(served):
     assert not run.called and not enter.called
 
 
+def test_numbers_as_arguments_stay_on_the_fast_path(served):
+    calls = "redis.call('incrby', 'n', 1) redis.call('expire', 'n', 60) redis.call('sadd', 's', 1.5) redis.call('time')"
+    with patch.object(ScriptRunner, "run") as run, patch.object(ScriptRunner, "enter_from_native") as enter:
+        assert served.client.execute(["EVAL", calls, "0"], "SMEMBERS s") == b"$-1\r\n*1\r\n$3\r\n1.5\r\n"
+    assert not run.called and not enter.called
+
+
 def test_new_script_is_compiled_and_then_runs_natively(served):
     with patch.object(ScriptRunner, "run") as run:
         assert served.client.execute(["EVAL", LOOP, "1", "h"]) == b":45\r\n"

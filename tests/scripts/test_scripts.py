@@ -9,6 +9,7 @@ from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.scripts.script_cache import EVICTABLE_MAX
 from tests.commands.harness import Harness, RecordingObserver
 from tests.oracle.oracle import PropagationRecorder
+from tests.scripts.libraries import start_lua
 
 
 @pytest.fixture
@@ -117,6 +118,12 @@ def test_many_arguments(redis: Harness) -> None:
     assert redis.run("EVAL", "return ARGV[#ARGV] .. #ARGV", 0, *many[:500]) == b"a499500"
     assert len(redis.run("EVAL", "redis.call('rpush', KEYS[1], unpack(ARGV)) return redis.call('lrange', KEYS[1], 0, -1)", 1,
                          "l", *many[:5000])) > 20_000  # fmt: skip
+
+
+@pytest.mark.parametrize("count", range(7995, 8000))
+def test_call_takes_as_many_arguments_as_lua_can_unpack(libraries: str, count: int) -> None:
+    redis = start_lua(Harness(), libraries)
+    assert redis.run("EVAL", "return redis.call('rpush', KEYS[1], unpack(ARGV))", 1, "l", *range(count)) == count
 
 
 def test_replica_runs_only_scripts_that_read(redis: Harness) -> None:
