@@ -452,8 +452,12 @@ class Executor:
     def _route_transaction(self, client: Client, queued: Sequence[tuple[Command, Args]], slow_path_flags: int) -> None:
         """Check that all keys of the `queued` MULTI commands are in one slot, and that this node may serve that slot.
 
+        A transaction from the primary or the AOF always passes: it may hold the writes of a script to several slots.
+
         Raises: CommandError (CROSSSLOT, MOVED, ASK, TRYAGAIN or CLUSTERDOWN) otherwise.
         """
+        if client.is_primary:
+            return
         keyed = [(command, args, command.get_keys(args)) for command, args in queued if command.key_index]
         keys = [key for _, _, command_keys in keyed for key in command_keys]
         if not keys:
@@ -462,7 +466,7 @@ class Executor:
         if any(key_slot(key) != slot for key in keys):
             self._raise_if_unassigned(slot)
             raise CommandError(errors.CROSS_SLOT)
-        if not self._served[slot] and not client.is_primary:
+        if not self._served[slot]:
             node = self._node
             writes = any(get_request_flags(node, client, command, args) & Flag.WRITE for command, args in queued)
             check_routing(node, client, keyed[0][0], keys, slot, writes=writes, asking=bool(slow_path_flags & _ASKING))
