@@ -308,8 +308,10 @@ class Executor:
                     self.bind_context(client, command, args, slow_path_flags)
                     if client.slow_path_flags & _RESTRICTED and (error := node.users.recheck_queued(client, command, args)):
                         replies.append(error)
-                    else:
-                        replies.append(self._call_returning_error(client, command, args, slow_path_flags))
+                        continue
+                    if slow_path_flags & _RECORDING_ACCESS and command.key_index:
+                        node.key_access.record_access(client, command, args)
+                    replies.append(self._call_returning_error(client, command, args, slow_path_flags))
         finally:
             context.may_block = True
         if slow_path_flags & _MEASURED and any(command.key_index for command, _ in queued):
@@ -550,8 +552,8 @@ class Executor:
             raise Postponed(args)
         if slow_path_flags & _FAULT_INJECTION:
             node.fault_injection.inject_fault(client, command, args)
-        if slow_path_flags & _RECORDING_ACCESS and command.key_index:
-            node.key_access.record_access(client, command, args)
+        if slow_path_flags & (_RECORDING_ACCESS | _QUEUEING) == _RECORDING_ACCESS and command.key_index:
+            node.key_access.record_access(client, command, args)  # A queued command counts when EXEC runs it.
 
     def _redirect_early(self, client: Client, command: Command, args: Args, slow_path_flags: int) -> None:
         """Route a request that cannot run now, because its client can act on a redirect at once.
