@@ -1,6 +1,16 @@
-"""Cython declarations for net/system.h."""
+"""Cython declarations for net/system.h and net/borrowed_values.h."""
 
 from libc.stdint cimport int64_t, uint32_t
+
+from c_engine cimport Buffer
+
+cdef extern from "net/borrowed_values.h":
+    ctypedef struct BorrowedValues:
+        Buffer *out
+        int count
+    BorrowedValues borrowed
+    void copy_borrowed_values()
+    ssize_t send_with_borrowed_values(int fd, size_t start)
 
 cdef extern from "net/system.h" nogil:
     ctypedef union epoll_data_t:

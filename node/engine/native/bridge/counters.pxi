@@ -13,6 +13,7 @@ cdef class NativeCounters:
     """The counts since the last flush. `pending` is indexed like the attributes of STATS in bridge/counters.h."""
 
     cdef object node, stats
+    cdef object on_change  # called once, when the next change of the data is flushed; may be None
     cdef int64_t[16] pending
     cdef int64_t start_ns
     cdef uint64_t start_ticks
@@ -57,6 +58,9 @@ cdef class NativeCounters:
         if engine.changes:
             self.node.dirty += engine.changes
             engine.changes = 0
+            if self.on_change is not None:
+                on_change, self.on_change = self.on_change, None
+                on_change()
         return 0
 
     cdef int flush_command(self, Engine *engine, Command *command) except -1:

@@ -5,6 +5,7 @@
  * A handler that writes one key replies first and modifies the key last, because that may overwrite it in place. */
 #include "commands/string_value.h"
 #include "algorithms/long_double.h"
+#include "net/borrowed_values.h"
 
 /* Reading --------------------------------------------------------------------------------------------------------------- */
 
@@ -14,7 +15,9 @@ static int get_command(Call *call, Request *r) {
     uint64_t *bucket;
     Slice text;
     if (!find_for_read(call, r, &bucket)) return DECLINED;
-    return bucket ? get_string(bucket_entry(*bucket), digits, &text) && reply_slice(call, &text) : reply_nil(call);
+    if (!bucket) return reply_nil(call);
+    if (!get_string(bucket_entry(*bucket), digits, &text)) return DECLINED;
+    return text.size < BORROWED_BYTES_MIN ? reply_slice(call, &text) : reply_borrowed(call, r, &text);
 }
 
 /* Fast path for STRLEN. */

@@ -1,6 +1,7 @@
 /* Executing requests, and the commands of scripts. net/execute.h and net/dispatch.h document the public functions. */
 #include "bridge/pyvalue.h"
 #include "commands/reply_bound.h"
+#include "net/borrowed_values.h"
 #include "net/dispatch.h"
 #include "net/execute.h"
 #include "store/heap.h"
@@ -191,6 +192,7 @@ static int execute_timing_group(Engine *engine, int from, const char *chunk, uin
 /* Execute or queue the request at index `from`, perhaps with some that follow. Return the index of the next request. */
 static inline int execute_step(Engine *engine, int from, const char *chunk, uint64_t *start_ticks) {
     const Request *r = &engine->batch.requests[from];
+    if (borrowed.count && r->command != borrowed.command) fill_gaps(0);
     if (engine->is_queueing && !(r->command->traits & ENDS_TRANSACTION)) {
         int may_queue = can_queue(engine, r) && (!(r->command->flags & CMD_WRITE) || make_room_for_write(engine));
         return from + (may_queue && engine->hooks.queue_request(engine, r));

@@ -54,6 +54,7 @@ cdef class ReplySender:
         """Group `links` by the offset that their output reveals, and let the queue decide on each group."""
         cdef NativeTransport link
         cdef list revealing = [], others = []
+        copy_borrowed_values()
         guard, offset = self.service.guard, self.replication.offset
         cdef bint is_synchronous = self.queue.is_synchronous
         cdef bint disk_is_behind = self.service.feed.propagates and self.tracker.is_limited_by(self.disk_policy, offset)

@@ -123,6 +123,10 @@ cdef class NativeService:
         # The requests that follow in this iteration must see the new time too.
         self.now = self.engine.call.now_ms = frozen_ms or clock_ns(CLOCK_REALTIME) // 1000000 + offset_ms
 
+    def call_after_next_write(self, callback):
+        """Call `callback` once, after the next native change of the data. It must not use the node."""
+        self.counters.on_change = callback
+
     cdef int begin_iteration(self, int clients) except -1:
         """Prepare to serve `clients` ready clients: set their time slice and refresh the time and the node's state."""
         cdef int64_t now_ms = self.fixed_time_ms or clock_ns(CLOCK_REALTIME) // 1000000 + self.time_offset_ms
@@ -213,6 +217,7 @@ cdef class NativeService:
 
     cdef int flush_to_python(self, bint with_counters=True) except -1:
         """Pass the pending writes, counters and invalidations to Python. Call this before Python code runs."""
+        copy_borrowed_values()
         self.feed.flush_to_python(self.engine)
         if self.engine.tracking.changed.size:
             self.flush_invalidations()

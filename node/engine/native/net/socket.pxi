@@ -70,7 +70,10 @@ cdef class SocketTransport(NativeTransport):
             return 0
         if self.out.size == self.sent:
             return self.update_epoll()
-        size = send(self.fd, self.out.data + self.sent, self.out.size - self.sent, MSG_NOSIGNAL)
+        if borrowed.count and borrowed.out == &self.out:
+            size = send_with_borrowed_values(self.fd, self.sent)
+        else:
+            size = send(self.fd, self.out.data + self.sent, self.out.size - self.sent, MSG_NOSIGNAL)
         if size < 0:
             if errno != EAGAIN and errno != EINTR:
                 return self.disconnect(OSError(errno, "send"))
@@ -111,9 +114,23 @@ cdef class SocketTransport(NativeTransport):
             return self.on_empty_read(size, error)
         self.count_read(size)
         if self.reading:
-            return self.serve(data, size)
+            return self.serve_borrowing(data, size)
         if buffer_append(&self.input, data, size):
             raise MemoryError
+        return 0
+
+    cdef int serve_borrowing(self, const char *data, size_t size) except -1:
+        """Like `serve`, but send large values at once and without copying them, if no reply has to wait."""
+        cdef NativeService service = self.service
+        borrowed.out = &self.out
+        try:
+            self.serve(data, size)
+            if borrowed.count and not service.engine.stream.size and service.feed.is_flushed() and service.can_defer_flush():
+                service.sender.send_or_hold(service.take_pending_links())
+                service.new_output_bytes = 0
+        finally:
+            copy_borrowed_values()
+            borrowed.out = NULL
         return 0
 
     cdef int count_read(self, ssize_t size) except -1:
@@ -143,7 +160,7 @@ cdef class SocketTransport(NativeTransport):
         size = recv(self.fd, to, capacity, 0)
         if size > 0:
             self.count_read(size)
-            return self.serve_buffered(size) if self.input.size else self.serve(to, size)
+            return self.serve_buffered(size) if self.input.size else self.serve_borrowing(to, size)
         return self.on_empty_read(size, errno)
 
     cdef int receive_after_partial_request(self) except -1:
