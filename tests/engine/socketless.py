@@ -36,13 +36,18 @@ def two_node_cluster() -> ClusterMachine:
 
 
 class SocketlessServer(NodeServer):
-    """A node server without sockets or a cluster bus."""
+    """A node server without sockets or a cluster bus. Without a `config`, it has the defaults and no save points."""
 
     def __init__(
-        self, cluster: ClusterMachine | None, time_slice_factor: int, fake_loop: FakeClockLoop | None = None
+        self,
+        cluster: ClusterMachine | None,
+        time_slice_factor: int,
+        fake_loop: FakeClockLoop | None = None,
+        config: Config | None = None,
     ) -> None:
-        config = Config()
-        config.load("save", [""])
+        if config is None:
+            config = Config()
+            config.load("save", [""])
         config.load("cluster-enabled", ["no" if cluster is None else "yes"])
         self.fake_loop = fake_loop or FakeClockLoop()
         super().__init__(config, cast(asyncio.AbstractEventLoop, self.fake_loop), Random(1), cluster=cluster)
