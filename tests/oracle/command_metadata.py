@@ -9,8 +9,8 @@ from __future__ import annotations
 import re
 from typing import Any
 
-from hashslot.node.commands.server.introspection import compute_legacy_key_range
-from hashslot.node.engine.registry import Command, Flag, KeySpec
+from hashslot.node.commands.server.introspection import compute_legacy_key_range, list_flag_names
+from hashslot.node.engine.registry import Command, KeySpec
 from tests.commands.harness import Harness
 from tests.oracle.replies import RawConnection, ReplyTree, parse_single_reply
 
@@ -70,7 +70,7 @@ def get_declared_metadata(command: Command) -> dict[str, Any]:
     """Return our metadata for `command`, in the format of `fetch_metadata`."""
     return {
         "arity": command.arity,
-        "flags": sorted(str(flag.name).lower() for flag in Flag if flag and command.flags & flag),
+        "flags": sorted(list_flag_names(command)),
         "range": compute_legacy_key_range(command),
         "categories": sorted(command.get_categories()),
         "tips": list(command.hints),
