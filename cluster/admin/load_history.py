@@ -28,10 +28,26 @@ MIN_RATE = 20.0
 """Below this many requests, or microseconds of CPU time, per second, a cluster counts as idle."""
 _SMALL_SLOT = 0.01
 """A slot is small if it has less than this part of a node's mean load."""
+_SPIKE_ALLOWANCE = 0.03
 _MEDIAN_STEP = 0.954
 """The median distance between two draws from a normal distribution, in standard deviations."""
 _MIN_RELIABILITY = 0.2
 """If noise explains all but this part of the variance among small slots, they count as equal."""
+
+
+def cap_spikes(costs: Sequence[float], previous: Sequence[float], node_count: int) -> list[float]:
+    """Return `costs` with each slot limited to twice its `previous` cost, plus a small part of a node's load.
+
+    Servers measure a command's CPU time with the wall clock, so one preemption can outweigh all other work in a sample.
+    A real increase passes one sample later.
+    """
+    capped = list(costs)
+    for _ in range(3):  # The allowance depends on the total, which is inflated until the spikes are capped.
+        allowance = _SPIKE_ALLOWANCE * sum(capped) / node_count
+        capped = [
+            cost if cost <= allowance else min(cost, 2 * old + allowance) for cost, old in zip(capped, previous, strict=True)
+        ]
+    return capped
 
 
 class LoadHistory:

@@ -5,6 +5,7 @@ Expensive imports are inside the commands, because `hashslot --help` imports thi
 
 from __future__ import annotations
 
+import math
 import sys
 from typing import TYPE_CHECKING, Any
 
@@ -318,7 +319,7 @@ def rebalance(
     from hashslot.cluster.admin.observed import ObservedCluster
 
     named_weights = parse_weights(weights)
-    _check_load_options(by, more_options)
+    _check_load_options(by, {"threshold": threshold, **more_options})
     if by != "slots":
         _rebalance_by_load(connect_options, entry, by, named_weights, use_empty, threshold=threshold, **more_options)
         return
@@ -334,10 +335,13 @@ def rebalance(
 
 
 def _check_load_options(by: str, options: dict[str, Any]) -> None:
-    """Check that each of the `rebalance` command's `options` has an effect.
+    """Check that each of the `rebalance` command's `options` is valid and has an effect.
 
     Raises: click.UsageError otherwise.
     """
+    for name, option in {"threshold": "--threshold", "sample_s": "--sample", **_WATCH_ONLY_OPTIONS}.items():
+        if math.isnan(options[name] or 0):
+            raise click.UsageError(f"{option} must be a number")
     if options["watch"] and by == "slots":
         raise click.UsageError("--watch needs --by cpu, requests, memory or keys")
     if options["sample_s"] is not None and (options["watch"] or by not in ("cpu", "requests")):

@@ -20,6 +20,7 @@ from msgspec import Struct
 
 from hashslot.admin.connection import AdminError, CommandArg, ErrorReply
 from hashslot.admin.remote_cluster import RemoteCluster, parse_info_fields, reply_to_text
+from hashslot.cluster.admin.load_history import cap_spikes
 from hashslot.cluster.admin.moves import SlotsByNode
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import SLOT_COUNT
@@ -120,6 +121,7 @@ class LoadSampler:
         self._cluster = cluster
         self._by = by
         self._previous: _Reading | None = None
+        self._previous_rates: list[float] | None = None
         self._has_keys: dict[str, bool] = {}
         """Whether each command takes keys, by its name in INFO commandstats."""
 
@@ -144,23 +146,29 @@ class LoadSampler:
         counter = RATE_COUNTERS[self._by]
         for node, metrics in by_node.items():
             if counter not in metrics:
-                raise AdminError(self._explain_missing_metric(node, has_command=bool(metrics)))
+                raise AdminError(self._explain_missing_metric(node, metrics))
         requests = {node: self._count_requests(node) for node in by_node} if self._by == "requests" else {}
         previous = self._previous
         self._previous = _Reading(time.monotonic(), cluster.observed.slots, _sum_metric(by_node, counter), requests)
-        return None if previous is None else _compute_rates(previous, self._previous)
+        rates = None if previous is None else _compute_rates(previous, self._previous)
+        if rates is None or self._by != "cpu":
+            return rates
+        earlier, self._previous_rates = self._previous_rates, rates
+        return rates if earlier is None else cap_spikes(rates, earlier, len(by_node))
 
-    def _explain_missing_metric(self, node: NodeId, has_command: bool) -> str:
-        """Return the error message for a `node` that does not report the chosen metric."""
+    def _explain_missing_metric(self, node: NodeId, metrics: SlotMetrics) -> str:
+        """Return the error message for a `node` whose `metrics` lack the chosen one."""
         member = self._cluster.observed.members[node]
-        if not has_command:
+        if not metrics:
             return (
                 f"{member.name} ({member.server}) has no CLUSTER SLOT-STATS, which --by {self._by} needs. "
                 "Use --by keys or --by memory, or upgrade to Redis 8.2, Valkey 8.0 or later"
             )
+        # Redis refuses "yes" at run time, because that includes memory, which it can only track from the start.
+        value = "'cpu net'" if member.server.startswith("redis") and MEMORY_BYTES not in metrics else "yes"
         return (
             f"slot statistics are off on {member.name} ({member.server}), and --by {self._by} needs them. Turn them on: "
-            f"hashslot cluster call {self._cluster.seed} CONFIG SET cluster-slot-stats-enabled yes"
+            f"hashslot cluster call {self._cluster.seed} CONFIG SET cluster-slot-stats-enabled {value}"
         )
 
     def _count_requests(self, node: NodeId) -> int:

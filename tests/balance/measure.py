@@ -3,7 +3,10 @@
     python -m tests.balance.measure [LOAD ...] [--server hashslot|redis8|valkey] [--by requests|cpu]
 
 Each load runs for a minute, and the last one then goes on unchanged. The busiest node's share is computed from the
-load's true distribution and the slots' owners, not from the balancer's samples. Exits with status 1 if a load is not
+load's true distribution and the slots' owners, not from the balancer's samples. That is a share of the requests, also
+with `--by cpu`, although CPU time is proportional to requests only on busy nodes.
+
+Exits with status 1 if a load is not
 within 10% of the best placement after its minute, a client sees an error, or a slot moves under the steady load.
 """
 
