@@ -106,6 +106,10 @@ class TimelineRecorder:
         for (since_ms, names), (until_ms, _) in pairwise([*self._partitioned_hosts, (end_ms, set())]):
             for name in sorted(names):
                 timeline.partitions.setdefault(name, []).append((since_ms, until_ms))
+        for value in self._cluster.find_lost_writes():
+            if value in self._acknowledgements:
+                name, time_ms = self._acknowledgements[value]
+                timeline.lost_writes.setdefault(name, []).append(time_ms)
         if self._writes:
             timeline.silences = {name: spans for name in timeline.lanes if (spans := self._find_silences(name))}
         return timeline

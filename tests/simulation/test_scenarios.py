@@ -152,6 +152,66 @@ def test_single_run_prints_and_draws_its_timeline(tmp_path: Path) -> None:
     assert '"event": "is killed"' in (tmp_path / "a.jsonl").read_text()
 
 
+FAULTS = ROOT / "docs" / "simulation" / "faults.toml"
+
+
+def test_timeline_has_partitions_silences_and_lost_writes() -> None:
+    report = run_report(FAULTS)
+    timeline, lost = report.runs[0].timeline, report.runs[0].figures["lost"]
+    assert timeline.partitions == {"p2": [(10_000, 16_000)], "r3": [(10_000, 16_000)]}
+    assert list(timeline.lost_writes) == ["p2"] and len(timeline.lost_writes["p2"]) == lost > 0
+    ((since_ms, until_ms),) = timeline.silences["p2"]
+    assert since_ms == timeline.lost_writes["p2"][-1] and 11_000 < until_ms < 12_100
+    assert list(timeline.silences) == ["p2"]
+    texts = {element.text for element in ElementTree.fromstring(report.svg()).iter()}
+    assert {"partitioned", "acknowledges no writes", f"{lost} lost", "p2, r3 are reconnected", "p3 loses power"} <= texts
+
+
+@pytest.mark.parametrize(("hosts", "expected"), [("p1, p2, r1, r2", "p3 r3"), ("p1, p2, p3", "p1 p2 p3 r1 r2 r3")])
+def test_all_but_the_largest_group_count_as_partitioned(hosts: str, expected: str) -> None:
+    cluster = SimulatedCluster(node_timeout=300)
+    cluster.cut(hosts)
+    cluster.run(10)
+    cluster.heal()
+    cluster.run(10)
+    assert cluster.recorder.finish().partitions == {name: [(0, 10)] for name in expected.split()}
+
+
+def test_long_log_starts_with_all_faults_and_elections() -> None:
+    major, _, others = invoke_cli(FAULTS).output.partition("Other events:")
+    assert major.count("election won") == 4 and "loses power" in major and "later lost" in major
+    assert "more events" in others
+
+
+@pytest.mark.parametrize("latency", ["0.5ms", "0.1", "0.0025s"])
+def test_fractional_latency_is_the_mean_delay(latency: str) -> None:
+    network = SimulatedCluster(nodes=3, replicas=0, node_timeout=300, latency=latency).network
+    assert sum(network.draw_delay_ms() for _ in range(20_000)) / 20_000 == pytest.approx(parse_value(latency), rel=0.08)
+    result = invoke_cli("failover", f"latency={latency}", "disk=0.3ms", "node-timeout=300.5ms")
+    assert result.exit_code == 0 and f"latency={parse_value(latency)} " in result.output
+
+
+def test_only_durations_take_fractions() -> None:
+    assert run_report(lambda apart=500: {"value": apart}, apart="0.5ms").rows()[0]["value"] == 0.5
+    assert "nodes must be an integer" in invoke_cli("failover", "nodes=6.5ms").output
+
+
+def test_metric_that_only_later_runs_return_is_reported() -> None:
+    report = run_report(lambda size=(1, 2), kind=("a", "b"): {"first": 1, **({"late": 7} if size == 2 else {})})
+    assert report.csv().splitlines()[::4] == ["size,kind,seed,first,late", "2,b,1,1,7"]
+    assert [row[-1] for row in report.table()[1]] == ["-", "-", "7", "7"]
+    assert "late" in report.svg("late")
+    assert "late" in run_report(lambda kind=("a", "b"): {"late": 7 if kind == "b" else None}).svg()
+
+
+def test_accents_are_escaped_on_an_ascii_terminal(tmp_path: Path) -> None:
+    (tmp_path / "a.toml").write_text('question = "Caf\u00e9?"\nlasts = "10ms"\nnode-timeout = 300', encoding="utf-8")
+    environment = {**os.environ, "LC_ALL": "C", "PYTHONUTF8": "0", "PYTHONCOERCECLOCALE": "0", "PYTHONPATH": str(ROOT)}
+    command = [sys.executable, "-m", "hashslot", "simulate", "a.toml", "-o", "a.svg"]
+    done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, check=True)
+    assert done.stdout.startswith(b"Caf") and "Caf\u00e9?" in (tmp_path / "a.svg").read_text(encoding="utf-8")
+
+
 def test_charts_escape_any_text() -> None:
     for chart in (
         draw_line_chart("a <b> & \x1b[1m", "x", "y", [ChartLine("<&>", [(1, 1, 2, 3), (1000, 5, 5, 5)])]),
