@@ -7,20 +7,28 @@ it as a subprocess.
 from __future__ import annotations
 
 import asyncio
+import inspect
 import shlex
+import time
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Any
 
-from hashslot.admin.async_connections import AsyncConnectionPool, NodeReplyError, NoReplyError
+from hashslot.admin.async_connections import Address, AsyncConnectionPool, NodeReplyError, NoReplyError, RequestArgs
 from hashslot.admin.connection import ConnectOptions
-from hashslot.admin.options import to_command_line_args
+from hashslot.admin.options import AUTH_VARIABLES, to_command_line_args
 from hashslot.cli.local_cluster import LocalCluster, LocalClusterError
 from hashslot.cluster.slots import hash_tag, key_slot
-from hashslot.lab.load import InvalidLoadError, LoadGenerator, parse_load
+from hashslot.lab.auto_balance import BalancerSwitch
+from hashslot.lab.load import LoadGenerator, parse_load
+from hashslot.lab.metrics import Frame
 from hashslot.lab.monitor import ClusterMonitor
 from hashslot.node.runtime.subprocesses import build_hashslot_command
+from hashslot.testing.options import SYNC_SETTINGS, format_arguments
 
 _REQUEST_TIMEOUT_S = 5.0
+_START_TIMEOUT_S = 30.0
+_OWNED_ONLY_ACTIONS = ("kill", "pause", "start", "cut", "lag", "heal", "add", "sync")
+_VERBS = {"cut": "partition", "lag": "cut link", "failover": "promote", "add": "add node", "balance": "balancing"}
+"""The timeline's words for the actions whose names do not explain them."""
 
 
 class ActionError(Exception):
@@ -28,43 +36,41 @@ class ActionError(Exception):
 
 
 class LabActions:
-    """Runs lab actions by name.
+    """Runs lab actions by name, and remembers the faults that they have injected.
 
-    `nodes` is the cluster that the lab started, or None if it is attached to an existing one. In that case `may_change`
-    (`--allow-changes`) permits actions that change the topology.
+    Attributes:
+        is_synchronous: The position of the switch for synchronous replication.
     """
 
     def __init__(
-        self,
-        watcher: ClusterMonitor,
-        client: LoadGenerator,
-        access: ConnectOptions,
-        nodes: LocalCluster | None,
-        may_change: bool,
-    ) -> None:
-        """Set up the actions (kill, partition, move slots and so on) that the lab's user can run on the cluster.
+        self, monitor: ClusterMonitor, generator: LoadGenerator, balancer: BalancerSwitch, access: ConnectOptions,
+        nodes: LocalCluster | None, *, may_change: bool, is_synchronous: bool,
+    ) -> None:  # fmt: skip
+        """Set up the actions on the cluster that `monitor` observes. `access` holds the credentials.
 
-        `watcher` supplies the cluster's state, `client` generates the load, and `access` holds the credentials. `nodes`
-        is the cluster that the lab started, or None for an existing cluster, whose topology can be changed only if
-        `may_change`.
+        `nodes` is the cluster that the lab started, or None for an existing cluster, whose topology can be changed only
+        if `may_change`. `is_synchronous` is the mode in which `nodes` were started.
         """
-        self._monitor = watcher
-        self._load_generator = client
+        self._monitor = monitor
+        self._load_generator = generator
+        self._balancer = balancer
         self._access = access
         self._nodes = nodes
         self._may_change = may_change
-        self._has_load = client.load.rate > 0
+        self.is_synchronous = is_synchronous
+        self._has_load = generator.load.rate > 0
         """True if the user passed `--load`. The load can then be changed even on a read-only cluster."""
         self._connections = AsyncConnectionPool(access)
-        """Persistent connections: a node that is cut off from clients keeps serving the connection that cut it off."""
         self._partitioned: set[str] = set()
-        """IDs of the partitioned nodes."""
+        """IDs of the nodes that are partitioned from all others."""
+        self._cut_links: set[frozenset[str]] = set()
+        """Pairs of node IDs that are partitioned from each other."""
         self._actions: dict[str, Callable[..., Awaitable[str]]] = {
-            "kill": self._kill, "pause": self._pause, "start": self._start, "cut": self._partition, "heal": self._heal,
-            "add": self._add_node, "remove": self._remove_node, "rebalance": self._rebalance, "move": self._move_slots,
-            "failover": self._failover, "load": self._change_load,
+            "kill": self._kill, "pause": self._pause, "start": self._start, "cut": self._partition, "lag": self._cut_link,
+            "heal": self._heal, "add": self._add_node, "remove": self._remove_node, "rebalance": self._rebalance,
+            "move": self._move_slots, "failover": self._failover, "load": self._change_load, "sync": self._switch_sync,
+            "balance": self._switch_balancer,
         }  # fmt: skip
-        self._owned_only_actions = ("kill", "pause", "start", "cut", "heal", "add")
 
     @property
     def available(self) -> list[str]:
@@ -72,33 +78,64 @@ class LabActions:
         if self._nodes is not None:
             return list(self._actions)
         if self._may_change:
-            return [name for name in self._actions if name not in self._owned_only_actions]
+            return [name for name in self._actions if name not in _OWNED_ONLY_ACTIONS]
         return ["load"] if self._has_load else []
 
-    async def perform(self, action: str, **arguments: Any) -> str:
-        """Run the lab action named `action` (such as "kill" or "rebalance") with `arguments`, and log it in the timeline.
+    def describe(self) -> Frame:
+        """Return the frame's "faults" and "switches" fields."""
+        return {"faults": self.list_faults(), "switches": {"sync": self.is_synchronous, "balance": self._balancer.is_on}}
 
-        Returns the shell command that would do the same, for display.
+    def list_faults(self) -> Frame:
+        """Return the IDs of the "killed", "paused" and "partitioned" nodes, and the pairs of IDs in "cut_links"."""
+        members, nodes = self._monitor.sample.nodes, self._nodes
+        processes = {node: nodes and nodes.find_by_port(item.entry.port) for node, item in members.items()}
+        return {
+            "killed": [node for node, process in processes.items() if process and not process.pid],
+            "paused": [node for node, process in processes.items() if nodes and process and process.port in nodes.paused],
+            "partitioned": [node for node in members if node in self._partitioned],
+            "cut_links": sorted(sorted(pair) for pair in self._cut_links if pair <= members.keys()),
+        }
+
+    async def perform(self, action: str, arguments: Mapping[str, str], actor: str = "user action") -> str:
+        """Run the action named `action`, such as "kill", with `arguments`, and return the equivalent shell command.
+
+        The action is logged in the name of `actor` before it runs, so that it precedes its effects in the timeline.
 
         Raises: ActionError if the action is unknown, not allowed, given invalid arguments, or fails.
         """
         if action not in self.available:
             reason = "the lab was started without --allow-changes" if action in self._actions else "unknown action"
-            if action in self._owned_only_actions:
-                reason = "nodes can be killed, paused, partitioned or added only in a cluster that the lab started"
+            if action in _OWNED_ONLY_ACTIONS:
+                reason = "this works only in a cluster that the lab started"
             raise ActionError(f"{action}: {reason}")
-        # Format first: a removed node has no name afterwards.
-        description = " ".join(map(self._format_argument, arguments.values()))
+        self._monitor.add_event("done", f"{actor}: {self._describe_action(action, arguments)}")
         try:
-            command = await self._actions[action](**arguments)
-        except (TypeError, KeyError, ValueError, InvalidLoadError) as error:
+            return await self._actions[action](**arguments)
+        except (ActionError, LocalClusterError, NoReplyError, NodeReplyError, KeyError) as error:
+            reason = "the node has left the cluster" if isinstance(error, KeyError) else str(error)
+            message = f"{_VERBS.get(action, action)} failed: {reason}"
+            self._monitor.add_event("error", message)
+            raise ActionError(message) from None
+
+    def _describe_action(self, action: str, arguments: Mapping[str, str]) -> str:
+        """Check the `arguments` of `action`, and return both as text for the timeline.
+
+        Raises: ActionError if the arguments are invalid.
+        """
+        try:
+            inspect.signature(self._actions[action]).bind(**arguments)
+            if "load" in arguments:
+                return f"load {parse_load(arguments['load'])}"
+        except (TypeError, ValueError) as error:
             raise ActionError(f"{action}: {error}") from None
-        except (LocalClusterError, NoReplyError, NodeReplyError) as error:
-            raise ActionError(f"{action} failed: {error}") from None
-        if action == "load":
-            description = str(self._load_generator.load)
-        self._monitor.add_event("done", f"user action: {action} {description}".strip())
-        return command
+        if "node" in arguments and arguments["node"] not in self._monitor.sample.nodes:
+            raise ActionError(f"{action}: the cluster has no node with the ID {arguments['node']!r}")
+        if arguments.get("state", "on") not in ("on", "off"):
+            raise ActionError(f"{action}: the state must be 'on' or 'off'")
+        verb = _VERBS.get(action, action)
+        if action == "start":
+            verb = "resume" if arguments["node"] in self.list_faults()["paused"] else "restart"
+        return " ".join([verb, *map(self._format_argument, arguments.values())])
 
     def _format_argument(self, value: object) -> str:
         """Return the `host:port` of the node whose ID is `value`, or `value` as text if it is not a node ID."""
@@ -133,67 +170,149 @@ class LabActions:
         return await nodes.send_command("stop", port)
 
     async def _start(self, node: str) -> str:
-        """Resume the node with ID `node` if it is paused, otherwise restart it. Return the equivalent shell command."""
+        """Resume the node with ID `node` if it is paused, otherwise restart it. Return the equivalent shell command.
+
+        The node is then given the replication mode and the partitions, which it has forgotten or may have missed.
+        """
         nodes, port = self._find_owned_node(node)
         if port in nodes.paused:
-            return await nodes.send_command("continue", port)
-        return await nodes.send_command("start", port)
+            command = await nodes.send_command("continue", port)
+        else:
+            await nodes.send_command("status")  # Notices a node that was killed from outside the lab.
+            command = await nodes.send_command("start", port, format_arguments(self._get_sync_settings()))
+        await self._configure_started_node(self._monitor.get_address(node), self._build_cut_request(node))
+        return command
+
+    async def _configure_started_node(self, address: Address, *requests: RequestArgs) -> None:
+        """Wait until the node at `address` responds, set its replication mode, and send it `requests`.
+
+        Raises: NoReplyError if it does not respond in time.
+        """
+        deadline_s = time.monotonic() + _START_TIMEOUT_S
+        while True:
+            try:
+                connection = self._connections.get_connection(address)
+                await connection.execute_all([self._build_sync_request(), *requests], _REQUEST_TIMEOUT_S)
+                return
+            except NoReplyError:
+                if time.monotonic() > deadline_s:
+                    raise
+                await asyncio.sleep(0.05)
 
     async def _partition(self, node: str) -> str:
         """Partition the node with ID `node` from all others, and return the equivalent shell commands."""
         self._partitioned.add(node)
-        return await self._apply_partition()
+        return await self._send_to_running_nodes(self._build_cut_request)
+
+    async def _cut_link(self, node: str) -> str:
+        """Partition the replica with ID `node` from only its primary, and return the equivalent shell commands.
+
+        Raises: ActionError if the node is not a replica.
+        """
+        primary = self._monitor.sample.nodes[node].entry.primary
+        if primary is None:
+            raise ActionError("this node is not a replica. Select a replica to cut the link to its primary.")
+        pair = frozenset((node, primary))
+        self._cut_links.add(pair)
+        return await self._send_to_running_nodes(lambda member: self._build_cut_request(member) if member in pair else ())
 
     async def _heal(self) -> str:
         """Remove all partitions, and return the equivalent shell commands. Killed and paused nodes stay as they are."""
         self._partitioned.clear()
-        return await self._apply_partition()
+        self._cut_links.clear()
+        return await self._send_to_running_nodes(self._build_cut_request)
 
-    async def _apply_partition(self) -> str:
-        """Cut each node in `self._partitioned` off from all others on the cluster bus, and restore all other links.
+    def _build_cut_request(self, node: str) -> RequestArgs:
+        """Return the REHEARSE request that lists the peers which the node with ID `node` must not reach."""
+        unreachable = [
+            other
+            for other in self._monitor.sample.nodes
+            if other != node and (self._partitioned & {node, other} or frozenset((node, other)) in self._cut_links)
+        ]
+        return ("REHEARSE", "CUT", "BUS", *unreachable)
 
-        Sends each responding node REHEARSE CUT BUS with the peers that it must not reach. Returns the equivalent
-        redis-cli commands.
+    async def _switch_sync(self, state: str) -> str:
+        """Turn synchronous replication "on" or "off" on all nodes, and return the equivalent shell commands."""
+        self.is_synchronous = state == "on"
+        return await self._send_to_running_nodes(lambda _: self._build_sync_request())
+
+    def _get_sync_settings(self) -> dict[str, str]:
+        """Return the node settings for the current position of the switch for synchronous replication."""
+        return {name: value if self.is_synchronous else "no" for name, value in SYNC_SETTINGS.items()}
+
+    def _build_sync_request(self) -> RequestArgs:
+        """Return the CONFIG SET request that applies the current replication mode."""
+        return ("CONFIG", "SET", *(argument for setting in self._get_sync_settings().items() for argument in setting))
+
+    async def _send_to_running_nodes(self, build_request: Callable[[str], RequestArgs]) -> str:
+        """Send `build_request(node_id)`, unless it is empty, to each running node. Return the redis-cli commands.
+
+        A node that is killed or paused catches up when it is started.
+
+        Raises: NoReplyError or NodeReplyError if a node fails, after all others have been sent their request.
         """
-        sample, commands = self._monitor.sample, []
-        for node, node_sample in sample.nodes.items():
-            if node_sample.is_responding:
-                blocked = [
-                    other
-                    for other in sample.nodes
-                    if other != node and (other in self._partitioned or node in self._partitioned)
-                ]
-                args = ("REHEARSE", "CUT", "BUS", *blocked)
-                await self._connections.get_connection(self._monitor.get_address(node)).execute([args], _REQUEST_TIMEOUT_S)
-                commands.append(f"redis-cli -p {self._monitor.get_address(node)[1]} {' '.join(args)}")
-        return "\n".join(commands)
+        faults = self.list_faults()
+        requests = {
+            self._monitor.get_address(node): request
+            for node in self._monitor.sample.nodes
+            if node not in (*faults["killed"], *faults["paused"]) and (request := build_request(node))
+        }
+        sending = [
+            self._connections.get_connection(address).execute([request], _REQUEST_TIMEOUT_S)
+            for address, request in requests.items()
+        ]
+        for result in await asyncio.gather(*sending, return_exceptions=True):
+            if isinstance(result, BaseException):
+                raise result
+        return "\n".join(f"redis-cli -p {port} {' '.join(request)}" for (_, port), request in requests.items())
+
+    async def fetch_node_timeout_s(self) -> float:
+        """Return the `cluster-node-timeout` of a responding primary, in seconds.
+
+        Raises: ActionError if it cannot be read.
+        """
+        connection = self._connections.get_connection(self._monitor.get_address(self._find_entry_id()))
+        try:
+            _, timeout_ms = await connection.execute([("CONFIG", "GET", "cluster-node-timeout")], _REQUEST_TIMEOUT_S)
+        except (NoReplyError, NodeReplyError) as error:
+            raise ActionError(f"Cannot read cluster-node-timeout: {error}") from None
+        return int(timeout_ms) / 1000
 
     async def _add_node(self) -> str:
         """Start a new node, add it to the cluster as an empty primary, and return the equivalent shell commands."""
         assert self._nodes is not None
         start_command = await self._nodes.send_command("add")
         new_node = self._nodes.newest
-        connection = self._connections.get_connection((new_node.host, new_node.port))
-        for _ in range(100):
-            try:
-                await connection.execute([("PING",)], _REQUEST_TIMEOUT_S)
-                break
-            except NoReplyError:
-                await asyncio.sleep(0.05)
+        await self._configure_started_node((new_node.host, new_node.port))
         add_command = await self._run_admin_command("add-node", f"{new_node.host}:{new_node.port}", self._find_entry_node())
         return f"{start_command} &\n{add_command}"
 
     # Actions delegated to `hashslot cluster` --------------------------------------------------------------------------
 
-    def _find_entry_node(self, excluded_id: str = "") -> str:
-        """Return the `host:port` of a responding primary whose ID is not `excluded_id`.
+    def _find_entry_id(self, excluded_id: str = "") -> str:
+        """Return the ID of a responding primary other than `excluded_id`, preferring one that is not partitioned.
 
         Raises: ActionError if there is none.
         """
-        for node_id, node_sample in self._monitor.sample.nodes.items():
-            if node_sample.is_responding and node_sample.entry.is_primary and node_id != excluded_id:
-                return node_sample.name
-        raise ActionError("no primary is responding")
+        primaries = [
+            node
+            for node, node_sample in self._monitor.sample.nodes.items()
+            if node_sample.is_responding and node_sample.entry.is_primary and node != excluded_id
+        ]
+        if not primaries:
+            raise ActionError("no primary is responding")
+        return min(primaries, key=lambda node: node in self._partitioned)
+
+    def _find_entry_node(self, excluded_id: str = "") -> str:
+        """Return the `host:port` of the node that `_find_entry_id` chooses."""
+        return self._get_node_name(self._find_entry_id(excluded_id))
+
+    async def _switch_balancer(self, state: str) -> str:
+        """Turn automatic balancing "on" or "off", and return the equivalent shell command."""
+        if state == "on":
+            return self._balancer.turn_on(self._monitor.get_address(self._find_entry_id()))
+        await self._balancer.turn_off()
+        return "# Ctrl-C stops hashslot cluster rebalance --watch"
 
     async def _remove_node(self, node: str) -> str:
         """Move all slots off the node with ID `node` and remove it. Return the equivalent shell command."""
@@ -231,7 +350,7 @@ class LabActions:
         """
         args = (*args, *to_command_line_args(self._access))
         command, environment = build_hashslot_command(["cluster", *args, "--yes"])
-        environment["HASHSLOT_AUTH"] = self._access.password
+        environment |= dict.fromkeys(AUTH_VARIABLES, self._access.password)
         process = await asyncio.create_subprocess_exec(
             *command, env=environment, stdin=asyncio.subprocess.DEVNULL, stdout=asyncio.subprocess.DEVNULL,
             stderr=asyncio.subprocess.PIPE,

@@ -17,14 +17,12 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hashslot.admin.options import parse_host_argument, parse_setting_options, with_connection_options
+from hashslot.testing.options import SYNC_SETTINGS
 
 if TYPE_CHECKING:
     from hashslot.admin.connection import ConnectOptions
     from hashslot.cluster.admin.observed import HostPort
     from hashslot.lab.metrics import Frame
-
-_SYNC_SETTINGS = {"sync-eligible": "yes", "appendonly": "yes"}
-"""Without an AOF, a shard whose only in-sync node is killed would wait for an operator."""
 
 
 @click.command("lab", context_settings={"help_option_names": ["-h", "--help"]})
@@ -101,7 +99,7 @@ def lab(access: ConnectOptions, entry: HostPort | None, recording: Path | None, 
                 nodes=flags["nodes"],
                 replicas=flags["replicas"],
                 port=flags["port"],
-                settings=(_SYNC_SETTINGS if flags["sync"] else {}) | parse_setting_options(flags["settings"]),
+                settings=(SYNC_SETTINGS if flags["sync"] else {}) | parse_setting_options(flags["settings"]),
                 load=default_load if flags["load"] is None else parse_load(flags["load"]),
                 page=page,
                 open_browser=open_browser,

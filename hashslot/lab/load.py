@@ -5,6 +5,7 @@ A load is described by one line of text:
     zipf:1.1                            Zipf-distributed keys with this exponent; 0 is uniform
     zipf:1.1,keys=100000,rate=2000      with this many keys and requests per second
     zipf:1.4,split=8                    the hottest key is split into eight keys
+    zipf:1.1,hot=0.7,hotslot=4000       70 % of the requests go to a few keys in the slots from 4000 on
     none                                no load
 
 `LoadSpec` and `RequestSampler` are pure. `LoadGenerator` performs I/O: sockets.
@@ -17,14 +18,14 @@ import random
 import time
 from bisect import bisect
 from collections import deque
-from collections.abc import Collection, Mapping
-from itertools import accumulate
+from collections.abc import Collection, Coroutine, Iterable, Mapping, Sequence
+from itertools import accumulate, count, islice
+from typing import Any
 
 from msgspec import Struct
 
 from hashslot.admin.async_connections import (
     Address,
-    AsyncConnection,
     AsyncConnectionPool,
     NodeReplyError,
     NoReplyError,
@@ -34,17 +35,28 @@ from hashslot.cluster.slots import key_slot
 from hashslot.gossip.messages import SLOT_COUNT
 
 PREFIX = "lab:"
-_KEY_TTL_S = 3600
+KEY_TTL_S = 3600
 """Generated keys expire, so that they do not stay forever in a cluster that the lab does not own."""
-_LIMITS = {"keys": 10_000_000, "size": 1_000_000, "rate": 100_000, "split": 1000}
-WORKERS = 32
-"""The maximum number of requests in flight."""
+_LIMITS = {"keys": 10_000_000, "size": 1_000_000, "rate": 100_000, "split": 1000, "hotslot": SLOT_COUNT - 1}
+HOT_RANGE_SLOTS = 2048
+_HOT_KEY_COUNT = 24
+CONNECTIONS_PER_NODE = 32
+_TICK_S = 0.01
+"""The requests that have become due are sent this often, as one pipeline per node."""
+_MAX_CATCH_UP_S = 0.25
+"""Requests that are overdue by more than this are skipped."""
+_MAX_MEAN_DELAY_S = 0.05
+_MAX_SKIPPED_FRACTION = 0.1
+"""The generator is behind if its ticks are later than `_MAX_MEAN_DELAY_S`, or if it skips more than this."""
+_MAX_PENDING_REQUESTS = 20_000
+_MAX_PENDING_BYTES = 32_000_000
 _REQUEST_TIMEOUT_S = 1.0
-_RETRY_DELAY_S = 0.02
+"""The timeout of one attempt, and the age at which a request is no longer retried."""
+_RETRY_INTERVAL_S = 0.2
 _LATENCY_WINDOW_S = 10
 """Latency percentiles cover this many seconds."""
 _REDIRECTS_BEFORE_DELAY = 5
-"""After this many redirects a request waits briefly, because the nodes do not agree on the owner yet."""
+"""After this many redirects a request waits for the next retry, because the nodes do not agree on the owner yet."""
 
 
 class InvalidLoadError(ValueError):
@@ -62,6 +74,8 @@ class LoadSpec(Struct, frozen=True):
         reads: The fraction of requests that are reads.
         rate: Requests per second.
         split: The number of keys that the hottest key is split into.
+        hot: The fraction of requests that go to a hot spot: 24 more keys in 2,048 consecutive slots.
+        hotslot: The first slot of the hot spot.
     """
 
     skew: float = 1.1
@@ -71,6 +85,8 @@ class LoadSpec(Struct, frozen=True):
     reads: float = 0.8
     rate: int = 500
     split: int = 1
+    hot: float = 0.0
+    hotslot: int = 0
 
     def __str__(self) -> str:
         """Return the load in `--load` syntax, such as "zipf:1.1,rate=2000", or "none" if the rate is 0."""
@@ -78,8 +94,8 @@ class LoadSpec(Struct, frozen=True):
             return "none"
         defaults = LoadSpec()
         overrides = [
-            f",{name}={getattr(self, name):g}"
-            for name in ("keys", "tags", "size", "reads", "rate", "split")
+            f",{name}={getattr(self, name):.10g}"
+            for name in self.__struct_fields__[1:]
             if getattr(self, name) != getattr(defaults, name)
         ]
         return f"zipf:{self.skew:g}{''.join(overrides)}"
@@ -106,7 +122,7 @@ def parse_load(text: str) -> LoadSpec:
             raise InvalidLoadError(
                 f"Unknown --load parameter {name!r}. Valid parameters: {', '.join(LoadSpec.__struct_fields__)}"
             )
-    for name, limit in {**_LIMITS, "skew": 5, "tags": 1, "reads": 1}.items():
+    for name, limit in {**_LIMITS, "skew": 5, "tags": 1, "reads": 1, "hot": 1}.items():
         minimum = 1 if name in ("keys", "split") else 0
         if not minimum <= values.get(name, minimum) <= limit:
             raise InvalidLoadError(f"Invalid --load: {name} must be between {minimum} and {limit:,}")
@@ -123,6 +139,9 @@ class RequestSampler:
         self._source = source
         self._cumulative_weights = list(accumulate((rank + 1) ** -load.skew for rank in range(load.keys)))
         self._value = b"x" * load.size
+        names = (f"{PREFIX}hot:{number}" for number in count())
+        hot_keys = (name for name in names if (key_slot(name.encode()) - load.hotslot) % SLOT_COUNT < HOT_RANGE_SLOTS)
+        self._hot_keys = list(islice(hot_keys, _HOT_KEY_COUNT))
 
     def make_key(self, rank: int) -> str:
         """Return the name of the key with popularity `rank`, where 0 is the hottest key."""
@@ -136,27 +155,50 @@ class RequestSampler:
 
     def next_request(self) -> tuple[str | bytes | int, ...]:
         """Return the arguments of one random GET or SET, following the load's key popularity and share of reads."""
-        rank = bisect(self._cumulative_weights, self._source.random() * self._cumulative_weights[-1])
-        key = self.make_key(min(rank, self._load.keys - 1))
+        if self._load.hot and self._source.random() < self._load.hot:
+            key = self._source.choice(self._hot_keys)
+        else:
+            rank = bisect(self._cumulative_weights, self._source.random() * self._cumulative_weights[-1])
+            key = self.make_key(min(rank, self._load.keys - 1))
         if self._source.random() < self._load.reads:
             return ("GET", key)
-        return ("SET", key, self._value, "EX", _KEY_TTL_S)
+        return ("SET", key, self._value, "EX", KEY_TTL_S)
 
 
 class IntervalStats(Struct):
-    """The load generator's counts for one second. `latencies` are in ms, measured from each request's scheduled time."""
+    """The load generator's counts for about one second, which began at the monotonic time `began_s`.
 
+    Every request counts once: in `requests` if it was served, or in `errors` when it first fails. `latencies` are in ms
+    and include retries. `skipped` requests were never sent. `delay_s` is the total by which the `ticks` were late.
+    """
+
+    began_s: float
     requests: int = 0
     errors: int = 0
     moved: int = 0
     ask: int = 0
+    skipped: int = 0
+    ticks: int = 0
+    delay_s: float = 0.0
     latencies: list[float] = []
 
 
-class LoadGenerator:
-    """Sends a load the way a cluster client does.
+class _PendingRequest(Struct, gc=False):
+    """A request that has been sent, and has neither been served nor given up. `ask_target` is set after an ASK reply."""
 
-    It caches the slot map, follows redirects, retries failed requests, and refreshes the slot map after a MOVED.
+    args: tuple[str | bytes | int, ...]
+    slot: int
+    began_s: float
+    has_failed: bool = False
+    redirects: int = 0
+    ask_target: Address | None = None
+
+
+class LoadGenerator:
+    """Sends a load the way many independent cluster clients do.
+
+    Requests are sent on schedule whether or not earlier ones were answered, so a dead shard affects only its own share.
+    The generator caches the slot map, follows redirects, and retries a failed request for a second.
     """
 
     def __init__(self, connections: AsyncConnectionPool, load: LoadSpec, source: random.Random) -> None:
@@ -166,14 +208,16 @@ class LoadGenerator:
         """
         self._connections = connections
         self._source = source
-        self._tasks: list[asyncio.Task[None]] = []
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._scheduler: asyncio.Task[None] | None = None
         self._refresh_task: asyncio.Task[None] | None = None
         self._owners: list[Address | None] = [None] * SLOT_COUNT
-        self._intervals: deque[IntervalStats] = deque([IntervalStats()], _LATENCY_WINDOW_S)
+        self._intervals = deque([IntervalStats(time.monotonic())], _LATENCY_WINDOW_S)
+        self._retries: list[_PendingRequest] = []
+        self._pending_count = 0
         self.load = load
-        self._sampler = RequestSampler(load, source)
         self.moved_count = self.ask_count = self.error_count = 0
-        """Totals of MOVED replies, ASK replies and errors since the start."""
+        """Totals of MOVED replies, ASK replies and failed requests since the start."""
 
     def set_slot_owners(self, owners: Mapping[tuple[int, int], Address]) -> None:
         """Update the cached slot map from `owners`, which maps inclusive slot ranges to node addresses."""
@@ -181,124 +225,183 @@ class LoadGenerator:
             self._owners[start : end + 1] = [address] * (end - start + 1)
 
     def set_members(self, addresses: Collection[Address]) -> None:
-        """Send load only to the nodes at `addresses`: close the connections to all others, and forget
-        which slots they own.
-        """
+        """Send load only to the nodes at `addresses`. Close the connections to all others, and forget their slots."""
         self._connections.set_addresses(addresses)
         self._owners = [owner if owner in addresses else None for owner in self._owners]
 
     def set_load(self, load: LoadSpec) -> None:
-        """Start generating `load` (its request rate and key distribution), cancelling the tasks of the previous load."""
+        """Start generating `load` instead of the previous load."""
         self.load = load
-        self._sampler = RequestSampler(load, self._source)
-        for task in self._tasks:
-            task.cancel()
-        self._tasks = [asyncio.create_task(self._run_worker(index)) for index in range(WORKERS)] if load.rate else []
+        self._pending_count -= len(self._retries)
+        self._retries = []
+        if self._scheduler is not None:
+            self._scheduler.cancel()
+        self._scheduler = self._spawn(self._send_on_schedule(RequestSampler(load, self._source))) if load.rate else None
 
     async def close(self) -> None:
-        """Stop generating load: cancel the tasks that send requests, and wait for them to finish."""
-        tasks = [*self._tasks, *([self._refresh_task] if self._refresh_task is not None else [])]
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        """Stop generating load: cancel all requests, and wait until their tasks have finished."""
+        while self._tasks:
+            for task in self._tasks:
+                task.cancel()
+            await asyncio.gather(*self._tasks, return_exceptions=True)
+            await asyncio.sleep(0)  # Lets finished tasks remove themselves.
 
-    async def _run_worker(self, index: int) -> None:
-        """Send random GETs and SETs at one worker's share of the request rate, and record their latency, until cancelled.
+    def _spawn(self, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        """Run `coroutine` as a task that `close` cancels."""
+        task = asyncio.create_task(coroutine)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
 
-        The worker's `index` staggers its start. Latency is measured from the time a request was due, so that stalls are
-        not hidden (coordinated omission).
-        """
-        interval_s = WORKERS / self.load.rate
-        due = time.monotonic() + interval_s * index / WORKERS
+    async def _send_on_schedule(self, sampler: RequestSampler) -> None:
+        """Send the requests of `sampler` at the load's rate, and repeat failed ones, until cancelled."""
+        rate, max_pending = self.load.rate, min(_MAX_PENDING_REQUESTS, _MAX_PENDING_BYTES // (self.load.size + 1))
+        previous_s = retried_s = time.monotonic()
+        fraction = 0.0
         while True:
-            await asyncio.sleep(max(0.0, due - time.monotonic()))
-            request = self._sampler.next_request()
-            await self._send(request)
-            stats = self._intervals[-1]
-            stats.requests += 1
-            stats.latencies.append((time.monotonic() - due) * 1000)
-            due = max(due + interval_s, time.monotonic() - _REQUEST_TIMEOUT_S)
+            await asyncio.sleep(_TICK_S)
+            now_s, stats = time.monotonic(), self._intervals[-1]
+            due, fraction = divmod(fraction + (now_s - previous_s) * rate, 1)
+            sent = max(0, min(int(due), int(rate * _MAX_CATCH_UP_S) + 1, max_pending - self._pending_count))
+            stats.skipped += int(due) - sent
+            stats.ticks += 1
+            stats.delay_s += now_s - previous_s - _TICK_S
+            previous_s = now_s
+            self.send_requests([sampler.next_request() for _ in range(sent)])
+            if self._retries and now_s - retried_s >= _RETRY_INTERVAL_S:
+                retried_s = now_s
+                self._retry_requests()
 
-    async def _send(self, request: tuple[str | bytes | int, ...]) -> None:
-        """Send `request`, following redirects and retrying after errors until it succeeds."""
-        slot = key_slot(str(request[1]).encode())
-        target, asking, hops = self._owners[slot], False, 0
-        while True:
-            connection = (
-                self._connections.get_connection(target) if target is not None else self._connections.get_random_connection()
-            )
-            try:
-                await connection.execute([("ASKING",), request] if asking else [request], _REQUEST_TIMEOUT_S)
-                return
-            except NodeReplyError as error:
-                asking = False
-                kind, _, rest = str(error).partition(" ")
-                if kind in ("MOVED", "ASK"):
-                    target, asking = self._record_redirect(kind, rest, connection)
-                    if kind == "MOVED":
-                        self._owners[slot] = target
-                        if self._refresh_task is None or self._refresh_task.done():
-                            self._refresh_task = asyncio.create_task(self._refresh_slot_owners(target))
-                    hops += 1
-                    if hops % _REDIRECTS_BEFORE_DELAY == 0:
-                        await asyncio.sleep(_RETRY_DELAY_S)
-                    continue
-            except NoReplyError:
-                asking = False
-                target = None  # Try any other node: it may know the new owner.
+    def send_requests(self, requests: Sequence[tuple[str | bytes | int, ...]]) -> None:
+        """Start sending `requests`, each of which has its key as the second argument."""
+        now_s = time.monotonic()
+        self._pending_count += len(requests)
+        self._dispatch([_PendingRequest(args, key_slot(str(args[1]).encode()), now_s) for args in requests])
+
+    def _dispatch(self, requests: Iterable[_PendingRequest]) -> None:
+        """Start one pipeline to each node that is thought to serve some of `requests`."""
+        batches: dict[Address | None, list[_PendingRequest]] = {}
+        for request in requests:
+            batches.setdefault(request.ask_target or self._owners[request.slot], []).append(request)
+        for target, batch in batches.items():
+            self._spawn(self._send_batch(target, batch))
+
+    async def _send_batch(self, target: Address | None, batch: Sequence[_PendingRequest]) -> None:
+        """Send `batch` as one pipeline to `target`, or to any node if that is None, and handle the replies."""
+        pool = self._connections
+        connection = pool.get_random_connection() if target is None else pool.get_connection(target)
+        pipeline = [args for item in batch for args in ([("ASKING",), item.args] if item.ask_target else [item.args])]
+        try:
+            async with asyncio.timeout(_REQUEST_TIMEOUT_S):  # Unlike the connection's own, this covers the wait for it.
+                replies = iter(await connection.execute_all(pipeline, _REQUEST_TIMEOUT_S))
+        except (NoReplyError, TimeoutError):
+            for request in batch:
+                self._record_failure(request)
+            self._request_slot_map(None)
+            return
+        redirected = []
+        for request in batch:
+            if request.ask_target:
+                request.ask_target = None
+                next(replies)
+            reply = next(replies)
+            if not isinstance(reply, NodeReplyError):
+                self._intervals[-1].requests += not request.has_failed
+                self._finish_request(request)
+            elif not str(reply).startswith(("MOVED ", "ASK ")):
+                self._record_failure(request)
+            elif self._follow_redirect(request, str(reply), connection.address):
+                redirected.append(request)
+        self._dispatch(redirected)
+
+    def _finish_request(self, request: _PendingRequest) -> None:
+        """Record the latency of `request`, which was served or is given up."""
+        self._pending_count -= 1
+        self._intervals[-1].latencies.append((time.monotonic() - request.began_s) * 1000)
+
+    def _record_failure(self, request: _PendingRequest) -> None:
+        """Count `request` as an error unless it has failed before, and retry it later or give it up."""
+        if not request.has_failed:
             self._intervals[-1].errors += 1
             self.error_count += 1
-            await asyncio.sleep(_RETRY_DELAY_S)
+        request.has_failed, request.ask_target = True, None
+        if time.monotonic() - request.began_s < _REQUEST_TIMEOUT_S:
+            self._retries.append(request)
+        else:
+            self._finish_request(request)
 
-    def _record_redirect(self, kind: str, rest: str, connection: AsyncConnection) -> tuple[Address, bool]:
-        """Count a redirect of `kind` ("MOVED" or "ASK"). Return its target address and whether ASKING must be sent first.
+    def _retry_requests(self) -> None:
+        """Send the requests that wait for a retry, and look for a new owner of their slots."""
+        requests, self._retries = self._retries, []
+        self._request_slot_map(None)
+        self._dispatch(requests)
 
-        `rest` is the remainder of the error reply, "slot host:port". If the host there is empty or "?", the host of
-        `connection`, on which the reply arrived, is used.
-        """
-        stats = self._intervals[-1]
-        if kind == "MOVED":
+    def _follow_redirect(self, request: _PendingRequest, error: str, sender: Address) -> bool:
+        """Count and apply the MOVED or ASK `error` from `sender`. Return whether to send `request` again at once."""
+        stats, target = self._intervals[-1], parse_redirect_target(error, sender)
+        if error.startswith("MOVED"):
             self.moved_count += 1
             stats.moved += 1
+            self._owners[request.slot] = target
+            self._request_slot_map(target)
         else:
             self.ask_count += 1
             stats.ask += 1
-        return parse_redirect_target(rest, connection.address), kind == "ASK"
+            request.ask_target = target
+        request.redirects += 1
+        if request.redirects % _REDIRECTS_BEFORE_DELAY:
+            return True
+        if time.monotonic() - request.began_s < _REQUEST_TIMEOUT_S:
+            self._retries.append(request)
+        else:
+            self._record_failure(request)
+        return False
 
-    async def _refresh_slot_owners(self, address: Address) -> None:
-        """Update the cached slot map with CLUSTER SLOTS from the node at `address`. Errors are ignored."""
+    def _request_slot_map(self, address: Address | None) -> None:
+        """Start refreshing the slot map from the node at `address`, or from any node, unless that was just done."""
+        if self._refresh_task is None or self._refresh_task.done():
+            self._refresh_task = self._spawn(self._refresh_slot_owners(address))
+
+    async def _refresh_slot_owners(self, address: Address | None) -> None:
+        """Update the cached slot map with CLUSTER SLOTS from the node at `address`, or any node. Errors are ignored."""
+        pool = self._connections
+        connection = pool.get_random_connection() if address is None else pool.get_connection(address)
         try:
-            reply = await self._connections.get_connection(address).execute([("CLUSTER", "SLOTS")], _REQUEST_TIMEOUT_S)
+            reply = await connection.execute([("CLUSTER", "SLOTS")], _RETRY_INTERVAL_S)
         except (NoReplyError, NodeReplyError):
-            return
+            reply = []
         for start, end, (host, port, *_), *_ in reply:
             name = (host or b"").decode()
-            self.set_slot_owners({(start, end): (address[0] if name in ("", "?") else name, port)})
+            self.set_slot_owners({(start, end): (connection.address[0] if name in ("", "?") else name, port)})
+        await asyncio.sleep(_RETRY_INTERVAL_S / 2)  # Limits the rate of refreshes.
 
     def finish_interval(self) -> dict[str, float | None]:
-        """Return the load generator's statistics for the past second, and start counting the next second.
+        """Return the statistics since the previous call, and start a new interval. Call this once per second.
 
-        The dict has that second's request, error, MOVED and ASK counts, the redirect and error totals since the start,
-        and latency percentiles in ms over the last ten seconds.
+        The dict has the rates per second of served requests, errors, MOVED and ASK, and the totals of redirects and errors.
+        Latency percentiles are in ms and cover ten intervals, except "p99_1s". "behind" is true if the generator itself
+        could not keep up, so that the results understate what the cluster can do.
         """
-        current = self._intervals[-1]
+        current, now_s = self._intervals[-1], time.monotonic()
+        elapsed_s = max(now_s - current.began_s, _TICK_S)
         latencies = sorted(latency for interval in self._intervals for latency in interval.latencies)
-
-        def quantile(fraction: float) -> float | None:
-            """Return the quantile `fraction` (0.99 for p99) of the recent request latencies in ms, or None if there are
-            none.
-            """
-            return round(latencies[min(len(latencies) - 1, int(len(latencies) * fraction))], 2) if latencies else None
-
-        self._intervals.append(IntervalStats())
+        self._intervals.append(IntervalStats(now_s))
         return {
-            "requests": current.requests,
-            "errors": current.errors,
-            "moved": current.moved,
-            "ask": current.ask,
-            "p50": quantile(0.5),
-            "p99": quantile(0.99),
-            "p999": quantile(0.999),
+            "requests": round(current.requests / elapsed_s),
+            "errors": round(current.errors / elapsed_s),
+            "moved": round(current.moved / elapsed_s),
+            "ask": round(current.ask / elapsed_s),
+            "p50": _get_quantile(latencies, 0.5),
+            "p99": _get_quantile(latencies, 0.99),
+            "p999": _get_quantile(latencies, 0.999),
+            "p99_1s": _get_quantile(sorted(current.latencies), 0.99),
             "redirects_in_all": self.moved_count + self.ask_count,
             "errors_in_all": self.error_count,
+            "behind": current.skipped > _MAX_SKIPPED_FRACTION * self.load.rate * elapsed_s
+            or current.delay_s > _MAX_MEAN_DELAY_S * current.ticks,
         }
+
+
+def _get_quantile(latencies: Sequence[float], fraction: float) -> float | None:
+    """Return the quantile `fraction` (0.99 for p99) of the sorted `latencies`, or None if there are none."""
+    return round(latencies[min(len(latencies) - 1, int(len(latencies) * fraction))], 2) if latencies else None

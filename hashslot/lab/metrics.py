@@ -15,6 +15,7 @@ from msgspec import Struct
 from hashslot.cluster.slots import slots_to_ranges
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.lab.samples import ClusterSample, NodeStats
+from hashslot.lab.shards import ShardTracker
 from hashslot.lab.timeline import LabEvent, OutageTracker, find_owner_changes, group_by_route
 
 Frame = dict[str, Any]
@@ -47,6 +48,7 @@ class LabMetrics:
         """Start the lab's metrics (request rates, slot activity, outages and keys moved) with nothing recorded."""
         self._outages = OutageTracker()
         self._heat = SlotHeatMap()
+        self._shards = ShardTracker()
         self._node_stats: dict[str, tuple[float, NodeStats, int | None]] = {}
         self._rates: dict[str, NodeRates] = {}
         self._changed_s = 0.0
@@ -80,12 +82,12 @@ class LabMetrics:
             )
         self._node_stats[node] = at_s, stats, bus_bytes
 
-    def on_slot_stats(self, slot: int, keys: int, usec: int | None) -> None:
-        """Record in the slot heat map that `slot` holds `keys` keys and has used `usec` microseconds of CPU time in total.
+    def on_slot_stats(self, slot: int, keys: int, request_bytes: int | None) -> None:
+        """Record in the slot heat map that `slot` holds `keys` keys and has received `request_bytes` in total.
 
-        `usec` is None if the slot's owner does not measure it.
+        `request_bytes` is None if the slot's owner does not measure it.
         """
-        self._heat.update(slot, keys, usec)
+        self._heat.update(slot, keys, request_bytes)
 
     def build_frame(self, sample: ClusterSample, events: Iterable[LabEvent], with_heat: bool) -> Frame:
         """Return a frame: the JSON-ready dict of nodes, slots, `events` and metrics that the lab shows for `sample`.
@@ -93,10 +95,13 @@ class LabMetrics:
         `with_heat` adds the heat map of how busy each slot is. It is large, so it is sent only to new viewers and after
         the slot statistics have been refreshed.
         """
+        nodes = [self._describe_node(sample, node) for node in sample.nodes]
         frame: Frame = {
             "t": round(sample.at_s, 2),
-            "nodes": [self._describe_node(sample, node) for node in sample.nodes],
+            "nodes": nodes,
+            "shards": self._shards.group_nodes(nodes),
             "slots": [[start, end, owner] for start, end, owner in sample.ranges],
+            "unserved": [list(slot_range) for slot_range in sample.unserved_ranges],
             "moving": [
                 [start, end, source, target]
                 for (source, target), slots in group_by_route(sample.moving).items()
@@ -106,7 +111,7 @@ class LabMetrics:
             "figures": self._summarize_cluster(sample),
         }
         if with_heat:
-            frame |= {"heat": self._heat.encode(), "heat_of": self._heat.unit}
+            frame |= {"heat": self._heat.encode(), "heat_of": self._heat.unit, "heat_max": max(self._heat.values)}
         return frame
 
     def _describe_node(self, sample: ClusterSample, node: str) -> Frame:
@@ -120,7 +125,18 @@ class LabMetrics:
             "lag": self._compute_lag(node_sample.entry.primary, stats), "memory": stats.memory, "keys": stats.keys,
             "clients": stats.clients, "requests": round(rate.requests) if node_sample.is_responding else 0,
             "cpu": round(rate.cpu, 1) if node_sample.is_responding else 0.0, "server": stats.server,
+            "sync": stats.sync_state, "in_sync": self._is_in_sync(node, node_sample.entry.primary),
         }  # fmt: skip
+
+    def _is_in_sync(self, node: str, primary: str | None) -> bool | None:
+        """Return whether `node` is in the in-sync set of `primary`, or None unless that is a synchronous primary.
+
+        The primary's report decides, because a replica that is cut off does not learn that it was removed.
+        """
+        if primary is None or primary not in self._node_stats:
+            return None
+        stats = self._node_stats[primary][1]
+        return None if stats.sync_state in ("", "off") else node in stats.sync_replica_ids
 
     def _compute_lag(self, primary: str | None, stats: NodeStats) -> int:
         """Return by how many bytes a replica with `stats` is behind the node with ID `primary`, or 0 if that is unknown."""
@@ -155,38 +171,40 @@ class LabMetrics:
 
 
 class SlotHeatMap:
-    """Tracks how busy each slot is: CPU time since the previous poll if nodes report it, otherwise the key count."""
+    """Tracks how busy each slot is: its request bytes since the previous poll if nodes report them, otherwise its keys.
+
+    The balancer counts requests by the same bytes. CPU time is too noisy: one preempted request outweighs a thousand.
+    """
 
     def __init__(self) -> None:
-        """Start with a key count and CPU time of zero for every slot."""
+        """Start with no keys and no requests in any slot."""
         self.keys = [0] * SLOT_COUNT
-        self._recent_usec = [0] * SLOT_COUNT
-        self._total_usec: dict[int, int] = {}
+        self._recent_bytes = [0] * SLOT_COUNT
+        self._total_bytes: dict[int, int] = {}
 
     @property
     def unit(self) -> str:
-        """What the heat map measures: "processor time" if nodes report CPU time per slot, otherwise "keys".
+        """What the heat map measures: "request bytes" or "keys". Older recordings also have "processor time"."""
+        return "request bytes" if self._total_bytes else "keys"
 
-        The string is stored in recordings.
-        """
-        return "processor time" if self._total_usec else "keys"
+    @property
+    def values(self) -> list[int]:
+        """The heat of each slot, in `unit`."""
+        return self._recent_bytes if self._total_bytes else self.keys
 
-    def update(self, slot: int, keys: int, usec: int | None) -> None:
-        """Record that `slot` holds `keys` keys, and how much CPU time it has used since the previous update.
+    def update(self, slot: int, keys: int, request_bytes: int | None) -> None:
+        """Record that `slot` holds `keys` keys, and how many request bytes it has received since the previous update.
 
-        `usec` is the slot's total CPU time in microseconds on its current owner, or None if that is not measured.
+        `request_bytes` is the slot's total on its current owner, or None if that is not measured.
         """
         self.keys[slot] = keys
-        if usec is not None:
-            before = self._total_usec.get(slot, 0)
-            self._recent_usec[slot] = usec - before if usec >= before else usec
-            self._total_usec[slot] = usec
+        if request_bytes is not None:
+            before = self._total_bytes.get(slot, 0)
+            self._recent_bytes[slot] = request_bytes - before if request_bytes >= before else request_bytes
+            self._total_bytes[slot] = request_bytes
 
     def encode(self) -> str:
-        """Return the heat map as base64 of one byte per slot: 0 for an idle slot, up to 255 for the busiest.
-
-        The scale is logarithmic. It measures recent CPU time if the nodes report it, and otherwise the number of keys.
-        """
-        values = self._recent_usec if self._total_usec else self.keys
+        """Return `values` as base64 of one byte per slot, on a logarithmic scale from 0 (idle) to 255 (the busiest)."""
+        values = self.values
         scale = math.log1p(max(values)) or 1.0
         return base64.b64encode(bytes(round(255 * math.log1p(value) / scale) if value else 0 for value in values)).decode()

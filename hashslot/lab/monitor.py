@@ -11,6 +11,7 @@ import asyncio
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable
+from contextlib import suppress
 
 from msgspec.structs import asdict
 
@@ -19,6 +20,7 @@ from hashslot.admin.remote_cluster import parse_info_fields, reply_to_text
 from hashslot.cluster.admin.observed import NodesReply, NodesReplyError, parse_nodes_reply
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.lab.load import LoadGenerator
+from hashslot.lab.lost_writes import LostWriteCounter
 from hashslot.lab.metrics import Frame, LabMetrics
 from hashslot.lab.samples import (
     MIGRATION_QUERIES,
@@ -61,16 +63,19 @@ class ClusterMonitor:
         entry: Address,
         connections: AsyncConnectionPool,
         load_generator: LoadGenerator,
+        writes: LostWriteCounter,
         on_frame: Callable[[Frame], None],
     ) -> None:
         """Set up the polling of the cluster that the node at `entry` belongs to; `connect` and `run` start it.
 
         After each poll, `on_frame` receives a dict of the cluster's state and metrics, which include those of
-        `load_generator`.
+        `load_generator` and `writes`.
         """
         self._entry = entry
         self._connections = connections
         self._load_generator = load_generator
+        self._writes = writes
+        self._lost_count = 0
         self._on_frame = on_frame
         self._started_at = time.monotonic()
         self._metrics = LabMetrics()
@@ -90,7 +95,12 @@ class ClusterMonitor:
         """For each node, the index of the first of `MIGRATION_QUERIES` that it has not rejected."""
         self._last_error = ""
         """The error from the most recent failed poll of a node's view."""
+        self._heat_request = asyncio.Event()
         self.sample = ClusterSample(0.0)
+        self.frame: Frame = {}
+        """The latest frame."""
+        self.field_sources: list[Callable[[], Frame]] = []
+        """Each returns additional fields for every frame."""
 
     @property
     def now_s(self) -> float:
@@ -104,9 +114,15 @@ class ClusterMonitor:
     def _record_events(self, events: Iterable[LabEvent]) -> None:
         """Append `events` to the timeline's history, and queue them for the next update that viewers receive."""
         for event in events:
+            if event.kind == "votes" and self._events and self._events[-1].text == event.text:
+                continue  # A replica that cannot be elected repeats its request every second.
             self._new_events.append(event)
             self._events.append(event)
             self._last_event_s = self.now_s
+
+    def refresh_heat(self) -> None:
+        """Poll the slot statistics now instead of in a few seconds."""
+        self._heat_request.set()
 
     def get_address(self, node: str) -> Address:
         """Return the client address of the node with ID `node`."""
@@ -123,9 +139,12 @@ class ClusterMonitor:
         `with_heat` adds the heat map of how busy each slot is.
         """
         frame = self._metrics.build_frame(self.sample, events, with_heat)
+        for describe in self.field_sources:
+            frame |= describe()
         return frame | {
             "load": asdict(self._load_generator.load) | {"text": str(self._load_generator.load)},
             "client": self._load_stats,
+            "writes": {"acknowledged": self._writes.acknowledged.total(), "lost": self._lost_count},
         }
 
     # Polling ----------------------------------------------------------------------------------------------------------
@@ -144,31 +163,34 @@ class ClusterMonitor:
             message = f"{host}:{port} is not responding or is not a cluster node ({self._last_error})"
             raise ClusterNotFoundError(f"{message}. Run `hashslot lab` without an address to start a cluster.")
         await self._poll_all_stats()
-        self._load_generator.set_members({self.get_address(node) for node in self.sample.nodes})
+        self._update_members()
         self._load_generator.set_slot_owners(
             {(start, end): self.get_address(owner) for start, end, owner in self.sample.ranges if owner}
         )
+        self.frame = self._build_frame([], False)
+
+    def _update_members(self) -> None:
+        """Give the lab's clients the addresses of the current nodes."""
+        addresses = {self.get_address(node) for node in self.sample.nodes}
+        self._load_generator.set_members(addresses)
+        self._writes.set_members(addresses)
 
     async def run(self) -> None:
         """Poll the cluster five times a second and pass its state to the `on_frame` callback, until cancelled."""
-        pollers = [asyncio.create_task(poller) for poller in (self._watch_slot_stats(), self._watch_migrations())]
+        watchers = (self._watch_slot_stats(), self._watch_migrations(), self._watch_clients())
+        pollers = [asyncio.create_task(watcher) for watcher in watchers]
         try:
             count, due = 0, time.monotonic()
             while True:
                 count += 1
                 if count % _SAMPLES_PER_STATS_POLL == 0:
                     await self._poll_all_stats()
-                    self._load_stats = self._load_generator.finish_interval()
-                    self._record_events(
-                        self._redirects.on_counts(
-                            self.now_s, self._load_generator.moved_count, self._load_generator.ask_count
-                        )
-                    )
                 is_idle = self.now_s - self._last_event_s > _IDLE_AFTER_S and not self.sample.moving
                 await self._refresh(briefly=is_idle and count % _SAMPLES_PER_STATS_POLL != 0)
                 new_events, self._new_events = self._new_events, []
                 with_heat, self._has_new_slot_stats = self._has_new_slot_stats, False
-                self._on_frame(self._build_frame(new_events, with_heat))
+                self.frame = self._build_frame(new_events, with_heat)
+                self._on_frame(self.frame)
                 due = max(due + _SAMPLE_INTERVAL_S, time.monotonic())
                 await asyncio.sleep(due - time.monotonic())
         finally:
@@ -182,7 +204,8 @@ class ClusterMonitor:
         """
         before, self.sample = self.sample, await self._take_sample(briefly=briefly)
         if before.nodes.keys() != self.sample.nodes.keys():
-            self._load_generator.set_members({self.get_address(node) for node in self.sample.nodes})
+            self.sample = await self._take_sample(_REQUEST_TIMEOUT_S)  # A new node has not been polled yet.
+            self._update_members()
         self._record_events(detect_events(before, self.sample))
         self._record_events(self._metrics.on_sample(before, self.sample))
 
@@ -249,12 +272,31 @@ class ClusterMonitor:
             stats = parse_node_stats(parse_info_fields(info), size if isinstance(size, int) else 0)
             self._metrics.on_node_stats(self.now_s, node, stats, self.sample.nodes[node].cluster_info.bus_bytes)
 
+    async def _watch_clients(self) -> None:
+        """Collect the results of the lab's clients once per second, however long the nodes take to reply."""
+        generator = self._load_generator
+        generator.finish_interval()
+        logged_count = 0
+        while True:
+            await asyncio.sleep(1.0)
+            self._load_stats = generator.finish_interval() | {"t": round(self.now_s, 2)}
+            self._record_events(self._redirects.on_counts(self.now_s, generator.moved_count, generator.ask_count))
+            previous_count, self._lost_count = self._lost_count, self._writes.lost
+            if self._lost_count == previous_count:  # The writers find one loss at different times.
+                lost, logged_count = previous_count - logged_count, previous_count
+                if lost > 0:
+                    self.add_event("lost", f"{lost:,} acknowledged {'write was' if lost == 1 else 'writes were'} lost")
+
     async def _watch_slot_stats(self) -> None:
         """Keep the slot heat map current by polling CLUSTER SLOT-STATS on all primaries, until cancelled."""
+        pause_s = 1.0  # Lets the load begin, so that the first heat map is not empty.
         while True:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(pause_s):
+                    await self._heat_request.wait()
             pause_s = await self._poll_primaries(self._poll_slot_stats, *_SLOT_STATS_INTERVAL_RANGE_S)
             self._has_new_slot_stats = True
-            await asyncio.sleep(pause_s)
+            self._heat_request.clear()
 
     async def _watch_migrations(self) -> None:
         """Keep the list of running atomic slot migrations current by polling all primaries, until cancelled."""
@@ -285,7 +327,7 @@ class ClusterMonitor:
             return False
         for slot, pairs in reply:
             stats = dict(zip(pairs[::2], pairs[1::2], strict=True))
-            self._metrics.on_slot_stats(slot, stats.get(b"key-count", 0), stats.get(b"cpu-usec"))
+            self._metrics.on_slot_stats(slot, stats.get(b"key-count", 0), stats.get(b"network-bytes-in"))
         return True
 
     async def _poll_migrations(self, node: str) -> bool:

@@ -38,7 +38,8 @@ class NodeStats(Struct, frozen=True):
     """The fields that the lab uses from one node's INFO.
 
     `requests` and `cpu_s` are totals since the node started. `memory` is in bytes, `offset` is the replication offset,
-    and `link` is a replica's link status.
+    and `link` is a replica's link status. `sync_state` is "" unless the node uses synchronous replication, and
+    `sync_replica_ids` is the in-sync set.
     """
 
     requests: int = 0
@@ -49,6 +50,8 @@ class NodeStats(Struct, frozen=True):
     offset: int = 0
     link: str = ""
     server: str = ""
+    sync_state: str = ""
+    sync_replica_ids: tuple[str, ...] = ()
 
 
 class NodeSample(Struct, frozen=True):
@@ -119,6 +122,11 @@ class ClusterSample(Struct, frozen=True, dict=True):
             if owner:
                 counts[owner] = counts.get(owner, 0) + end - start + 1
         return counts
+
+    @cached_property
+    def unserved_ranges(self) -> list[tuple[int, int]]:
+        """The first and last slot of each of `ranges` whose owner does not serve requests."""
+        return [(start, end) for start, end, owner in self.ranges if not self.is_serving(owner)]
 
     def is_serving(self, node: str) -> bool:
         """Return whether the node with ID `node` is a responding primary with `cluster_state:ok`."""
@@ -251,6 +259,8 @@ def parse_node_stats(fields: Mapping[str, str], keys: int) -> NodeStats:
         server=f"{server_name} {version}",
         offset=_get_int(fields, "slave_repl_offset" if is_replica else "master_repl_offset"),
         link="syncing" if fields.get("master_sync_in_progress") == "1" else link,
+        sync_state=fields.get("sync_state", ""),
+        sync_replica_ids=tuple(fields.get("sync_replica_ids", "").split()),
     )
 
 

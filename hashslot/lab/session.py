@@ -21,14 +21,23 @@ from hashslot.admin.async_connections import Address, AsyncConnectionPool
 from hashslot.admin.connection import ConnectOptions
 from hashslot.cli.local_cluster import LocalCluster
 from hashslot.lab.actions import ActionError, LabActions, explain_key
-from hashslot.lab.load import WORKERS, LoadGenerator, LoadSpec
+from hashslot.lab.auto_balance import BalancerSwitch
+from hashslot.lab.experiments import ExperimentRunner
+from hashslot.lab.load import CONNECTIONS_PER_NODE, LoadGenerator, LoadSpec
+from hashslot.lab.lost_writes import LostWriteCounter
 from hashslot.lab.metrics import Frame
 from hashslot.lab.monitor import MAX_EVENTS, ClusterMonitor
 from hashslot.lab.recording import write_frame
+from hashslot.lab.shards import ShardTracker
 from hashslot.lab.web import FrameBroadcaster, LabHttpServer, PostHandler
+from hashslot.testing.options import SYNC_SETTINGS
 
 _LOOPBACK = ("127.0.0.1", "localhost", "::1")
 _ACTION_TIMEOUT_S = 600.0
+_HISTORY_S = 120
+_NODE_SETTINGS = {"cluster-slot-stats-enabled": "yes", "appendonly": "yes"}
+"""The heat map and the balancer need slot statistics. Without an AOF, a synchronous shard whose only in-sync node is
+killed would wait for an operator."""
 _MONITOR_CONNECTIONS = 3
 """Connections per node: one each for polling its state, its slot statistics and its migrations."""
 
@@ -63,36 +72,47 @@ async def run_lab(options: LabOptions, echo: Callable[[str], None], on_frame: Ca
         nodes: LocalCluster | None = None
         entry, access = options.entry, options.access
         if entry is None:
-            access = replace(access, password=options.settings.get("requirepass", access.password))
+            # A password without a user, as from REDISCLI_AUTH, is meant for some other server.
+            access = replace(access, password=options.settings.get("requirepass", access.password if access.user else ""))
             nodes = LocalCluster()
             exit_stack.push_async_callback(nodes.close)
             echo(f"Starting {options.nodes} nodes ...")
-            settings = {"cluster-slot-stats-enabled": "yes", **options.settings}  # For CPU time on the slot map.
-            entry = await nodes.start(options.nodes, options.replicas, options.port, settings)
+            entry = await nodes.start(options.nodes, options.replicas, options.port, _NODE_SETTINGS | options.settings)
             echo(f"The cluster is ready: redis-cli -c -p {entry[1]}")
-        monitor_pool, load_pool = AsyncConnectionPool(access, _MONITOR_CONNECTIONS), AsyncConnectionPool(access, WORKERS)
+        monitor_pool = AsyncConnectionPool(access, _MONITOR_CONNECTIONS)
+        load_pool = AsyncConnectionPool(access, CONNECTIONS_PER_NODE)
         exit_stack.callback(monitor_pool.close)
         exit_stack.callback(load_pool.close)
-        generator = LoadGenerator(load_pool, options.load, random.Random())
+        generator, writes = LoadGenerator(load_pool, options.load, random.Random()), LostWriteCounter(access)
         exit_stack.push_async_callback(generator.close)
         listeners: list[Callable[[Frame], None]] = [] if on_frame is None else [on_frame]
-        monitor = ClusterMonitor(entry, monitor_pool, generator, lambda frame: _broadcast(frame, listeners))
+        monitor = ClusterMonitor(entry, monitor_pool, generator, writes, lambda frame: _broadcast(frame, listeners))
         await monitor.connect()
-        actions = LabActions(monitor, generator, access, nodes, options.may_change)
+        balancer = BalancerSwitch(access, monitor.add_event)
+        exit_stack.push_async_callback(balancer.turn_off)
+        is_synchronous = nodes is not None and SYNC_SETTINGS.items() <= options.settings.items()
+        actions = LabActions(
+            monitor, generator, balancer, access, nodes, may_change=options.may_change, is_synchronous=is_synchronous
+        )
         exit_stack.callback(actions.close)
+        monitor.field_sources.append(actions.describe)
+        experiments = None
+        if nodes is not None:
+            experiments = ExperimentRunner(monitor, actions, generator, writes, balancer)
+            exit_stack.push_async_callback(experiments.close)
+            monitor.field_sources.append(experiments.describe)
         if options.record is not None:
             file = exit_stack.enter_context(options.record.open("w", encoding="utf-8"))
             write_frame(monitor.build_full_frame(), file)
             listeners.append(lambda frame: write_frame(frame, file))
         if options.page is not None:
-            get_full_frame, handle_post = _make_thread_safe_callbacks(
-                asyncio.get_running_loop(), monitor, actions, monitor_pool
-            )
+            backend = _PageBackend(monitor, actions, experiments, monitor_pool)
             server = exit_stack.enter_context(
-                serve_page(options.page, get_full_frame, handle_post, options.open_browser, echo)
+                serve_page(options.page, backend.get_full_frame, backend.handle_post, options.open_browser, echo)
             )
-            listeners.append(server.frames.publish)
+            listeners += [backend.history.add_frame, server.frames.publish]
         generator.set_load(options.load)
+        exit_stack.callback(asyncio.create_task(writes.run(lambda: generator.load.rate > 0)).cancel)
         await monitor.run()
 
 
@@ -102,37 +122,74 @@ def _broadcast(frame: Frame, listeners: Iterable[Callable[[Frame], None]]) -> No
         listener(frame)
 
 
-def _make_thread_safe_callbacks(
-    loop: asyncio.AbstractEventLoop, monitor: ClusterMonitor, actions: LabActions, connections: AsyncConnectionPool
-) -> tuple[Callable[[], Frame], PostHandler]:
-    """Return the lab web server's two callbacks: one returns the cluster's full state, the other handles a POST.
+class ClientHistory:
+    """The load generator's recent results, with which a page that was just opened fills its chart."""
 
-    Both are called from HTTP threads, run their work on `loop`, and block until it is done.
-    """
+    def __init__(self) -> None:
+        """Start with no results."""
+        self.points: deque[Frame] = deque(maxlen=_HISTORY_S)
 
-    async def get_full_frame() -> Frame:
-        """Return the cluster's state, event history and allowed actions, for a browser that has just connected."""
-        return monitor.build_full_frame() | {"whole": True, "actions": actions.available}
+    def add_frame(self, frame: Frame) -> None:
+        """Keep the "client" field of `frame` if it is a new one. Older recordings have no time in that field."""
+        if client := frame.get("client"):
+            point = {"t": int(frame["t"]), **client}
+            if not self.points or point["t"] != self.points[-1]["t"]:
+                self.points.append(point)
 
-    async def handle_post(request: dict[str, Any]) -> dict[str, Any]:
-        """Answer a POST from the lab's web page, whose JSON body `request` has either a "key" or an "action".
+
+class _PageBackend:
+    """Answers the web page. The public methods are called from HTTP threads, and block until the event loop has run them."""
+
+    def __init__(
+        self, monitor: ClusterMonitor, actions: LabActions, experiments: ExperimentRunner | None,
+        connections: AsyncConnectionPool,
+    ) -> None:  # fmt: skip
+        """Serve the state of `monitor`. `experiments` is None on an existing cluster. Key lookups use `connections`."""
+        self._loop = asyncio.get_running_loop()
+        self._monitor = monitor
+        self._actions = actions
+        self._experiments = experiments
+        self._connections = connections
+        self.history = ClientHistory()
+
+    def get_full_frame(self) -> Frame:
+        """Return the cluster's state, its history and the allowed actions, for a browser that has just connected."""
+        return self._run_on_loop(self._build_full_frame())
+
+    def handle_post(self, request: dict[str, Any]) -> dict[str, Any]:
+        """Answer a POST from the page, whose JSON body `request` has either a "key" or an "action".
 
         For a key, return its slot and owner and each node's reply for it. An action, such as "kill", is performed, and
         the result is {"command": the equivalent shell command}, or {"error": message} if it fails.
         """
+        return self._run_on_loop(self._answer({name: str(value) for name, value in request.items()}))
+
+    def _run_on_loop(self, coroutine: Coroutine[Any, Any, dict[str, Any]]) -> dict[str, Any]:
+        """Run `coroutine` on the event loop, block for up to ten minutes, and return its result."""
+        return asyncio.run_coroutine_threadsafe(coroutine, self._loop).result(_ACTION_TIMEOUT_S)
+
+    async def _build_full_frame(self) -> Frame:
+        """Do the work of `get_full_frame` on the event loop."""
+        names = self._actions.available + (["experiment"] if self._experiments is not None else [])
+        return self._monitor.build_full_frame() | {"whole": True, "actions": names, "history": list(self.history.points)}
+
+    async def _answer(self, request: dict[str, str]) -> dict[str, Any]:
+        """Do the work of `handle_post` on the event loop."""
         if "key" in request:
-            return dict(await explain_key(str(request["key"]), monitor, connections))
-        action = str(request.pop("action", ""))
+            return dict(await explain_key(request["key"], self._monitor, self._connections))
+        action = request.pop("action", "")
         try:
-            return {"command": await actions.perform(action, **{name: str(value) for name, value in request.items()})}
+            if action != "experiment":
+                return {"command": await self._actions.perform(action, request)}
+            if self._experiments is None:
+                raise ActionError("Experiments need a cluster that the lab started. Run `hashslot lab` without an address.")
+            if request.get("state") == "off":
+                self._experiments.stop()
+            else:
+                self._experiments.start(request.get("name", ""))
         except ActionError as error:
             return {"error": str(error)}
-
-    def run_on_loop(coroutine: Coroutine[Any, Any, dict[str, Any]]) -> dict[str, Any]:
-        """Run `coroutine` on the event loop from another thread, block for up to ten minutes, and return its result."""
-        return asyncio.run_coroutine_threadsafe(coroutine, loop).result(_ACTION_TIMEOUT_S)
-
-    return lambda: run_on_loop(get_full_frame()), lambda request: run_on_loop(handle_post(request))
+        return {}
 
 
 @contextmanager
@@ -184,13 +241,14 @@ def replay(
     """
     latest: Frame = {}
     past_events: deque[dict[str, Any]] = deque(maxlen=MAX_EVENTS)
+    history, shards = ClientHistory(), ShardTracker()
     listeners: list[Callable[[Frame], None]] = [] if on_frame is None else [on_frame]
 
     def get_full_frame() -> Frame:
         """Return the cluster snapshot that was replayed last, with the earlier events, for a browser that connects
         mid-replay.
         """
-        return latest | {"events": list(past_events), "whole": True, "actions": []}
+        return latest | {"events": list(past_events), "history": list(history.points), "whole": True, "actions": []}
 
     def reject_post(request: dict[str, Any]) -> dict[str, Any]:
         """Answer any POST from the page with an error, because a replay has no cluster to act on."""
@@ -206,7 +264,9 @@ def replay(
             started_at = time.monotonic() - due_s if started_at is None else started_at
             time.sleep(max(0.0, started_at + due_s - time.monotonic()))
             past_events.extend(frame.get("events", ()))
-            latest = {**latest, **frame, "replay": True}
+            history.add_frame(frame)
+            # Older recordings have no shards.
+            latest = {**latest, "shards": shards.group_nodes(frame["nodes"]), **frame, "replay": True}
             _broadcast(latest, listeners)
         if page is not None:
             echo("The replay has ended. Press Ctrl-C to stop serving the page.")

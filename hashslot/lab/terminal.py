@@ -58,9 +58,9 @@ class TerminalView:
 
         Remembers the frame's events for later screens, and shows as many as fit.
         """
-        for node in frame["nodes"]:
-            if node["role"] == "primary":
-                self._colors.setdefault(node["id"], _COLORS[len(self._colors) % len(_COLORS)])
+        self._colors = {
+            node: _COLORS[shard["number"] % len(_COLORS)] for shard in frame["shards"] for node in shard["nodes"]
+        }
         if "heat" in frame:
             self._heat = base64.b64decode(frame["heat"])
         host_prefix = find_common_host_prefix(frame)
@@ -86,12 +86,15 @@ class TerminalView:
         for name in columns:
             table.add_column(name, justify="left" if name in _LEFT_ALIGNED else "right", no_wrap=True)
         names = {node["id"]: node["name"].removeprefix(host_prefix) for node in frame["nodes"]}
-        for node in frame["nodes"]:
+        nodes, faults = {node["id"]: node for node in frame["nodes"]}, frame.get("faults", {})
+        for node in (nodes[member] for shard in frame["shards"] for member in shard["nodes"]):
             is_replica = node["role"] == "replica"
+            state = next((name for name in ("killed", "paused") if node["id"] in faults.get(name, ())), node["state"])
             cells = (
-                Text(names[node["id"]], self._colors.get(node["follows"] if is_replica else node["id"], "")),
-                Text(node["state"], "" if node["state"] == "up" else "red"),
-                f"replica of {names.get(node['follows'], '?')}" if is_replica else "primary",
+                Text(names[node["id"]], self._colors[node["id"]]),
+                Text(state, "" if state == "up" else "red"),
+                # In a plain string, rich would take the brackets of an IPv6 address for markup.
+                Text(f"replica of {names.get(node['follows'], '?')}" if is_replica else "primary"),
                 f"{node['slots']:,} {node['slots'] / SLOT_COUNT:4.0%}" if node["slots"] else "",
                 f"{node['requests']:,}",
                 f"{node['cpu']:.1f} %",
@@ -107,7 +110,7 @@ class TerminalView:
         """Return the terminal lines that picture all slots of the cluster snapshot `frame`, one character per slot range.
 
         A character has the color of the node that owns the range's first slot, and a denser shade the busier the range
-        is.
+        is. An unserved range is a red "x".
         """
         owners = {
             cell: owner
@@ -119,11 +122,17 @@ class TerminalView:
             for start, end, _, target in frame["moving"]
             for cell in range(start // _SLOTS_PER_CELL, end // _SLOTS_PER_CELL + 1)
         }
+        unserved = {
+            cell
+            for start, end in frame.get("unserved", ())
+            for cell in range(start // _SLOTS_PER_CELL, end // _SLOTS_PER_CELL + 1)
+        }
         lines = [Text("\nslots  "), Text("       ")]
         for cell, owner in sorted(owners.items()):
             heat = max(self._heat[cell * _SLOTS_PER_CELL : (cell + 1) * _SLOTS_PER_CELL])
             symbol = "»" if cell in moving else _SHADES[heat * len(_SHADES) // 256] if owner else "·"
-            lines[cell // _WIDTH].append(symbol, self._colors.get(moving.get(cell, owner), "red"))
+            color = self._colors.get(moving.get(cell, owner), "red")
+            lines[cell // _WIDTH].append(*(("x", "red") if cell in unserved else (symbol, color)))
         return lines
 
 
@@ -149,4 +158,8 @@ def _render_metrics(frame: Frame) -> Text:
     text = Text(summary)
     if metrics["slots_without_owner"]:
         text.append(f"   {metrics['slots_without_owner']:,} slots unavailable", "red")
+    if lost := frame.get("writes", {}).get("lost"):
+        text.append(f"   acknowledged writes lost: {lost:,}", "red")
+    if client.get("behind"):
+        text.append("   the load generator is behind", "yellow")
     return text.append("\n")

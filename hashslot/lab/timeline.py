@@ -5,14 +5,20 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from hashslot.cluster.slots import format_range, slots_to_ranges
 from hashslot.lab.samples import ClusterSample, NodeSample
 
 _MAX_RANGES_SHOWN = 4
 _MAX_REDIRECT_WINDOW_S = 10
-_EVENT_ORDER = ("silent", "suspected", "failed", "votes", "elected", "follows", "moved", "back", "joined", "left", "moving")
+_EVENT_ORDER = (
+    "joined", "silent", "responding", "suspected", "failed", "clusterdown", "election", "votes", "elected", "follows",
+    "moving", "moved", "back", "left",
+)  # fmt: skip
 """Events detected in the same sample are sorted by kind in this order, which is usually the order of cause and effect."""
+_PUBLISHED_KINDS = {"responding": "back", "clusterdown": "silent", "election": "votes"}
+"""Kinds that exist only for sorting, and the kinds under which they appear in frames."""
 
 
 class LabEvent(Struct, frozen=True):
@@ -57,7 +63,8 @@ def detect_events(before: ClusterSample, after: ClusterSample) -> list[LabEvent]
         )
         for (old, new), slots in started.items()
     ]
-    return sorted(events, key=lambda item: _EVENT_ORDER.index(item.kind))
+    events.sort(key=lambda event: _EVENT_ORDER.index(event.kind))
+    return [replace(event, kind=_PUBLISHED_KINDS.get(event.kind, event.kind)) for event in events]
 
 
 def _describe_node_changes(
@@ -75,7 +82,7 @@ def _describe_node_changes(
     if previous.is_responding and not current.is_responding:
         yield "silent", f"{current.name} is not responding"
     if current.is_responding and not previous.is_responding:
-        yield "back", f"{current.name} is responding again"
+        yield "responding", f"{current.name} is responding again"
     if "fail?" in current.flags and not previous.flags & {"fail?", "fail"}:
         yield (
             "suspected",
@@ -85,9 +92,9 @@ def _describe_node_changes(
         yield "failed", f"{current.name} is marked as failed (FAIL) by a majority"
     if previous.flags and not current.flags:
         yield "back", f"{current.name} is no longer flagged as failing"
-    if current.cluster_info.vote_requests > previous.cluster_info.vote_requests:
-        yield "votes", f"{current.name} requests failover votes"
-    if current.cluster_info.votes > previous.cluster_info.votes:
+    if previous.is_responding and current.cluster_info.vote_requests > previous.cluster_info.vote_requests:
+        yield "election", f"{current.name} requests failover votes"
+    if previous.is_responding and current.cluster_info.votes > previous.cluster_info.votes:
         yield "votes", f"{current.name} grants its vote"
     if current.entry.is_primary and not previous.entry.is_primary:
         slots = after.slot_counts.get(current.entry.id, 0)
@@ -108,11 +115,11 @@ def _describe_cluster_state_changes(before: ClusterSample, after: ClusterSample)
     changed = [
         (node, node_sample)
         for node, node_sample in after.nodes.items()
-        if node_sample.is_responding and node_sample.cluster_info.state != previous_states.get(node, "")
+        if node_sample.is_responding and node in before.nodes and node_sample.cluster_info.state != previous_states[node]
     ]
     down = [node_sample.name for _, node_sample in changed if node_sample.cluster_info.state != "ok"]
     if down:
-        yield "silent", f"{_format_subject_and_verb(down, 'reports', 'report')} CLUSTERDOWN"
+        yield "clusterdown", f"{_format_subject_and_verb(down, 'reports', 'report')} CLUSTERDOWN"
     recovered = [
         node_sample.name
         for node, node_sample in changed
@@ -134,11 +141,15 @@ def _format_node(sample: ClusterSample, node: str) -> str:
 
 
 def find_owner_changes(before: ClusterSample, after: ClusterSample) -> dict[tuple[str, str], list[int]]:
-    """Return the slots whose owner changed between the samples, grouped by `(old owner ID, new owner ID)`."""
+    """Return the slots that migrated between the samples, grouped by `(old owner ID, new owner ID)`.
+
+    The slots of a promoted replica are left out, because a failover moves no data.
+    """
     if not before.nodes or before.owners == after.owners:
         return {}
     owners = enumerate(zip(before.owners, after.owners, strict=True))
-    return group_by_route({slot: (old, new) for slot, (old, new) in owners if old != new})
+    replicas = {node for node, node_sample in before.nodes.items() if not node_sample.entry.is_primary}
+    return group_by_route({slot: (old, new) for slot, (old, new) in owners if old != new and new not in replicas})
 
 
 def group_by_route(moving: Mapping[int, tuple[str, str]]) -> dict[tuple[str, str], list[int]]:
@@ -179,7 +190,7 @@ class OutageTracker:
         Returns a timeline event, with the outage's duration, for each group of slots that is served again.
         """
         previous_s, self._last_sample_s = self._last_sample_s or sample.at_s, sample.at_s
-        down = [(start, end) for start, end, owner in sample.ranges if not sample.is_serving(owner)]
+        down = sample.unserved_ranges
         if not down and not self._since:
             return []
         unavailable = {slot for start, end in down for slot in range(start, end + 1)}

@@ -12,8 +12,10 @@ import logging
 import queue
 import re
 import socket
+import sys
 import threading
 from collections.abc import Callable
+from concurrent.futures import CancelledError
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -26,7 +28,7 @@ log = logging.getLogger("hashslot")
 
 PAGE_DIR = Path(__file__).parent / "page"
 _CONTENT_TYPES = {".html": "text/html", ".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml"}
-_FILES = {f"/{name}": name for name in ("lab.css", "lab.js", "map.js", "chart.js", "icon.svg")} | {"/": "index.html"}
+_FILES = {f"/{file.name}": file.name for file in PAGE_DIR.iterdir() if file.suffix in _CONTENT_TYPES} | {"/": "index.html"}
 _TOKEN_HEADER = "X-Lab-Token"
 _SECURITY_HEADERS = {
     "Content-Security-Policy": "default-src 'self'; frame-ancestors 'none'; base-uri 'none'; form-action 'none'",
@@ -121,6 +123,11 @@ class LabHttpServer(ThreadingHTTPServer):
     def server_bind(self) -> None:
         """Bind the socket, skipping HTTPServer's slow and unneeded reverse DNS lookup."""
         TCPServer.server_bind(self)
+
+    def handle_error(self, request: Any, client_address: Any) -> None:
+        """Print the traceback of a failed request, unless its page was closed or the lab stopped before the reply."""
+        if not isinstance(sys.exc_info()[1], ConnectionError | CancelledError):
+            super().handle_error(request, client_address)
 
     @property
     def port(self) -> int:

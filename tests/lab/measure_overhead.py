@@ -24,7 +24,7 @@ import psutil
 
 from hashslot.admin.async_connections import AsyncConnectionPool
 from hashslot.admin.connection import ConnectOptions
-from hashslot.lab.load import WORKERS, LoadGenerator, parse_load
+from hashslot.lab.load import CONNECTIONS_PER_NODE, LoadGenerator, parse_load
 from tests.clients.up import UpProcess
 from tests.servers import ROOT
 
@@ -38,7 +38,7 @@ def generate_load(port: int, load: str) -> Iterator[None]:
     ends = threading.Event()
 
     async def run() -> None:
-        wires = AsyncConnectionPool(ConnectOptions(), WORKERS)
+        wires = AsyncConnectionPool(ConnectOptions(), CONNECTIONS_PER_NODE)
         client = LoadGenerator(wires, parse_load(load), random.Random(1))
         client.set_slot_owners({(0, 16_383): ("127.0.0.1", port)})
         client.set_load(client.load)

@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 import random
 from collections import Counter
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
-from hashslot.admin.async_connections import Address, NodeReplyError
+from hashslot.admin.async_connections import Address, NodeReplyError, NoReplyError
 from hashslot.cluster.slots import key_slot
+from hashslot.lab import load as load_module
 from hashslot.lab.load import InvalidLoadError, LoadGenerator, LoadSpec, RequestSampler, parse_load
 
 
@@ -21,6 +23,7 @@ from hashslot.lab.load import InvalidLoadError, LoadGenerator, LoadSpec, Request
         ("Zipf:1.4 , rate=2000,", LoadSpec(skew=1.4, rate=2000)),
         ("uniform,keys=50,size=0", LoadSpec(skew=0.0, keys=50, size=0)),
         ("skew=0.9,reads=1,tags=0.5,split=8", LoadSpec(skew=0.9, reads=1.0, tags=0.5, split=8)),
+        ("hot=0.7,hotslot=4000,keys=1234567", LoadSpec(hot=0.7, hotslot=4000, keys=1_234_567)),
         ("none", LoadSpec(rate=0)),
         ("", LoadSpec()),
     ],
@@ -61,41 +64,97 @@ def test_hot_key_is_split_and_keys_get_hash_tags() -> None:
     assert len(tagged) == 50
 
 
+def test_hot_spot_gets_its_share_in_its_slots() -> None:
+    sampler = RequestSampler(LoadSpec(hot=0.7, hotslot=4000), random.Random(1))
+    hot = [key for _, key, *_ in (sampler.next_request() for _ in range(5000)) if "hot" in key]
+    assert 3400 < len(hot) < 3600 and len(set(hot)) == 24
+    assert all(4000 <= key_slot(key.encode()) < 6048 for key in hot)
+
+
+FIRST, SECOND = ("127.0.0.1", 1), ("127.0.0.1", 2)
+
+
 class FakeConnectionPool:
-    """Replaces `AsyncConnectionPool` with two nodes: the second owns all slots, and the first redirects to it."""
+    """Replaces `AsyncConnectionPool` with two nodes. The first replies with `error`, or not at all if that is None."""
 
-    OWNER = ("127.0.0.1", 2)
-
-    def __init__(self) -> None:
-        self.address: Address = ("127.0.0.1", 1)
+    def __init__(self, error: str | None, slots: Any = ()) -> None:
+        self.error, self.slots = error, slots
         self.requests_seen: list[tuple[int, str]] = []
 
-    def get_connection(self, address: Address) -> FakeConnectionPool:
-        self.address = address
-        return self
+    def get_random_connection(self) -> Any:
+        return self.get_connection(SECOND)
 
-    async def execute(self, requests: Any, timeout_s: float) -> Any:
-        address, args = self.address, requests[-1]
-        self.requests_seen.append((address[1], str(args[0])))
-        await asyncio.sleep(0)
-        if args[0] == "CLUSTER":
-            return [[0, 16_383, [b"", 2, b"id"], [b"127.0.0.1", 1, b"other", []]]]
-        if address != self.OWNER:
-            raise NodeReplyError(f"MOVED {key_slot(str(args[1]).encode())} :2")
-        return b"OK"
+    def get_connection(self, address: Address) -> Any:
+        async def execute(requests: Any, timeout_s: float) -> Any:
+            self.requests_seen.append((address[1], "CLUSTER"))
+            return self.slots
+
+        async def execute_all(requests: Any, timeout_s: float) -> list[Any]:
+            self.requests_seen += [(address[1], args[0]) for args in requests]
+            if address == FIRST and self.error is None:
+                raise NoReplyError("no reply")
+            return [NodeReplyError(self.error) if address == FIRST else b"OK" for _ in requests]
+
+        return SimpleNamespace(address=address, execute=execute, execute_all=execute_all)
+
+
+def send_one_by_one(nodes: FakeConnectionPool, keys: str) -> LoadGenerator:
+    async def run() -> LoadGenerator:
+        client = LoadGenerator(nodes, LoadSpec(), random.Random(1))
+        client.set_slot_owners({(0, 16_383): FIRST})
+        for key in keys:
+            client.send_requests([("GET", key)])
+            for _ in range(10):
+                await asyncio.sleep(0)
+        await client.close()
+        return client
+
+    return asyncio.run(run())
 
 
 def test_moved_reply_refreshes_the_slot_map() -> None:
-    nodes = FakeConnectionPool()
-
-    async def run() -> LoadGenerator:
-        client = LoadGenerator(nodes, LoadSpec(), random.Random(1))  # type: ignore[arg-type]
-        client.set_slot_owners({(0, 16_383): ("127.0.0.1", 1)})
-        for key in ("a", "b", "c"):
-            await client._send(("GET", key))
-            await asyncio.sleep(0.001)
-        return client
-
-    client = asyncio.run(run())
+    nodes = FakeConnectionPool("MOVED 15495 :2", [[0, 16_383, [b"", 2, b"id"], [b"127.0.0.1", 1, b"other", []]]])
+    client = send_one_by_one(nodes, "abc")
     assert (client.moved_count, client.ask_count, client.error_count) == (1, 0, 0)
     assert sorted(nodes.requests_seen) == [(1, "GET"), (2, "CLUSTER"), (2, "GET"), (2, "GET"), (2, "GET")]
+
+
+def test_ask_reply_redirects_only_one_request() -> None:
+    nodes = FakeConnectionPool("ASK 15495 :2")
+    client = send_one_by_one(nodes, "aa")
+    assert (client.moved_count, client.ask_count, client.error_count) == (0, 2, 0)
+    assert nodes.requests_seen == [(1, "GET"), (2, "ASKING"), (2, "GET")] * 2
+
+
+def run_on_simulated_time(monkeypatch: Any, owners: Any, tick_s: float, duration_s: float) -> dict[str, Any]:
+    """Return the statistics of 500 uniform requests per second, if each of the generator's ticks takes `tick_s`."""
+    clock, real_sleep = SimpleNamespace(now_s=0.0), asyncio.sleep
+
+    async def sleep(delay_s: float) -> None:
+        await real_sleep(0)
+        clock.now_s += tick_s if delay_s == load_module._TICK_S else 0
+
+    async def run() -> dict[str, Any]:
+        client = LoadGenerator(FakeConnectionPool(None), LoadSpec(skew=0), random.Random(1))
+        client.set_slot_owners(owners)
+        client.set_load(client.load)
+        while clock.now_s < duration_s:
+            await real_sleep(0)
+        result = client.finish_interval()
+        await client.close()
+        return result
+
+    monkeypatch.setattr(load_module, "time", SimpleNamespace(monotonic=lambda: clock.now_s))
+    monkeypatch.setattr(asyncio, "sleep", sleep)
+    return asyncio.run(run())
+
+
+def test_dead_shard_costs_only_its_share_however_long_the_interval_is(monkeypatch: Any) -> None:
+    result = run_on_simulated_time(monkeypatch, {(0, 4095): FIRST, (4096, 16_383): SECOND}, 0.01, 1.8)
+    assert 490 <= result["requests"] + result["errors"] <= 500 and 100 < result["errors"] < 150
+    assert result["p99_1s"] >= 1000 and not result["behind"]
+
+
+def test_starved_generator_says_so_instead_of_blaming_the_cluster(monkeypatch: Any) -> None:
+    result = run_on_simulated_time(monkeypatch, {(0, 16_383): SECOND}, 0.5, 10)
+    assert result["behind"] and result["requests"] < 300 and result["errors"] == 0

@@ -12,6 +12,7 @@ from hashslot.admin.async_connections import Address, AsyncConnectionPool, NodeR
 from hashslot.admin.connection import ConnectOptions
 from hashslot.lab import monitor
 from hashslot.lab.load import LoadGenerator, parse_load
+from hashslot.lab.lost_writes import LostWriteCounter
 from hashslot.lab.monitor import ClusterMonitor
 from tests.lab.test_timeline import HEALTHY, format_cluster_nodes
 
@@ -54,7 +55,7 @@ class _FakeConnection:
 async def _check_polling(nodes: FakeNodes) -> None:
     frames: list[dict[str, Any]] = []
     client = LoadGenerator(AsyncConnectionPool(ConnectOptions()), parse_load("none"), random.Random(1))
-    monitor = ClusterMonitor(("127.0.0.1", 7000), nodes, client, frames.append)
+    monitor = ClusterMonitor(("127.0.0.1", 7000), nodes, client, LostWriteCounter(ConnectOptions()), frames.append)
     await monitor.connect()
     task = asyncio.create_task(monitor.run())
 

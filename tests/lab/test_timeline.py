@@ -74,7 +74,7 @@ def test_failover_events_appear_in_order() -> None:
     )
     assert format_events(detect_events(silent, voting)) == [
         "failed: 127.0.0.1:7000 is marked as failed (FAIL) by a majority",
-        "votes: 127.0.0.1:7001 grants its vote", "votes: 127.0.0.1:7002 requests failover votes",
+        "votes: 127.0.0.1:7002 requests failover votes", "votes: 127.0.0.1:7001 grants its vote",
     ]  # fmt: skip
     elected = {
         A: "master,fail - 0 0 1 disconnected", B: HEALTHY[B], C: "master - 0 0 5 connected 0-9999"
@@ -84,8 +84,24 @@ def test_failover_events_appear_in_order() -> None:
     )
     assert format_events(detect_events(voting, after)) == [
         "elected: 127.0.0.1:7002 is promoted to primary, with 10,000 slots and epoch 5",
-        "moved: slots 0-9999 (10,000) moved from 127.0.0.1:7000 to 127.0.0.1:7002",
     ]
+
+
+def test_failover_keeps_the_shard_together_and_moves_no_keys() -> None:
+    metrics = LabMetrics()
+    metrics.on_slot_stats(5, 356, None)
+    shards = [{"number": 0, "nodes": [A, C]}, {"number": 1, "nodes": [B]}]
+    silent = metrics.build_frame(make_sample(1.5, HEALTHY, FIRST, silent=A), [], False)
+    assert (silent["shards"], silent["unserved"]) == (shards, [[0, 9999]])
+    elected = {A: "master,fail - 0 0 1 disconnected", B: HEALTHY[B], C: "master - 0 0 5 connected 0-9999"}
+    after = make_sample(2.0, elected, FIRST, silent=A)
+    metrics.on_sample(FIRST, after)
+    frame = metrics.build_frame(after, [], False)
+    assert (frame["shards"][0]["nodes"], frame["unserved"], frame["figures"]["keys_moved"]) == ([C, A], [], 0)
+    following = make_sample(3.0, {**elected, A: f"slave {B} 0 0 2 connected"}, after)
+    assert [shard["nodes"] for shard in metrics.build_frame(following, [], False)["shards"]] == [[C], [B, A]]
+    owning = {A: "master - 0 0 9 connected 0-99", B: HEALTHY[B], C: "master - 0 0 5 connected 100-9999"}
+    assert len(metrics.build_frame(make_sample(4.0, owning, following), [], False)["shards"]) == 3
 
 
 def test_suspicion_names_the_reporter_and_ignores_partitioned_nodes() -> None:
@@ -210,8 +226,17 @@ def test_terminal_view_shows_as_much_as_fits() -> None:
         console.print(TerminalView(console).render(frame))
         lines = console.export_text().splitlines()
         assert len(lines) <= height and lines[-1].endswith("s  7001 votes 99")
-        assert (lines[3].startswith("7002  up     replica of 7000") and "epoch" in lines[0]) or width == 80
+        assert (lines[2].startswith("7002  up     replica of 7000") and "epoch" in lines[0]) or width == 80
         assert lines[5].startswith("slots  █░░░") and "p99.9 3.0 ms" in "".join(lines)
+
+
+def test_terminal_view_keeps_the_brackets_of_ipv6_addresses() -> None:
+    frame = LabMetrics().build_frame(FIRST, [], False) | {"load": {"text": "none"}, "client": {}}
+    for number, node in enumerate(frame["nodes"], 1):
+        node["name"] = f"[fd00::{number}]:7001"
+    console = Console(width=140, record=True, file=io.StringIO())
+    console.print(TerminalView(console).render(frame))
+    assert "replica of [fd00::1]:7001" in console.export_text()
 
 
 def test_rates_come_from_consecutive_polls_and_skip_restarts() -> None:
@@ -228,7 +253,7 @@ def test_rates_come_from_consecutive_polls_and_skip_restarts() -> None:
     assert metrics.build_frame(FIRST, [], False)["nodes"][0]["requests"] == 2000
 
 
-def test_heat_map_uses_key_counts_until_cpu_time_is_reported() -> None:
+def test_heat_map_uses_key_counts_until_request_bytes_are_reported() -> None:
     metrics = LabMetrics()
     metrics.on_slot_stats(3, 100, None)
     frame = metrics.build_frame(FIRST, [], True)
@@ -237,7 +262,7 @@ def test_heat_map_uses_key_counts_until_cpu_time_is_reported() -> None:
     metrics.on_slot_stats(4, 1, 50)
     metrics.on_slot_stats(4, 1, 60)
     frame = metrics.build_frame(FIRST, [], True)
-    assert (base64.b64decode(frame["heat"])[3:5], frame["heat_of"]) == (b"\0\xff", "processor time")
+    assert (base64.b64decode(frame["heat"])[3:5], frame["heat_of"]) == (b"\0\xff", "request bytes")
 
 
 def test_info_fields_are_parsed() -> None:

@@ -1,0 +1,342 @@
+"""The lab's one-click experiments: scripted actions that report what they measured. Performs I/O: through `LabActions`.
+
+An experiment begins and ends with a healthy cluster. It waits for observed states instead of fixed times, so that it also
+works on a slow machine. The pauses between its steps only give the viewer time to look.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable
+from statistics import fmean
+
+from msgspec import Struct
+from msgspec.structs import asdict, replace
+
+from hashslot.lab.actions import ActionError, LabActions
+from hashslot.lab.auto_balance import BalancerSwitch
+from hashslot.lab.load import HOT_RANGE_SLOTS, LoadGenerator, LoadSpec
+from hashslot.lab.lost_writes import LostWriteCounter
+from hashslot.lab.metrics import Frame
+from hashslot.lab.monitor import ClusterMonitor
+
+_POLL_INTERVAL_S = 0.1
+_STEP_TIMEOUT_S = 60.0
+"""A step may take this long, in addition to three node timeouts."""
+_VIEWING_S = 3.0
+_LAGGING_WRITES = 40
+"""The primary of a lagging replica is killed after it has acknowledged this many more checked writes."""
+_HOT_FRACTION = 0.7
+_MIN_PRIMARIES = 3
+"""With fewer primaries, those that survive are not a majority."""
+
+
+class _ExperimentStoppedError(Exception):
+    """The user has stopped the experiment."""
+
+
+class ExperimentStatus(Struct):
+    """The progress of the latest experiment, as frames report it.
+
+    Attributes:
+        name: "failover", "lagging-replica" or "hot-spot".
+        state: "running", "finished", "stopped" or "failed".
+        text: The current step, and in the end the result.
+        command: The shell command that is equivalent to the last action.
+    """
+
+    name: str
+    state: str = "running"
+    text: str = ""
+    command: str = ""
+
+
+class ExperimentRunner:
+    """Runs one experiment at a time on a cluster that the lab started."""
+
+    def __init__(
+        self, monitor: ClusterMonitor, actions: LabActions, generator: LoadGenerator, writes: LostWriteCounter,
+        balancer: BalancerSwitch,
+    ) -> None:  # fmt: skip
+        """Prepare to change the cluster through `actions`, and to observe it through the other arguments."""
+        self._monitor = monitor
+        self._actions = actions
+        self._generator = generator
+        self._writes = writes
+        self._balancer = balancer
+        self._scripts = {
+            "failover": self._run_failover,
+            "lagging-replica": self._run_lagging_replica,
+            "hot-spot": self._run_hot_spot,
+        }
+        self._status = ExperimentStatus("")
+        self._task: asyncio.Task[None] | None = None
+        self._should_stop = False
+        self._node_timeout_s = 0.0
+
+    def describe(self) -> Frame:
+        """Return the frame's "experiment" field, which is None until an experiment has been started."""
+        return {"experiment": asdict(self._status) if self._status.name else None}
+
+    def start(self, name: str) -> None:
+        """Start the experiment `name` in the background.
+
+        Raises: ActionError if it is unknown, or if another one is running.
+        """
+        if name not in self._scripts:
+            raise ActionError(f"Unknown experiment {name!r}. Choose one of: {', '.join(self._scripts)}.")
+        if self._task is not None and not self._task.done():
+            raise ActionError("An experiment is already running. Stop it, or wait until it has finished.")
+        self._status, self._should_stop = ExperimentStatus(name), False
+        self._task = asyncio.create_task(self._run())
+
+    def stop(self) -> None:
+        """Ask the running experiment to undo its faults and end. An action that has begun is completed first."""
+        self._should_stop = True
+
+    async def close(self) -> None:
+        """Cancel the running experiment without undoing anything, because the cluster is about to stop."""
+        if self._task is not None:
+            self._task.cancel()
+            await asyncio.wait([self._task])
+
+    async def _run(self) -> None:
+        """Run the experiment in `self._status`, undo its faults, and publish the outcome."""
+        was_synchronous, was_balancing = self._actions.is_synchronous, self._balancer.is_on
+        try:
+            await self._prepare()
+            state, text = "finished", await self._scripts[self._status.name]()
+        except _ExperimentStoppedError:
+            state, text = "stopped", "Stopped."
+        except ActionError as error:
+            state, text = "failed", str(error)
+        try:
+            await self._undo_faults()
+            await self._set_synchronous(was_synchronous)
+            if was_balancing and not self._balancer.is_on:
+                await self._perform("balance", state="on")
+        except ActionError as error:
+            state, text = "failed", f"{text} The cluster could not be restored: {error}"
+        self._status.state, self._status.text = state, text
+        self._monitor.add_event("result", f"experiment: {text}")
+
+    async def _prepare(self) -> None:
+        """Bring the cluster into a healthy state with a load and without a balancer, whatever was done to it before."""
+        self._status.text = "Preparing a healthy cluster."
+        if self._balancer.is_on:
+            await self._perform("balance", state="off")
+        if not self._generator.load.rate:
+            await self._perform("load", load=str(LoadSpec()))
+        await self._undo_faults()
+        await self._wait_until_healthy()
+        self._node_timeout_s = await self._actions.fetch_node_timeout_s()
+
+    # The experiments --------------------------------------------------------------------------------------------------
+
+    async def _run_failover(self) -> str:
+        """Kill a primary, wait for its replica's promotion, and restart it. Return the result."""
+        primary, _ = self._choose_shard()
+        lost_before = await self._count_lost_writes()
+        await self._kill_primary(primary, "")
+        await self._wait_for_failover(primary)
+        outage_s = self._monitor.frame["figures"]["last_outage_s"]
+        await self._show("Its replica was elected and serves the slots.")
+        await self._restart(primary, "The old primary restarts, and rejoins as a replica.")
+        lost = await self._count_lost_writes() - lost_before
+        return f"The slots were unserved for {outage_s:.1f} s. Acknowledged writes lost: {lost}."
+
+    async def _run_lagging_replica(self) -> str:
+        """Kill the primary of a lagging replica, first in the default mode and then in synchronous mode."""
+        self._choose_shard()  # Refuse an unsuitable cluster before its mode is changed.
+        lost_in_default_mode = await self._kill_primary_of_lagging_replicas(is_synchronous=False)
+        lost_in_synchronous_mode = await self._kill_primary_of_lagging_replicas(is_synchronous=True)
+        return (
+            f"Acknowledged writes lost: {lost_in_default_mode} in the default mode, {lost_in_synchronous_mode} in "
+            "synchronous mode, where the shard waited for its primary."
+        )
+
+    async def _kill_primary_of_lagging_replicas(self, is_synchronous: bool) -> int:
+        """Let a primary acknowledge writes that its replicas lack, kill it, and return the number of writes lost."""
+        mode = "Synchronous mode: " if is_synchronous else "Default mode: "
+        self._status.text = f"{mode}waiting until the replicas are up to date."
+        await self._set_synchronous(is_synchronous)
+        await self._wait_until_healthy()
+        lost_before = await self._count_lost_writes()
+        primary, replicas = self._choose_shard()
+        self._status.text = f"{mode}the replica's link is cut, but its primary keeps acknowledging writes."
+        for replica in replicas:
+            await self._perform("lag", node=replica)
+        address = self._monitor.get_address(primary)
+        goal = self._writes.acknowledged[address] + _LAGGING_WRITES
+        await self._wait_until(lambda: self._writes.acknowledged[address] >= goal, "the primary to acknowledge writes")
+        await self._kill_primary(primary, mode)
+        await self._perform("heal")
+        if is_synchronous:
+            await self._wait_until(lambda: self._get_node(primary)["state"] == "failed", "the failure to be detected")
+            await self._show(f"{mode}the replica is out of sync, so it cannot be elected. The shard waits.")
+            await self._restart(primary, f"{mode}the primary restarts with its data.")
+        else:
+            await self._wait_for_failover(primary)
+            await self._show(f"{mode}the replica was elected without the latest writes.")
+            await self._restart(primary, f"{mode}the old primary rejoins as a replica, and discards those writes.")
+        return await self._count_lost_writes() - lost_before
+
+    async def _run_hot_spot(self) -> str:
+        """Aim most requests at one primary, and then turn on the balancer. Both stay on. Return the result."""
+        sample = self._monitor.sample
+        if len(sample.slot_counts) < 2:
+            raise ActionError("This experiment needs two primaries with slots. Add a node and rebalance.")
+        start, end, _ = max(sample.ranges, key=lambda item: item[1] - item[0])
+        first_slot = max(start, (start + end - HOT_RANGE_SLOTS) // 2)
+        self._status.text = f"{_HOT_FRACTION * 100:.0f} % of the requests now go to a few slots of one primary."
+        rate = max(self._generator.load.rate, LoadSpec().rate)  # Fewer requests are too few to sample quickly.
+        load = replace(self._generator.load, rate=rate, hot=_HOT_FRACTION, hotslot=first_slot)
+        await self._perform("load", load=str(load))
+        before = await self._measure_imbalance()
+        await self._sleep(_VIEWING_S)
+        moved_before, errors_before = self._balancer.moved_slot_count, self._generator.error_count
+        self._status.text = "The balancer samples the load, and moves as few slots as it can."
+        await self._perform("balance", state="on")
+        await self._wait_until(lambda: self._balancer.state in ("balanced", "hot", "idle", "error"), "the balancer")
+        if self._balancer.state in ("idle", "error"):
+            raise ActionError(self._balancer.text)
+        self._status.text = "The balancer has finished. Measuring the load again."
+        after = await self._measure_imbalance()
+        moved, errors = self._balancer.moved_slot_count - moved_before, self._generator.error_count - errors_before
+        return (
+            f"The busiest primary went from {before:.1f} to {after:.1f} times the mean load. "
+            f"Slots moved: {moved}. Client errors: {errors}. The hot spot and the balancer stay on."
+        )
+
+    # Steps ------------------------------------------------------------------------------------------------------------
+
+    async def _perform(self, action: str, **arguments: str) -> None:
+        """Perform a lab action, and publish its equivalent command."""
+        self._status.command = await self._actions.perform(action, arguments, actor="experiment")
+
+    async def _set_synchronous(self, is_synchronous: bool) -> None:
+        """Switch the replication mode unless it is set already."""
+        if self._actions.is_synchronous != is_synchronous:
+            await self._perform("sync", state="on" if is_synchronous else "off")
+
+    async def _undo_faults(self) -> None:
+        """Restart or resume every node that was killed or paused, and heal all partitions."""
+        faults = self._actions.list_faults()
+        for node in (*faults["killed"], *faults["paused"]):
+            await self._perform("start", node=node)
+        if faults["partitioned"] or faults["cut_links"]:
+            await self._perform("heal")
+
+    async def _kill_primary(self, primary: str, mode: str) -> None:
+        """Kill the node with ID `primary`. `mode` is a prefix for the step's description."""
+        text = f"the primary is killed. The others notice after the node timeout of {self._node_timeout_s:g} s."
+        self._status.text = mode + text if mode else text[0].upper() + text[1:]
+        await self._perform("kill", node=primary)
+
+    async def _wait_for_failover(self, primary: str) -> None:
+        """Wait until the node with ID `primary` has lost its slots, and all slots are served."""
+        await self._wait_until(
+            lambda: not self._get_node(primary)["slots"] and not self._monitor.frame["unserved"], "a replica to be elected"
+        )
+
+    async def _restart(self, node: str, text: str) -> None:
+        """Show `text`, restart the node with ID `node`, and wait until the cluster has recovered."""
+        self._status.text = text
+        await self._perform("start", node=node)
+        await self._wait_until_healthy()
+
+    async def _count_lost_writes(self) -> int:
+        """Wait until every checked list has been read again, and return the total of lost writes."""
+        now_s = time.monotonic()
+        await self._wait_until(lambda: self._writes.checked_s > now_s, "the writes to be checked")
+        return self._writes.lost
+
+    async def _measure_imbalance(self) -> float:
+        """Return the busiest primary's request rate as a multiple of the mean, over three seconds of the current load."""
+        await self._sleep(2.0)  # The nodes' rates cover the past second, and are up to a second old.
+        self._monitor.refresh_heat()
+        rates: dict[str, float] = {}
+        for _ in range(3):
+            await self._sleep(1.0)
+            for node in self._monitor.frame["nodes"]:
+                if node["slots"]:
+                    rates[node["id"]] = rates.get(node["id"], 0) + node["requests"]
+        self._monitor.refresh_heat()
+        return max(rates.values()) / (fmean(rates.values()) or 1)
+
+    # Observing and waiting --------------------------------------------------------------------------------------------
+
+    def _get_node(self, node: str) -> Frame:
+        """Return the latest frame's description of the node with ID `node`.
+
+        Raises: ActionError if it has left the cluster.
+        """
+        found: Frame | None = next((item for item in self._monitor.frame["nodes"] if item["id"] == node), None)
+        if found is None:
+            raise ActionError("A node that the experiment needs was removed.")
+        return found
+
+    def _choose_shard(self) -> tuple[str, list[str]]:
+        """Return the IDs of the primary and the replicas of the largest shard that has a replica.
+
+        Raises: ActionError if no failover is possible in this cluster.
+        """
+        counts = self._monitor.sample.slot_counts
+        shards = [shard["nodes"] for shard in self._monitor.frame["shards"] if shard["nodes"][0] in counts]
+        replicated = [nodes for nodes in shards if len(nodes) > 1]
+        if len(shards) < _MIN_PRIMARIES or not replicated:
+            raise ActionError("This experiment needs three primaries and a replica. Run `hashslot lab --nodes 6`.")
+        primary, *replicas = max(replicated, key=lambda nodes: counts[nodes[0]])
+        return primary, replicas
+
+    async def _wait_until_healthy(self) -> None:
+        """Wait until `is_healthy` has held for a second, in which the statistics of every node are refreshed."""
+        unhealthy_s = time.monotonic()
+
+        def has_settled() -> bool:
+            """Return whether the cluster has been healthy for long enough."""
+            nonlocal unhealthy_s
+            if not is_healthy(self._monitor.frame, self._actions.is_synchronous):
+                unhealthy_s = time.monotonic()
+            return time.monotonic() - unhealthy_s > 1.0
+
+        await self._wait_until(has_settled, "all nodes to be up and all replicas to be in sync")
+
+    async def _show(self, text: str) -> None:
+        """Describe the current state with `text`, and give the viewer time to look at it."""
+        self._status.text = text
+        await self._sleep(_VIEWING_S)
+
+    async def _sleep(self, duration_s: float) -> None:
+        """Wait for `duration_s`, unless the user stops the experiment."""
+        end_s = time.monotonic() + duration_s
+        await self._wait_until(lambda: time.monotonic() >= end_s, "the end of a pause")
+
+    async def _wait_until(self, condition: Callable[[], bool], what: str) -> None:
+        """Wait until `condition()` is true. `what` completes the sentence "Gave up waiting for".
+
+        Raises: ActionError after the timeout of a step; _ExperimentStoppedError if the user stops the experiment.
+        """
+        deadline_s = time.monotonic() + _STEP_TIMEOUT_S + 3 * self._node_timeout_s
+        while not self._should_stop:
+            if condition():
+                return
+            if time.monotonic() > deadline_s:
+                raise ActionError(f"Gave up waiting for {what}. The event log shows what happened instead.")
+            await asyncio.sleep(_POLL_INTERVAL_S)
+        raise _ExperimentStoppedError
+
+
+def is_healthy(frame: Frame, is_synchronous: bool) -> bool:
+    """Return whether all slots are served in `frame`, and all nodes are up and replicate in the given mode."""
+    nodes = {node["id"]: node for node in frame["nodes"]}
+    if frame["unserved"] or any(node["state"] != "up" or not node["answers"] for node in nodes.values()):
+        return False
+    for shard in frame["shards"]:
+        primary, *replicas = (nodes[node] for node in shard["nodes"])
+        if primary["slots"] and primary["sync"] not in (("active",) if is_synchronous else ("", "off")):
+            return False
+        if any(replica["link"] != "up" or replica["in_sync"] is False for replica in replicas):
+            return False
+    return True

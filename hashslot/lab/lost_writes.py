@@ -1,0 +1,168 @@
+"""Counts lost acknowledged writes while the lab runs, with the checker of `hashslot verify`. Performs I/O: sockets.
+
+Sixteen writers, spread evenly over the slots, each append unique numbers to a list without retries. A writer does one
+thing at a time, so each of its reads is the *final read* that the checker needs. A write that was read back can still be
+lost in a later failover, so a writer rereads its last two lists every two seconds, and after every failure.
+
+Memory and CPU use are bounded because older lists are deleted. A write is checked for at least a minute.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import secrets
+import time
+from collections import Counter, deque
+from collections.abc import Callable, Collection
+from itertools import count
+
+from msgspec import Struct
+
+from hashslot.admin.async_connections import Address
+from hashslot.admin.connection import ConnectOptions
+from hashslot.cluster.slots import key_slot
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.lab.load import KEY_TTL_S, PREFIX
+from hashslot.verify.checker import Anomaly, check_history
+from hashslot.verify.history import Action, Operation, Outcome
+from hashslot.verify.workload import HASH_TAGS, RoutingClient, parse_value
+
+LIST_LENGTH = 256
+RETAINED_LISTS = 2
+_WRITE_INTERVAL_S = 0.25
+_CHECK_INTERVAL_S = 2.0
+_MAX_LIST_AGE_S = KEY_TTL_S / 2
+"""An older list is no longer checked, so that its expiry is not mistaken for a loss."""
+
+
+class _CheckedList(Struct):
+    """The appends to one key that may have taken effect, and how many acknowledged ones the last read lacked."""
+
+    key: str
+    created_s: float
+    appends: list[Operation] = []
+    has_ttl: bool = False
+    lost: int = 0
+
+
+class CheckedWriter:
+    """Appends to the lists of one hash tag, and checks them.
+
+    Attributes:
+        acknowledged: The number of acknowledged appends, by the address of the node that acknowledged them.
+        checked_s: The monotonic time at which the last complete check began.
+    """
+
+    def __init__(self, client: RoutingClient, key_prefix: str) -> None:
+        """Prepare to write through `client` to lists whose keys are `key_prefix`, which has a hash tag, and a number."""
+        self._client = client
+        self._keys = (f"{key_prefix}{number}" for number in count())
+        self._values = count(1)
+        self._lists: deque[_CheckedList] = deque()
+        self._lost_in_deleted_lists = 0
+        self.acknowledged = Counter[Address]()
+        self.checked_s = 0.0
+
+    @property
+    def lost(self) -> int:
+        """The number of acknowledged appends that were missing when their list was last read."""
+        return self._lost_in_deleted_lists + sum(item.lost for item in self._lists)
+
+    async def append(self) -> bool:
+        """Attempt one append, and return whether it was acknowledged."""
+        if not self._lists or len(self._lists[-1].appends) == LIST_LENGTH:
+            if len(self._lists) == RETAINED_LISTS:
+                await self._delete_oldest_list()
+            self._lists.append(_CheckedList(next(self._keys), time.monotonic()))
+        current, value, start_s = self._lists[-1], next(self._values), time.monotonic()
+        outcome, length, address = await self._client.execute((Action.APPEND.value, current.key, value))
+        if outcome is not Outcome.REFUSED:
+            current.appends.append(Operation(Action.APPEND, current.key, outcome, start_s, time.monotonic(), value))
+        if outcome is not Outcome.OK:
+            return False
+        self.acknowledged[address] += 1
+        if length == 1 or not current.has_ttl:  # A list that was lost entirely has just been created again.
+            current.has_ttl = (await self._client.execute(("EXPIRE", current.key, KEY_TTL_S)))[0] is Outcome.OK
+        return True
+
+    async def check(self) -> bool:
+        """Read the retained lists and update `lost`. Return whether all reads succeeded."""
+        began_s = time.monotonic()
+        while self._lists and began_s - self._lists[0].created_s > _MAX_LIST_AGE_S:
+            await self._delete_oldest_list()
+        for item in self._lists:
+            outcome, reply, _ = await self._client.execute((Action.READ_LIST.value, item.key, 0, -1))
+            if outcome is not Outcome.OK:
+                return False
+            read_s = time.monotonic() + 0.001  # After the last append, even on a clock with a coarse resolution.
+            read = Operation(Action.READ_LIST, item.key, outcome, read_s, read_s, elements=list(map(parse_value, reply)))
+            item.lost = sum(violation.anomaly is Anomaly.LOST for violation in check_history([*item.appends, read]))
+        self.checked_s = began_s
+        return True
+
+    async def _delete_oldest_list(self) -> None:
+        """Stop checking the oldest list and delete it. If that fails, its TTL removes it."""
+        oldest = self._lists.popleft()
+        self._lost_in_deleted_lists += oldest.lost
+        await self._client.execute(("DEL", oldest.key))
+
+    def close(self) -> None:
+        """Close the connections."""
+        self._client.close()
+
+
+class LostWriteCounter:
+    """Runs the writers, and sums up their results."""
+
+    def __init__(self, access: ConnectOptions) -> None:
+        """Prepare the writers, which log in with `access`. They start with `run`, after `set_members`."""
+        self._addresses: list[Address] = []
+        run_id = secrets.token_hex(4)  # Another lab may use the same cluster.
+        self._writers = [
+            CheckedWriter(RoutingClient(self._addresses, access, random.Random()), f"{PREFIX}check:{{{tag}}}:{run_id}:")
+            for tag in choose_hash_tags()
+        ]
+
+    @property
+    def lost(self) -> int:
+        """The number of acknowledged writes that are known to be lost."""
+        return sum(writer.lost for writer in self._writers)
+
+    @property
+    def acknowledged(self) -> Counter[Address]:
+        """The number of acknowledged writes, by the address of the node that acknowledged them."""
+        return sum((writer.acknowledged for writer in self._writers), Counter())
+
+    @property
+    def checked_s(self) -> float:
+        """A monotonic time after which every list has been read."""
+        return min(writer.checked_s for writer in self._writers)
+
+    def set_members(self, addresses: Collection[Address]) -> None:
+        """Make `addresses` the nodes that a writer tries when it does not know the owner of its slot."""
+        self._addresses[:] = addresses
+
+    async def run(self, is_enabled: Callable[[], bool]) -> None:
+        """Write and check whenever `is_enabled()` is true, until cancelled."""
+        await asyncio.gather(*(self._run_writer(writer, is_enabled) for writer in self._writers))
+
+    async def _run_writer(self, writer: CheckedWriter, is_enabled: Callable[[], bool]) -> None:
+        """Run one writer. After a failure it appends nothing until a check succeeds, so an outage displaces no history."""
+        has_failed = False
+        try:
+            while True:
+                await asyncio.sleep(_WRITE_INTERVAL_S * random.uniform(0.5, 1.5))
+                if not is_enabled():
+                    continue
+                if has_failed or time.monotonic() - writer.checked_s > _CHECK_INTERVAL_S:
+                    has_failed = not await writer.check()
+                has_failed = has_failed or not await writer.append()
+        finally:
+            writer.close()
+
+
+def choose_hash_tags() -> list[int]:
+    """Return one hash tag for each of `HASH_TAGS` equal parts of the slots, so that every large shard gets a writer."""
+    part_size = SLOT_COUNT // HASH_TAGS
+    return [next(tag for tag in count() if key_slot(b"%d" % tag) // part_size == part) for part in range(HASH_TAGS)]

@@ -1,0 +1,26 @@
+// Turns a frame into what the views need, and fills in the fields that older recordings lack.
+
+const FLAGS = { failed: "FAIL", suspected: "PFAIL" };
+
+export function describeCluster(frame) {
+  const { killed = [], paused = [], partitioned = [], cut_links: cutLinks = [] } = frame.faults ?? {};
+  const hosts = new Set(frame.nodes.map(({ name }) => name.slice(0, name.lastIndexOf(":") + 1)));
+  const stripHost = (text) => hosts.size === 1 ? text.replaceAll([...hosts][0], "") : text;
+  const nodes = new Map(frame.nodes.map((node) => {
+    const fault = killed.includes(node.id) ? "killed" : paused.includes(node.id) ? "paused" : node.answers ? "" : "no reply";
+    const isPartitioned = partitioned.includes(node.id);
+    // What was done to the node, followed by what its peers make of it.
+    const problem = [fault, isPartitioned && "partitioned", FLAGS[node.state]].filter(Boolean).join(" · ");
+    const isLinkCut = [node.id, node.follows].some((id) => partitioned.includes(id)) || cutLinks.some((pair) => pair.includes(node.id) && pair.includes(node.follows));
+    return [node.id, { ...node, label: stripHost(node.name), fault, problem, isPartitioned, isLinkCut }];
+  }));
+  const unserved = frame.unserved ?? frame.slots.filter(([, , owner]) => !nodes.get(owner)?.answers);
+  const shards = frame.shards.map(({ number, nodes: ids }) => {
+    const [primary, ...followers] = ids.map((id) => Object.assign(nodes.get(id), { shard: number }));
+    for (const node of followers) if (node.role === "primary") node.role = "old primary";
+    const isUnserved = frame.slots.some(([first, , owner]) => owner === primary.id && unserved.some(([start]) => start === first));
+    return { number, primary, followers, isUnserved };
+  });
+  const hasPartitions = partitioned.length + cutLinks.length > 0;
+  return { nodes, shards, unserved, hasPartitions, stripHost, slots: frame.slots, moving: frame.moving };
+}

@@ -1,0 +1,134 @@
+// The actions, switches, experiments and forms. Each sends one POST request. Frames, not replies, decide what is shown.
+
+import { $, html, setText } from "./dom.js";
+
+// For each action on the selected node, whether it applies to that node.
+const NODE_ACTIONS = {
+  kill: (node) => node.fault !== "killed",
+  pause: (node) => !node.fault,
+  start: (node) => Boolean(node.fault),
+  cut: (node) => !node.isPartitioned,
+  lag: (node) => node.role === "replica" && !node.isLinkCut,
+  failover: (node) => node.role === "replica" && !node.problem,
+  remove: (node) => !node.fault,
+};
+
+function showAlert(text) {
+  $("alert").hidden = !text;
+  setText($("alert-text"), text);
+}
+
+export class Controls {
+  // `post` sends a request and returns the reply. `onChange` is called when the selection changes, `onSlot` with the slot of a key.
+  constructor(post, onChange, onSlot) {
+    this.post = post;
+    this.allowed = [];
+    $("chosen").addEventListener("change", onChange);
+    $("alert-close").addEventListener("click", () => showAlert(""));
+    for (const button of document.querySelectorAll("[data-action]")) button.addEventListener("click", () => this.runAction(button));
+    for (const button of $("switches").children)
+      button.addEventListener("click", () => this.send(button, { action: button.dataset.switch, state: button.ariaChecked === "true" ? "off" : "on" }));
+    for (const item of $("experiments").children)
+      item.querySelector("button").addEventListener("click", ({ target }) =>
+        this.send(target, { action: "experiment", name: item.dataset.experiment, state: item.classList.contains("running") ? "off" : "on" }));
+    const onSubmit = (id, handle) => $(id).addEventListener("submit", (event) => {
+      event.preventDefault();
+      handle($(id).querySelector("button"), new FormData($(id)));
+    });
+    onSubmit("move-form", (button, fields) => this.send(button, { action: "move", slots: fields.get("slots").replaceAll(" ", ""), node: this.selected }));
+    onSubmit("load-form", (button, fields) => this.send(button, { action: "load", load: [...fields].filter(([, value]) => value).map((pair) => pair.join("=")).join(",") }));
+    onSubmit("key-form", async (button, fields) => {
+      const reply = await this.send(button, { key: fields.get("key") });
+      if (!reply) return;
+      this.showKey(reply);
+      onSlot(reply.slot);
+    });
+  }
+
+  // The ID of the selected node, or null if nothing can be done to nodes.
+  get selected() { return this.allowed.includes("failover") ? $("chosen").value : null; }
+
+  setAllowed(names, isReplay) {
+    this.allowed = names;
+    for (const part of document.querySelectorAll("[data-needs]")) part.hidden = !names.includes(part.dataset.needs);
+    $("key-part").hidden = isReplay;
+    $("read-only").hidden = isReplay || names.includes("failover");
+  }
+
+  show(frame, cluster) {
+    this.cluster = cluster;
+    this.showNodeActions(cluster);
+    const isRunning = frame.experiment?.state === "running";
+    for (const button of $("switches").children) {
+      button.ariaChecked = Boolean(frame.switches?.[button.dataset.switch]);
+      button.disabled = isRunning;
+    }
+    this.showExperiment(frame.experiment, isRunning);
+    const load = JSON.stringify(frame.load);
+    if (load !== this.load) for (const input of $("load-form").querySelectorAll("input")) input.value = frame.load[input.name] ?? "";
+    this.load = load;
+  }
+
+  showNodeActions(cluster) {
+    const select = $("chosen"), nodes = [...cluster.nodes.values()];
+    if (String([...select.options].map(({ value }) => value)) !== String(nodes.map(({ id }) => id))) {
+      const chosen = cluster.nodes.has(select.value) ? select.value : cluster.shards[0]?.primary.id;
+      select.replaceChildren(...nodes.map(({ id, label }) => html("option", { value: id }, label)));
+      select.value = chosen;
+    }
+    const node = cluster.nodes.get(select.value), findButton = (name) => document.querySelector(`[data-action=${name}]`);
+    for (const [name, applies] of Object.entries(NODE_ACTIONS)) findButton(name).disabled = !node || !applies(node);
+    setText(findButton("start"), node?.fault === "paused" ? "Resume" : "Restart");
+    findButton("heal").disabled = !cluster.hasPartitions;
+    const move = $("move-form").querySelector("button");
+    move.disabled = node?.role !== "primary" || Boolean(node.problem);
+  }
+
+  showExperiment(experiment, isRunning) {
+    for (const item of $("experiments").children) {
+      const isCurrent = isRunning && item.dataset.experiment === experiment.name, button = item.querySelector("button");
+      item.classList.toggle("running", isCurrent);
+      button.disabled = isRunning && !isCurrent;
+      setText(button, isCurrent ? "Stop" : "Run");
+      button.ariaLabel = `${button.textContent}: ${item.firstElementChild.textContent}`;
+    }
+    if (!experiment) return;
+    $("progress").dataset.state = experiment.state;
+    setText($("progress"), experiment.text);
+    if (experiment.command && experiment.command !== this.experimentCommand) setText($("command"), experiment.command);
+    this.experimentCommand = experiment.command;
+  }
+
+  runAction(button) {
+    const { action } = button.dataset, node = this.cluster.nodes.get(this.selected);
+    // The lab's own cluster is disposable. Any other may hold somebody's data.
+    if (action === "remove" && !this.allowed.includes("kill") && !confirm(`Move all slots off ${node.name}, and remove it from the cluster?`)) return;
+    this.send(button, action in NODE_ACTIONS ? { action, node: node.id } : { action });
+  }
+
+  // Sends `request` unless `button` still waits for its last one. Returns the reply, or shows the error and returns null.
+  async send(button, request) {
+    if (button.ariaBusy === "true") return null;
+    button.ariaBusy = true;
+    showAlert("");
+    try {
+      const reply = await this.post(request);
+      if (reply.error) throw new Error(reply.error);
+      if (reply.command) setText($("command"), reply.command);
+      return reply;
+    } catch (error) {
+      showAlert(error instanceof TypeError ? "Cannot reach the lab. Is it still running?" : error.message);
+      return null;
+    } finally {
+      button.ariaBusy = false;
+    }
+  }
+
+  showKey({ tag, slot, owner, told }) {
+    const answers = new Map();
+    for (const [name, text] of Object.entries(told)) answers.set(text, [...answers.get(text) ?? [], this.cluster.stripHost(name)]);
+    const summary = `${tag ? `Only the hash tag “${tag}” is hashed. ` : ""}Slot ${slot}, served by ${this.cluster.nodes.get(owner)?.label ?? "no node"}.`;
+    $("key-reply").replaceChildren(html("p", {}, `${summary} The nodes replied at ${$("clock").textContent}:`),
+      html("ul", {}, ...[...answers].map(([text, names]) => html("li", {}, `${names.join(", ")}: ${text}`))));
+  }
+}
