@@ -174,7 +174,7 @@ class ExperimentRunner:
         await self._perform("heal")
         if is_synchronous:
             await self._wait_until(lambda: self._get_node(primary)["state"] == "failed", "the failure to be detected")
-            await self._show(f"{mode}the replica is out of sync, so it cannot be elected. The shard waits.")
+            await self._show(f"{mode}the replica is out of sync, so it cannot be elected. Clients get CLUSTERDOWN.")
             await self._restart(primary, f"{mode}the primary restarts with its data.")
         else:
             await self._wait_for_failover(primary)

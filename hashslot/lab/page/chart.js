@@ -2,7 +2,7 @@
 
 import { Plot, formatCompact, formatCount, formatDuration, svg } from "./dom.js";
 
-const WINDOW_S = 60, LANE_GAP = 12, AXIS = 16, LABEL_ROWS = 2, LABEL_HEIGHT = 13, CHARACTER_WIDTH = 7.2, MAX_MARKS = 100;
+const WINDOW_S = 60, LANE_GAP = 12, AXIS = 16, LABEL_ROWS = 3, LABEL_HEIGHT = 13, CHARACTER_WIDTH = 7.2, MAX_MARKS = 100;
 
 // The events that are marked, each with its label and CSS class. When labels do not fit, the earlier kinds here keep theirs.
 const MARKS = {
@@ -104,7 +104,7 @@ export class Chart {
   // A mark without a place keeps its line and its tooltip. Labels are drawn last, and cover the lines that they cross.
   paintMarks(x, start, width, bottom) {
     const taken = Array.from({ length: LABEL_ROWS }, () => []), lines = [], labels = [];
-    for (const { t, text, label, className } of this.marks.filter(({ t }) => t >= start).sort((a, b) => a.rank - b.rank || b.t - a.t)) {
+    for (const { t, text, label, className } of this.marks.filter(({ t }) => t >= start).sort((a, b) => a.rank - b.rank || a.t - b.t)) {
       const size = label.length * CHARACTER_WIDTH + 8, at = x(t), sides = className ? [at - 3, at - size + 3] : [at - size + 3, at - 3];
       const place = sides.flatMap((from) => taken.map((_, row) => ({ row, from })))
         .find(({ row, from }) => from + size <= width && taken[row].every((other) => from + size <= other.from || from >= other.to));

@@ -6,7 +6,7 @@ import { $, formatBytes, formatCount, formatShardName, html, paintShard, setText
 function describeLink(node, cluster) {
   if (node.role !== "replica") return ["replaced", "none"];
   const primary = cluster.nodes.get(node.follows), isSynchronous = typeof node.in_sync === "boolean";
-  const state = isSynchronous ? node.in_sync ? "in sync" : "out of sync" : `lag ${formatBytes(node.lag)}`;
+  const state = isSynchronous ? node.in_sync ? "in sync" : "out of sync" : `lag ${formatBytes(node.lag)}`.replaceAll(" ", "\u00a0");
   if (node.isLinkCut) return [`link cut · ${state}`, "broken"];
   if (node.fault || !primary || primary.fault || node.link === "down") return [node.fault && !isSynchronous ? "link down" : `link down · ${state}`, "broken"];
   if (node.link === "syncing") return ["full sync", "behind"];
@@ -29,7 +29,7 @@ export class ShardViews {
     for (const { number, primary, isUnserved } of cluster.shards) {
       const { card, summary, share } = this.parts.get(number), percent = total && primary.slots ? Math.round(100 * primary.requests / total) : 0;
       card.classList.toggle("unserved", isUnserved);
-      setText(summary, isUnserved ? "unserved" : primary.slots ? `${percent} % of load` : "no slots");
+      setText(summary, isUnserved ? primary.fault ? "unserved" : "CLUSTERDOWN" : primary.slots ? `${percent} % of load` : "no slots");
       share.style.setProperty("--share", `${percent}%`);
     }
     for (const node of cluster.nodes.values()) this.showNode(node, cluster, selected);
@@ -51,6 +51,7 @@ export class ShardViews {
       const summary = html("span"), share = html("div", { class: "share" });
       const card = html("div", { class: "shard" }, html("div", { class: "shard-title" }, html("h3", {}, formatShardName(number)), summary), share,
         createNode(primary, true), html("div", { class: "followers" }, ...followers.map((node) => createNode(node, false))));
+      card.style.setProperty("--columns", Math.max(1, followers.length));
       this.parts.set(number, { card, summary, share });
       return paintShard(card, number);
     }));
@@ -61,7 +62,8 @@ export class ShardViews {
   showNode(node, cluster, selected) {
     const { box, row, link } = this.parts.get(node.id), isDown = Boolean(node.fault);
     const waiting = { pending: "awaiting a majority", fenced: "fenced" }[node.sync];
-    const detail = node.problem || waiting || `${formatCount(node.requests)} req/s · ${Math.round(node.cpu)} % CPU`;
+    const detail = node.problem || waiting || `${formatCount(node.requests)} req/s`;
+    box.lastChild.dataset.cpu = node.problem || waiting ? "" : ` · ${Math.round(node.cpu)} % CPU`;  // Shown if there is space.
     [node.label, node.role, detail].forEach((text, index) => setText(box.children[index], text));
     box.classList.toggle("faulty", Boolean(node.problem || waiting));
     box.classList.toggle("down", isDown);
