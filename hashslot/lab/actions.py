@@ -247,24 +247,24 @@ class LabActions:
     async def _send_to_running_nodes(self, build_request: Callable[[str], RequestArgs]) -> str:
         """Send `build_request(node_id)`, unless it is empty, to each running node. Return the redis-cli commands.
 
-        A node that is killed or paused catches up when it is started.
+        A node that is down catches up when it is started.
 
-        Raises: NoReplyError or NodeReplyError if a node fails, after all others have been sent their request.
+        Raises: NoReplyError or NodeReplyError if a node that is up fails, after all others have been sent their request.
         """
-        faults = self.list_faults()
+        faults, members = self.list_faults(), self._monitor.sample.nodes
         requests = {
-            self._monitor.get_address(node): request
-            for node in self._monitor.sample.nodes
+            node: request
+            for node in members
             if node not in (*faults["killed"], *faults["paused"]) and (request := build_request(node))
         }
         sending = [
-            self._connections.get_connection(address).execute([request], _REQUEST_TIMEOUT_S)
-            for address, request in requests.items()
+            self._connections.get_connection(self._monitor.get_address(node)).execute([request], _REQUEST_TIMEOUT_S)
+            for node, request in requests.items()
         ]
-        for result in await asyncio.gather(*sending, return_exceptions=True):
-            if isinstance(result, BaseException):
+        for node, result in zip(requests, await asyncio.gather(*sending, return_exceptions=True), strict=True):
+            if isinstance(result, BaseException) and members[node].is_responding:
                 raise result
-        return "\n".join(f"redis-cli -p {port} {' '.join(request)}" for (_, port), request in requests.items())
+        return "\n".join(f"redis-cli -p {members[node].entry.port} {' '.join(args)}" for node, args in requests.items())
 
     async def fetch_node_timeout_s(self) -> float:
         """Return the `cluster-node-timeout` of a responding primary, in seconds.

@@ -221,9 +221,10 @@ class ExperimentRunner:
             await self._perform("sync", state="on" if is_synchronous else "off")
 
     async def _undo_faults(self) -> None:
-        """Restart or resume every node that was killed or paused, and heal all partitions."""
+        """Restart or resume every node that is down, even if it was killed from a shell, and heal all partitions."""
         faults = self._actions.list_faults()
-        for node in (*faults["killed"], *faults["paused"]):
+        dead = [node["id"] for node in self._monitor.frame["nodes"] if node["state"] == "failed" and not node["answers"]]
+        for node in dict.fromkeys((*faults["killed"], *faults["paused"], *dead)):
             await self._perform("start", node=node)
         if faults["partitioned"] or faults["cut_links"]:
             await self._perform("heal")
