@@ -187,6 +187,8 @@ class ClusterBus:
         """Since when nodes.conf has had changes that are not fsynced."""
         self._failed: OSError | None = None
         """The error that prevented saving nodes.conf. Once it is set, nothing more is sent."""
+        self.on_tick_needed: Callable[[], None] = lambda: None
+        """Called after each step that leaves the state machine in need of the next tick."""
         self._handlers: dict[type, Callable[..., None]] = {
             events.SendMessage: self._send,
             events.Connect: self._connect,
@@ -241,6 +243,12 @@ class ClusterBus:
         if replication.replica_side is None:
             return cluster.sync.is_in_use and cluster.sync.ticked_offset != replication.offset
         return replication.replica_side.is_connected != cluster.replication_link.connected or not cluster.offset
+
+    def get_idle_ms(self) -> int:
+        """Return for how long no tick will be due, unless `on_tick_needed` is called or the link to the primary is lost."""
+        if self._cluster.sync.is_in_use or self.is_tick_due():
+            return 0
+        return self._cluster.idle_until_ms - monotonic_ms()
 
     def tick(self) -> None:
         """Run the cluster state machine's periodic work, such as pings and failure detection. Called ten times per second.
@@ -334,6 +342,8 @@ class ClusterBus:
             self._node.on_slots_changed()
             self._synchronous.refresh()
             self._guard.refresh()
+            if not self._cluster.idle_until_ms:
+                self.on_tick_needed()
             if self._cluster.are_writes_stalled is not self._node.pause.writes_unconfirmed:
                 self._node.pause_while_unconfirmed(self._cluster.are_writes_stalled)
         except OSError as error:
