@@ -6,6 +6,7 @@ from collections import deque
 from dataclasses import dataclass, field, fields
 
 _SAMPLES = 16
+_SAMPLE_MS = 100
 
 
 class RateSampler:
@@ -18,10 +19,14 @@ class RateSampler:
         self._last_ms = 0
 
     def sample(self, value: int, now_ms: int) -> None:
-        """Add a sample: the counter's growth per second between the previous call and `value` at `now_ms`."""
+        """Add a sample: the counter's growth per second between the previous call and `value` at `now_ms`.
+
+        It stands for each 100 ms that has passed, because a quiet node skips ticks.
+        """
         elapsed_ms = now_ms - self._last_ms
         if self._last_ms and elapsed_ms > 0:
-            self._samples.append(max(0, value - self._last_value) * 1000 / elapsed_ms)
+            rate = max(0, value - self._last_value) * 1000 / elapsed_ms
+            self._samples.extend([rate] * min(max(round(elapsed_ms / _SAMPLE_MS), 1), _SAMPLES))
         self._last_value = value
         self._last_ms = now_ms
 

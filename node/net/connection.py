@@ -234,6 +234,8 @@ class Connection(asyncio.Protocol):
         which work on the requests began; if the lease had expired by then, they may have to wait for its renewal.
         """
         client, guard = self.client, self._guard
+        if not client.is_replica:
+            self._server.on_slow_path_request()
         if guard is not None and began_ns > guard.lease_end_ns and self._hold_requests_for_lease(requests):
             return
         should_yield = len(requests) > _REQUESTS_PER_ITERATION

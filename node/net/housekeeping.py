@@ -12,11 +12,18 @@ if TYPE_CHECKING:
     from hashslot.node.net.connection import Connection
     from hashslot.node.runtime.node import Node
 
-TICKS_PER_ROUND = 10
-"""An idle node does its periodic work once in this many ticks. Every connection is checked once in this many of those."""
-_MIN_CONNECTIONS_PER_TICK = 100
-_TICKS_BEFORE_IDLE = 20
-"""A node counts as idle after this many ticks without a request. By then its AOF is fsynced and INFO's rates are 0."""
+ROUND_MS = 1000
+"""A quiet node does its periodic work once in this time."""
+BUSY_MS = 2000
+"""A node counts as quiet after it has not been busy for this long. By then its AOF is fsynced."""
+LIGHT_BYTES_PER_MS = 80
+"""Up to this much traffic on the fast path leaves a node quiet. The periodic work would cost more than those requests."""
+CHECKS_PER_ROUND = 10
+"""Every connection is checked once in this many calls of `check_connections`."""
+_MIN_CONNECTIONS_PER_CHECK = 100
+_EARLY_MS = 30
+"""A round may start this much early, so that the timer's jitter does not put it off until the next tick."""
+_RECORDING_ACCESS = int(SlowPathFlags.RECORDING_ACCESS)
 _STEADY_FLAGS = int(SlowPathFlags.REPLICA | SlowPathFlags.RECORDING_ACCESS | SlowPathFlags.MEASURED)
 
 
@@ -26,44 +33,72 @@ class Housekeeping:
     def __init__(self, node: Node, connections: dict[int, Connection]) -> None:
         """Ration the work of `node`, whose client `connections` are kept up to date by the caller."""
         self._node, self._connections = node, connections
+        self.has_served_in_python = True
+        """Whether a request has taken the slow path since the last tick. A node that has just started counts as busy too."""
         self._unchecked: deque[int] = deque()
         """The IDs of the clients that this round has yet to check."""
-        self._activity = (0, 0)
-        self._quiet_ticks = 0
+        self._traffic = self._dirty = 0
+        """The bytes of all connections and the number of changes, as of the last tick."""
+        self._has_changes = False
+        self._ticked_ms = self._busy_until_ms = self._next_round_ms = 0
 
-    def is_due(self) -> bool:
-        """Return whether the current tick must do the node's periodic work. Call this once per tick."""
-        node = self._node
-        activity = node.stats.total_reads_processed - node.replication.primary_side.ack_count, node.dirty
-        self._quiet_ticks = self._quiet_ticks + 1 if activity == self._activity else 0
-        self._activity = activity
-        if self._quiet_ticks < _TICKS_BEFORE_IDLE:
+    def is_due(self, now_ms: int) -> bool:
+        """Return whether the tick at the monotonic time `now_ms` must do the periodic work. Call this once per tick."""
+        node, stats = self._node, self._node.stats
+        traffic = stats.net_input_bytes + stats.net_output_bytes + stats.net_repl_input_bytes
+        new_bytes, self._traffic = traffic - self._traffic, traffic
+        self._has_changes, self._dirty = node.dirty != self._dirty, node.dirty
+        is_busy = self.has_served_in_python or new_bytes > LIGHT_BYTES_PER_MS * (now_ms - self._ticked_ms)
+        self.has_served_in_python, self._ticked_ms = False, now_ms
+        if is_busy or ((new_bytes or self._has_changes) and self._must_follow_requests()):
+            self._busy_until_ms = now_ms + BUSY_MS
+        if now_ms < self._busy_until_ms:
             return True
-        if self._quiet_ticks % TICKS_PER_ROUND:
+        if now_ms < self._next_round_ms:
             return False
+        self._next_round_ms = now_ms + ROUND_MS - _EARLY_MS
         if self._has_timed_work():
-            self._quiet_ticks = _TICKS_BEFORE_IDLE - TICKS_PER_ROUND
+            self._busy_until_ms = self._next_round_ms
         return True
+
+    def get_idle_ms(self, now_ms: int) -> int:
+        """Return for how long after the last tick no work will be due, unless there is a write or a slow-path request."""
+        node = self._node
+        # A replica is not notified of the writes that it applies in Python, and its AOF must be fsynced in time.
+        if now_ms < self._busy_until_ms or self._has_changes or node.config.appendonly:
+            return 0
+        return max(0, self._next_round_ms - now_ms)
+
+    def _must_follow_requests(self) -> bool:
+        """Return whether the few requests that have taken the fast path since the last tick need every tick."""
+        node, config = self._node, self._node.config
+        if config.maxmemory or config.maxmemory_clients or node.slow_path_flags & _RECORDING_ACCESS:
+            return True
+        return self._has_changes and (config.appendonly or self._has_ttls())
+
+    def _has_ttls(self) -> bool:
+        """Return whether any key or hash field can expire."""
+        node = self._node
+        return node.next_field_expiry_ms != LLONG_MAX or any(database.expires for database in node.databases)
 
     def _has_timed_work(self) -> bool:
         """Return whether anything is in progress or can expire, so that the node needs every tick without any request."""
         node, replication = self._node, self._node.replication
         is_saving = node.rdb_saver.in_progress or node.aof.current_rewrite is not None or node.aof.writer.queued
         has_waiters = node.reply_gate.has_waiters or replication.held_replies or node.shutdown.is_pending
-        has_ttls = node.next_field_expiry_ms != LLONG_MAX or any(database.expires for database in node.databases)
         is_syncing = not all(replica.streaming for replica in replication.primary_side.replicas.values())
         is_migrating = any(job.in_progress for job in node.migrations.jobs)
         is_special = node.slow_path_flags & ~_STEADY_FLAGS
-        return bool(is_special or is_saving or has_waiters or has_ttls or is_syncing or is_migrating)
+        return bool(is_special or is_saving or has_waiters or is_syncing or is_migrating or self._has_ttls())
 
     def check_connections(self, now_ms: int) -> None:
         """Check the replicas' connections, and the next share of the others: all of them if there are few."""
         connections, unchecked = self._connections, self._unchecked
-        is_idle = self._quiet_ticks >= _TICKS_BEFORE_IDLE
+        is_quiet = self._ticked_ms >= self._busy_until_ms
         if not unchecked:
             unchecked.extend(connections)
-        share = len(connections) // TICKS_PER_ROUND + 1
-        count = len(unchecked) if is_idle and self._node.config.timeout else max(share, _MIN_CONNECTIONS_PER_TICK)
+        share = len(connections) // CHECKS_PER_ROUND + 1
+        count = len(unchecked) if is_quiet and self._node.config.timeout else max(share, _MIN_CONNECTIONS_PER_CHECK)
         client_ids = {unchecked.popleft() for _ in range(min(count, len(unchecked)))}
         for client_id in client_ids.union(self._node.replication.primary_side.replicas):
             if (connection := connections.get(client_id)) is not None:

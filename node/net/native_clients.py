@@ -76,6 +76,10 @@ class NativeClients:
         self._service.counters_lag_ms = _COUNTERS_LAG_MS
         return SocketAcceptor(self._server.loop, sock, lambda client: self._poller.add(client, Connection(self._server)))
 
+    def call_after_next_write(self, callback: Callable[[], None]) -> None:
+        """Call `callback` once, after the next write on the fast path."""
+        self._service.call_after_next_write(callback)
+
     def adopt_tls_client(self, sock: socket.socket, tls: TlsSession, received: bytes, unsent: bytes) -> None:
         """Hand a client's socket to the native engine after its TLS handshake.
 

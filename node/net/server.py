@@ -33,6 +33,7 @@ from hashslot.node.migration.key_migration import MigrateBatch
 from hashslot.node.net.bus import ClusterBus
 from hashslot.node.net.clock import EPOCH_NS, monotonic_ms, ticks_ns
 from hashslot.node.net.connection import Connection
+from hashslot.node.net.cron_timer import CronTimer
 from hashslot.node.net.debug_sessions import DebugSessions
 from hashslot.node.net.housekeeping import Housekeeping
 from hashslot.node.net.listeners import ClientListeners
@@ -54,8 +55,6 @@ from hashslot.node.settings.process import ProcessIdentity
 
 log = logging.getLogger("hashslot")
 
-CRON_S = 0.1
-_CRON_LATE_S = 0.01
 _THREADS = 4
 """Threads for blocking disk operations: one can write the AOF while another fsyncs it and a third writes a new base file."""
 _FREE_SLICE = 4000
@@ -109,8 +108,10 @@ class NodeServer:
         self._expire_cycle_scheduled = False
         """Whether another active expiry slice is already scheduled."""
         self._is_loaded_from_aof = False
-        self._cron_due_s = 0.0
         self._housekeeping = Housekeeping(self.node, self.connections)
+        self._cron = CronTimer(loop, self._run_cron)
+        if self.bus is not None:
+            self.bus.on_tick_needed = self._cron.wake
         self._stopped = asyncio.Event()
         config.on_change("maxclients", self._on_maxclients_changed)
 
@@ -133,7 +134,7 @@ class NodeServer:
         loader = self._create_loader()
         if self.bus is not None:
             await self.bus.start()
-        self.loop.call_later(CRON_S, self._on_cron_timer)
+        self._cron.start()
         loader.start()
 
     def _create_loader(self) -> RdbLoader | AofLoader:
@@ -464,35 +465,33 @@ class NodeServer:
 
     # Timers -------------------------------------------------------------------------------------------------------
 
-    def _on_cron_timer(self) -> None:
-        """Run the periodic tasks that are due, after pending socket input has been read if the timer is late.
+    def on_slow_path_request(self) -> None:
+        """Note that a client's request runs in Python, where it may start anything that needs the periodic tasks."""
+        self._housekeeping.has_served_in_python = True
+        self._cron.wake()
 
-        On a busy machine the timer can fire late, with peers' replies unread in the sockets. Running the tasks first
-        would count those peers as unresponsive.
-        """
-        if time.monotonic() - self._cron_due_s > _CRON_LATE_S:
-            self.loop.call_soon(self.loop.call_soon, self._run_cron)
-        else:
-            self._run_cron()
-
-    def _run_cron(self) -> None:
-        """Run the periodic tasks that are due, log any exception, and schedule the next run."""
-        self._cron_due_s = time.monotonic() + CRON_S
+    def _run_cron(self) -> int:
+        """Run the periodic tasks that are due, and log any exception. Return for how many ms none will be due."""
+        if self.node.debug.pause_cron:
+            return 0
         try:
-            if not self.node.debug.pause_cron:
-                if self._housekeeping.is_due():
-                    self._run_periodic_tasks()
-                if self.bus is not None and self.bus.is_tick_due():
-                    self.bus.tick()
-                    self.node.replication.flush()
+            if self._housekeeping.is_due(monotonic_ms()):
+                self._run_periodic_tasks()
+            if self.bus is not None and self.bus.is_tick_due():
+                self.bus.tick()
+                self.node.replication.flush()
         except Exception:
             log.exception("Internal error in the node's periodic tasks")
-        self.loop.call_later(max(0.0, self._cron_due_s - time.monotonic()), self._on_cron_timer)
+            return 0
+        idle_ms = self._housekeeping.get_idle_ms(monotonic_ms())
+        if idle_ms and self._native is not None:
+            self._native.call_after_next_write(self._cron.wake)
+        return min(idle_ms, self.bus.get_idle_ms()) if idle_ms and self.bus is not None else idle_ms
 
     def _run_periodic_tasks(self) -> None:
         """Run all time-driven work: timeouts, expiry, eviction, persistence and replication.
 
-        Called ten times per second, or once per second on an idle node (`housekeeping.py`).
+        Called ten times per second, or once per second on a quiet node (`housekeeping.py`).
         """
         node = self.node
         now_ms = self.clock_ms()

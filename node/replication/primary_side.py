@@ -54,8 +54,6 @@ class PrimarySide:
         self.replicas: dict[int, ConnectedReplica] = {}
         self.last_seen_ms = node.io.monotonic_ms()
         """When a replica was last connected. The backlog is freed `repl-backlog-ttl` after that."""
-        self.ack_count = 0
-        """The number of REPLCONF ACKs received, which do not make a node busy."""
         self._capabilities: dict[int, ReplicaCapabilities] = {}
         self._syncs: list[FullSync] = []
         self._last_offset_by_level: dict[FeatureLevel, int] = {}
@@ -101,7 +99,6 @@ class PrimarySide:
         replica = self.replicas.get(client.id)
         if replica is None:
             return
-        self.ack_count += 1
         replica.acked_ms = self._node.io.monotonic_ms()
         # Only an acknowledgement with a link name says that the replica's AOF has the data too.
         is_first_sync_ack = sync_link not in (0, replica.sync_link)

@@ -84,6 +84,9 @@ class ServedNode:
     def find_rejection(self, connection: Connection) -> str:
         return ""
 
+    def on_slow_path_request(self) -> None:
+        """Do nothing: there are no periodic tasks."""
+
     def log_protocol_error(self, client: Client, error: ProtocolError) -> None:
         self.node.stats.record_error("ERR")
 

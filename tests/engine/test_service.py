@@ -547,3 +547,14 @@ def test_a_replica_applies_its_primarys_stream_natively() -> None:
     assert wire.execute("GET k") == bulk("99") and node.replication.offset == 0, "applied commands are not propagated again"
     node.set_slow_path_flag(SlowPathFlags.MONITORED, True)
     assert applies(client, data, 0) == 0
+
+
+def test_native_engine_reports_only_its_next_write() -> None:
+    served, calls = ServedNode(native=True), []
+    client = served.connect()
+    served.service.call_after_next_write(lambda: calls.append(served.node.dirty))
+    client.execute("GET k")
+    assert not calls
+    for _ in range(2):
+        client.execute("SET k 1")
+    assert calls == [1]

@@ -198,6 +198,9 @@ class FakeServer:
     def get_output_limit(self, client: Client) -> Any:
         return self.limit
 
+    def on_slow_path_request(self) -> None:
+        """Do nothing: there are no periodic tasks."""
+
     def log_protocol_error(self, client: Client, error: ProtocolError) -> None:
         NodeServer.log_protocol_error(cast(Any, self), client, error)
 

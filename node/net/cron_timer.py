@@ -1,0 +1,64 @@
+"""The timer of a node's periodic work. Performs I/O: timers.
+
+It ticks ten times a second, but sleeps through the ticks that have nothing to do: waking a process that has been idle
+costs as much as a dozen requests.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from collections.abc import Callable
+
+TICK_MS = 100
+_TICK_S = TICK_MS / 1000
+_LATE_S = 0.01
+
+
+class CronTimer:
+    """Calls a function on every tick that it needs."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, run: Callable[[], int]) -> None:
+        """Create a timer for `run`, which returns for how many ms it need not be called again."""
+        self._loop, self._run = loop, run
+        self._ticked_s = self._due_s = 0.0
+        self._sleep: asyncio.TimerHandle | None = None
+        """The pending timer if it skips ticks, otherwise None."""
+
+    def start(self) -> None:
+        """Schedule the first tick."""
+        self._loop.call_later(_TICK_S, self._on_timer)
+
+    def wake(self) -> None:
+        """Skip no further ticks, because there may be new work."""
+        if self._sleep is not None:
+            ticks = int((time.monotonic() - self._ticked_s) / _TICK_S) + 1
+            if self._ticked_s + ticks * _TICK_S < self._due_s:
+                self._sleep.cancel()
+                self._schedule(ticks)
+            self._sleep = None
+
+    def _schedule(self, ticks: int) -> asyncio.TimerHandle:
+        """Set the timer to the given number of `ticks` after the last one."""
+        self._due_s = self._ticked_s + ticks * _TICK_S
+        return self._loop.call_later(max(0.0, self._due_s - time.monotonic()), self._on_timer)
+
+    def _on_timer(self) -> None:
+        """Tick, after pending socket input has been read if the timer is late.
+
+        On a busy machine the timer can fire late, with peers' replies unread in the sockets. Ticking first would count
+        those peers as unresponsive.
+        """
+        self._sleep = None
+        if time.monotonic() - self._due_s > _LATE_S:
+            self._loop.call_soon(self._loop.call_soon, self._tick)
+        else:
+            self._tick()
+
+    def _tick(self) -> None:
+        """Call the function, and schedule the first tick at which it needs to be called again."""
+        self._ticked_s = time.monotonic()
+        ticks = max(1, math.ceil(self._run() / TICK_MS))
+        timer = self._schedule(ticks)
+        self._sleep = timer if ticks > 1 else None
