@@ -3,8 +3,12 @@
 from __future__ import annotations
 
 import gc
+import os
 import random
 from itertools import pairwise
+
+import psutil
+import pytest
 
 from hashslot.node.engine.resp import encode_request
 from tests.engine.connections import ServedNode, SocketClient, core
@@ -55,6 +59,26 @@ def test_defragmentation_returns_memory_a_few_megabytes_at_a_time() -> None:
         resident.append(core.heap_usage()[1])
     assert resident[0] - core.heap_usage()[1] > 10 << 20
     assert max(before - after for before, after in pairwise(resident)) <= 2 << 20
+
+
+@pytest.mark.skipif("LD_PRELOAD" in os.environ, reason="a sanitized heap has no chunks to defragment")
+def test_empty_chunks_do_not_pile_up_over_many_defragmentation_passes() -> None:
+    """Each pass finds the retained, empty chunks of many size classes, and a request needs those classes meanwhile."""
+    keys, mapped = core.Keyspace(1).by_slot[0], []
+    for _ in range(12):
+        for number in range(8000):
+            keys[b"%d" % number] = b"v" * 900
+        for number in range(8000):
+            if number % 8:
+                del keys[b"%d" % number]
+        has_more = core.defrag_step(1)
+        for size in range(16, 800, 16):
+            keys[b"temporary"] = b"v" * size
+            del keys[b"temporary"]
+        while has_more:
+            has_more = core.defrag_step(10_000)
+        mapped.append(psutil.Process().memory_info().vms)
+    assert mapped[-1] - mapped[1] < 20 << 20
 
 
 def start_nearly_full_node(policy: str) -> tuple[ServedNode, SocketClient, int]:

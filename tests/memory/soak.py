@@ -102,6 +102,12 @@ class _Soak:
         self.clients[0].run("DEBUG", "CHANGE-REPL-ID")
         self.clients[0].run("CLIENT", "KILL", "TYPE", "replica")
 
+    def is_settled(self) -> bool:
+        """Return whether no full sync and no slot move is running."""
+        jobs = [job for client in self.clients for job in client.run("CLUSTER", "GETSLOTMIGRATIONS")]
+        has_ended = all(job[job.index(b"state") + 1] in (b"success", b"failed", b"cancelled") for job in jobs)
+        return has_ended and b"state=online" in self.clients[0].run("INFO", "replication")
+
     def move_slots(self) -> None:
         """Start moving a range of slots away from the primary that has more."""
         source = int(sum(self.owners) > _RANGES // 2 or (sum(self.owners) == _RANGES // 2 and self.rng.random() < 0.5))
@@ -121,6 +127,7 @@ def _judge(soak: _Soak, growth: list[list[float]]) -> list[str]:
     failures += [
         f"node {server.port} logged an internal error" for server in soak.servers if "Traceback" in server.log_text()
     ]
+    soak.servers[2].until(soak.is_settled, "rid of full syncs and slot moves, which keep flushed keys", 300)
     for server, client, samples in zip(soak.primaries, soak.clients, growth, strict=True):
         quarter = len(samples) // 4
         second, last = statistics.median(samples[quarter : 2 * quarter]), statistics.median(samples[-quarter:])

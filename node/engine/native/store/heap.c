@@ -353,7 +353,8 @@ static void select_for_evacuation(unsigned class) {
             next = chunk->next;
             if (fill_level(chunk) != fill) continue;
             chunk_list_remove(&open_chunks[class], chunk);
-            chunk_list_add(&evacuating, chunk);
+            /* No heap_free will ever release a retained chunk, because it is empty already. */
+            chunk_list_add(chunk->live ? &evacuating : &evacuated, chunk);
             chunk->is_evacuating = 1;
             remaining--;
         }
