@@ -11,6 +11,7 @@ from hashslot.node.engine import interfaces
 from hashslot.node.engine.client import Client
 from hashslot.node.engine.gate import Deferred
 from hashslot.node.engine.registry import Args, Command
+from hashslot.node.engine.reply_budget import ReplyBudget
 from hashslot.node.engine.resp import EncodedReply
 
 if TYPE_CHECKING:
@@ -50,8 +51,10 @@ class SuspendedRequest:
         node, client = self._node, self._client
         self._parts.append(script_reply)
         node.context.client, node.context.may_block = client, False
+        budget = ReplyBudget(node, client, sum(map(len, self._parts)))
         while self._rest:
-            reply = node.executor.run_for_native_exec(client, *self._rest.popleft())
+            command, args = self._rest.popleft()
+            reply = budget.run(command, node.executor.run_for_native_exec, client, command, args)
             if isinstance(reply, Deferred):
                 self.wait_for(reply)
                 return

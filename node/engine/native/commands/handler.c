@@ -6,6 +6,7 @@
 /* Buffers --------------------------------------------------------------------------------------------------------------- */
 
 ReplyBound reply_bound;
+size_t transaction_reply_size;
 
 char *buffer_grow(Buffer *buffer, size_t size) {
     if (buffer == reply_bound.out && buffer->size - reply_bound.start > NATIVE_REPLY_MAX) return NULL;

@@ -14,4 +14,7 @@ typedef struct {
 
 extern __attribute__((visibility("hidden"))) ReplyBound reply_bound;
 
+/* The size of the earlier replies of the transaction whose next command Python is about to run. */
+extern __attribute__((visibility("hidden"))) size_t transaction_reply_size;
+
 #endif
