@@ -115,6 +115,21 @@ def parse_timeout_ms(text: bytes, now_ms: int) -> int:
     return math.ceil(seconds * 1000)
 
 
+def parse_integer_timeout_ms(text: bytes, now_ms: int) -> int:
+    """Parse a timeout that is given in milliseconds, as for WAIT, XREAD BLOCK and CLIENT PAUSE.
+
+    Raises: CommandError if `text` is not an integer, is negative, or overflows when added to `now_ms`.
+    """
+    timeout_ms = parse_int(text)
+    if timeout_ms is None:
+        raise CommandError("ERR timeout is not an integer or out of range")
+    if timeout_ms < 0:
+        raise CommandError("ERR timeout is negative")
+    if timeout_ms > LLONG_MAX - now_ms:
+        raise CommandError("ERR timeout is out of range")
+    return timeout_ms
+
+
 class OptionReader:
     """An iterator over the options that follow a command's fixed arguments, starting at `args[first]`.
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 
 from hashslot.cluster import restarts
+from hashslot.node.commands.arguments import parse_integer_timeout_ms
 from hashslot.node.commands.context import Context
 from hashslot.node.engine.errors import NOT_AN_INTEGER, SYNTAX, CommandError
 from hashslot.node.engine.registry import Args, CommandGroup, Flag
@@ -326,7 +327,7 @@ def wait(ctx: Context, args: Args) -> Reply:
             "propagated."
         )
     required = _parse_integer(args[1])
-    timeout_ms = _parse_wait_timeout(args[2])
+    timeout_ms = parse_integer_timeout_ms(args[2], ctx.now_ms)
     offset = ctx.client.write_offset
     replication.flush()
     reached = node.reply_gate.count_replicas_at(offset)
@@ -337,19 +338,6 @@ def wait(ctx: Context, args: Args) -> Reply:
     return node.reply_gate.wait(
         offset, lambda: node.reply_gate.count_replicas_at(offset), replicas=required, deadline_ms=deadline_ms
     )
-
-
-def _parse_wait_timeout(text: bytes) -> int:
-    """Parse the timeout of WAIT or WAITAOF, in milliseconds. 0 means no timeout.
-
-    Raises: CommandError if it is negative or not an integer.
-    """
-    timeout_ms = parse_int(text)
-    if timeout_ms is None:
-        raise CommandError("ERR timeout is not an integer or out of range")
-    if timeout_ms < 0:
-        raise CommandError("ERR timeout is negative")
-    return timeout_ms
 
 
 @wait_group.command(
@@ -374,7 +362,7 @@ def waitaof(ctx: Context, args: Args) -> Reply:
         raise CommandError("ERR value is out of range, value must between 0 and 1")
     if required is None or required < 0:
         raise CommandError("ERR value is out of range, must be positive")
-    timeout_ms = _parse_wait_timeout(args[3])
+    timeout_ms = parse_integer_timeout_ms(args[3], ctx.now_ms)
     if replication.is_replica:
         raise CommandError(
             "ERR WAITAOF cannot be used with replica instances. Please also note that writes to replicas are just local "

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from msgspec import Struct, field
 
-from hashslot.node.commands.arguments import OptionReader
+from hashslot.node.commands.arguments import OptionReader, parse_integer_timeout_ms
 from hashslot.node.commands.streams.common import (
     encode_entry,
     encode_range,
@@ -19,7 +19,7 @@ from hashslot.node.commands.streams.common import (
 from hashslot.node.engine.errors import SYNTAX, WRONG_TYPE, CommandError
 from hashslot.node.engine.registry import Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import NULL_ARRAY, EncodedArray, NamedPairs, Reply, join_encoded_array
-from hashslot.node.text.numbers import LLONG_MAX, parse_int
+from hashslot.node.text.numbers import parse_int
 from hashslot.node.types.stream import Stream
 from hashslot.node.types.stream_groups import Consumer, ConsumerGroup
 from hashslot.node.types.stream_id import ID_MAX, format_id
@@ -66,21 +66,6 @@ class StreamReadRequest(Struct):
     after_ids: list[int] = field(default_factory=list)
 
 
-def _parse_block_timeout_ms(text: bytes, now_ms: int) -> int:
-    """Parse the timeout of the BLOCK option.
-
-    Raises: CommandError if it is not an integer, is negative, or overflows when added to `now_ms`.
-    """
-    value = parse_int(text)
-    if value is None:
-        raise CommandError("ERR timeout is not an integer or out of range")
-    if value < 0:
-        raise CommandError("ERR timeout is negative")
-    if value > LLONG_MAX - now_ms:
-        raise CommandError("ERR timeout is out of range")
-    return value
-
-
 def _parse_min_idle_ms(text: bytes) -> int:
     """Parse the min-idle-time of the CLAIM option.
 
@@ -118,7 +103,7 @@ def _parse_options(ctx: Context, request: StreamReadRequest, args: Args, is_grou
     for option in options:
         remaining = options.count_remaining()
         if option == b"BLOCK" and remaining:
-            request.block_ms = _parse_block_timeout_ms(options.next_value(), ctx.now_ms)
+            request.block_ms = parse_integer_timeout_ms(options.next_value(), ctx.now_ms)
         elif option == b"COUNT" and remaining:
             request.count = max(0, options.next_integer())
         elif option == b"STREAMS" and remaining:
