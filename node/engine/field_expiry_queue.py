@@ -9,6 +9,7 @@ Check = tuple[int, bytes]
 """Unix time in ms, and the key of a hash."""
 
 _REVIEWS_PER_PUSH = 2
+_SAMPLES = 500
 
 
 class FieldExpiryQueue:
@@ -36,6 +37,11 @@ class FieldExpiryQueue:
             if is_current(earlier := self._unreviewed.pop()):
                 heappush(self._reviewed, earlier)
         heappush(self._reviewed, check)
+
+    def estimate_current(self, is_current: Callable[[Check], bool]) -> int:
+        """Return how many checks are still needed. In a long queue, that is estimated from a sample."""
+        step = len(self) // _SAMPLES + 1
+        return min(len(self), step * sum(map(is_current, {*self._reviewed[::step], *self._unreviewed[::step]})))
 
     def _get_earliest_heap(self) -> list[Check]:
         """Return the heap that has the earliest check. It is empty only if the queue is."""

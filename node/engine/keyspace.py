@@ -182,6 +182,16 @@ class Database:
         value = self.data.get_object(self.get_slot(key), key)
         return type(value) is Hash and value.expiries is not None and value.expiries.scheduled_ms == when_ms
 
+    def estimate_expiring_hashes(self) -> int:
+        """Return the number of hashes that have field TTLs (`subexpiry` in INFO). Above 500, it is an estimate."""
+
+        def has_ttls(check: Check) -> bool:
+            """Return whether `check` is the current one of a hash that still has a field with a TTL."""
+            key = check[1]
+            return self._is_current(check) and bool(self.data.get_object(self.get_slot(key), key).expiries.by_field)
+
+        return self._field_expiry_queue.estimate_current(has_ttls)
+
     @property
     def next_field_expiry_ms(self) -> int | None:
         """The earliest time at which a hash field may expire, as Unix time in ms; None if nothing is scheduled."""
