@@ -6,15 +6,16 @@ decay^count, and takes over the bucket when it reaches zero, so frequent items s
 items with the highest counts are stored by name. The random generator's state is part of the value, so a replica makes
 the same choices.
 
-Buckets and fingerprints match RedisBloom, so servers with that module can read these sketches. A `legacy` sketch was
-created by a hashslot version that used a different hash function.
+Buckets and fingerprints match RedisBloom, so servers with that module can read these sketches. So does the layout of
+the heap of top items, which decides among items of equal count. A `legacy` sketch was created by a hashslot version that
+used a different hash function and did not store that layout, so its ties are decided by name.
 """
 
 from __future__ import annotations
 
 import math
 from array import array
-from heapq import heapify, heappush, heapreplace
+from collections.abc import Iterable
 
 from hashslot.node.types.murmur import compute_legacy_hashes, murmur32
 
@@ -43,7 +44,7 @@ class TopK:
     Raises: TopKTooLarge if `k` or `width * depth` exceeds its limit.
     """
 
-    __slots__ = ("counts", "decay", "depth", "fingerprints", "heap", "k", "legacy", "rng_state", "top", "width")
+    __slots__ = ("counts", "decay", "depth", "fingerprints", "heap", "k", "legacy", "positions", "rng_state", "top", "width")
 
     def __init__(self, k: int, width: int, depth: int, decay: float) -> None:
         """Create an empty sketch that tracks the `k` most frequent items with `depth` rows of `width` counters
@@ -64,16 +65,23 @@ class TopK:
         self.counts = array("I", bytes(width * depth * 4))
         """The buckets, row by row: their fingerprints and their counts. A count of 0 is an empty bucket."""
         self.top: dict[bytes, int] = {}
-        self.heap: list[tuple[int, bytes]] = []
-        """A min-heap with each item of `top` once. Its counts may be stale, but are never too high."""
+        self.heap: dict[int, bytes] = {}
+        """The items of `top` by their position in a binary min-heap of size `k`. A vacant position has the count 0."""
+        self.positions: dict[bytes, int] = {}
         self.rng_state = INITIAL_RNG_STATE
         self.legacy = False
 
     def set_top(self, top: dict[bytes, int]) -> None:
-        """Replace the sketch's most frequent items with `top`, a mapping from item to count, as when loading a dump."""
-        self.top = top
-        self.heap = [(count, item) for item, count in top.items()]
-        heapify(self.heap)
+        """Replace the most frequent items with `top`, a mapping from item to count that has no heap positions."""
+        ascending = sorted(top, key=lambda item: (top[item], item))  # After the vacant positions, this is a valid min-heap.
+        self.set_heap((position, item, top[item]) for position, item in enumerate(ascending, self.k - len(top)))
+
+    def set_heap(self, entries: Iterable[tuple[int, bytes, int]]) -> None:
+        """Replace the most frequent items with `entries` of (heap position, item, count), as when loading a dump."""
+        self.top, self.heap, self.positions = {}, {}, {}
+        for position, item, count in entries:
+            self.top[item] = count
+            self._place(item, position)
 
     def _next_random(self) -> float:
         """Return the next pseudo-random number in (0, 1], using xorshift64* (Vigna, 2016)."""
@@ -150,23 +158,43 @@ class TopK:
         If the list is full, a new item displaces the least frequent one, unless `count` is lower than that one's.
         Return the displaced item, or None.
         """
-        top, heap = self.top, self.heap
-        if item in top:
-            top[item] = max(top[item], count)
+        if self.legacy:
+            count = max(count, self.top.get(item, 0))
+        if count < self._get_rank(0)[0]:
             return None
-        if len(top) < self.k:
-            top[item] = count
-            heappush(heap, (count, item))
-            return None
-        while top[heap[0][1]] != heap[0][0]:
-            smallest = heap[0][1]
-            heapreplace(heap, (top[smallest], smallest))
-        if count < heap[0][0]:
-            return None
-        expelled = heapreplace(heap, (count, item))[1]
-        del top[expelled]
-        top[item] = count
+        position = self.positions.get(item)
+        expelled = self.heap.get(0) if position is None else None
+        if expelled is not None:
+            del self.top[expelled], self.positions[expelled]
+        self.top[item] = count
+        self._place(item, position or 0)
+        self._sink(item)
         return expelled
+
+    def _get_rank(self, position: int) -> tuple[int, bytes]:
+        """Return the value by which the heap orders the entry at `position`."""
+        item = self.heap.get(position)
+        return (0, b"") if item is None else (self.top[item], item if self.legacy else b"")
+
+    def _place(self, item: bytes | None, position: int) -> None:
+        """Put `item` at `position` of the heap. None makes the position vacant."""
+        if item is None:
+            del self.heap[position]
+        else:
+            self.heap[position], self.positions[item] = item, position
+
+    def _sink(self, item: bytes) -> None:
+        """Move `item` down the heap, past lower counts. Only its first step also passes an equal count."""
+        start = position = self.positions[item]
+        rank = self._get_rank(position)
+        while children := range(2 * position + 1, min(2 * position + 3, self.k)):
+            child = min(children, key=self._get_rank)
+            child_rank = self._get_rank(child)
+            if child_rank > rank or (child_rank == rank and position != start):
+                break
+            self._place(self.heap.get(child), position)
+            self._place(item, child)
+            position = child
 
     def query(self, item: bytes) -> int:
         """Return the estimated count of `item`."""
@@ -175,7 +203,7 @@ class TopK:
 
     def ranking(self) -> list[tuple[bytes, int]]:
         """Return the top items and their counts, most frequent first."""
-        return sorted(self.top.items(), key=lambda pair: (-pair[1], pair[0]))
+        return sorted(self.top.items(), key=lambda pair: (-pair[1], pair[0] if self.legacy else self.positions[pair[0]]))
 
     def copy(self) -> TopK:
         """Return an independent copy."""
@@ -188,5 +216,6 @@ class TopK:
             self.rng_state,
         )
         clone.fingerprints, clone.counts = self.fingerprints[:], self.counts[:]
-        clone.top, clone.heap, clone.legacy = dict(self.top), list(self.heap), self.legacy
+        clone.top, clone.heap, clone.positions = dict(self.top), dict(self.heap), dict(self.positions)
+        clone.legacy = self.legacy
         return clone

@@ -98,7 +98,7 @@ def test_heavy_hitters_are_found(seed: int) -> None:
     assert len(truly & set(found.top)) >= 17
     assert [item for item, _ in found.ranking()[:5]] == [item for item, _ in exact.most_common(5)]
     assert all(0.95 * exact[item] <= count <= exact[item] * 1.01 for item, count in found.ranking()[:5])
-    assert sorted(found.top) == sorted(item for _, item in found.heap)
+    assert sorted(found.top) == sorted(found.heap.values())
 
 
 def test_add_returns_the_displaced_item() -> None:
@@ -130,7 +130,7 @@ def test_copy_makes_the_same_random_choices_as_its_original() -> None:
     for item in items[:3000]:
         found.add(item)
     clone = found.copy()
-    clone.set_top(dict(found.top))
+    clone.set_heap((position, item, found.top[item]) for position, item in found.heap.items())
     assert [found.add(item) for item in items[3000:]] == [clone.add(item) for item in items[3000:]]
     assert (found.ranking(), found.counts, found.rng_state) == (clone.ranking(), clone.counts, clone.rng_state)
 
