@@ -6,57 +6,67 @@
 # container on this file's network. Nodes announce HASHSLOT_ADDRESS to clients that connect through a published port, and
 # their own address to other containers (see deploy/README.md). To serve other machines too, set this host's external
 # address, and consider setting HASHSLOT_PASSWORD: HASHSLOT_ADDRESS=192.0.2.7 docker compose up
-# HASHSLOT_SYNC=yes turns on synchronous replication and the AOF (docs/durability.md).
-# The topology is stored in volumes; `docker compose down -v` deletes it. For more options, see docs/containers.md.
+# HASHSLOT_SYNC=yes turns on synchronous replication (docs/durability.md).
+# The data and the topology are stored in volumes; `docker compose down -v` deletes them. See also docs/containers.md.
 
 x-build: &build
   context: .
   dockerfile: deploy/Dockerfile
 
+x-environment: &environment
+  HASHSLOT_MEMBERS: node-0:7000 node-1:7001 node-2:7002 node-3:7003 node-4:7004 node-5:7005
+  HASHSLOT_REPLICAS: "1"
+  HASHSLOT_ADDRESS: ${HASHSLOT_ADDRESS:-127.0.0.1}
+  HASHSLOT_PASSWORD: ${HASHSLOT_PASSWORD:-}
+  HASHSLOT_AUTH: ${HASHSLOT_PASSWORD:-}  # For `docker compose exec ... hashslot cluster`.
+
 x-node: &node
   image: hashslot
-  command: ["--cluster-node-timeout", "5000", "--sync-eligible", "${HASHSLOT_SYNC:-no}", "--appendonly", "${HASHSLOT_SYNC:-no}"]
-  environment:
-    HASHSLOT_MEMBERS: node-0:7000 node-1:7001 node-2:7002 node-3:7003 node-4:7004 node-5:7005
-    HASHSLOT_REPLICAS: "1"
-    HASHSLOT_ADDRESS: ${HASHSLOT_ADDRESS:-127.0.0.1}
-    HASHSLOT_PASSWORD: ${HASHSLOT_PASSWORD:-}
+  pull_policy: never  # The image is in no registry. node-0 builds it.
+  command: ["--cluster-node-timeout", "5000", "--sync-eligible", "${HASHSLOT_SYNC:-no}", "--appendonly", "yes"]
 
 services:
   node-0:
     <<: *node
     build: *build  # Only here: all nodes use this image, and concurrent builds of one tag conflict.
+    pull_policy: build  # Also replaces an image of an older checkout, which may not know these options.
     hostname: node-0
+    environment: {<<: *environment, HASHSLOT_PORT: "7000"}
     ports: ["${HASHSLOT_ADDRESS:-127.0.0.1}:7000:7000"]
     volumes: ["node-0:/data"]
 
   node-1:
     <<: *node
     hostname: node-1
+    environment: {<<: *environment, HASHSLOT_PORT: "7001"}
     ports: ["${HASHSLOT_ADDRESS:-127.0.0.1}:7001:7001"]
     volumes: ["node-1:/data"]
 
   node-2:
     <<: *node
     hostname: node-2
+    environment: {<<: *environment, HASHSLOT_PORT: "7002"}
     ports: ["${HASHSLOT_ADDRESS:-127.0.0.1}:7002:7002"]
     volumes: ["node-2:/data"]
 
   node-3:
     <<: *node
     hostname: node-3
+    environment: {<<: *environment, HASHSLOT_PORT: "7003"}
     ports: ["${HASHSLOT_ADDRESS:-127.0.0.1}:7003:7003"]
     volumes: ["node-3:/data"]
 
   node-4:
     <<: *node
     hostname: node-4
+    environment: {<<: *environment, HASHSLOT_PORT: "7004"}
     ports: ["${HASHSLOT_ADDRESS:-127.0.0.1}:7004:7004"]
     volumes: ["node-4:/data"]
 
   node-5:
     <<: *node
     hostname: node-5
+    environment: {<<: *environment, HASHSLOT_PORT: "7005"}
     ports: ["${HASHSLOT_ADDRESS:-127.0.0.1}:7005:7005"]
     volumes: ["node-5:/data"]
 
@@ -66,6 +76,7 @@ services:
   tls:
     build: *build
     image: hashslot:tls  # A separate tag, so that it can be built with or without the other services.
+    pull_policy: build
     profiles: [tls]
     hostname: tls
     command: ["--port", "7100", "--dir", "/data"]
@@ -74,6 +85,7 @@ services:
       HASHSLOT_PORT: "7100"
       HASHSLOT_ADDRESS: ${HASHSLOT_ADDRESS:-127.0.0.1}
       HASHSLOT_PASSWORD: ${HASHSLOT_PASSWORD:-}
+      HASHSLOT_AUTH: ${HASHSLOT_PASSWORD:-}
     ports: ["${HASHSLOT_ADDRESS:-127.0.0.1}:7100-7105:7100-7105"]
     volumes: ["tls:/data"]
 

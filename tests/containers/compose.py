@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import os
 import socket
-from collections.abc import Iterator
+import subprocess
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import cached_property
@@ -30,22 +31,27 @@ class ComposeProgram(DockerCompose):
     def compose_command_property(self) -> list[str]:
         return [*self.program, "-f", str(ROOT / "docker-compose.yml")]
 
-    def run(self, *args: str) -> None:
-        """Run a compose subcommand."""
-        self._run_command(cmd=[*self.compose_command_property, *args])
+    def run(self, *args: str) -> str:
+        """Run a compose subcommand, and return its output."""
+        command = [*self.compose_command_property, *args]
+        done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=500, check=False)
+        assert done.returncode == 0, done.stdout
+        return done.stdout
 
     def down(self, *options: str) -> None:
         """Remove the containers and, with `--volumes`, their data."""
         self.run("down", *options)
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class ComposeCluster:
     """The running cluster of docker-compose.yml."""
 
     engine: Engine
     compose: ComposeProgram
     project: str
+    first_output: str = ""
+    """What the first `up` printed."""
 
     @property
     def network(self) -> str:
@@ -114,18 +120,21 @@ def find_taken_ports() -> list[int]:
 
 
 @contextmanager
-def six_nodes(engine: Engine, program: list[str], project: str, *, waits: bool) -> Iterator[ComposeCluster]:
+def six_nodes(
+    engine: Engine, program: list[str], project: str, *, waits: bool, prepare: Callable[[ComposeCluster], None] | None = None
+) -> Iterator[ComposeCluster]:
     """Start the six containers as from a fresh checkout and wait until they are healthy.
 
     Remove them and their volumes afterwards.
 
-    `waits` is whether the program supports `up --wait`, the form that the documentation shows.
+    `waits` is whether the program supports `up --wait`, the form that the documentation shows. `prepare` is called
+    when the containers exist but have not started.
     """
     if taken := find_taken_ports():
         raise RuntimeError(f"the compose file publishes 7000-7005, and something listens on {taken} already")
     before = dict(os.environ)
     os.environ["COMPOSE_PROJECT_NAME"] = project
-    for name in ("HASHSLOT_ADDRESS", "HASHSLOT_PASSWORD"):
+    for name in ("HASHSLOT_ADDRESS", "HASHSLOT_PASSWORD", "HASHSLOT_SYNC"):
         os.environ.pop(name, None)
     with suppress(ImageNotFound):
         engine.client.images.remove("hashslot", force=True, noprune=True)
@@ -133,7 +142,10 @@ def six_nodes(engine: Engine, program: list[str], project: str, *, waits: bool) 
     compose.program = program
     nodes = ComposeCluster(engine, compose, project)
     try:
-        compose.start()
+        if prepare is not None:
+            compose.run("up", "--no-start")
+            prepare(nodes)
+        nodes.first_output = compose.run("up", "--wait" if waits else "--detach")
         nodes.wait_healthy()
         yield nodes
     finally:

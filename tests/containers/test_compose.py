@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 from collections.abc import Iterator
 from io import BytesIO
 from pathlib import Path
@@ -168,9 +169,14 @@ def test_tls_profile_serves_tls_clients(nodes: ComposeCluster, tmp_path: Path) -
         container.remove(force=True)
 
 
-def test_admin_tool_works_inside_a_node_container(nodes: ComposeCluster) -> None:
-    code, text = nodes.container(0).exec_run(["hashslot", "cluster", "check"])
-    assert code == 0 and b"No problem found." in text
+def test_first_up_pulls_nothing(nodes: ComposeCluster) -> None:
+    assert "node-5" in nodes.first_output
+    assert not re.search("pulling|pull access", nodes.first_output, re.IGNORECASE), nodes.first_output
+
+
+@pytest.mark.parametrize("service", ["node-0", "node-1", "node-5"])
+def test_admin_tool_uses_the_port_of_its_own_container(nodes: ComposeCluster, service: str) -> None:
+    assert "No problem found." in nodes.compose.run("exec", "-T", service, "hashslot", "cluster", "check")
 
 
 def test_nodes_run_as_pid_1_and_not_as_root(nodes: ComposeCluster) -> None:
