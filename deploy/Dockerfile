@@ -22,6 +22,8 @@ FROM python:3.12-slim
 RUN echo 'hashslot:x:10001:10001::/data:/usr/sbin/nologin' >> /etc/passwd \
  && echo 'hashslot:x:10001:' >> /etc/group \
  && mkdir /data && chown hashslot:hashslot /data
+# The base image has no bytecode, and the node's user cannot write any. Compile what every health check imports.
+RUN python3 -IS -c 'import __future__, collections.abc, socket, ssl'
 COPY --from=build /opt/hashslot /opt/hashslot
 COPY deploy/entrypoint.py deploy/healthcheck.py /opt/hashslot/
 ENV PATH=/opt/hashslot/bin:$PATH PYTHONUNBUFFERED=1

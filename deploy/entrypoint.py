@@ -9,6 +9,9 @@ Every member computes the same topology from the same list: the layout is that o
 generator seeded by the cluster name. No leader container or one-shot join job is needed, and the cluster is complete as
 soon as its nodes are running.
 
+With HASHSLOT_HOSTNAME (Kubernetes), names resolve late and DNS answers can be out of date. The script then resolves no
+other member: nodes.conf lists their names, and the running node looks them up (`cluster-dynamic-addresses`).
+
 Without HASHSLOT_MEMBERS the container runs a whole cluster: `hashslot up`, with the container's command as its options.
 A command that starts with a subcommand is passed to `hashslot` unchanged (`node FILE`, `cluster check ...`).
 docs/containers.md lists the environment variables and explains which addresses are announced to clients.
@@ -30,8 +33,10 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from hashslot.cluster.nodes_conf import format_nodes_conf
+from hashslot.cluster.saved_state import SavedNode
 from hashslot.cluster.topology import PlannedNode, TopologyError, build_saved_state, plan_topology
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, ClientAddress
+from hashslot.gossip.messages import NodeFlag
 from hashslot.node.persistence.files import write_atomically
 
 FIRST_START_WAIT_S = 60.0
@@ -58,14 +63,17 @@ class ContainerMember:
 
 @dataclass(frozen=True, slots=True)
 class ContainerConfig:
-    """The inputs that determine the topology. Identical for every member, except for `me`."""
+    """The inputs that determine the topology. Identical for every member, except for `me` and `dns_name`."""
 
     cluster: str
     members: tuple[ContainerMember, ...]
     replicas: int
     me: ContainerMember
+    """This container. It is not in `members` if it was added after the cluster had formed."""
     client_ip: str
     """The IPv4 address announced to clients outside the container network, or "" for the node's own address."""
+    dns_name: str
+    """This container's name in DNS if the nodes look each other up while they run, otherwise ""."""
 
 
 def parse_members(text: str) -> tuple[ContainerMember, ...]:
@@ -87,7 +95,7 @@ def parse_members(text: str) -> tuple[ContainerMember, ...]:
 def read_container_config(environ: Mapping[str, str], hostname: str) -> ContainerConfig:
     """Read the cluster configuration from the environment, and find this container in it by `hostname`.
 
-    Raises: ContainerConfigError if a variable is invalid or `hostname` is not a member.
+    Raises: ContainerConfigError if a variable is invalid, or if `hostname` is not a member and HASHSLOT_HOSTNAME is not set.
     """
     members = parse_members(environ["HASHSLOT_MEMBERS"])
     replicas_text = environ.get("HASHSLOT_REPLICAS") or "1"
@@ -95,12 +103,15 @@ def read_container_config(environ: Mapping[str, str], hostname: str) -> Containe
         raise ContainerConfigError(f"HASHSLOT_REPLICAS: {replicas_text!r} is not a number")
     replicas = int(replicas_text)
     matches = [member for member in members if member.host.split(".")[0] == hostname.split(".")[0]]
+    dns_name = environ.get("HASHSLOT_HOSTNAME", "")
+    if dns_name and members and not matches:
+        matches = [ContainerMember(len(members), dns_name, members[0].port)]
     if len(matches) != 1:
         raise ContainerConfigError(
             f"this container's host name {hostname!r} is not one of HASHSLOT_MEMBERS. Set `hostname:` to a member's name."
         )
     return ContainerConfig(
-        environ.get("HASHSLOT_CLUSTER") or "hashslot", members, replicas, matches[0], read_client_ip(environ)
+        environ.get("HASHSLOT_CLUSTER") or "hashslot", members, replicas, matches[0], read_client_ip(environ), dns_name
     )
 
 
@@ -142,13 +153,25 @@ def build_initial_nodes_conf(config: ContainerConfig, addresses: Mapping[str, st
     """Return the text of this container's first nodes.conf, which describes an already formed cluster.
 
     It lists all members of `config` with their slots, and one config epoch per primary. `addresses` maps host names to
-    IP addresses.
+    IP addresses. With `config.dns_name` it may be empty, because the other members are listed by name.
     """
     planned = plan_members(config, addresses)
     state = build_saved_state(planned, planned[config.me.index].id)
     # Store the client address from the start, so that an early external client is never given the bus address.
     nodes = tuple(replace(node, client_address=ClientAddress(config.client_ip or None)) for node in state.nodes)
+    if config.dns_name:
+        nodes = tuple(
+            node if member == config.me else list_by_name(node, member.host)
+            for node, member in zip(nodes, config.members, strict=True)
+        )
     return format_nodes_conf(replace(state, nodes=nodes)).decode("ascii")
+
+
+def list_by_name(node: SavedNode, host: str) -> SavedNode:
+    """Return the nodes.conf entry `node` of another member, changed so that its address is looked up under `host`."""
+    # A recorded PONG makes this node start as after a restart: it serves only once a majority and its replicas have
+    # answered. Its volume may be new while the cluster is not.
+    return replace(node, hostname=host, flags=node.flags | NodeFlag.NOADDR, pong_received_ms=1)
 
 
 def update_member_addresses(text: str, config: ContainerConfig, addresses: Mapping[str, str]) -> str:
@@ -231,6 +254,27 @@ def resolve_hosts(
             sleep(0.05)
 
 
+def has_nodes_conf(directory: Path) -> bool:
+    """Return whether `directory` has a nodes.conf that is not empty."""
+    path = directory / "nodes.conf"
+    return path.exists() and path.stat().st_size > 0
+
+
+def prepare_named_nodes_conf(config: ContainerConfig, directory: Path, hostname: str) -> str:
+    """Create a nodes.conf that lists the other members by name, unless there is one or this container was added later.
+
+    Returns the IP address of `hostname`, this container's short name. That comes from /etc/hosts and is always current.
+
+    Raises: ContainerConfigError if `hostname` does not resolve.
+    """
+    own_ip = lookup_ipv4(hostname)
+    if own_ip is None:
+        raise ContainerConfigError(f"this container's host name {hostname!r} has no IPv4 address. Give it an IPv4 network.")
+    if config.me in config.members and not has_nodes_conf(directory):
+        write_atomically(directory / "nodes.conf", build_initial_nodes_conf(config, {config.me.host: own_ip}).encode())
+    return own_ip
+
+
 def prepare_nodes_conf(config: ContainerConfig, directory: Path) -> str:
     """Create this container's nodes.conf in `directory`, or on a restart update the members' IP addresses in it.
 
@@ -241,7 +285,7 @@ def prepare_nodes_conf(config: ContainerConfig, directory: Path) -> str:
     """
     path = directory / "nodes.conf"
     hosts = [member.host for member in config.members]
-    is_restart = path.exists() and path.stat().st_size > 0
+    is_restart = has_nodes_conf(directory)
     addresses = resolve_hosts(hosts, RESTART_WAIT_S if is_restart else FIRST_START_WAIT_S)
     missing = [host for host in hosts if host not in addresses]
     if config.me.host in missing or (missing and not is_restart):
@@ -278,7 +322,7 @@ def build_node_options(config: ContainerConfig, directory: Path, own_ip: str, ro
     `own_ip` is the address announced to other containers. `routes` is the text of /proc/net/route, which is used to
     tell other containers from external clients.
     """
-    return {
+    options = {
         "dir": str(directory),
         "port": str(config.me.port),
         "cluster-enabled": "yes",
@@ -286,6 +330,9 @@ def build_node_options(config: ContainerConfig, directory: Path, own_ip: str, ro
         "cluster-announce-human-nodename": config.me.host,
         **build_announce_options(own_ip, config.client_ip, routes),
     }
+    if config.dns_name:
+        options |= {"cluster-announce-hostname": config.dns_name, "cluster-dynamic-addresses": "yes"}
+    return options
 
 
 def build_launcher_options(own_ip: str | None, client_ip: str, routes: str) -> dict[str, str]:
@@ -319,7 +366,11 @@ def build_command(arguments: Sequence[str], environ: Mapping[str, str]) -> list[
         config = read_container_config(environ, socket.gethostname())
         directory = Path(environ.get("HASHSLOT_DIR") or "/data")
         subcommand = "node"
-        options |= build_node_options(config, directory, prepare_nodes_conf(config, directory), routes)
+        if config.dns_name:
+            own_ip = prepare_named_nodes_conf(config, directory, socket.gethostname())
+        else:
+            own_ip = prepare_nodes_conf(config, directory)
+        options |= build_node_options(config, directory, own_ip, routes)
     else:
         subcommand = "up"
         options |= build_launcher_options(lookup_ipv4(socket.gethostname()), read_client_ip(environ), routes)

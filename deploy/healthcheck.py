@@ -1,7 +1,10 @@
 """Report through the exit status whether the node in this container is usable (HEALTHCHECK, readiness probes).
 
-A node is usable if it responds, its cluster state is `ok`, and, for a replica, its link to the primary is up. The
-script uses plain sockets so that a check costs one short interpreter start: importing a client library would use more
+A node is usable if it responds, its cluster state is `ok`, and, for a replica, its link to the primary is up. With
+`--live` (liveness probes) any response is enough, because a restart helps neither a node that is loading nor one whose
+cluster is down.
+
+The script uses plain sockets so that a check costs one short interpreter start: importing a client library would use more
 CPU than the idle node itself.
 """
 
@@ -27,13 +30,14 @@ def find_own_port(environ: Mapping[str, str], hostname: str) -> int:
 
 
 def find_problem(info: str) -> str:
-    """Return why the node is not usable, or "" if it is. `info` is the output of CLUSTER INFO and INFO replication."""
+    """Return why the node is not usable, or "" if it is. `info` is the result of `fetch_status`."""
     fields = dict(line.split(":", 1) for line in info.splitlines() if ":" in line)
     if "role" not in fields:
         return "no INFO"
     if fields.get("cluster_state", "ok") != "ok":
         return f"cluster_state is {fields['cluster_state']}"
-    if fields["role"] == "slave" and fields.get("master_link_status") != "up":
+    # INFO shows a replica as a primary until it knows its primary's address.
+    if (fields["role"] == "slave" or " myself,slave" in info) and fields.get("master_link_status") != "up":
         return "the link to the primary is down"
     return ""
 
@@ -56,11 +60,11 @@ def connect(port: int, tls: bool) -> socket.socket:
 
 
 def fetch_status(port: int, password: str, tls: bool) -> str:
-    """Return the raw replies, errors included, to CLUSTER INFO and INFO replication from the node on `port`.
+    """Return the raw replies, errors included, to CLUSTER INFO, CLUSTER NODES and INFO from the node on `port`.
 
     Raises: OSError if the node is unreachable.
     """
-    commands = [["CLUSTER", "INFO"], ["INFO", "replication"], ["QUIT"]]
+    commands = [["CLUSTER", "INFO"], ["CLUSTER", "NODES"], ["INFO", "replication"], ["QUIT"]]
     if password:
         commands.insert(0, ["AUTH", password])
     request = b"".join(
@@ -79,9 +83,8 @@ def main() -> None:
     """Exit with status 0 if the node is usable; otherwise print the reason and exit with status 1."""
     port = find_own_port(os.environ, socket.gethostname())
     try:
-        problem = find_problem(
-            fetch_status(port, os.environ.get("HASHSLOT_PASSWORD", ""), os.environ.get("HASHSLOT_TLS") == "yes")
-        )
+        status = fetch_status(port, os.environ.get("HASHSLOT_PASSWORD", ""), os.environ.get("HASHSLOT_TLS") == "yes")
+        problem = "" if status and "--live" in sys.argv else find_problem(status)
     except OSError as error:
         problem = f"port {port}: {error}"
     if problem:

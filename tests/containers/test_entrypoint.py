@@ -16,6 +16,9 @@ from redis.retry import Retry
 
 from deploy import entrypoint, healthcheck
 from deploy.entrypoint import ContainerConfigError
+from hashslot.admin.options import get_default_address
+from hashslot.cluster.nodes_conf import parse_nodes_conf
+from hashslot.gossip.messages import NodeFlag
 from tests.servers import program
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -170,6 +173,32 @@ def test_only_the_first_start_needs_all_members_to_resolve(tmp_path: Path, monke
     assert [path.name for path in tmp_path.iterdir()] == ["nodes.conf"]
 
 
+def test_member_with_a_dns_name_lists_the_others_by_name_and_keeps_its_file(tmp_path: Path) -> None:
+    config = make_config("node-1", HASHSLOT_HOSTNAME="node-1.nodes")
+    assert entrypoint.prepare_named_nodes_conf(config, tmp_path, "127.0.0.5") == "127.0.0.5"
+    text = (tmp_path / "nodes.conf").read_bytes()
+    first, own, *others = parse_nodes_conf(text).nodes
+    assert own.flags & NodeFlag.MYSELF and own.address.ip == "127.0.0.5"
+    assert [node.hostname for node in (first, *others)] == ["node-0", "node-2", "node-3", "node-4", "node-5"]
+    assert all(node.flags & NodeFlag.NOADDR and node.pong_received_ms for node in (first, *others))
+    assert entrypoint.prepare_named_nodes_conf(config, tmp_path, "127.0.0.6") == "127.0.0.6"
+    assert (tmp_path / "nodes.conf").read_bytes() == text
+
+
+def test_unlisted_container_with_a_dns_name_starts_as_an_empty_node(tmp_path: Path) -> None:
+    config = make_config("node-6", HASHSLOT_HOSTNAME="node-6.nodes")
+    own_ip = entrypoint.prepare_named_nodes_conf(config, tmp_path, "127.0.0.5")
+    options = entrypoint.build_node_options(config, tmp_path, own_ip, ROUTES)
+    assert not list(tmp_path.iterdir())
+    assert (options["port"], options["cluster-announce-hostname"]) == ("7000", "node-6.nodes")
+
+
+@pytest.mark.parametrize(("value", "port"), [("7004", 7004), ("", 7000), ("tcp://10.96.0.7:6379", 7000)])
+def test_admin_tool_defaults_to_the_containers_port(monkeypatch: pytest.MonkeyPatch, value: str, port: int) -> None:
+    monkeypatch.setenv("HASHSLOT_PORT", value)
+    assert get_default_address() == f"127.0.0.1:{port}"
+
+
 def test_container_command_selects_the_hashslot_subcommand(monkeypatch: pytest.MonkeyPatch) -> None:
     ran: list[list[str]] = []
     monkeypatch.setattr("os.execvp", lambda program, command: ran.append(command))
@@ -218,6 +247,7 @@ def test_a_real_valkey_starts_from_the_file(tmp_path: Path) -> None:
         ("cluster_state:fail\r\nrole:master\r\n", "cluster_state is fail"),
         ("cluster_state:ok\r\nrole:slave\r\nmaster_link_status:down\r\n", "the link to the primary is down"),
         ("cluster_state:ok\r\nrole:slave\r\nmaster_link_status:up\r\n", ""),
+        ("cluster_state:ok\r\nabc :7003@17003 myself,slave def\nrole:master\r\n", "the link to the primary is down"),
         ("-ERR This instance has cluster support disabled\r\nrole:master\r\n", ""),
         ("-NOAUTH Authentication required.\r\n", "no INFO"),
         ("-LOADING Redis is loading the dataset in memory\r\n", "no INFO"),

@@ -1,0 +1,13 @@
+# Three primaries with one replica each: kubectl apply -k deploy/kubernetes
+# docs/kubernetes.md explains how to supply the image, connect, set a password and add nodes.
+apiVersion: kustomize.config.k8s.io/v1beta1
+kind: Kustomization
+resources:
+  - services.yaml
+  - statefulset.yaml
+  - disruption-budget.yaml
+  - network-policy.yaml
+images:
+  - name: hashslot
+    newName: hashslot  # The name in your registry, such as registry.example.com/hashslot.
+    newTag: latest
