@@ -27,6 +27,7 @@ from hashslot.node.engine.metering import RequestMetering
 from hashslot.node.engine.redirection import check_routing
 from hashslot.node.engine.registry import Args, Command, Flag
 from hashslot.node.engine.rehearse_dir import uses_original_names
+from hashslot.node.engine.reply_budget import ReplyBudget
 from hashslot.node.engine.resp import Reply, append_messages, keep_only_messages
 
 if TYPE_CHECKING:
@@ -299,6 +300,7 @@ class Executor:
         if self._clustered:
             self._route_transaction(client, queued, slow_path_flags)
         replies: list[Reply] = []
+        budget, call = ReplyBudget(node, client), self._call_returning_error
         context = self._context
         context.may_block = False
         start_offset = self._replication.offset
@@ -311,7 +313,7 @@ class Executor:
                         continue
                     if slow_path_flags & _RECORDING_ACCESS and command.key_index:
                         node.key_access.record_access(client, command, args)
-                    replies.append(self._call_returning_error(client, command, args, slow_path_flags))
+                    replies.append(budget.run(command, call, client, command, args, slow_path_flags))
         finally:
             context.may_block = True
         if slow_path_flags & _MEASURED and any(command.key_index for command, _ in queued):

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from hashslot.node.clients.disconnect import disconnect_client
 from hashslot.node.clients.redirects import update_redirect_flag
-from hashslot.node.commands.arguments import parse_integer
+from hashslot.node.commands.arguments import parse_integer, parse_integer_timeout_ms
 from hashslot.node.commands.connection.client_filters import FILTER_SYNTAX, format_client_flags, select_clients
 from hashslot.node.commands.connection.commands import validate_client_name
 from hashslot.node.commands.help import add_help
@@ -16,7 +16,7 @@ from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import Args, CommandGroup, CommandTable, Flag
 from hashslot.node.engine.resp import NO_REPLY, OK, Reply, Verbatim
 from hashslot.node.memory.clients import estimate_client_memory, get_queued_bytes
-from hashslot.node.text.numbers import LLONG_MAX, parse_int
+from hashslot.node.text.numbers import parse_int
 
 if TYPE_CHECKING:
     from hashslot.node.commands.context import Context
@@ -374,14 +374,7 @@ def client_pause(ctx: Context, args: Args) -> Reply:
         if args[3].lower() not in (b"write", b"all"):
             raise CommandError("ERR CLIENT PAUSE mode must be WRITE or ALL")
         only_writes = args[3].lower() == b"write"
-    timeout_ms = parse_int(args[2])
-    if timeout_ms is None:
-        raise CommandError("ERR timeout is not an integer or out of range")
-    if timeout_ms < 0:
-        raise CommandError("ERR timeout is negative")
-    if timeout_ms > LLONG_MAX - ctx.now_ms:
-        raise CommandError("ERR timeout is out of range")
-    ctx.node.pause_clients(ctx.now_ms + timeout_ms, only_writes)
+    ctx.node.pause_clients(ctx.now_ms + parse_integer_timeout_ms(args[2], ctx.now_ms), only_writes)
     return OK
 
 

@@ -98,6 +98,7 @@ class Keyspace:
         """Return the access clock of `key` (see store/table.h), or 0 if the key does not exist or has none."""
     def set_access_clock(self, key: bytes, clock: int) -> None:
         """Set the access clock of `key`, if the key exists."""
+    touch_on_lookup: bool
     def configure_access_clock(self, clock: int, lfu_factor: int, lfu_decay: int, touch_on_write: bool) -> None:
         """Set the clock that new and natively accessed keys get, and the LFU and LRM parameters (see SlotTables)."""
     def get_object(self, slot: int, key: bytes) -> Any:
@@ -198,6 +199,7 @@ class NativeService:
 
     fixed_time_ms: int
     check_after_bytes: int
+    client_bytes_max: int
     time_slice_factor: int
     counters_lag_ms: int
     def __init__(

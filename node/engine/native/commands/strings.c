@@ -222,6 +222,7 @@ static int set_with_options(Call *call, Request *r) {
     SetOptions options;
     KeyRef key;
     if (!parse_set_options(call, r, 3, ~OPT_PERSIST, &options) || !open_key(call, r, 1, 1, &key)) return DECLINED;
+    if (options.flags & OPT_EXPIRY && options.expire_at <= call->now_ms) return DECLINED; /* it may delete the key */
     int gets = options.flags & OPT_GET, is_met = check_condition(&key, &options);
     if (is_met < 0 || !(gets ? reply_old_string(call, &key) : is_met ? reply_ok(call) : reply_nil(call))) return DECLINED;
     if (!is_met) return DONE;

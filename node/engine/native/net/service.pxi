@@ -31,6 +31,7 @@ cdef class NativeService:
     cdef object database_index  # the index of `database`, as a Python int
     cdef object now  # the time of this iteration in Unix ms, as a Python int
     cdef object served, readable, migrating  # memoryviews that keep the per-slot tables from being reallocated
+    cdef public size_t client_bytes_max  # maxmemory-clients, which Python enforces on a longer request
     cdef public int64_t check_after_bytes  # bytes that clients may send and receive before memory usage is checked again
     cdef public int64_t fixed_time_ms  # wall-clock time set by a test; 0 uses the system clock
     cdef int64_t time_offset_ms  # what a test has added to the system clock
@@ -92,7 +93,7 @@ cdef class NativeService:
         self.read_only_flags = int(SlowPathFlags.REPLICA | SlowPathFlags.OUT_OF_MEMORY)
         self.measured_flag, self.exporting_flag = int(SlowPathFlags.MEASURED), int(SlowPathFlags.EXPORTING)
         self.migrating = memoryview(node.migrations.slow_path_slots)
-        self.engine.heap_max = self.check_after_bytes = NO_LIMIT
+        self.engine.heap_max = self.check_after_bytes = self.client_bytes_max = NO_LIMIT
         self.pending_links, self.sender = [], ReplySender(self, node.replication)
         self.time_slice_factor = 1
         load_command_metadata(node.commands)
@@ -537,7 +538,7 @@ cdef class NativeService:
         while consumed < size and not link.closing and not self.out_of_time:
             if link.blocked_on is not None and size - consumed <= BLOCKED_INPUT_MAX:
                 break  # its further requests stay in the input buffer until it is woken
-            if not (has_lease and self.fast_path_allowed and link.fast_path_allowed):
+            if not (has_lease and self.fast_path_allowed and link.fast_path_allowed) or size > self.client_bytes_max:
                 return consumed + self.pass_bytes_to_python(link, chunk + consumed, size - consumed)
             self.select_client(link)
             parse_batch(self.engine, chunk, size, consumed)

@@ -5,6 +5,8 @@
 #include "commands/reply_bound.h"
 #include "net/execute.h"
 
+enum { FREE_REPLY_BYTES = 256 << 20 }; /* beyond it, node/engine/reply_budget.py decides which commands run */
+
 int can_queue(const Engine *engine, const Request *r) {
     int traits = r->command->traits;
     if (!(traits & IS_QUEUEABLE) || (traits & HAS_UNKNOWN_KEYS && engine->call.slots->count > 1)) return 0;
@@ -39,7 +41,9 @@ int run_transaction(Engine *engine, Request *requests, int count, const char *ch
     begin_atomic(engine);
     for (int i = 0; i < count && status != SUSPENDED; i++) {
         Request *r = &requests[i];
-        status = needs_slow_path(engine, r) ? DECLINED : execute_nested(engine, r, chunk);
+        size_t reply_size = call->out->size - reply_start;
+        status = reply_size > FREE_REPLY_BYTES || needs_slow_path(engine, r) ? DECLINED : execute_nested(engine, r, chunk);
+        transaction_reply_size = reply_size;
         if (status == DECLINED) status = engine->hooks.run_queued_in_python(engine, r);
         if (status == DECLINED) engine->has_lost_reply = engine->must_return = 1;
         if (engine->has_lost_reply) call->out->size = reply_start;
