@@ -456,7 +456,7 @@ def _build_cluster_section(node: Node) -> InfoFields:
 
 
 def _build_keyspace_section(node: Node) -> InfoFields:
-    """Return the fields of INFO keyspace: `dbN` with `keys`, `expires` and `avg_ttl` for each non-empty database.
+    """Return the fields of INFO keyspace: `dbN` with `keys`, `expires`, `avg_ttl` and `subexpiry` per non-empty database.
 
     `avg_ttl` is estimated from a sample of keys.
     """
@@ -467,7 +467,9 @@ def _build_keyspace_section(node: Node) -> InfoFields:
         expiry_times = list(islice(database.expires.values(), _TTL_SAMPLES))
         total_ttl_ms = sum(max(0, expiry_ms - node.now_ms) for expiry_ms in expiry_times)
         average_ms = total_ttl_ms // len(expiry_times) if expiry_times else 0
-        fields[f"db{database.index}"] = f"keys={len(database)},expires={len(database.expires)},avg_ttl={average_ms}"
+        line = f"keys={len(database)},expires={len(database.expires)},avg_ttl={average_ms}"
+        hashes = database.estimate_expiring_hashes()
+        fields[f"db{database.index}"] = f"{line},subexpiry={hashes}"
     return fields
 
 
