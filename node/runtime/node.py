@@ -124,8 +124,7 @@ class Node:
     ) -> None:
         """Create one server's empty databases and subsystems, without doing any I/O. `cluster` is None if standalone."""
         self.config, self.io, self.random = config, io, random
-        self.cluster = cluster
-        self.clustered = cluster is not None
+        self.cluster, self.clustered = cluster, cluster is not None
         self.identity = identity or ProcessIdentity(run_id=random_id(random))
         self.commands = _build_command_table(config)
         self.stats = Stats()
