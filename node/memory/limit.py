@@ -269,9 +269,10 @@ class MemoryLimiter:
         config = node.config
         non_empty = [database for database in node.databases if len(database.data)] if limit != NO_LIMIT else []
         self._sole_database = non_empty[0] if len(non_empty) == 1 and self._can_evict() else None
-        exempt = self._accounting.baseline + self.uncounted_bytes + self._pending_free_bytes
+        data_max = limit + self.uncounted_bytes - self._buffer_bytes
+        heap_max = data_max + self._accounting.baseline + self._pending_free_bytes if data_max >= _USED_MIN else 0
         self.native.set_memory_limit(
-            min(max(0, limit + exempt - self._buffer_bytes), _NO_HEAP_LIMIT),
+            min(heap_max, _NO_HEAP_LIMIT),
             self._policy.native_code,
             config.maxmemory_samples,
             min(compute_eviction_budget_ns(config.maxmemory_eviction_tenacity), 1 << 40),
