@@ -118,9 +118,8 @@ def _is_left_to_python(engines: StrictComparison, request: list[bytes]) -> bool:
     """
     node = engines.plain.node
     has_expired_key = min(node.databases[0].expires.values(), default=2**63) <= node.now_ms
-    may_be_past = (
-        b"EXPIRE" in request[0] or request[0] == b"GETEX" or (request[0] == b"MSETEX" and {b"EXAT", b"PXAT"} & set(request))
-    )
+    sets_absolute_time = request[0] in (b"SET", b"MSETEX") and {b"EXAT", b"PXAT"} & set(map(bytes.upper, request))
+    may_be_past = b"EXPIRE" in request[0] or request[0] == b"GETEX" or sets_absolute_time
     is_repeated = request.count(b"PXAT") > 1 or request.count(b"EX") > 1
     return has_expired_key or bool(may_be_past) or is_repeated or request[0] == b"INCRBYFLOAT"
 

@@ -562,12 +562,13 @@ SCENARIOS: dict[str, str] = {
     """,
 }
 
-_PASSED = "for an expiry time in the past, Valkey 9 sends expired; Redis sends del, or set first"
+_PASSED = "for an expiry time in the past, Valkey 9 sends expired; Redis sends del"
 _CONSUMERS = "Redis 7.2 creates the consumer even if there is nothing to read"
 KNOWN_DIFFERENCES: dict[tuple[str, str], str] = {
     **dict.fromkeys([("valkey", f"{command} a {ms}") for command, ms in (("EXPIRE", -1), ("EXPIRE", 0))], _PASSED),
     **dict.fromkeys([("valkey", f"{command} a 1") for command in ("EXPIREAT", "PEXPIREAT")], _PASSED),
-    **dict.fromkeys([("valkey", line) for line in ("SET gone v EXAT 1", "GET gone", "GETEX k PXAT 1")], _PASSED),
+    ("valkey", "GETEX k PXAT 1"): _PASSED,
+    **dict.fromkeys([("redis", "SET gone v EXAT 1"), ("redis", "GET gone")], "Redis 7.0 stores a key that has expired"),
     **dict.fromkeys([("redis", f"XREADGROUP GROUP g d STREAMS s {start}") for start in (">", "0")], _CONSUMERS),
 }
 """Why a server's events differ from those of Redis 7.2, by server and line."""

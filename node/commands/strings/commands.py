@@ -207,7 +207,8 @@ def set_(ctx: Context, args: Args) -> Reply:
 def _set_with_options(ctx: Context, args: Args) -> Reply:
     """Run a SET that has options (NX, XX, GET, an expiry, or a condition such as IFEQ), and return its reply.
 
-    It is propagated without GET or conditions such as IFEQ, and with a TTL converted to PXAT.
+    It is propagated without GET or conditions such as IFEQ, and with a TTL converted to PXAT. An expiry time in the past
+    deletes the key.
     """
     options = _SetOptions(args, 3, _SET_OPTIONS)
     key = args[1]
@@ -220,6 +221,10 @@ def _set_with_options(ctx: Context, args: Args) -> Reply:
         is_condition_met = not options.condition or (ctx.peek(key) is None) == (options.condition == b"NX")
     if not is_condition_met:
         return reply if options.get else None
+    if expires_at_ms is not None and _has_passed(ctx, expires_at_ms):
+        if ctx.peek(key) is not None:
+            _delete_for_past_expiry(ctx, key)
+        return reply
     store_string(ctx, key, args[2], expires_at_ms, keep_ttl=options.keep_ttl)
     if expires_at_ms is not None:
         ctx.propagate(b"SET", key, args[2], b"PXAT", b"%d" % expires_at_ms)
@@ -229,6 +234,18 @@ def _set_with_options(ctx: Context, args: Args) -> Reply:
     elif options.get:
         ctx.propagate(*args[:3], *(arg for arg in args[3:] if arg.upper() != b"GET"))
     return reply
+
+
+def _has_passed(ctx: Context, expires_at_ms: int) -> bool:
+    """Return whether a new expiry time deletes its key at once. On a replica or in `import-mode` it never does."""
+    return expires_at_ms <= ctx.now_ms and not ctx.node.is_expiry_external
+
+
+def _delete_for_past_expiry(ctx: Context, key: bytes) -> None:
+    """Delete the existing `key`, which a request has given an expiry time in the past, and propagate the deletion."""
+    ctx.discard(key)
+    ctx.modified("del", key)
+    ctx.propagate(b"UNLINK" if ctx.node.config.lazyfree_lazy_expire else b"DEL", key)
 
 
 def store_string(ctx: Context, key: bytes, text: bytes, expires_at_ms: int | None, *, keep_ttl: bool = False) -> None:
@@ -471,10 +488,8 @@ def getex(ctx: Context, args: Args) -> Reply:
         return None
     if options.unit:
         expires_at_ms = parse_expiry_ms(options.unit, options.amount, ctx.now_ms, "getex")
-        if expires_at_ms <= ctx.now_ms and not ctx.node.is_expiry_external:
-            ctx.discard(key)
-            ctx.modified("del", key)
-            ctx.propagate(b"UNLINK" if ctx.node.config.lazyfree_lazy_expire else b"DEL", key)
+        if _has_passed(ctx, expires_at_ms):
+            _delete_for_past_expiry(ctx, key)
         else:
             ctx.set_expiry(key, expires_at_ms)
             ctx.modified("expire", key)
