@@ -268,6 +268,7 @@ KNOWN_DIFFERENCES: dict[str, list[DifferenceMatcher]] = {
         _match_reply_texts("SORT SORT_RO", "", "x00"),
         _match_reply_texts("GEOPOS", "179.99", "'180'"),  # converting an infinite score to a position is undefined in C
         _match_any_errors("BITCOUNT BITPOS"),
+        _match_reply_texts("BITCOUNT", "syntax error", ":b'"),  # like Valkey, we accept a start without an end
         # since 7.2, arguments are validated even if the key is missing
         _match_reply_texts("BITCOUNT BITPOS", ":b'", "ERR "),
     ],
@@ -281,7 +282,6 @@ KNOWN_DIFFERENCES: dict[str, list[DifferenceMatcher]] = {
         *[
             _match_reply_texts("GETEX", "ERR ", ours) for ours in ("_b''", "$None", "WRONGTYPE")
         ],  # Valkey validates the expiry first
-        _match_reply_texts("BITCOUNT", "", "syntax error"),  # Valkey accepts a start without an end
         _match_reply_texts("SORT SORT_RO", "can't be converted", "*["),  # "" and NUL are 0 to strtod()
         _match_reply_texts("SORT SORT_RO", "x00", ""),
         _match_reply_texts("SORT SORT_RO", "", "x00"),

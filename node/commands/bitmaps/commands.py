@@ -177,7 +177,7 @@ def _count_set_bits(text: bytes | bytearray, first: int, end: int) -> int:
 
 
 @group.command(
-    "BITCOUNT key [start end [BYTE | BIT]]",
+    "BITCOUNT key [start [end [BYTE | BIT]]]",
     arity=-2,
     flags=Flag.READONLY,
     keys=KEY_READ,
@@ -187,9 +187,11 @@ def _count_set_bits(text: bytes | bytearray, first: int, end: int) -> int:
     history=(("7.0.0", "Accepts `BYTE|BIT`."),),
 )
 def bitcount(ctx: Context, args: Args) -> Reply:
-    if len(args) == 3 or len(args) > 5:
+    """Run BITCOUNT: reply with the number of 1 bits in a range. As in Valkey, the range's end is optional."""
+    if len(args) > 5:
         raise CommandError(SYNTAX)
-    start, stop = (parse_integer(args[2]), parse_integer(args[3])) if len(args) > 2 else (0, -1)
+    start = parse_integer(args[2]) if len(args) > 2 else 0
+    stop = parse_integer(args[3]) if len(args) > 3 else -1
     in_bits = _is_bit_unit(args, 4)
     text = lookup_bitmap(ctx, args[1])
     if not text or (start < 0 and stop < 0 and start > stop):

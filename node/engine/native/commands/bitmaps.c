@@ -95,7 +95,7 @@ static int64_t count_bits(const uint8_t *bytes, size_t size) {
 static int bitcount_command(Call *call, Request *r) {
     StringRef string;
     BitRange range;
-    if (r->argc == 3 || !parse_bit_range(r, 2, &range) || !open_string(call, r, 1, 0, &string)) return DECLINED;
+    if (!parse_bit_range(r, 2, &range) || !open_string(call, r, 1, 0, &string)) return DECLINED;
     if ((range.start < 0 && range.start > range.stop) || !resolve_bit_range(&range, string.text.size))
         return reply_integer(call, 0);
     const uint8_t *bytes = (const uint8_t *)string.text.data + (range.first >> 3);
