@@ -13,11 +13,13 @@ which orjson can still serialize.
 from __future__ import annotations
 
 import math
+import operator
+import re
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import cache
 from types import ModuleType
-from typing import Any
+from typing import Any, Literal
 from weakref import ref
 
 from hashslot.node.text.numbers import LLONG_MAX, LLONG_MIN
@@ -34,6 +36,13 @@ _PACKED_VALUES_MAX = 32 * 1024
 """The most values of a document that is worth serializing to see whether it fits."""
 
 TOO_DEEP = "recursion limit exceeded"
+_OVERFLOW = "numeric overflow"
+
+Arithmetic = Literal["+", "*", "**"]
+
+_PLUS = ord("+")
+_SIGNED_EXPONENT = re.compile(rb"e\+\d+(?:[,\]}]|\Z)")
+_STRING_OR_PLUS = re.compile(rb'("(?:[^"\\]++|\\.)*+")|\+')
 
 _TYPE_NAMES: dict[type, str] = {
     type(None): "null",
@@ -208,18 +217,26 @@ def parse(text: bytes, depth_max: int = TEXT_DEPTH_MAX) -> Any:
     try:
         value = orjson.loads(text)
     except orjson.JSONDecodeError as error:
-        if error.msg.startswith("depth limit"):
-            raise JsonError(TOO_DEEP) from None
-        raise JsonError(f"{error.msg} at line {error.lineno} column {error.colno}") from None
+        raise JsonError(_describe_syntax_error(error.msg, error.lineno, error.colno)) from None
     if text.count(b"[") + text.count(b"{") > depth_max and measure_depth(value) > depth_max:
         raise JsonError(TOO_DEEP)
     return value
 
 
+def _describe_syntax_error(message: str, line: int, column: int) -> str:
+    """Return the text for an error of orjson, without the details that differ between its versions."""
+    if "depth" in message:
+        return TOO_DEEP
+    if "surrogate" in message or "escape" in message:
+        return f"invalid escape at line {line}"
+    reason = "expected value" if message.startswith("unexpected character") else message
+    return f"{reason} at line {line} column {column}"
+
+
 def serialize(value: Any) -> bytes:
-    """Return `value` as compact JSON."""
+    """Return `value` as compact JSON. Exponents are written as in RedisJSON (1e30); recent orjson versions add a sign."""
     text: bytes = _import_orjson().dumps(value)
-    return text
+    return _STRING_OR_PLUS.sub(rb"\1", text) if _PLUS in text and _SIGNED_EXPONENT.search(text) else text
 
 
 def _serialize_for_storage(value: Any) -> bytes:
@@ -384,23 +401,43 @@ def is_number(value: Any) -> bool:
     return type(value) is int or type(value) is float
 
 
-def add_or_multiply(value: int | float, operand: int | float, multiplies: bool) -> int | float:
-    """Return the product of two numbers if `multiplies`, otherwise their sum.
+def _raise_to_power(base: int | float, exponent: int | float) -> int | float:
+    """Return `base` to the power of `exponent`. An integer result is exact only if it fits in 64 bits.
 
-    The result is an integer if both are signed 64-bit integers, otherwise a float.
+    Raises: JsonError if an integer exponent is negative or has more than 32 bits.
+    """
+    if type(base) is type(exponent) is int:
+        if not 0 <= exponent < 1 << 32:
+            raise JsonError(_OVERFLOW)
+        return base ** min(exponent, 64 + exponent % 2)  # Beyond that, only the results for -1, 0 and 1 fit.
+    try:
+        return math.pow(base, exponent)
+    except (OverflowError, ValueError):
+        return math.nan
+
+
+def apply_arithmetic(value: int | float, operand: int | float, operation: Arithmetic) -> int | float:
+    """Return the result of `operation` on two numbers: an integer if both are signed 64-bit integers, otherwise a float.
 
     Raises: JsonError if an integer result overflows 64 bits, or a float result is not finite.
     """
-    result: int | float
+    calculate = _CALCULATIONS[operation]
     if type(value) is type(operand) is int and LLONG_MIN <= value <= LLONG_MAX and LLONG_MIN <= operand <= LLONG_MAX:
-        result = value * operand if multiplies else value + operand
+        result = calculate(value, operand)
         if not LLONG_MIN <= result <= LLONG_MAX:
-            raise JsonError("numeric overflow")
+            raise JsonError(_OVERFLOW)
         return result
-    result = float(value) * float(operand) if multiplies else float(value) + float(operand)
+    result = calculate(float(value), float(operand))
     if not math.isfinite(result):
         raise JsonError("result is not a number")
     return result
+
+
+_CALCULATIONS: dict[Arithmetic, Callable[[int | float, int | float], int | float]] = {
+    "+": operator.add,
+    "*": operator.mul,
+    "**": _raise_to_power,
+}
 
 
 def estimate_memory(value: Any) -> int:

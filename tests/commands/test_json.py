@@ -232,7 +232,7 @@ ERRORS: list[tuple[str, str]] = [
     ("MERGE d $ 1 FORMAT", "ERR syntax error"),
     ("NUMINCRBY none $ 1", _NO_KEY),
     ("NUMINCRBY d .s 1", "ERR Path '$.s' does not exist or does not contains a number"),
-    ("NUMINCRBY d $.n x", "ERR unexpected character"),
+    ("NUMINCRBY d $.n x", "ERR expected value at line 1 column 1"),
     ('NUMINCRBY d $.n "1"', "ERR bad input number"),
     ("NUMINCRBY d $.n true", "ERR bad input number"),
     ("NUMINCRBY d $.n 9223372036854775807", "ERR numeric overflow"),

@@ -14,7 +14,7 @@ from hashslot.node.types.json import (
     TEXT_DEPTH_MAX,
     Json,
     JsonError,
-    add_or_multiply,
+    apply_arithmetic,
     apply_merge_patch,
     deep_copy,
     estimate_memory,
@@ -143,12 +143,12 @@ def test_merge_patches(value: Any, patch: Any, result: Any) -> None:
 
 
 def test_arithmetic() -> None:
-    assert is_equal(add_or_multiply(1, 2, False), 3)
-    assert is_equal(add_or_multiply(1, 2.0, False), 3.0)
-    assert is_equal(add_or_multiply(3.5, 2, True), 7.0)
-    assert is_equal(add_or_multiply((1 << 64) - 1, 1, False), float(1 << 64))
-    for operands in (((1 << 63) - 1, 1, False), (1 << 62, 2, True), (-(1 << 63), -1, False)):
+    assert is_equal(apply_arithmetic(1, 2, "+"), 3)
+    assert is_equal(apply_arithmetic(1, 2.0, "+"), 3.0)
+    assert is_equal(apply_arithmetic(3.5, 2, "*"), 7.0)
+    assert is_equal(apply_arithmetic((1 << 64) - 1, 1, "+"), float(1 << 64))
+    for operands in (((1 << 63) - 1, 1, "+"), (1 << 62, 2, "*"), (-(1 << 63), -1, "+")):
         with pytest.raises(JsonError, match="overflow"):
-            add_or_multiply(*operands)
+            apply_arithmetic(*operands)
     with pytest.raises(JsonError, match="not a number"):
-        add_or_multiply(1e308, 10, True)
+        apply_arithmetic(1e308, 10, "*")

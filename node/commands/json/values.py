@@ -30,7 +30,16 @@ from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import CommandError, arity_error
 from hashslot.node.engine.registry import KEY_READ, Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import Reply
-from hashslot.node.types.json import Json, JsonError, add_or_multiply, estimate_memory, get_type_name, is_number, serialize
+from hashslot.node.types.json import (
+    Arithmetic,
+    Json,
+    JsonError,
+    apply_arithmetic,
+    estimate_memory,
+    get_type_name,
+    is_number,
+    serialize,
+)
 from hashslot.node.types.json_path import JsonMatch, JsonPath
 
 group = CommandGroup("module")
@@ -62,8 +71,8 @@ def json_type(ctx: Context, args: Args) -> Reply:
 # Numbers --------------------------------------------------------------------------------------------------------------
 
 
-def _execute_arithmetic(ctx: Context, args: Args, event: str, multiplies: bool) -> Reply:
-    """Run JSON.NUMINCRBY, or JSON.NUMMULTBY if `multiplies` is set, and return the reply with the new values.
+def _execute_arithmetic(ctx: Context, args: Args, event: str, operation: Arithmetic) -> Reply:
+    """Run JSON.NUMINCRBY, JSON.NUMMULTBY or JSON.NUMPOWBY, and return the reply with the new values.
 
     Updates all matched numbers, or none on an error. `event` is the keyspace notification to send.
     """
@@ -76,7 +85,7 @@ def _execute_arithmetic(ctx: Context, args: Args, event: str, multiplies: bool) 
         json_path = JsonPath(path.original, path.text, legacy=False) if path.legacy else path
         targets = select_matches(document, json_path, _NUMBER_TYPES, "")
     numbers = [match for match in targets if match is not None]
-    results = iter(_update_numbers(document, numbers, args[3], multiplies))
+    results = iter(_update_numbers(document, numbers, args[3], operation))
     if numbers:
         ctx.modified(event, key)
     replies = [None if match is None else next(results) for match in targets]
@@ -85,10 +94,8 @@ def _execute_arithmetic(ctx: Context, args: Args, event: str, multiplies: bool) 
     return serialize(replies[-1] if path.legacy else replies)
 
 
-def _update_numbers(document: Json, numbers: list[JsonMatch], text: bytes, multiplies: bool) -> list[int | float]:
-    """Add the JSON number `text` to each of the matches `numbers` in `document`, in place, and return the new values.
-
-    If `multiplies` is true, multiply instead of adding.
+def _update_numbers(document: Json, numbers: list[JsonMatch], text: bytes, operation: Arithmetic) -> list[int | float]:
+    """Apply `operation` with the JSON number `text` to the matches `numbers` in `document`, and return the new values.
 
     Raises: CommandError if the operand or a result is invalid. The document is then unchanged.
     """
@@ -100,7 +107,7 @@ def _update_numbers(document: Json, numbers: list[JsonMatch], text: bytes, multi
     results = []
     try:
         for match in numbers:
-            result = add_or_multiply(get_current_value(document, match), operand, multiplies)
+            result = apply_arithmetic(get_current_value(document, match), operand, operation)
             replace_value(document, match, result)
             results.append(result)
     except JsonError as error:
@@ -122,7 +129,7 @@ def _update_numbers(document: Json, numbers: list[JsonMatch], text: bytes, multi
 )
 def json_numincrby(ctx: Context, args: Args) -> Reply:
     """Handle JSON.NUMINCRBY: add a number to each number that the path matches, and reply with the results."""
-    return _execute_arithmetic(ctx, args, "json.numincrby", multiplies=False)
+    return _execute_arithmetic(ctx, args, "json.numincrby", "+")
 
 
 @group.command(
@@ -137,7 +144,22 @@ def json_numincrby(ctx: Context, args: Args) -> Reply:
 )
 def json_nummultby(ctx: Context, args: Args) -> Reply:
     """Handle JSON.NUMMULTBY: multiply each number that the path matches by a number, and reply with the results."""
-    return _execute_arithmetic(ctx, args, "json.nummultby", multiplies=True)
+    return _execute_arithmetic(ctx, args, "json.nummultby", "*")
+
+
+@group.command(
+    "JSON.NUMPOWBY key path value",
+    arity=4,
+    flags=Flag.WRITE,
+    keys=KEY_CHANGED,
+    acl=ACL,
+    since="1.0.0",
+    summary="Raises the numbers at a path to a power.",
+    complexity=_PATH_COMPLEXITY,
+)
+def json_numpowby(ctx: Context, args: Args) -> Reply:
+    """Handle JSON.NUMPOWBY: raise each number that the path matches to a power, and reply with the results."""
+    return _execute_arithmetic(ctx, args, "json.numpowby", "**")
 
 
 # Booleans -------------------------------------------------------------------------------------------------------------
