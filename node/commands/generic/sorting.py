@@ -114,15 +114,11 @@ def _check_pattern(ctx: Context, pattern: bytes, args: Args, option: str) -> Non
 
 def _find_pattern_slot(pattern: bytes) -> int | None:
     """Return the slot shared by all keys that SORT's BY or GET `pattern` can name, or None if their slots may differ."""
-    tag_start = None
-    for index, byte in enumerate(pattern):
-        if byte in b"*?[\\":
-            return None
-        if byte == 123 and tag_start is None:
-            tag_start = index
-        elif byte == 125 and tag_start is not None and index != tag_start + 1:
-            break
-    return key_slot(pattern)
+    start = pattern.find(b"{")
+    end = pattern.find(b"}", start + 1)
+    has_tag = start >= 0 and end > start + 1  # After an empty tag, the whole key is hashed.
+    deciding_part = pattern[:end] if has_tag else pattern
+    return None if any(special in deciding_part for special in b"*?[\\") else key_slot(pattern)
 
 
 # Lookups --------------------------------------------------------------------------------------------------------------

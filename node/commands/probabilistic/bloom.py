@@ -294,7 +294,8 @@ def bf_info(ctx: Context, args: Args) -> Reply:
     field = _INFO_FIELDS.get(args[2].upper())
     if field is None:
         raise CommandError("ERR Invalid information value")
-    return [field[1](bloom)]
+    name, get_value = field
+    return {name: get_value(bloom)} if ctx.client.resp == 3 else [get_value(bloom)]
 
 
 @group.command(

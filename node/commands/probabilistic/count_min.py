@@ -142,8 +142,8 @@ def cms_merge(ctx: Context, args: Args) -> Reply:
         raise CommandError("CMS: Number of keys must be positive")
     rest = args[3:]
     weights = [1] * min(count, len(rest))
-    if b"WEIGHTS" in [token.upper() for token in rest[count : count + 1]]:
-        if len(rest) != 2 * count + 1:
+    if b"WEIGHTS" in [token.upper() for token in rest[count:]]:
+        if len(rest) != 2 * count + 1 or rest[count].upper() != b"WEIGHTS":
             raise CommandError("CMS: wrong number of keys/weights")
         weights = [parse_int_or_raise(text, "CMS: invalid weight value", -(1 << 63)) for text in rest[count + 1 :]]
     elif len(rest) != count:

@@ -16,6 +16,7 @@ from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.payload import dump_functions, restore_functions
 from hashslot.node.scripts.busy import ScriptKind
 from hashslot.node.scripts.libraries import Library, LibraryFunction
+from hashslot.node.scripts.source import FLAGS
 from hashslot.node.text.glob import compile_glob
 
 group = CommandGroup("scripting")
@@ -121,7 +122,8 @@ def function_flush(ctx: Context, args: Args) -> Reply:
 
 def _describe_function(function: LibraryFunction) -> Reply:
     """Return the FUNCTION LIST entry for one function."""
-    return {b"name": function.name, b"description": function.description, b"flags": OrderedSet(function.flag_names)}
+    flags = OrderedSet(name for name in FLAGS if name in function.flag_names)
+    return {b"name": function.name, b"description": function.description, b"flags": flags}
 
 
 def _describe_library(library: Library, with_code: bool) -> Reply:
