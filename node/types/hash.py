@@ -9,9 +9,11 @@ markers never occur in UTF-8, and are escaped in strings that contain them. A la
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from heapq import heapify, heappop, heappush
-from typing import Protocol, TypeAlias
+from itertools import groupby, islice
+from operator import itemgetter
+from typing import Any, Protocol, TypeAlias, cast
 
 from hashslot.gossip.ids import RandomSource
 from hashslot.node.types.field_tables import AnyFieldTable, to_table
@@ -21,8 +23,9 @@ _FIELD, _VALUE, _ESCAPE = b"\xc1", b"\xc0", b"\xff"
 _FIELD_BYTE = ord(_FIELD)  # Searching for an int is faster than searching for bytes.
 _ESCAPED = ((_ESCAPE, b"\xff\3"), (_FIELD, b"\xff\2"), (_VALUE, b"\xff\1"))
 _EMPTY_PACK = _FIELD
-_PACKED_FIELDS_MAX = 512
-_PACKED_BYTES_MAX = 32 * 1024
+_UNCHECKED_FIELDS_MAX, _UNCHECKED_BYTES_MAX = 512, 32 * 1024
+"""A loaded hash up to this size is packed before its encoding is known. A larger one would be slow to search."""
+_DICT_EXPIRIES_MAX = 4096
 _INCREMENTAL_PUT_MAX = 8
 """Up to this many pairs of one request are inserted into a packed hash one by one; with more, it is repacked."""
 
@@ -43,56 +46,92 @@ class HashLimits(Protocol):
         """
 
 
+class ExpiryTable(Protocol):
+    """What a large `FieldExpiries.by_field` offers beyond a mapping. It iterates in order of time."""
+
+    def find_earliest(self) -> tuple[bytes, int] | None:
+        """Return the field that expires first and its expiry time, or None if the table is empty."""
+
+    def snapshot(self) -> Mapping[bytes, int]:
+        """Return a mapping for lookups that later changes do not affect, without copying the table."""
+
+
+_expiry_table_class: Callable[[dict[bytes, int]], Any] | None = None
+
+
+def set_expiry_table_class(table_class: Callable[[dict[bytes, int]], Any]) -> None:
+    """Make `table_class`, an `ExpiryTable` that is used like a dict, store the expiry times of large hashes."""
+    global _expiry_table_class
+    _expiry_table_class = table_class
+
+
+def snapshot_expiry_times(by_field: Mapping[bytes, int]) -> Mapping[bytes, int]:
+    """Return the times in a `FieldExpiries.by_field` as a mapping that later changes do not affect."""
+    return dict(by_field) if isinstance(by_field, dict) else cast(ExpiryTable, by_field).snapshot()
+
+
 class FieldExpiries:
     """The expiry times of the fields of one hash, in Unix milliseconds.
 
     Attributes:
-        by_field: the expiry time of each field that has one.
+        by_field: the expiry time of each field that has one. It starts as a dict, beside a heap of the times. Those
+            would stall the node when they grow large, so the native engine then replaces both with an `ExpiryTable`.
         scheduled_ms: when the database will next check this hash for expired fields; None if no check is scheduled.
     """
 
     __slots__ = ("_queue", "by_field", "scheduled_ms")
 
     def __init__(self, by_field: dict[bytes, int]) -> None:
-        """Start tracking the expiry times of one hash's fields. Takes ownership of `by_field`, which maps fields to
-        Unix ms.
-        """
+        """Start tracking the expiry times in `by_field`, and take ownership of it."""
         self.by_field = by_field
         self.scheduled_ms: int | None = None
-        self._queue = [(expiry_ms, field) for field, expiry_ms in by_field.items()]
+        self._rebuild_queue()
+
+    def _rebuild_queue(self) -> None:
+        """Make the heap hold exactly the current times. An `ExpiryTable` needs no heap."""
+        self._queue = [(ms, field) for field, ms in self.by_field.items()] if type(self.by_field) is dict else []
         heapify(self._queue)
 
     def set(self, field: bytes, expiry_ms: int) -> None:
         """Set the expiry time of `field`. Takes amortized O(log n)."""
-        self.by_field[field] = expiry_ms
+        by_field = self.by_field
+        by_field[field] = expiry_ms
+        if type(by_field) is not dict:
+            return
         heappush(self._queue, (expiry_ms, field))
-        if len(self._queue) > 2 * len(self.by_field) + 64:
-            self._queue = [(time_ms, name) for name, time_ms in self.by_field.items()]
-            heapify(self._queue)
+        if len(by_field) > _DICT_EXPIRIES_MAX and _expiry_table_class is not None:
+            self.by_field, self._queue = _expiry_table_class(by_field), []
+        elif len(self._queue) > 2 * len(by_field) + 64:
+            self._rebuild_queue()
+
+    def _find_earliest(self) -> tuple[bytes, int] | None:
+        """Return the field that expires first and its expiry time, or None if no field has one."""
+        queue, by_field = self._queue, self.by_field
+        if type(by_field) is not dict:
+            return cast(ExpiryTable, by_field).find_earliest()
+        while queue and by_field.get(queue[0][1]) != queue[0][0]:
+            heappop(queue)
+        return (queue[0][1], queue[0][0]) if queue else None
 
     def find_next_expiry_ms(self) -> int | None:
         """Return the earliest expiry time, or None if no field has one."""
-        queue, by_field = self._queue, self.by_field
-        while queue and by_field.get(queue[0][1]) != queue[0][0]:
-            heappop(queue)
-        return queue[0][0] if queue else None
+        earliest = self._find_earliest()
+        return None if earliest is None else earliest[1]
 
     def group_by_time(self, count: int) -> Iterator[tuple[int, list[bytes]]]:
         """Yield each expiry time with the fields that have it, in batches of at most `count` fields."""
-        fields_at: dict[int, list[bytes]] = {}
-        for field, expiry_ms in self.by_field.items():
-            fields_at.setdefault(expiry_ms, []).append(field)
-        for expiry_ms, fields in fields_at.items():
-            for pos in range(0, len(fields), count):
-                yield expiry_ms, fields[pos : pos + count]
+        items, get_time = self.by_field.items(), itemgetter(1)
+        for expiry_ms, group in groupby(sorted(items, key=get_time) if type(self.by_field) is dict else items, get_time):
+            while fields := [field for field, _ in islice(group, count)]:
+                yield expiry_ms, fields
 
     def pop_expired(self, now_ms: int, count: int) -> list[bytes]:
         """Return up to `count` fields that have expired by `now_ms`, earliest first, and stop tracking them."""
         expired: list[bytes] = []
-        while len(expired) < count and (next_ms := self.find_next_expiry_ms()) is not None and next_ms <= now_ms:
-            field = heappop(self._queue)[1]
-            del self.by_field[field]
-            expired.append(field)
+        while len(expired) < count and (earliest := self._find_earliest()) is not None and earliest[1] <= now_ms:
+            del self.by_field[earliest[0]]
+            expired.append(earliest[0])
+        self._find_earliest()  # Drops the removed time from the heap; native handlers decline while it is there.
         return expired
 
 
@@ -100,7 +139,7 @@ class Hash(RandomSampling):
     """The value of a hash key.
 
     Attributes:
-        store: the packed bytes or the table; never empty while the key exists.
+        store: the packed bytes or the table; never empty while the key exists. A listpack is always packed.
         expiries: None until a field is given an expiry time.
         table: whether Redis would use the hashtable encoding, which never reverts to a listpack. None for a hash that
             was just loaded, until `is_hashtable` decides.
@@ -108,12 +147,17 @@ class Hash(RandomSampling):
 
     __slots__ = ("expiries", "store", "table")
 
-    def __init__(self, fields: AnyFieldTable) -> None:
-        """Create a hash of `fields`, such as one loaded from a file. It takes ownership of the mapping."""
+    def __init__(self, fields: AnyFieldTable, *, was_listpack: bool = False) -> None:
+        """Create a hash of `fields`, such as one loaded from a file. It takes ownership of the mapping.
+
+        If it `was_listpack`, the fields keep their order until the encoding is chosen, whatever their size.
+        """
         self._sampling_index = None
         self.expiries: FieldExpiries | None = None
         self.table: bool | None = None if fields else False
-        self.store: Store = _pack_fields(fields) if fields else _EMPTY_PACK
+        self.store: Store = _EMPTY_PACK
+        if fields:
+            self.store = _pack_if_small(fields) or (fields if was_listpack else to_table(fields))
 
     def __len__(self) -> int:
         """Return the number of fields, including expired ones that have not been removed yet."""
@@ -199,6 +243,8 @@ class Hash(RandomSampling):
             self.table = not fits_listpack(self.as_mapping(), limits)
             if self.table:
                 self._convert_to_table()
+            elif not isinstance(self.store, bytes):
+                self.store, self._sampling_index = _pack_fields(self.store), None
         return self.table
 
     def encoding(self, limits: HashLimits) -> str:
@@ -216,23 +262,18 @@ class Hash(RandomSampling):
 
     def put(self, field: bytes, value: bytes, limits: HashLimits) -> bool:
         """Set `field` to `value`, converting the encoding if `limits` require it. Return True if the field is new."""
-        store = self.store
         length_max = limits.hash_max_listpack_value
+        if self.table is None:
+            self.is_hashtable(limits)
+        store = self.store
         if isinstance(store, bytes):
-            if self.table is False and len(field) <= length_max and len(value) <= length_max:
+            if len(field) <= length_max and len(value) <= length_max:
                 return self._put_packed(store, field, value, limits)
-            if self.is_hashtable(limits) or len(field) > length_max or len(value) > length_max:
-                self.table = True
-                store = self._convert_to_table()
-            else:
-                return self.put(field, value, limits)
+            self.table = True
+            store = self._convert_to_table()
         before = len(store)
         store[field] = value
-        size = len(store)
-        if not self.table:
-            self.is_hashtable(limits)
-            self.table = self.table or max(len(field), len(value)) > length_max or size > limits.hash_max_listpack_entries
-        if size == before:
+        if len(store) == before:
             return False
         if self._sampling_index is not None:
             self.on_added(field)
@@ -241,8 +282,7 @@ class Hash(RandomSampling):
     def _put_packed(self, store: bytes, field: bytes, value: bytes, limits: HashLimits) -> bool:
         """Set `field` to `value` in a small hash that is packed into bytes, and return whether the field is new.
 
-        `store` is the hash's current packed contents. The hash switches to a hash table if it outgrows `limits` or the
-        packed form.
+        `store` is the hash's current packed contents. The hash switches to a hash table if it outgrows `limits`.
         """
         needle = b"\xc1%b\xc0" % (field if field.isascii() else _escape(field))
         escaped = value if value.isascii() else _escape(value)
@@ -255,11 +295,9 @@ class Hash(RandomSampling):
         self.store = store
         entries_max = limits.hash_max_listpack_entries
         # Each field takes at least two bytes, so a shorter store cannot exceed the limit.
-        if len(store) > 2 * min(entries_max, _PACKED_FIELDS_MAX):
-            size = store.count(_VALUE)
-            self.table = size > entries_max
-            if self.table or size > _PACKED_FIELDS_MAX or len(store) > _PACKED_BYTES_MAX:
-                self._convert_to_table()
+        if len(store) > 2 * entries_max and store.count(_VALUE) > entries_max:
+            self.table = True
+            self._convert_to_table()
         return pos < 0
 
     def put_all(self, items: Sequence[bytes], limits: HashLimits) -> int:
@@ -389,17 +427,18 @@ def _unescape(value: bytes) -> bytes:
     return value
 
 
-def _pack_fields(fields: AnyFieldTable) -> Store:
-    """Return `fields` joined into one delimited bytes object, the compact form of a small hash.
+def _pack_if_small(fields: AnyFieldTable) -> bytes | None:
+    """Return the packed form of loaded `fields`, or None if they are too large to pack before the encoding is known."""
+    if len(fields) > _UNCHECKED_FIELDS_MAX:
+        return None
+    packed = _pack_fields(fields)
+    return packed if len(packed) <= _UNCHECKED_BYTES_MAX else None
 
-    Above 512 fields or 32 KiB, return them as a hash table instead.
-    """
-    if len(fields) > _PACKED_FIELDS_MAX:
-        return to_table(fields)
+
+def _pack_fields(fields: AnyFieldTable) -> bytes:
+    """Return `fields` joined into one delimited bytes object, the compact form of a small hash."""
     items = [b"%b\xc0%b" % pair for pair in fields.items()]
     packed = b"\xc1".join((b"", *items, b""))
-    if len(packed) > _PACKED_BYTES_MAX:
-        return to_table(fields)
     if packed.count(_FIELD) == packed.count(_VALUE) + 1 == len(fields) + 1 and _ESCAPE not in packed:
         return packed
     items = [b"%b\xc0%b" % (_escape(field), _escape(value)) for field, value in fields.items()]

@@ -9,10 +9,12 @@ from __future__ import annotations
 
 from array import array
 from struct import Struct
+from typing import cast
 
 from hashslot.node.engine.native import core
 from hashslot.node.types import field_tables, murmur, native_tables, vector_set
-from hashslot.node.types.hash import Hash, HashLimits
+from hashslot.node.types.expiry_tables import NativeExpiryTable
+from hashslot.node.types.hash import Hash, HashLimits, set_expiry_table_class
 from hashslot.node.types.json import Json
 from hashslot.node.types.list import List
 from hashslot.node.types.list_blocks import ListLimits
@@ -40,10 +42,9 @@ def pack_hash(value: Hash, limits: HashLimits) -> bytes | None:
 
     Return None if it must stay a Python object, because it is too large or has had field expiry times.
     """
-    store = value.store
-    if type(store) is bytes and value.expiries is None and not value.is_hashtable(limits):
-        return store
-    return None
+    if type(value.store) not in (bytes, dict) or value.is_hashtable(limits) or value.expiries is not None:
+        return None
+    return cast(bytes, value.store)
 
 
 def unpack_hash(data: bytes) -> Hash:
@@ -182,6 +183,7 @@ def register() -> None:
     """
     field_tables.set_table_class(core.FieldTable)
     native_tables.register()
+    set_expiry_table_class(NativeExpiryTable)
     murmur.set_implementations(core.murmur64, core.murmur32)
     vector_set.set_implementations(core.NativeVectorGraph, core.encode_vector, core.project_vector)
     core.register_packed_type(core.KIND_HASH, Hash, pack_hash, unpack_hash)

@@ -1,12 +1,16 @@
 /* Reading and changing hashes. commands/hash_value.h documents the public functions. */
 #include "commands/hash_value.h"
 #include "store/packed.h"
+#include "store/zset_table.h"
 
 #define FIELD_MARK '\xc1'
 #define VALUE_MARK '\xc0'
 #define ESCAPE '\xff'
 
-enum { PACKED_FIELDS_MAX = 512, PACKED_BYTES_MAX = 32 * 1024 }; /* must match node/types/hash.py */
+/* Each pair of a request searches a packed hash, so Python is faster if both are large. */
+enum { SEARCHED_PAIRS_MAX = 8, SEARCHED_BYTES_MAX = 32 * 1024 };
+
+enum { DICT_EXPIRIES_MAX = 4096 }; /* must match node/types/hash.py */
 
 enum { STORE, TABLE, EXPIRIES, SAMPLING_INDEX, HASH_ATTRS };
 
@@ -60,11 +64,28 @@ static int unescape(Slice *text) {
 
 /* Lookup ---------------------------------------------------------------------------------------------------------------- */
 
-/* Set `hash->expiry_times` from a FieldExpiries. Return false if the earliest time in its queue has passed. */
-static int open_expiries(const Call *call, PyObject *expiries, HashRef *hash) {
+/* Return the table of `hash->expiry_times` if that is a NativeExpiryTable, or NULL if it is a dict. */
+static inline ZsetTable *get_expiry_table(const HashRef *hash) {
+    return PyDict_CheckExact(hash->expiry_times) ? NULL : object_zset_table(hash->expiry_times);
+}
+
+/* Return the time in an entry of a NativeExpiryTable. */
+static inline int64_t get_table_time(const Entry *e) { return (int64_t)load8(entry_payload(e).data); }
+
+/* Set `hash->expiry_times` from a FieldExpiries. Return false if its earliest time has passed, or if the caller `writes`
+ * and a snapshot may be reading the times. */
+static int open_expiries(const Call *call, PyObject *expiries, int writes, HashRef *hash) {
     if (!is_instance_of(&EXPIRIES_CLASS, expiries)) return 0;
     PyObject *queue = attr_get(expiries, &EXPIRIES_CLASS, QUEUE);
     hash->expiry_times = attr_get(expiries, &EXPIRIES_CLASS, BY_FIELD);
+    const ZsetTable *table = get_expiry_table(hash);
+    if (table) {
+        TreeCursor cursor;
+        if (writes && Py_REFCNT(hash->expiry_times) > 1) return 0;
+        if (!zset_table_count(table)) return 1;
+        tree_seek(&table->tree, 0, &cursor);
+        return get_table_time(tree_entry(&cursor)) > call->now_ms;
+    }
     return !PyList_GET_SIZE(queue) || PyLong_AsLongLong(PyTuple_GET_ITEM(PyList_GET_ITEM(queue, 0), 0)) > call->now_ms;
 }
 
@@ -84,7 +105,7 @@ int open_hash(Call *call, Request *r, int writes, HashRef *hash) {
     if (!object) return 0;
     PyObject *store = attr_get(object, &HASH_CLASS, STORE), *table = attr_get(object, &HASH_CLASS, TABLE);
     PyObject *expiries = attr_get(object, &HASH_CLASS, EXPIRIES);
-    if (expiries != Py_None && !open_expiries(call, expiries, hash)) return 0;
+    if (expiries != Py_None && !open_expiries(call, expiries, writes, hash)) return 0;
     hash->is_hashtable = table == Py_True;
     if ((hash->fields = as_field_table(store))) return hash->is_hashtable || !writes;
     if (table != Py_False || !PyBytes_CheckExact(store)) return 0;
@@ -130,6 +151,11 @@ int hash_get(const HashRef *hash, const Slice *field, Slice *value) {
 int hash_get_expiry(const HashRef *hash, const Slice *field, int64_t *expire_at) {
     *expire_at = -1;
     if (!hash->expiry_times) return DONE;
+    if (get_expiry_table(hash)) {
+        const Entry *e = zset_table_find(get_expiry_table(hash), field);
+        if (e) *expire_at = get_table_time(e);
+        return DONE;
+    }
     PyObject *name = slice_to_bytes(field);
     if (!name) {
         PyErr_Clear();
@@ -199,7 +225,13 @@ int reply_all_fields(Call *call, const HashRef *hash, int parts) {
 /* Writing --------------------------------------------------------------------------------------------------------------- */
 
 int hash_persist(const HashRef *hash, const Slice *fields, int count, int step) {
-    if (!hash->expiry_times || !PyDict_GET_SIZE(hash->expiry_times)) return DONE;
+    if (!hash->expiry_times) return DONE;
+    ZsetTable *table = get_expiry_table(hash);
+    for (int i = 0; table && i < count; i++) {
+        Entry *e = zset_table_find(table, &fields[i * step]);
+        if (e && !zset_table_stage_removal(table, e)) return DECLINED;
+    }
+    if (table || !PyDict_GET_SIZE(hash->expiry_times)) return DONE;
     for (int i = 0; i < count; i++)
         if (!stage_dict_removal(hash->expiry_times, slice_to_bytes(&fields[i * step]))) return DECLINED;
     return DONE;
@@ -240,6 +272,14 @@ int hash_expire(HashRef *hash, const Slice *fields, int count, int64_t expire_at
     enum { STALE_ITEMS_MAX = 64 }; /* must match `FieldExpiries.set` */
 
     if (!hash->expiry_times && !create_expiries(hash)) return DECLINED;
+    ZsetTable *table = get_expiry_table(hash);
+    for (int i = 0; table && i < count; i++) {
+        Entry *e = zset_table_stage_put(table, &fields[i], (double)expire_at, sizeof expire_at);
+        if (!e) return DECLINED;
+        memcpy((char *)entry_payload(e).data, &expire_at, sizeof expire_at);
+    }
+    if (table) return DONE;
+    if (PyDict_GET_SIZE(hash->expiry_times) + count > DICT_EXPIRIES_MAX) return DECLINED;
     PyObject *queue = get_expiries_attr(hash, QUEUE);
     if (PyList_GET_SIZE(queue) >= 2 * PyDict_GET_SIZE(hash->expiry_times) + STALE_ITEMS_MAX) return DECLINED;
     PyObject *time = PyLong_FromLongLong(expire_at);
@@ -299,13 +339,11 @@ static int convert_to_table(HashRef *hash) {
 /* The results of set_in_packed besides DONE and DECLINED. */
 enum { NEEDS_TABLE = -1 };
 
-/* Return DONE if a packed hash is within the limits, NEEDS_TABLE if it has more fields than a listpack, or DECLINED for a
- * listpack that is too large to stay packed. Each field has two marks, so a short hash needs no counting. */
-static int check_packed_limits(const Limits *limits, const Slice *packed) {
-    if ((int64_t)packed->size / 2 <= limits->hash_entries && packed->size / 2 <= PACKED_FIELDS_MAX) return DONE;
-    int64_t count = (int64_t)count_byte(packed->data, packed->size, VALUE_MARK);
-    if (count > limits->hash_entries) return NEEDS_TABLE;
-    return count <= PACKED_FIELDS_MAX && packed->size <= PACKED_BYTES_MAX;
+/* Return whether a packed hash has more fields than a listpack. Each field has two marks, so a short hash needs no
+ * counting. */
+static int has_too_many_fields(const Limits *limits, const Slice *packed) {
+    return (int64_t)packed->size / 2 > limits->hash_entries
+           && (int64_t)count_byte(packed->data, packed->size, VALUE_MARK) > limits->hash_entries;
 }
 
 /* Implement hash_set for a packed hash. Return NEEDS_TABLE, without changing it, if it must be converted first. */
@@ -319,7 +357,7 @@ static int set_in_packed(const Limits *limits, HashRef *hash, const Slice *pairs
         if (!escape(&pair[0], &name_scratch, &name) || !escape(&pair[1], &value_scratch, &value)) return DECLINED;
         Slice old_value = find_packed_value(&packed, &name);
         if (count == 1 && old_value.data && old_value.size == value.size && !hash->object
-            && check_packed_limits(limits, &packed) == DONE) {
+            && !has_too_many_fields(limits, &packed)) {
             copy_bytes((char *)old_value.data, value.data, value.size); /* overwrite in place */
             return DONE;
         }
@@ -333,10 +371,10 @@ static int set_in_packed(const Limits *limits, HashRef *hash, const Slice *pairs
         }
         if (draft_splice(offset, old_value.size, value.data, value.size)) return DECLINED;
         packed = (Slice){draft.data, draft.size};
-        if (packed.size > PACKED_BYTES_MAX) break;
+        if (count > SEARCHED_PAIRS_MAX && packed.size > SEARCHED_BYTES_MAX)
+            return has_too_many_fields(limits, &packed) ? NEEDS_TABLE : DECLINED;
     }
-    int result = check_packed_limits(limits, &packed);
-    return result == DONE ? store_draft(hash) : result;
+    return has_too_many_fields(limits, &packed) ? NEEDS_TABLE : store_draft(hash);
 }
 
 int hash_set(const Limits *limits, HashRef *hash, const Slice *pairs, int count, int64_t *created) {

@@ -13,7 +13,7 @@ typedef struct {
     SlotTables *fields;     /* the table, or NULL */
     PyObject *object;       /* the Hash, or NULL if the hash is packed in its entry */
     PyObject *expiry_times; /* `FieldExpiries.by_field`, or NULL */
-    int is_hashtable;       /* whether OBJECT ENCODING says so; a large listpack is a table too */
+    int is_hashtable;       /* whether OBJECT ENCODING says so; a loaded table may yet become a listpack */
 } HashRef;
 
 /* Look up the hash at argv[1]. Declines if a field may have expired, or if the encoding of a hash that was just loaded has
@@ -35,7 +35,7 @@ int hash_get_expiry(const HashRef *hash, const Slice *field, int64_t *expire_at)
 /* Remove the expiry times of `count` fields, which are `step` arguments apart. */
 int hash_persist(const HashRef *hash, const Slice *fields, int count, int step);
 
-/* Set the expiry time of `count` fields, in Unix ms. Declines if Python must first rebuild the hash's queue of times. */
+/* Set the expiry time of `count` fields, in Unix ms. Declines if Python must first reorganize the hash's times. */
 int hash_expire(HashRef *hash, const Slice *fields, int count, int64_t expire_at);
 
 /* Return whether the database will check a hash that has expiry times for expired fields no later than at `time_ms`. */
