@@ -7,7 +7,8 @@ From then on, `SlowPathFlags.RECORDING_ACCESS` sends requests through the execut
 short but never too long.
 
 In the native engine, every entry has a field for this data, in seconds or minutes as in Redis, and native handlers
-update it themselves.
+always update it. Until recording starts, a Python handler updates it with every lookup, even for a command such as DUMP
+that does not count as a use.
 
 Under an LRM policy (Redis 8.8), a key counts as used only when it is modified.
 
@@ -87,6 +88,7 @@ class _NativeAccessStore:
     def __init__(self, node: Node) -> None:
         """Create an accessor for the last-use times and LFU counters that the native engine stores with each key."""
         self._node = node
+        self.touch_on_lookup = True
 
     @property
     def _is_lfu(self) -> bool:
@@ -128,11 +130,10 @@ class _NativeAccessStore:
         """Give each native keyspace the current time and LFU settings, with which it records key accesses."""
         config = self._node.config
         growth = config.lfu_log_factor + 1 if self._is_lfu else 0
-        for database in databases:
-            clock = self._encode_clock(self._node.now_ms, _INITIAL_FREQUENCY)
-            get_native_keyspace(database).configure_access_clock(
-                clock, growth, config.lfu_decay_time, is_lrm_policy(config.maxmemory_policy)
-            )
+        clock, is_lrm = self._encode_clock(self._node.now_ms, _INITIAL_FREQUENCY), is_lrm_policy(config.maxmemory_policy)
+        for keyspace in map(get_native_keyspace, databases):
+            keyspace.configure_access_clock(clock, growth, config.lfu_decay_time, is_lrm)
+            keyspace.touch_on_lookup = self.touch_on_lookup
 
 
 def is_lrm_policy(policy: str) -> bool:
@@ -156,6 +157,7 @@ class KeyAccessTracker:
         self._store = _NativeAccessStore(node) if NATIVE else _DictAccessStore()
         node.config.on_change("maxmemory-policy", self._on_policy_changed)
         self._on_policy_changed(node.config.maxmemory_policy)
+        self.tick()
 
     @property
     def is_lfu(self) -> bool:
@@ -167,6 +169,8 @@ class KeyAccessTracker:
         if not self.started_ms:
             self.started_ms = self._node.now_ms
             self._node.set_slow_path_flag(SlowPathFlags.RECORDING_ACCESS, True)
+            if isinstance(self._store, _NativeAccessStore):
+                self._store.touch_on_lookup = False
             self.tick()
 
     def record_access(self, client: Client, command: Command, args: Args) -> None:
@@ -199,9 +203,9 @@ class KeyAccessTracker:
     def tick(self) -> None:
         """Pass the current time to the native engine, which uses it as the last-use time of the keys that it accesses.
 
-        Does nothing with the Python engine, or while recording is off.
+        Does nothing with the Python engine.
         """
-        if self.started_ms and isinstance(self._store, _NativeAccessStore):
+        if isinstance(self._store, _NativeAccessStore):
             self._store.tick(self._node.databases)
 
     def get_idle_ms(self, database: Database, key: bytes) -> int:

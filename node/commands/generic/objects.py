@@ -79,9 +79,10 @@ def object_freq(ctx: Context, args: Args) -> Reply:
 )
 def object_idletime(ctx: Context, args: Args) -> Reply:
     """Handle OBJECT IDLETIME: reply with the seconds since a key was last accessed. Fails if the eviction policy is LFU."""
+    access = ctx.node.key_access
+    access.start_recording()  # Until then, looking the key up would count as using it.
     if ctx.inspect(args[2]) is None:
         return None
-    access = ctx.node.key_access
     if access.is_lfu:
         raise CommandError(NO_IDLE_TIME)
     return access.get_idle_ms(ctx.database, args[2]) // 1000

@@ -266,6 +266,7 @@ cdef class Keyspace(KeyTables):
     cdef uint32_t expire_slot  # where active expiry resumes, together with `expire_hash`
     cdef uint64_t expire_hash
     cdef readonly object limits
+    cdef public bint touch_on_lookup  # whether each value that Python looks up counts as used (node/memory/key_access.py)
     cdef int unmarked_snapshots, marked_snapshots  # running snapshots without and with a bucket bit
     cdef uint64_t dirty_bits  # bits of aborted snapshots, which differ between buckets
 
@@ -280,6 +281,7 @@ cdef class Keyspace(KeyTables):
             self.configure_access_clock(
                 before.slots.clock, before.slots.lfu_factor, before.slots.lfu_decay, before.slots.touch_on_write
             )
+            self.touch_on_lookup = before.touch_on_lookup
         self.limits = limits
         if not packers:
             from hashslot.node.types.native_entries import register as register_packers
