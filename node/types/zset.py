@@ -20,6 +20,8 @@ from hashslot.node.types.score_tables import DictScoreTable, ScoreSnapshot, Scor
 _SAMPLE_FROM_LIST_MAX = 128
 _PACKED_MEMBERS_MAX = 256
 _PACKED_BYTES_MAX = 16 * 1024
+_REMOVED_IN_PLACE_MAX, _REMOVALS_PER_COPY = 10_000, 4
+"""Copying a member costs as much as removing about four. `sorted_set_value.c` has the same numbers."""
 _SCORE_BYTES = 8
 _EMPTY_PACK = b"\0"
 
@@ -331,17 +333,27 @@ class ZSet:
             return True
         return self._table.remove(member)
 
-    def remove_ranks(self, start: int, stop: int) -> None:
-        """Remove the members from rank `start` up to but not including `stop`."""
+    def remove_ranks(self, start: int, stop: int) -> ScoreTable | None:
+        """Remove the members from rank `start` up to but not including `stop`.
+
+        If few of many members remain, they are copied instead, and the old table is returned to be freed incrementally.
+        """
         if start >= stop:
-            return
-        packed = self._packed
+            return None
+        packed, table = self._packed, self._table
+        if packed is None and stop - start > _REMOVALS_PER_COPY * (len(table) - (stop - start)) + _REMOVED_IN_PLACE_MAX:
+            self._table = create_score_table({})
+            for ranks in ((0, start), (stop, len(table))):
+                for member, score in zip(*table.slice(*ranks), strict=True):
+                    self._table.put(member, score)
+            return table
         if packed is None:
-            self._table.remove_ranks(start, stop)
-            return
+            table.remove_ranks(start, stop)
+            return None
         members, scores = self._decode_packed(packed)
         del members[start:stop], scores[start:stop]
         self._repack(members, scores)
+        return None
 
     # Searching ----------------------------------------------------------------------------------------------------
 

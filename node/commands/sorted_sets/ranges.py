@@ -343,7 +343,8 @@ def _remove_rank_range(ctx: Context, key: bytes, zset: ZSet, ranks: tuple[int, i
 
     If any were removed, sends the keyspace notification `event` for `key`, and deletes the key if `zset` is now empty.
     """
-    zset.remove_ranks(*ranks)
+    if (old_table := zset.remove_ranks(*ranks)) is not None:
+        ctx.node.io.free_later([old_table])
     removed = ranks[1] - ranks[0]
     if removed:
         ctx.modified(event, key)

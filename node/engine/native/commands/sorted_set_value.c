@@ -369,6 +369,9 @@ int zset_remove_members(Call *call, Request *r, Zset *set, const Slice *members,
 }
 
 int zset_remove_ranks(Call *call, Request *r, Zset *set, int64_t rank, int64_t count, const char *event) {
+    enum { REMOVED_IN_PLACE_MAX = 10000, REMOVALS_PER_COPY = 4 }; /* must match `ZSet.remove_ranks` */
+
+    if (count > REMOVALS_PER_COPY * (set->count - count) + REMOVED_IN_PLACE_MAX) return DECLINED;
     if (set->table) zset_table_remove_ranks(set->table, rank, count);
     else if (count && count < set->count) {
         if (!work_begin(set)) return DECLINED;
