@@ -21,7 +21,7 @@ CLIENT_BYTES = 4096
 """The cost of an idle client: its connection and its state."""
 _NAME_BYTES = 450
 """The cost of the table entries for one blocked or watched key, or one subscribed channel or pattern."""
-_LIMIT_MIN = 128 * 1024
+CLIENT_LIMIT_MIN = 128 * 1024
 """With a lower limit no client could talk to this node, not even to raise the limit."""
 
 
@@ -46,7 +46,7 @@ def get_client_memory_limit(node: Node) -> int:
     config = node.config
     setting = config.maxmemory_clients
     limit = config.maxmemory * -setting // 100 if setting < 0 else setting
-    return max(limit, _LIMIT_MIN) if limit else 0
+    return max(limit, CLIENT_LIMIT_MIN) if limit else 0
 
 
 def evict_clients(node: Node) -> None:
@@ -68,11 +68,29 @@ def evict_clients(node: Node) -> None:
     for client in sorted(sizes, key=lambda candidate: sizes[candidate].bit_length(), reverse=True):
         if client.no_evict or client.closing:
             continue
-        log.log(NOTICE, "Evicting client %d (%s) for maxmemory-clients: %d bytes", client.id, client.address, sizes[client])
-        node.stats.evicted_clients += 1
+        _evict_client(node, client, sizes[client])
         total -= sizes[client]
-        client.closing = True
-        client.close()
         if total < limit:
             return
     log.warning("Client memory exceeds maxmemory-clients, but none of the remaining clients can be evicted")
+
+
+def evict_if_request_too_large(node: Node, client: Client, request_bytes: int) -> bool:
+    """Close `client` if one of its requests alone exceeds `maxmemory-clients`, and return whether it was closed.
+
+    The periodic check would miss a request that arrives and runs between two of its rounds.
+    """
+    is_exempt = client.no_evict or client.is_replica or client.is_primary
+    if is_exempt or not 0 < get_client_memory_limit(node) < request_bytes:
+        return False
+    if not client.closing:
+        _evict_client(node, client, request_bytes)
+    return True
+
+
+def _evict_client(node: Node, client: Client, size: int) -> None:
+    """Close `client`, which uses `size` bytes, and count it as evicted."""
+    log.log(NOTICE, "Evicting client %d (%s) for maxmemory-clients: %d bytes", client.id, client.address, size)
+    node.stats.evicted_clients += 1
+    client.closing = True
+    client.close()

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Protocol
 
 from hashslot.node.engine.choice import NATIVE
 from hashslot.node.engine.client import SlowPathFlags
-from hashslot.node.engine.keyspace import Database
+from hashslot.node.engine.keyspace import Database, Walker
 from hashslot.node.engine.lazy_free import LazyFreeQueue, is_slow_to_free
 from hashslot.node.memory.accounting import AllocatorAccounting, LedgerAccounting
 from hashslot.node.memory.clients import get_client_memory_limit
@@ -42,6 +42,11 @@ _KEYS_PER_CLOCK_CHECK = 16
 _FREE_STEP_ELEMENTS = 500
 _OPEN_DOCUMENTS_KEPT = 16
 """This many JSON documents may stay open while keys are evicted, so that busy ones are not parsed for every request."""
+_BYTES_PER_OPEN_DOCUMENT = 256 * 1024
+"""On the Python engine, one document may be open for this much of `maxmemory`.
+
+Python's allocator rarely returns the space of their many small values, and the text of closed documents cannot reuse it.
+"""
 _BACKGROUND_NS = 500_000
 
 
@@ -49,6 +54,8 @@ class NativeEviction(Protocol):
     """The native engine's `NativeService`. It calls `check_limits` after `check_after_bytes` bytes of client traffic."""
 
     check_after_bytes: int
+    client_bytes_max: int
+    """Longer input of one client takes the slow path, which checks it against `maxmemory-clients`."""
 
     def set_memory_limit(self, heap_max: int, policy: int, samples: int, ns: int, lazily: bool, sole_database: int) -> None:
         """Configure the native engine to evict keys when its allocator counts more than `heap_max` bytes.
@@ -96,6 +103,7 @@ class MemoryLimiter:
         Evicting keys for them would only make them grow.
         """
         self._buffer_bytes = self._pending_free_bytes = self._peak = self.peak_ms = 0
+        self._readers_of_flushed: list[tuple[Database, Walker]] = []
         self._sampler = EvictionSampler(node)
         self._first_database = 0
         self._eviction_scheduled = self._is_exhausted = False
@@ -134,7 +142,7 @@ class MemoryLimiter:
             self._buffer_bytes = self._accounting.count_buffers()
             waiting = sum([client.output_bytes for client in node.clients.values() if client.is_replica])
             self.uncounted_bytes = max(0, waiting - node.config.repl_backlog_size) + node.aof.writer.queued
-        if self._pending_free_bytes and not node.io.is_freeing():
+        if self._pending_free_bytes and not node.io.is_freeing() and not self._is_flushed_data_in_use():
             self._pending_free_bytes = 0
         if (used := self.used) > self._peak:
             self._peak, self.peak_ms = used, node.now_ms
@@ -155,6 +163,7 @@ class MemoryLimiter:
         others = sum([len(other) for other in self._node.databases if other is not database])
         dropped = database.clear()
         if count:
+            self._readers_of_flushed += [(database, walker) for walker in database.walkers if NATIVE]
             self._node.io.free_later(dropped)
             self._node.stats.lazyfreed_objects += count
             if NATIVE and self._node.io.is_freeing():
@@ -162,6 +171,11 @@ class MemoryLimiter:
                 data = self.used - self._buffer_bytes - (0 if backlog is None else backlog.length)
                 self._pending_free_bytes += max(0, data) * count // (count + others)
                 self._sync_native_limit()
+
+    def _is_flushed_data_in_use(self) -> bool:
+        """Return whether a snapshot still reads keys that have been flushed. They are freed when it ends."""
+        self._readers_of_flushed = [pair for pair in self._readers_of_flushed if pair[1] in pair[0].walkers]
+        return bool(self._readers_of_flushed)
 
     def free_pending(self, queue: LazyFreeQueue, budget: int) -> None:
         """Free about `budget` elements of the deleted values in `queue`.
@@ -174,7 +188,7 @@ class MemoryLimiter:
         before = self._accounting.count_data()
         queue.free(budget)
         freed = before - self._accounting.count_data()
-        self._pending_free_bytes = max(0, self._pending_free_bytes - freed) if queue else 0
+        self._pending_free_bytes = max(0, self._pending_free_bytes - freed) if queue or self._is_flushed_data_in_use() else 0
         self._sync_native_limit()
 
     # The limit ----------------------------------------------------------------------------------------------------
@@ -222,14 +236,15 @@ class MemoryLimiter:
         Also passes the current limit to the native engine, which calls this when it starts.
         """
         self._sync_native_limit()
-        limits_clients, limited = get_client_memory_limit(self._node) > 0, self.limit != NO_LIMIT
+        client_limit, limited = get_client_memory_limit(self._node), self.limit != NO_LIMIT
         self.next_check_at_bytes = (
-            self._node.stats.net_input_bytes + _CHECK_INTERVAL_BYTES if limited or limits_clients else NO_LIMIT
+            self._node.stats.net_input_bytes + _CHECK_INTERVAL_BYTES if limited or client_limit else NO_LIMIT
         )
         if self.native is not None:
             # The allocator counts the AOF buffer, so its exemption must keep up while the disk is slow.
-            must_check = limits_clients or (limited and self._node.config.appendonly)
+            must_check = client_limit or (limited and self._node.config.appendonly)
             self.native.check_after_bytes = _CHECK_INTERVAL_BYTES if must_check else NO_LIMIT
+            self.native.client_bytes_max = client_limit or NO_LIMIT
 
     def check_limits(self) -> None:
         """Measure memory now, and enforce `maxmemory` and `maxmemory-clients`.
@@ -313,6 +328,8 @@ class MemoryLimiter:
         """
         node = self._node
         began_ns = node.io.ticks_ns()
+        if not NATIVE and len(OPEN_DOCUMENTS) > max(_OPEN_DOCUMENTS_KEPT, self.limit // _BYTES_PER_OPEN_DOCUMENT):
+            self._release_without_evicting(_OPEN_DOCUMENTS_KEPT)
         succeeded = self._evict(compute_eviction_budget_ns(node.config.maxmemory_eviction_tenacity), self._tolerated_excess)
         node.latency.record("eviction-cycle", (node.io.ticks_ns() - began_ns) // 1_000_000)
         return succeeded
@@ -331,6 +348,10 @@ class MemoryLimiter:
             self._clear_out_of_memory()
             return True
         policy, until_ns = self._policy, node.io.ticks_ns() + ns_max
+        if OPEN_DOCUMENTS and not self.lazy_free and not self._has_evictable_keys(policy):
+            # A write that is admitted now could never be evicted, so closing documents must finish first. Every request
+            # does this, so it takes about as long as the previous request took to open them.
+            until_ns, allowed_excess = NO_LIMIT, 0
         if excess > allowed_excess:
             self._sync_native_limit()
         while excess > allowed_excess:
@@ -355,6 +376,11 @@ class MemoryLimiter:
         else:
             self._clear_out_of_memory()
         return True
+
+    def _has_evictable_keys(self, policy: EvictionPolicy) -> bool:
+        """Return whether `policy` allows any existing key to be evicted."""
+        databases = self._node.databases
+        return bool(policy.native_code) and (not policy.volatile_only or any(database.expires for database in databases))
 
     def _release_without_evicting(self, documents_kept: int) -> bool:
         """Free part of a deleted value, or close a JSON document if more than `documents_kept` are open.

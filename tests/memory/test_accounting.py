@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import itertools
 import os
 import subprocess
 import sys
@@ -11,6 +12,8 @@ from collections.abc import Iterator
 import pytest
 
 from hashslot.node.engine.choice import NATIVE
+from hashslot.node.persistence.options import SaveOptions
+from hashslot.node.persistence.snapshot import IncrementalSnapshot
 from hashslot.node.types import VALUE_TYPES
 from hashslot.node.types.json import OPEN_DOCUMENTS, PACKED_BYTES_MAX
 from tests.commands.harness import Harness
@@ -129,6 +132,32 @@ def test_json_document_that_outgrows_the_packed_size_stays_open() -> None:
         redis.node.memory.tick()
     assert redis.node.databases[0].slots[0][b"j"].text is None and not OPEN_DOCUMENTS
     assert redis.run("JSON.STRLEN", "j") == PACKED_BYTES_MAX + 1
+
+
+def test_no_write_is_admitted_over_the_limit_while_documents_are_being_closed() -> None:
+    redis = Harness(settings={"maxmemory-eviction-tenacity": "0"})
+    for number in range(40):
+        redis.run("JSON.SET", number, "$", "[" + ",".join(["[1]"] * 100) + "]")
+    limit = measure_at_rest(redis) - 1000
+    for number in range(40):
+        redis.run("JSON.ARRLEN", number, "$")
+    ticks = itertools.count(step=1_000_000)
+    redis.io.ticks_ns = lambda: next(ticks)
+    redis.run("CONFIG", "SET", "maxmemory", limit - 10_000)
+    assert redis.error("SET", "new", 1).startswith("OOM") and not OPEN_DOCUMENTS
+
+
+def test_keys_that_were_flushed_during_a_snapshot_leave_room_at_once() -> None:
+    redis = Harness()
+    redis.run("MSET", *(text for number in range(KEYS) for text in (number, b"%020000d" % number)))
+    full, dropped = redis.node.memory.used, []
+    snapshot = IncrementalSnapshot(redis.node.databases, SaveOptions())
+    redis.io.free_later, redis.io.is_freeing = dropped.extend, lambda: bool(dropped)
+    redis.run("FLUSHALL")
+    dropped.clear()  # Freeing skips what the snapshot still reads.
+    redis.node.memory.measure()
+    assert redis.node.memory.used < full / 4
+    snapshot.close()
 
 
 def test_few_volatile_keys_among_many_are_found_before_a_write_is_refused() -> None:

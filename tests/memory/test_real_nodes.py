@@ -15,7 +15,7 @@ from tests.servers import start
 pytestmark = [pytest.mark.real, pytest.mark.skipif(sys.platform != "linux", reason="measures resident memory as Linux does")]
 
 MIB = 1 << 20
-_LIMITS = {"long string": 40 * MIB} | ({} if NATIVE else dict.fromkeys(("small list", "small set", "edited JSON"), 40 * MIB))
+_LIMITS = {"long string": 40 * MIB} | ({} if NATIVE else dict.fromkeys(("small list", "small set"), 40 * MIB))
 """These shapes need a few megabytes more than their keys, whatever the limit, for temporary copies."""
 
 
