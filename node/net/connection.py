@@ -22,6 +22,7 @@ from hashslot.node.engine.gate import Deferred, GuardVerdict
 from hashslot.node.engine.held_replies import is_maint_notification, replace_with_uncommitted
 from hashslot.node.engine.protocol import RequestParser
 from hashslot.node.engine.registry import Args
+from hashslot.node.memory.clients import CLIENT_LIMIT_MIN, evict_if_request_too_large
 from hashslot.node.net.clock import ticks_ns
 from hashslot.node.net.sockets import get_native_input_bytes, init_client_socket, set_nagle, shut_down_socket
 
@@ -174,6 +175,10 @@ class Connection(asyncio.Protocol):
         parser = self._parser
         size = len(data) + parser.pending_bytes
         requests = parser.feed(data)
+        if size > CLIENT_LIMIT_MIN and node.config.maxmemory_clients:
+            largest = max([parser.pending_bytes, *(sum(map(len, request)) for request in requests)])
+            if evict_if_request_too_large(node, self.client, largest):
+                return
         if size >= node.command_log.request_bytes:
             node.command_log.record_large_requests(self.client, requests)
         if parser.error is not None or parser.limited or self._pending_requests or self._blocked_on is not None:
