@@ -38,6 +38,12 @@ def _generate_array(count: int) -> Iterator[bytes]:
     return (encode("ARSET", _KEY, at, *map(make_element, range(at, at + 200))) for at in range(0, count, 200))
 
 
+def _generate_expiring_fields(count: int) -> Iterator[bytes]:
+    for at in range(0, count, 200):
+        pairs = [text for number in range(at, at + 200) for text in (make_element(number), number)]
+        yield encode("HSETEX", _KEY, "EX", 100_000 + at, "FIELDS", 200, *pairs)
+
+
 def _generate_string(count: int) -> Iterator[bytes]:
     """Yield requests that build a string of 50 bytes for each of `count` elements."""
     return (encode("APPEND", _KEY, b"x" * 10_000) for _ in range(count // 200))
@@ -46,6 +52,7 @@ def _generate_string(count: int) -> Iterator[bytes]:
 DATASETS: dict[str, Callable[[int], Iterator[bytes]]] = {
     "keys": _generate_keys,
     **{kind: partial(generate_add_requests, kind, _KEY) for kind in ADD_COMMANDS},
+    "field-ttls": _generate_expiring_fields,
     "string": _generate_string,
     "array": _generate_array,
     "documents": lambda count: _generate_documents(count // 5),

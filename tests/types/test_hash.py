@@ -80,14 +80,14 @@ def test_value_containing_markers_is_not_mistaken_for_a_field() -> None:
     ]  # fmt: skip
 
 
-def test_listpack_too_large_to_pack_keeps_its_encoding_name() -> None:
+def test_large_listpack_stays_packed() -> None:
     limits = make_config(entries=2000)
     found = Hash({})
     for at in range(1500):
         found.put(b"%d" % at, b"", limits)
     assert found.encoding(limits) == "listpack"
-    assert not isinstance(found.store, bytes)
-    assert len(found) == 1500
+    assert isinstance(found.store, bytes)
+    assert found.list_fields() == [b"%d" % at for at in range(1500)]
 
 
 @pytest.mark.parametrize("size", [10, 100])
