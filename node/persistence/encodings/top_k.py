@@ -26,17 +26,14 @@ def _to_parts(value: TopK) -> Iterator[ModulePart]:
     buckets = array("I", bytes(len(value.fingerprints) * 8))
     buckets[::2], buckets[1::2] = value.fingerprints, value.counts
     yield encode_array(buckets)
-    top = sorted((count, item) for item, count in value.top.items())  # Ascending order is a valid min-heap.
-    unused = value.k - len(top)
-    heap_entries = bytearray(unused * _HEAP_ENTRY.size)
-    for count, item in top:
-        heap_entries += _HEAP_ENTRY.pack(value.compute_fingerprint(item), len(item), 0, count)
+    heap_entries = bytearray(value.k * _HEAP_ENTRY.size)
+    for position, item in value.heap.items():
+        entry = value.compute_fingerprint(item), len(item), 0, value.top[item]
+        _HEAP_ENTRY.pack_into(heap_entries, position * _HEAP_ENTRY.size, *entry)
     heap_entries[8:16] = value.rng_state.to_bytes(8, "little")
     yield heap_entries
-    for _ in range(unused):
-        yield b"\0"
-    for _, item in top:
-        yield item + b"\0"
+    for position in range(value.k):
+        yield value.heap.get(position, b"") + b"\0"
 
 
 def _from_parts(parts: list[ModulePart]) -> TopK:
@@ -50,15 +47,15 @@ def _from_parts(parts: list[ModulePart]) -> TopK:
     value.fingerprints, value.counts = buckets[::2], buckets[1::2]
     heap_entries = list(_HEAP_ENTRY.iter_unpack(reader.read_buffer(value.k * _HEAP_ENTRY.size)))
     value.legacy, value.rng_state = False, heap_entries[0][2] or INITIAL_RNG_STATE
-    top: dict[bytes, int] = {}
-    for _, _, _, count in heap_entries:
+    top: dict[bytes, tuple[int, bytes, int]] = {}
+    for position, (_, _, _, count) in enumerate(heap_entries):
         item = reader.read_string()
-        if item[-1:] != b"\0" or item[:-1] in top:
+        if item[-1:] != b"\0" or (count and item[:-1] in top):
             raise RdbError("a top-k sketch has an unterminated or duplicate item")
         if count:
-            top[item[:-1]] = count
+            top[item[:-1]] = position, item[:-1], count
     reader.expect_end()
-    value.set_top(top)
+    value.set_heap(top.values())
     return value
 
 
@@ -79,7 +76,7 @@ def _to_legacy_parts(value: TopK) -> Iterator[ModulePart]:
     yield from split_buffer(encode_array(value.fingerprints))
     yield from split_buffer(encode_array(value.counts))
     yield len(value.top)
-    for item, count in value.top.items():
+    for item, count in value.ranking():
         yield item
         yield count
 

@@ -300,7 +300,7 @@ static int xgroup_setid_command(Call *call, Request *r) {
     if (r->argc != 5
         && (r->argc != 7 || !is_keyword(r->argv + 5, "ENTRIESREAD") || !parse_int_arg(r, 6, &group.entries_read)))
         return DECLINED;
-    if (group.entries_read < ENTRIES_READ_UNKNOWN) return DECLINED;
+    if (group.entries_read < ENTRIES_READ_UNKNOWN || group.entries_read > stream.now.added) return DECLINED;
     key_modified(call, stream.key, "xgroup-setid");
     return journal_end(parse_stream_id(r->argv + 4, 0, &group.last_id) && stage_group_position(&group) && reply_ok(call));
 }

@@ -21,17 +21,19 @@ cdef class Dispatcher:
     cdef tuple endpoint_types  # those of CLIENT MAINT_NOTIFICATIONS
     cdef dict hello_replies  # by protocol version and node state: the reply to HELLO before and after the client's ID
     cdef object atomic  # the ExitStack that holds `Node.propagate_atomically` open, or None
+    cdef object budget_class  # ReplyBudget
     cdef bytes reply_so_far  # the start of the reply to a suspended EXEC
     cdef list postponed  # its remaining requests, as (Command, arguments)
 
     def __cinit__(self, NativeService service, node):
         from hashslot.node.clients.maint_notifications import ENDPOINT_TYPES
+        from hashslot.node.engine.reply_budget import ReplyBudget
         cdef EngineHooks *hooks = &service.engine.hooks
         self.service, self.engine, self.node, self.context = service, service.engine, node, node.context
         self.observers, self.endpoint_types, self.hello_replies = node.observers, ENDPOINT_TYPES, {}
         self.transactions, self.blocking = NativeTransactions(self, node), NativeBlocking(self, node)
         self.pubsub, self.tracking = NativePubSub(self, node), NativeTracking(self, node)
-        self.reply_so_far, self.postponed = b"", []
+        self.budget_class, self.reply_so_far, self.postponed = ReplyBudget, b"", []
         self.engine.dispatcher = <void *>self
         hooks.enter_python, hooks.leave_python = enter_python_hook, leave_python_hook
         hooks.run_queued_in_python, hooks.postpone_transaction = run_queued_in_python, postpone_transaction
@@ -173,14 +175,18 @@ cdef void leave_python_hook(Engine *engine) noexcept:
     (<Dispatcher>engine.dispatcher).leave_python()
 
 
+cdef extern from "commands/reply_bound.h":
+    size_t transaction_reply_size
+
+
 cdef int run_queued_in_python(Engine *engine, const Request *request) noexcept:
     """Run one command of a transaction in Python and append its reply. Return DONE, SUSPENDED, or 0 if out of memory."""
     cdef Dispatcher self = <Dispatcher>engine.dispatcher
-    cdef bytes data
+    client, command = <object>engine.call.client, <object>request.command.python
     self.enter_python()
     try:
-        reply = self.node.executor.run_for_native_exec(
-            <object>engine.call.client, <object>request.command.python, request_to_list(request)
+        reply = self.budget_class(self.node, client, transaction_reply_size).run(
+            command, self.node.executor.run_for_native_exec, client, command, request_to_list(request)
         )
     finally:
         self.leave_python()
