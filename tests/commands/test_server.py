@@ -82,7 +82,7 @@ def test_info_reports_counters(redis: Harness) -> None:
     redis.run("GET", "a")
     propagated = get_info_fields(redis, "everything")
     assert propagated["keyspace_hits"] == "1" and propagated["keyspace_misses"] == "2" and propagated["expired_keys"] == "1"
-    assert propagated["db0"] == "keys=1,expires=0,avg_ttl=0"
+    assert propagated["db0"] == "keys=1,expires=0,avg_ttl=0,subexpiry=0"
     assert propagated["uptime_in_seconds"] == "61" and propagated["redis_mode"] == "standalone"
     assert propagated["errorstat_WRONGTYPE"] == "count=1" and propagated["errorstat_ERR"] == "count=1"
     assert re.fullmatch(r"calls=3,usec=\d+,usec_per_call=[\d.]+,rejected_calls=0,failed_calls=0", propagated["cmdstat_get"])
@@ -94,7 +94,9 @@ def test_info_reports_counters(redis: Harness) -> None:
 def test_info_average_ttl(redis: Harness) -> None:
     redis.run("SET", "a", 1, "PX", 1000)
     redis.run("SET", "b", 1, "PX", 3000)
-    assert get_info_fields(redis, "keyspace") == {"db0": "keys=2,expires=2,avg_ttl=2000"}
+    assert get_info_fields(redis, "keyspace") == {"db0": "keys=2,expires=2,avg_ttl=2000,subexpiry=0"}
+    redis.run("HSETEX", "hash", "EX", 100, "FIELDS", 1, "f", "v")
+    assert get_info_fields(redis, "keyspace")["db0"].endswith(",subexpiry=1")
 
 
 def test_info_takes_sections_in_any_case_and_number(redis: Harness) -> None:
