@@ -23,7 +23,7 @@ from hashslot.node.persistence.errors import EmptyValue, RdbError
 from hashslot.node.persistence.options import RDB_VERSION_VALKEY, SaveOptions
 from hashslot.node.persistence.primitives import INT64_MAX, RdbCursor, encode_length, encode_string, parse_canonical_int
 from hashslot.node.types.field_tables import create_table
-from hashslot.node.types.hash import FieldExpiries, Hash, fits_listpack
+from hashslot.node.types.hash import FieldExpiries, Hash, fits_listpack, snapshot_expiry_times
 
 TAG_HASH = 4
 TAG_HASH_ZIPMAP = 9
@@ -95,9 +95,9 @@ def load_table(cursor: RdbCursor) -> Hash:
     return Hash(fields)
 
 
-def _build_hash(table: _PartialHash) -> Hash:
+def _build_hash(table: _PartialHash, *, was_listpack: bool = False) -> Hash:
     """Return a `Hash` with the fields, values and field expiry times that were loaded into `table`."""
-    value = Hash(table.fields)
+    value = Hash(table.fields, was_listpack=was_listpack)
     if table.expiry_times.by_field:
         value.expiries = table.expiry_times
     return value
@@ -186,13 +186,13 @@ def load_listpack_ex_old(cursor: RdbCursor) -> Hash:
         raise EmptyValue("a hash without fields")
     if len(items) % 3:
         raise RdbError("a hash has a field without an expiry time")
-    table = _PartialHash(len(items) // 3)
+    table = _PartialHash(0)  # Its fields are then a dict, which keeps their order.
     for name, value, text in zip(items[::3], items[1::3], items[2::3], strict=True):
         expire_at_ms = parse_canonical_int(text)
         if expire_at_ms is None or expire_at_ms < 0:
             raise RdbError("a field has an invalid expiry time")
         _add_field(table, name, value, expire_at_ms or None)
-    return _build_hash(table)
+    return _build_hash(table, was_listpack=True)
 
 
 def validate_template(names: list[bytes]) -> list[bytes]:
@@ -235,7 +235,7 @@ def _build_from_template(names: list[bytes], values: list[bytes]) -> Hash:
     """Return a hash that maps a template's `names` to `values`. Raises RdbError if the lengths differ."""
     if len(names) != len(values):
         raise RdbError("a hash does not fit its template")
-    return Hash(dict(zip(names, values, strict=True)))
+    return Hash(dict(zip(names, values, strict=True)), was_listpack=True)
 
 
 def load_template_listpack(cursor: RdbCursor) -> Hash:
@@ -293,7 +293,7 @@ def _make_packed_loader(decode: Callable[[bytes], list[bytes]]) -> ValueLoader:
         fields = dict(zip(items[::2], items[1::2], strict=True))
         if len(fields) * 2 != len(items):
             raise RdbError("a hash has the same field twice")
-        return Hash(fields)
+        return Hash(fields, was_listpack=True)
 
     return load
 
@@ -314,9 +314,9 @@ class _RemainingFields:
         fields = value.as_mapping()
         self.count = len(fields)
         self.table_snapshot = snapshot_native_table(fields, True)
-        self.retained = None if self.table_snapshot is None else fields
         self.names, self.values = RemainingItems(fields), RemainingItems(fields.values())
         self.expiry_by_field: Mapping[bytes, int] = {} if value.expiries is None else value.expiries.by_field
+        self.retained = None if self.table_snapshot is None else [fields, self.expiry_by_field]
 
     def take(self, count: int) -> list[tuple[bytes, bytes]]:
         """Return the next `count` (field, value) pairs or fewer, or [] when none are left. The hash is not changed."""
@@ -329,7 +329,7 @@ class _RemainingFields:
         if self.table_snapshot is None:
             self.names.detach()
             self.values.detach()
-        self.expiry_by_field = dict(self.expiry_by_field)
+        self.expiry_by_field = snapshot_expiry_times(self.expiry_by_field)
 
 
 def _encode_expiring_listpack(value: Hash, by_field: Mapping[bytes, int], earliest_ms: int, compress: bool) -> bytes:
