@@ -541,6 +541,7 @@ class Stream:
         if not self.entries_added:
             return 0
         if group.entries_read != UNKNOWN and not self.has_tombstones_from(group.last_id):
-            return self.entries_added - group.entries_read
+            # ENTRIESREAD may claim more than a group that is before the first entry can have read.
+            return max(self.entries_added - group.entries_read, self.length if group.last_id < self.first_id else 0)
         position = self.estimate_entries_read(group.last_id)
         return None if position == UNKNOWN else self.entries_added - position

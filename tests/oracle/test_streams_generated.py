@@ -64,7 +64,7 @@ REQUESTS = st.one_of(
     _command_strategy("XREVRANGE", _keys, _bounds, _bounds, _optional_strategy("COUNT", 3)),
     _command_strategy("XREAD", _optional_strategy("COUNT", 2), st.just("STREAMS"), _keys, _keys, _ids, _ids),
     _command_strategy(
-        "XGROUP CREATE", _keys, _groups, _ids, _optional_strategy("MKSTREAM"), _optional_strategy("ENTRIESREAD", 2)
+        "XGROUP CREATE", _keys, _groups, _ids, _optional_strategy("MKSTREAM"), _optional_strategy("ENTRIESREAD", 0)
     ),
     _command_strategy("XGROUP SETID", _keys, _groups, _ids),
     _command_strategy("XGROUP DESTROY", _keys, st.just("h")),

@@ -78,6 +78,10 @@ def test_group_lag_matches_valkey_in_generated_sequences(oracle: Oracle) -> None
         request = _generate_lag_request(rng, added)
         if request[0] == "XADD":
             added = int(str(request[-3]))
+        if "ENTRIESREAD" in request:  # Like Redis 8.8, but unlike these servers, a node corrects an impossible count.
+            stream = oracle.ours.node.databases[0].slots[0].get(b"s")
+            possible = 0 if stream is None else stream.entries_added - (0 if request[4] == "$" else stream.length)
+            request = *request[:-1], min(request[-1], possible)
         oracle.check(*request, normalize=mask_times)
         oracle.check("XINFO", "GROUPS", "s", normalize=mask_times)
 

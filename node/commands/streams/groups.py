@@ -17,6 +17,7 @@ from hashslot.node.commands.streams.common import (
     parse_stream_id,
 )
 from hashslot.node.engine.errors import SYNTAX, CommandError
+from hashslot.node.engine.lazy_free import LAZY_FREE_THRESHOLD
 from hashslot.node.engine.registry import KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import NULL_ARRAY, OK, Reply
 from hashslot.node.types.stream import Stream
@@ -67,6 +68,18 @@ def _parse_group_options(args: Args, create: bool) -> tuple[bool, int]:
             raise wrong_subcommand_error(args)
         index += 1
     return create_stream, entries_read
+
+
+def _limit_entries_read(ctx: Context, args: Args, stream: Stream, entries_read: int) -> int:
+    """Return the ENTRIESREAD value of the request `args`, lowered to the number of entries ever added to `stream`.
+
+    A lowered value is propagated, because not every server lowers it. A primary's value is applied as it is.
+    """
+    if entries_read <= stream.entries_added or ctx.client.is_primary:
+        return entries_read
+    create_option = [b"MKSTREAM"] if args[1].upper() == b"CREATE" else []
+    ctx.propagate(*args[:5], *create_option, b"ENTRIESREAD", b"%d" % stream.entries_added)
+    return stream.entries_added
 
 
 def _require_stream(ctx: Context, key: bytes) -> Stream:
@@ -122,7 +135,7 @@ def xgroup_create(ctx: Context, args: Args) -> Reply:
         ctx.set(key, stream)
     elif args[3] in stream.groups:
         raise CommandError("BUSYGROUP Consumer Group name already exists")
-    stream.groups[args[3]] = ConsumerGroup(last_id, entries_read)
+    stream.groups[args[3]] = ConsumerGroup(last_id, _limit_entries_read(ctx, args, stream, entries_read))
     ctx.modified("xgroup-create", key)
     return OK
 
@@ -143,8 +156,9 @@ def xgroup_setid(ctx: Context, args: Args) -> Reply:
     consumer_group = _require_group(ctx, args)
     if len(args) not in (5, 7):
         raise wrong_subcommand_error(args)
-    consumer_group.last_id = _require_stream(ctx, args[2]).last_id if args[4] == b"$" else parse_id_or_bound(args[4])
-    consumer_group.entries_read = entries_read
+    stream = _require_stream(ctx, args[2])
+    consumer_group.last_id = stream.last_id if args[4] == b"$" else parse_id_or_bound(args[4])
+    consumer_group.entries_read = _limit_entries_read(ctx, args, stream, entries_read)
     ctx.modified("xgroup-setid", args[2])
     return OK
 
@@ -161,8 +175,11 @@ def xgroup_setid(ctx: Context, args: Args) -> Reply:
 )
 def xgroup_destroy(ctx: Context, args: Args) -> Reply:
     """Run XGROUP DESTROY: delete a consumer group. Reply with 1, or with 0 if it did not exist."""
-    if _require_stream(ctx, args[2]).groups.pop(args[3], None) is None:
+    consumer_group = _require_stream(ctx, args[2]).groups.pop(args[3], None)
+    if consumer_group is None:
         return 0
+    if len(consumer_group) + len(consumer_group.consumers) > LAZY_FREE_THRESHOLD:
+        ctx.node.io.free_later([consumer_group])
     ctx.modified("xgroup-destroy", args[2])
     return 1
 
