@@ -161,7 +161,7 @@ def test_every_documented_limit_has_a_test() -> None:
     """The limits of scripts are exceeded in tests/scripts, and those that are settings where the settings are tested."""
     rows = re.findall(r"^\| ([^|]+) \| ([^|]+) \|", (ROOT / "docs" / "limits.md").read_text(), re.M)[2:]
     fixed = {name for name, value in rows if not name.startswith("Script") and not value.startswith("set by")}
-    assert fixed == {*EXCEEDED, *PROTOCOL_EXCEEDED, "Request before AUTH"}
+    assert fixed == {*EXCEEDED, *PROTOCOL_EXCEEDED, "Request before AUTH", "Replies of a transaction"}
 
 
 @pytest.mark.parametrize("limit", EXCEEDED)
@@ -171,6 +171,28 @@ def test_request_past_a_limit_gets_an_error_within_a_second(server: ServerProces
         reply = run_within_a_second(server, lambda request=request: client.run_all([request])[0], request[:4])
         assert isinstance(reply, hiredis.ReplyError) and text in str(reply), (str(request[:4])[:100], str(reply)[:200])
     assert client.run("EXISTS", "k", "to") == 0
+
+
+def test_transaction_with_excessive_replies_still_makes_its_changes(tmp_path: Path) -> None:
+    """Its reads would need 8 GB. The time is not checked, because most of it goes into sending the first 256 MB."""
+    with start_capped(tmp_path, 1500 * MIB) as server:
+        client = Connection(server.port)
+        client.run("SET", "big", b"v" * (8 * MIB))
+        queued = [*[words("GET big")] * 1000, words("GETEX big EX 1000"), words("INCR counter")]
+        *reads, dropped, counter = client.run_all([words("MULTI"), *queued, words("EXEC")])[-1]
+        assert 32 <= sum(isinstance(reply, bytes) for reply in reads) <= 36 and "did not run" in str(reads[-1])
+        assert "dropped after it ran" in str(dropped) and counter == 1 and client.run("TTL", "big") > 0
+
+
+@pytest.mark.parametrize(("limit", "size"), [(3 * MIB, 4 * MIB), (3 * MIB, 3 * MIB + 100), (150_000, 160_000)])
+def test_request_above_maxmemory_clients_always_closes_its_connection(tmp_path: Path, limit: int, size: int) -> None:
+    with start("hashslot", tmp_path, "--maxmemory-clients", str(limit)) as server:
+        for _ in range(5):
+            with pytest.raises(ConnectionError):
+                Connection(server.port).run("SET", "k", b"v" * size)
+        exempt = Connection(server.port)
+        assert exempt.run("CLIENT", "NO-EVICT", "ON") == b"OK" and exempt.run("EXISTS", "k") == 0
+        assert exempt.run("SET", "k", b"v" * size) == b"OK"
 
 
 def send_raw(server: ServerProcess, data: bytes) -> bytes:
