@@ -41,7 +41,7 @@ _IDLE_AFTER_S = 5.0
 """The cluster counts as idle after this long without events."""
 _REQUEST_TIMEOUT_S = 1.0
 _UNRESPONSIVE_TIMEOUT_S = 0.25
-"""The timeout for a node that missed the previous sample, so that it does not delay sampling the others."""
+"""The timeout for a silent node that its peers have flagged too, so that it does not delay sampling the others."""
 _SLOT_STATS_INTERVAL_RANGE_S = (5.0, 30.0)
 """The minimum and maximum interval between polls of the slot statistics."""
 _MIGRATION_INTERVAL_RANGE_S = (0.2, 5.0)
@@ -212,11 +212,11 @@ class ClusterMonitor:
     async def _take_sample(self, silent_s: float = _UNRESPONSIVE_TIMEOUT_S, *, briefly: bool = False) -> ClusterSample:
         """Query all known nodes concurrently with CLUSTER NODES and CLUSTER INFO, and return the merged cluster state.
 
-        `silent_s` is the timeout for nodes that did not respond last time. With `briefly`, a node that answers a PING
-        is assumed to have the same replies as before.
+        `silent_s` is the timeout for flagged nodes that did not respond last time. With `briefly`, a node that answers a
+        PING is assumed to have the same replies as before.
         """
         timeouts = {
-            self.get_address(node): _REQUEST_TIMEOUT_S if item.is_responding else silent_s
+            self.get_address(node): silent_s if item.flags and not item.is_responding else _REQUEST_TIMEOUT_S
             for node, item in self.sample.nodes.items()
         }
         if not briefly:
