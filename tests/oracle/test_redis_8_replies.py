@@ -18,6 +18,13 @@ TABLES = {
         CLIENT PAUSE 9223372036854775807 WRITE
         XREAD BLOCK 9223372036854775807 STREAMS s 0
     """,
+    "errors of MSETEX": """
+        MSETEX 0 a b
+        MSETEX x a b
+        MSETEX -1 a b
+        MSETEX 2147483648 a b
+        MSETEX 2 a b
+    """,
     "entries read": """
         XADD s 1-1 f v
         XGROUP CREATE s g 0 ENTRIESREAD 10

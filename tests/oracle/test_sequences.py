@@ -279,6 +279,8 @@ KNOWN_DIFFERENCES: dict[str, list[DifferenceMatcher]] = {
             "GEOSEARCH GEOSEARCHSTORE GEORADIUSBYMEMBER GEORADIUSBYMEMBER_RO", "does not exist", "could not decode"
         ),
         _match_reply_texts("MULTI", "not allowed inside", "can not be nested"),
+        _match_reply_texts("MSETEX", "or out of range", "invalid numkeys value"),
+        _match_reply_texts("MSETEX", "syntax error", "wrong number of key-value pairs"),
         *[
             _match_reply_texts("GETEX", "ERR ", ours) for ours in ("_b''", "$None", "WRONGTYPE")
         ],  # Valkey validates the expiry first
@@ -290,7 +292,6 @@ KNOWN_DIFFERENCES: dict[str, list[DifferenceMatcher]] = {
     ],
     "redis8": [
         _match_reply_texts("XREAD XREADGROUP", "an ID, '+', or '$'", "an ID or '$'"),
-        _match_reply_texts("MSETEX", "invalid numkeys value", "or out of range"),
         _match_reply_texts("SORT SORT_RO", "can't be converted", "*["),
         _match_reply_texts("SORT SORT_RO", "x00", ""),
         _match_reply_texts("SORT SORT_RO", "", "x00"),

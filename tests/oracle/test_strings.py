@@ -329,11 +329,6 @@ CONDITIONAL_WRITES = """
     DELIFEQ n 6
     DELIFEQ h a
     DELIFEQ k
-    MSETEX 0 a b
-    MSETEX x a b
-    MSETEX -1 a b
-    MSETEX 2147483648 a b
-    MSETEX 2 a b
     MSETEX 1 a b c
     MSETEX 1 a b NX XX
     MSETEX 1 a b EX 0

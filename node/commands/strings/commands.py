@@ -385,10 +385,10 @@ def msetex(ctx: Context, args: Args) -> Reply:
     """
     count = parse_int(args[1])
     if count is None or not 0 < count <= INT_MAX:
-        raise CommandError("ERR invalid numkeys value or out of range")
+        raise CommandError("ERR invalid numkeys value")
     first = 2 + count * 2
     if first > len(args):
-        raise CommandError(SYNTAX)
+        raise CommandError("ERR wrong number of key-value pairs")
     condition, keep_ttl, expires_at_ms = _parse_msetex_options(ctx, args, first)
     keys, texts = args[2:first:2], args[3:first:2]
     if condition and any((ctx.peek(key) is None) != (condition == b"NX") for key in keys):
