@@ -26,7 +26,10 @@ LAZY_FREE_THRESHOLD = 1000
 
 _LEAF_TYPES = frozenset((bytes, int, float, str, bool, type(None), bytearray, array, type))
 _SOLE_OWNER_REFCOUNT = 2
-"""The reference count of an object held only by the local variable: that variable plus the argument of `getrefcount`."""
+"""The reference count of an object held only by the queue: the queue plus the argument of `getrefcount`.
+
+It must not be measured through a local variable, which Python 3.14 passes without adding a reference.
+"""
 
 
 def is_slow_to_free(value: Any) -> bool:
@@ -59,6 +62,8 @@ class LazyFreeQueue:
         """Free about `budget` elements of the queued objects, leaving the rest for later calls."""
         pending = self._pending
         while pending and budget > 0:
+            value: Any = None  # It may still refer to the object that is next.
+            references = getrefcount(pending[-1])
             value = pending.pop()
             budget -= 1
             if NATIVE and isinstance(value, (Keyspace, KeyspaceSnapshot)):
@@ -67,7 +72,7 @@ class LazyFreeQueue:
                     pending.append(value)
                     pending += remaining
                     break
-            elif getrefcount(value) > _SOLE_OWNER_REFCOUNT:
+            elif references > _SOLE_OWNER_REFCOUNT:
                 continue
             elif hasattr(value, "free"):  # A native container, which frees its own elements.
                 if value.free(budget) is not None:
