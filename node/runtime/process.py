@@ -73,10 +73,12 @@ class StartError(Exception):
 class _RecordingStdin(io.BytesIO):
     """Standard input, which keeps the configuration that was read from it, for a daemon that is a new process."""
 
+    last_read = b""
+
     def read(self, size: int | None = -1) -> bytes:
         """Return all of standard input, whatever `size` is."""
-        self.write(sys.stdin.buffer.read())
-        return self.getvalue()
+        self.last_read = sys.stdin.buffer.read()
+        return self.last_read
 
 
 _STDIN = _RecordingStdin()
@@ -423,7 +425,7 @@ def _daemonize(arguments: Sequence[str]) -> None:
         )
         assert daemon.stdin is not None
         with daemon.stdin:
-            daemon.stdin.write(_STDIN.getvalue())
+            daemon.stdin.write(_STDIN.last_read)
         os._exit(0)
     devnull = os.open(os.devnull, os.O_RDWR)
     for stream in (0, 1, 2):
