@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from array import array
 from collections.abc import Sequence
 
 from hashslot.cluster.events import Level
@@ -37,7 +38,7 @@ class MigrationJob:
         self.target = target
         self.ranges = tuple(ranges)
         """The slots, as they were given. `slots` and `bits` hold the same set."""
-        self.slots = tuple(expand_ranges(ranges))
+        self.slots = array("H", expand_ranges(ranges))  # A tuple takes 20 times as much, and finished jobs are retained.
         self.bits = ranges_to_bits(ranges)
         self.stage = stage
         self.message = ""

@@ -120,7 +120,7 @@ def import_at(stage: Stage) -> ImportJob:
 
 def test_export_runs_through_all_stages() -> None:
     job = make_export()
-    assert (job.slots, job.ranges_text, job.in_progress) == ((5, 6, 7, 1), "5-7 1-1", True)
+    assert (tuple(job.slots), job.ranges_text, job.in_progress) == ((5, 6, 7, 1), "5-7 1-1", True)
     assert step(job, migration.StageReached(Stage.READING_ESTABLISH)) == []
     assert step(job, migration.ImportAccepted()) == [SendToPeer(SyncSlotsMessage.ACK), JobAction.SNAPSHOT]
     assert job.stage is Stage.SNAPSHOTTING
