@@ -7,7 +7,7 @@ Moving slots because of noise would never end, so three kinds of it are taken ou
   towards the mean, as far as the variation between samples explains their differences (empirical Bayes).
 - The remaining error of a node's load is estimated from how much it varies from one sample to the next.
 
-A slot's load does not depend on its owner, so samples stay valid when slots move. They are dropped when the load shifts.
+Samples stay valid when slots move, as far as a slot's load does not depend on its owner.
 """
 
 from __future__ import annotations

@@ -74,10 +74,10 @@ class WatchDecision(Struct, frozen=True):
     """The share of each slot that has become too hot for any move to help. A slot is reported once while it stays hot."""
 
 
-def find_reason_to_pause(observed: ObservedCluster) -> str:
-    """Return why no slot may be moved automatically in the `observed` cluster, or "" if it is healthy.
+def find_failing_node(observed: ObservedCluster) -> str:
+    """Return which node of the `observed` cluster is failing and how, or "" if none is.
 
-    This is stricter than for a command that a user has typed: a failing replica counts too.
+    This is stricter than for a command that a user has typed: a replica counts too.
     """
     for member in observed.members.values():
         if observed.is_reported_down(member.id):
@@ -86,30 +86,37 @@ def find_reason_to_pause(observed: ObservedCluster) -> str:
             return f"{member.name} does not answer"
         if not member.is_primary and member.link_status != "up":
             return f"{member.name} is not in sync with its primary"
-    return next((problem.text for problem in find_blocking_problems(observed)), "")
+    return ""
 
 
 class WatchPolicy:
     """The state of `rebalance --watch`: recent samples and moves."""
 
-    def __init__(self, settings: WatchSettings, is_rate: bool = True) -> None:
-        """Create the policy. Without `is_rate`, a sample is an exact amount, such as keys, and one is enough."""
+    def __init__(self, settings: WatchSettings, by: str = "requests") -> None:
+        """Create the policy. `by` is the metric: "cpu", "requests", "memory" or "keys"."""
         self._settings = settings
-        self._is_rate = is_rate
-        self._history = LoadHistory(_HISTORY_LENGTH if is_rate else 1)
+        self._by = by
+        self._is_rate = by in ("cpu", "requests")
+        """Whether samples are noisy rates. Of an amount, such as keys, one sample is enough."""
+        self._history = LoadHistory(_HISTORY_LENGTH if self._is_rate else 1)
         self._cool_until_s = -math.inf
         self._recent_moves: deque[tuple[float, int]] = deque()
         """The time and the number of slots of each round of moves in the last minute."""
         self._corrections_left = 0
         self._correction_samples_left = 0
+        self._weights = settings.weights
         self._hot_at_s: dict[int, float] = {}
         """When each slot was last found too hot."""
 
     def check_health(self, observed: ObservedCluster, now_s: float) -> str:
         """Return why balancing must pause in the `observed` cluster, or "" if it can go on."""
-        reason = find_reason_to_pause(observed)
+        reason = find_failing_node(observed) or next((problem.text for problem in find_blocking_problems(observed)), "")
         if reason:
             self.on_failure(now_s)
+        else:
+            # A weight belongs to the shard, so after a failover it passes to the new primary.
+            primaries = {node: member.entry.primary or node for node, member in observed.members.items()}
+            self._weights = {primaries.get(node, node): weight for node, weight in self._weights.items()}
         return reason
 
     def on_failure(self, now_s: float) -> None:
@@ -123,6 +130,9 @@ class WatchPolicy:
         self._recent_moves.append((now_s, slot_count))
         self._cool_until_s = now_s + self._settings.cooldown_s
         self._correction_samples_left = _CORRECTION_SAMPLES
+        if self._by == "cpu":
+            # A request costs less on a busier node, whose caches are warm, so the samples no longer apply.
+            self._history.keep_latest(0)
 
     def on_sample(self, slots: SlotsByNode, costs: Sequence[float], now_s: float) -> WatchDecision:
         """Record the `costs` of all slots, which `slots` assigns to the primaries, and decide what to do.
@@ -133,7 +143,7 @@ class WatchPolicy:
         if sum(costs) < (MIN_RATE if self._is_rate else 1):
             history.keep_latest(0)
             return WatchDecision(WatchState.IDLE)
-        weights = select_participants(slots, settings.weights, settings.use_empty)
+        weights = select_participants(slots, self._weights, settings.use_empty)
         history.add({node: slots[node] for node in weights}, costs)
         fair_share = 1 / len(weights)
         if history.has_shifted(fair_share * settings.threshold / 100):

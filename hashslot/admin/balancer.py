@@ -25,7 +25,7 @@ from hashslot.cluster.admin.checks import format_slots
 from hashslot.cluster.admin.load_plan import LoadPlan
 from hashslot.cluster.admin.moves import MoveError
 from hashslot.cluster.admin.observed import HostPort
-from hashslot.cluster.admin.watch_policy import WatchDecision, WatchPolicy, WatchSettings, WatchState
+from hashslot.cluster.admin.watch_policy import WatchDecision, WatchPolicy, WatchSettings, WatchState, find_failing_node
 
 _POLL_S = 0.05
 _MEMORY_DUTY_CYCLE = 0.1
@@ -74,7 +74,7 @@ class Balancer:
         self._settings = settings or WatchSettings()
         self._move_options = move_options or MoveOptions()
         self._dry_run = dry_run
-        self._policy = WatchPolicy(self._settings, is_rate=by in RATE_COUNTERS)
+        self._policy = WatchPolicy(self._settings, by)
         self._thread = threading.Thread(target=self._run_reporting_errors, name="balancer", daemon=True)
         self._state = ""
         """What was last reported: an event's kind or, for a pause, its text."""
@@ -231,9 +231,7 @@ class Balancer:
         mover = SlotMover(cluster, self._move_options, log, self.interrupt)
         try:
             for move in plan.moves:
-                cluster.refresh()
-                cluster.let_gossip_settle()
-                if reason := self._policy.check_health(cluster.observed, time.monotonic()):
+                if reason := find_failing_node(cluster.refresh()):
                     raise AdminError(reason)
                 if any(cluster.observed.owners[slot] != move.source for slot in move.slots):
                     raise AdminError("slots have changed owners since the moves were planned")

@@ -158,7 +158,7 @@ class Report:
                 _format_legend_value(parameter, run.parameters[parameter]) for parameter in others
             ) or format_label(metric)
             groups.setdefault(name, {}).setdefault(run.parameters[x] if x else "", []).append(run)
-        xs = list(dict.fromkeys(run.parameters[x] if x else "" for run in self.runs))
+        xs: list[Any] = list(dict.fromkeys(run.parameters[x] if x else "" for run in self.runs))
         y_label, y_unit = _choose_unit(metric, _collect(metric, self.runs))
         summaries = {
             name: {x_value: [value / y_unit for value in self.summarize(metric, runs)] for x_value, runs in row.items()}

@@ -3,8 +3,8 @@
     python -m tests.balance.measure [LOAD ...] [--server hashslot|redis8|valkey] [--by requests|cpu]
 
 Each load runs for a minute, and the last one then goes on unchanged. The busiest node's share is computed from the
-load's true distribution and the slots' owners, not from the balancer's samples. That is a share of the requests, also
-with `--by cpu`, although CPU time is proportional to requests only on busy nodes.
+load's true distribution and the slots' owners, not from the balancer's samples. With `--by cpu`, it is the nodes'
+own time in commands instead (the median of the last 20 seconds), compared with their mean.
 
 Exits with status 1 if a load is not
 within 10% of the best placement after its minute, a client sees an error, or a slot moves under the steady load.
@@ -18,8 +18,11 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections import deque
 from contextlib import ExitStack
+from itertools import pairwise
 from random import Random
+from statistics import fmean, median
 
 from tests.balance.loads import LOADS, PRIMARIES, compute_excess
 from tests.balance.traffic import Traffic, query_owners
@@ -30,20 +33,28 @@ PHASE_S = 60
 COMMAND = [sys.executable, "-m", "hashslot", "cluster"]
 
 
-def observe(address, load, duration_s):
-    """Watch the slots for `duration_s`. Return the first and last excess, since when it meets the target, and the moves."""
-    began, owners = time.monotonic(), query_owners(address)
-    first = excess = compute_excess(load, owners)
-    within_since, moved = 0.0, 0
+def read_cpu_usec(nodes):
+    return [node.info("commandstats").get("cmdstat_incr", {}).get("usec", 0) for node in nodes]
+
+
+def observe(nodes, by, load, duration_s):
+    """Watch the nodes for `duration_s`. Return the first and last excess, since when it meets the target, and the moves."""
+    began, address = time.monotonic(), f"127.0.0.1:{nodes[0].port}"
+    owners, readings = query_owners(address), deque([read_cpu_usec(nodes)], maxlen=21)
+    excesses, within_since, moved = [], 0.0, 0
     while time.monotonic() - began < duration_s - 1:
         time.sleep(1)
         previous, owners = owners, query_owners(address)
-        if owners != previous:
-            moved += sum(old != new for old, new in zip(previous, owners, strict=True))
-            if excess > TARGET_PERCENT:
-                within_since = time.monotonic() - began
-            excess = compute_excess(load, owners)
-    return first, excess, within_since, moved
+        moved += sum(old != new for old, new in zip(previous, owners, strict=True))
+        if by == "cpu":
+            readings.append(read_cpu_usec(nodes))
+            usec = [median(new - old for old, new in pairwise(series)) for series in zip(*readings, strict=True)]
+            excesses.append(100 * (max(usec) / (fmean(usec) or 1) - 1))
+        else:
+            excesses.append(compute_excess(load, owners))
+        if max(excesses[-2:]) > TARGET_PERCENT:
+            within_since = time.monotonic() - began
+    return excesses[0], excesses[-1], within_since, moved
 
 
 def main():
@@ -72,11 +83,11 @@ def main():
         is_met = True
         for name, load in loads:
             traffic.set_load(load)
-            first, last, since_s, moved = observe(addresses[0], load, PHASE_S)
+            first, last, since_s, moved = observe(nodes, options.by, load, PHASE_S)
             is_met &= last <= TARGET_PERCENT
             reached = f"within {TARGET_PERCENT}% after {since_s:.0f} s" if last <= TARGET_PERCENT else "TARGET MISSED"
             print(f"== {name}: {first:.1f}% above the best, then {last:.1f}%; {reached}; {moved} slots moved", flush=True)
-        moved = observe(addresses[0], loads[-1][1], options.steady)[-1]
+        moved = observe(nodes, options.by, loads[-1][1], options.steady)[-1]
         print(f"== steady for {options.steady} s: {moved} slots moved", flush=True)
         print(f"== {traffic.requests:,} requests, {len(traffic.errors)} errors", *traffic.errors[:5], sep="\n", flush=True)
         sys.exit(0 if is_met and not moved and not traffic.errors and watcher.poll() is None else 1)

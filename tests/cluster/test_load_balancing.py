@@ -156,7 +156,7 @@ def feed(policy, costs, times):
 
 def test_first_move_needs_three_samples_of_a_rate_and_one_of_an_amount():
     assert feed(WatchPolicy(WatchSettings()), SKEWED, range(3)) == ["waiting", "waiting", "moving"]
-    assert feed(WatchPolicy(WatchSettings(), is_rate=False), SKEWED, [0]) == ["moving"]
+    assert feed(WatchPolicy(WatchSettings(), "keys"), SKEWED, [0]) == ["moving"]
 
 
 def test_short_burst_moves_nothing():
@@ -179,8 +179,16 @@ def test_nothing_moves_during_the_cool_down():
     assert feed(policy, SKEWED, range(1, 11)) == ["waiting"] * 9 + ["moving"]
 
 
+def test_cpu_is_sampled_again_after_a_move():
+    for by, expected in (("requests", ["moving"] * 3), ("cpu", ["waiting", "waiting", "moving"])):
+        policy = WatchPolicy(WatchSettings(cooldown_s=0), by)
+        feed(policy, SKEWED, range(3))
+        policy.on_moved(1, 3)
+        assert feed(policy, SKEWED, range(3, 6)) == expected
+
+
 def test_no_minute_has_more_moves_than_the_limit():
-    policy = WatchPolicy(WatchSettings(cooldown_s=0, max_slots_per_minute=5), is_rate=False)
+    policy = WatchPolicy(WatchSettings(cooldown_s=0, max_slots_per_minute=5), "keys")
     policy.on_moved(3, 0)
     assert len(policy.on_sample(SLOTS, SKEWED, 30).plan.slots) == 2
     policy.on_moved(2, 30)
@@ -215,3 +223,10 @@ def test_failing_node_pauses_balancing_until_a_cool_down_after_it(trouble, reaso
     assert policy.check_health(observe(), 0) == ""
     assert policy.check_health(observe(**trouble), 5) == reason
     assert feed(policy, SKEWED, range(6, 16)) == ["waiting"] * 9 + ["moving"]
+
+
+def test_weight_passes_to_the_new_primary_after_a_failover():
+    former_primary = "b" * 40
+    policy = WatchPolicy(WatchSettings(weights={former_primary: 3}), "keys")
+    policy.check_health(observe(), 0)
+    assert policy.on_sample({"a" * 40: SLOTS["a"], "other": SLOTS["b"]}, SKEWED, 0).state is WatchState.BALANCED
