@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import ipaddress
 import string
-from pathlib import PurePath
+import sys
+from pathlib import PureWindowsPath
 
 from hashslot.cluster.networks import parse_networks
 from hashslot.gossip.fields import is_ip
@@ -30,8 +31,8 @@ _NO_RDMA = "No RDMA building support."
 
 
 def _is_path(name: str) -> bool:
-    """Return whether `name` has a slash or a backslash, as Redis checks on every system, or starts with a Windows drive."""
-    return "/" in name or "\\" in name or bool(PurePath(name).drive)
+    """Return whether `name` has a slash or, on Windows, a backslash or a drive."""
+    return "/" in name or (sys.platform == "win32" and ("\\" in name or bool(PureWindowsPath(name).drive)))
 
 
 def check_dbfilename(name: str) -> str | None:

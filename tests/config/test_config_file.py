@@ -55,7 +55,6 @@ def redis_error(args: list[str], stdin: bytes = b"", directory: str = "") -> str
 
 BAD_LINES = [
     "foo bar", "port", "port 1 2", "maxclients abc", "appendonly maybe", "save 1", "include", "rename-command foo bar",
-    "dbfilename a\\b", "appendfilename a\\b", "appenddirname a\\b",
     "rename-command get", "rename-command GET GET2 X", "user", "loadmodule", 'dir "x', "dir /nonexistent", "dir ''",
     "client-output-buffer-limit foo 1 2 3", "client-output-buffer-limit normal 0 0", "slaveof a", "slaveof a b",
     "slaveof a 70000", "requirepass a b", "bind 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17", "port 70000", "hz -1",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
 from pathlib import Path
 
@@ -12,6 +13,7 @@ from hashslot.node.aof.manifest import ManifestError, parse_manifest
 from hashslot.node.runtime.process import StartError, _load_cluster, read_config
 from hashslot.node.settings.config import SETTINGS, Config
 from hashslot.node.settings.config_file import ConfigFileError
+from hashslot.node.settings.setting_types import SettingError
 from tests.commands.harness import Harness
 
 CONFIG = '# Größe\nport 7001\nsave 3600 1\nmasterauth "grüße x"\nuser ann on >pw ~app:* +@read\nrequirepass secret\n'
@@ -106,3 +108,18 @@ def test_users_are_the_same_after_config_rewrite_and_a_restart(name: str, rules:
     for line in read_config([str(path)]).user_lines:
         restarted.run("ACL", "SETUSER", *line)
     assert restarted.run("ACL", "LIST") == redis.run("ACL", "LIST")
+
+
+@pytest.mark.parametrize("setting", ["dbfilename", "appendfilename", "appenddirname"])
+@pytest.mark.parametrize("name", ["..\\x", "C:x"])
+def test_windows_path_is_rejected_as_a_file_name_only_on_windows(
+    setting: str, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    config = Config()
+    with monkeypatch.context() as patch:
+        patch.setattr(sys, "platform", "linux")
+        config.load(setting, [name])
+        patch.setattr(sys, "platform", "win32")
+        with pytest.raises(SettingError, match="can't be a path"):
+            config.load(setting, [name])
+    assert config.get(setting) == name
