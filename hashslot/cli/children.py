@@ -49,7 +49,10 @@ class ChildNode(SupervisedProcess):
 
     def kill(self) -> None:
         """End the process at once. Does nothing if it has already exited."""
-        (self.process or super()).kill()
+        if self.process is None:
+            super().kill()
+        else:
+            self.process.kill()
 
 
 def format_node_command(arguments: Sequence[str]) -> str:
