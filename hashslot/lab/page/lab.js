@@ -9,7 +9,7 @@ import { ShardViews } from "./shards.js";
 
 const HEADERS = { "X-Lab-Token": new URLSearchParams(location.hash.slice(1)).get("token") ?? "none" };
 const MAX_EVENTS = 200, NOTABLE_IMBALANCE = 1.75;
-const EVENT_CLASSES = { failed: "bad", lost: "bad", error: "bad", outage: "bad", elected: "good", done: "action", result: "action", redirects: "quiet" };
+const EVENT_CLASSES = { failed: "bad", lost: "bad", error: "bad", outage: "bad", elected: "good", done: "action", redirects: "quiet" };
 
 let latest = null, cluster = null;
 let isLogPinned = true;  // The log follows new events unless the user has scrolled up.

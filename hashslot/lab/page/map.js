@@ -140,7 +140,7 @@ export class SlotMap {
   paintUnserved(x, bottom) {
     return mergeRanges(this.cluster.unserved).flatMap(([first, last]) => {
       const width = Math.max(x(last + 1) - x(first), MIN_RANGE_WIDTH), middle = x(first) + width / 2;
-      const area = svg("rect", { class: "unserved", x: x(first), y: 1, width, height: bottom - 1 });
+      const area = svg("rect", { class: width > MIN_RANGE_WIDTH ? "unserved" : "unserved narrow", x: x(first), y: 1, width, height: bottom - 1 });
       const text = [`Slots ${first}–${last} are unserved`, "Unserved"].find((candidate) => candidate.length * 8 + 16 < width);
       if (!text) return [area];
       return [area, svg("g", { class: "unserved-label" }, svg("rect", { x: middle - text.length * 4 - 6, y: bottom / 2 - 12, width: text.length * 8 + 12, height: 24, rx: 12 }),
