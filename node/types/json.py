@@ -409,7 +409,7 @@ def _raise_to_power(base: int | float, exponent: int | float) -> int | float:
     if type(base) is type(exponent) is int:
         if not 0 <= exponent < 1 << 32:
             raise JsonError(_OVERFLOW)
-        return base ** min(exponent, 64 + exponent % 2)  # Beyond that, only the results for -1, 0 and 1 fit.
+        return int(base ** min(exponent, 64 + exponent % 2))  # Beyond that, only the results for -1, 0 and 1 fit.
     try:
         return math.pow(base, exponent)
     except (OverflowError, ValueError):
