@@ -79,7 +79,7 @@ class ControlPlane:
         """Run kubectl, which must succeed without a warning from the server, and return its output."""
         options = [f"--kubeconfig={self.kubeconfig}", f"--cache-dir={self._directory / 'cache'}", "--warnings-as-errors"]
         command = [find_program("kubectl"), *options, *args]
-        done = subprocess.run(command, capture_output=True, text=True, timeout=400, check=False)
+        done = subprocess.run(command, capture_output=True, text=True, timeout=700, check=False)
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout
 

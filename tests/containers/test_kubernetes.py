@@ -32,7 +32,15 @@ PORT = 6379
 PASSWORD = "secret"
 DATA = {f"key:{number}": str(number) for number in range(300)}
 WRITER = """
-import itertools, signal, threading, time
+import itertools, signal, sys, threading, time, redis
+def retry(action):  # On a busy machine, a large reply can take longer than the client's timeout.
+    for _ in range(10):
+        try:
+            return action()
+        except redis.TimeoutError:
+            pass
+    return action()
+retry(lambda: exec(sys.argv[1], globals()))
 stop, acknowledged, errors = threading.Event(), [], 0
 signal.signal(signal.SIGTERM, lambda *_: stop.set())
 print("writing", flush=True)
@@ -46,13 +54,13 @@ for number in itertools.count():
         if stop.is_set():
             break
     time.sleep(0.01)
-values = client.mget_nonatomic([f"written:{number}" for number in acknowledged])
+values = retry(lambda: client.mget_nonatomic([f"written:{number}" for number in acknowledged]))
 lost = [number for number, value in zip(acknowledged, values) if value != b"%d" % number]
 print(len(acknowledged), "writes,", errors, "errors, lost:", lost)
 assert not lost
-client.delete(*[f"written:{number}" for number in acknowledged])
+retry(lambda: client.delete(*[f"written:{number}" for number in acknowledged]))
 """
-"""Follows the manual's example, which defines `client`. After SIGTERM it writes once more, and reads everything back."""
+"""Its argument is the manual's example, which defines `client`. After SIGTERM it writes once more and reads all back."""
 
 
 @pytest.fixture(scope="module")
@@ -146,8 +154,9 @@ def assert_data_is_complete(kubelet: Kubelet) -> None:
 def writing(kubelet: Kubelet, image: str) -> Iterator[None]:
     """Keep writing with the manual's client. Afterwards it must still work, and every acknowledged write must be there."""
     (example,) = re.findall(r"^```python\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)
-    writer = kubelet.start_client(image, entrypoint=["python3", "-c", example.replace("...", PASSWORD) + WRITER])
+    writer = kubelet.start_client(image, entrypoint=["python3", "-c", WRITER, example.replace("...", PASSWORD)])
     kubelet.wait("the writer", lambda: bool(writer.logs()))
+    assert writer.logs().startswith(b"writing"), writer.logs().decode()
     yield
     writer.stop(timeout=120)
     print(writer.logs().decode())
