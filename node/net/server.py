@@ -359,8 +359,9 @@ class NodeServer:
 
     def resume_clients(self) -> None:
         """Schedule a retry of the requests of all clients that were made to wait, for example by CLIENT PAUSE."""
-        for connection in list(self.connections.values()):
-            self.loop.call_soon(connection.resume)
+        for connection in self.connections.values():
+            if connection.client.postponed:
+                self.loop.call_soon(connection.resume)
 
     def send_migrate_batch(self, batch: MigrateBatch) -> None:
         """Send the keys of one MIGRATE command to its target."""

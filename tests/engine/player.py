@@ -30,7 +30,6 @@ import hiredis
 
 from hashslot.node.commands.common import build_save_options
 from hashslot.node.engine import resp
-from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.engine.native import core
 from hashslot.node.persistence import payload
 from hashslot.node.runtime.node import COMMANDS, Node
@@ -122,7 +121,6 @@ class ScriptPlayer:
         """Advance the clock by `number` ms, running the node's periodic tasks a few times."""
         for _ in range(min(number // 100, 5)):
             self.stage.advance_clock(number // 5)
-            self._end_expired_pause()
             self.stage._run_periodic_tasks()
             self.stage.fake_loop.run_pending()
             if isinstance(replica := self.clients.get("replica"), ReplicaTransport):
@@ -194,13 +192,6 @@ class ScriptPlayer:
         for size in range(number):
             for lost in [], bytes(size):
                 ctypes.pythonapi.Py_IncRef(ctypes.py_object(lost))
-
-    def _end_expired_pause(self) -> None:
-        """Resume paused clients before blocked ones time out. If both resumed at once, each engine would have its order."""
-        if self.stage.node.slow_path_flags & SlowPathFlags.PAUSED:
-            self.stage.clock_ms()
-            self.stage.node.expire_pauses()
-            self.stage.fake_loop.run_pending()
 
     def _get_client(self, name: object) -> ClientTransport:
         if name not in self.clients or self.clients[name].ended:
