@@ -139,7 +139,7 @@ class Balancer:
                             wait_s = max(wait_s, (time.monotonic() - began_s) / _MEMORY_DUTY_CYCLE)
                         if not self._state or self._state.startswith("Paused"):
                             self._report(BalanceEvent("sampling", f"Sampling the {METRIC_NOUNS[self._by]} of each slot."))
-                        if costs is not None:
+                        if costs is not None and not self.interrupt.stop_requested:
                             decision = self._policy.on_sample(cluster.observed.slots, costs, time.monotonic())
                             self._act(cluster, sampler, decision)
                 except AdminError as error:
