@@ -102,6 +102,7 @@ class FakeNode:
         self.config = SimpleNamespace(
             proto_max_bulk_len=1 << 29,
             client_query_buffer_limit=1 << 20,
+            maxmemory_clients=0,
             timeout=0,
             tcp_keepalive=0,
             unixsocket="/s",
