@@ -316,7 +316,9 @@ class _RemainingFields:
         self.table_snapshot = snapshot_native_table(fields, True)
         self.names, self.values = RemainingItems(fields), RemainingItems(fields.values())
         self.expiry_by_field: Mapping[bytes, int] = {} if value.expiries is None else value.expiries.by_field
-        self.retained = None if self.table_snapshot is None else [fields, self.expiry_by_field]
+        self.retained: object = None
+        if self.table_snapshot is not None:
+            self.retained = fields if isinstance(self.expiry_by_field, dict) else [fields, self.expiry_by_field]
 
     def take(self, count: int) -> list[tuple[bytes, bytes]]:
         """Return the next `count` (field, value) pairs or fewer, or [] when none are left. The hash is not changed."""
