@@ -159,6 +159,15 @@ def test_reads_trims_and_groups_match_the_python_handlers(entries: int, table: s
     assert served == {line.split()[0].encode() for line in table.strip().splitlines()}
 
 
+def test_comparison_does_not_block_if_the_first_read_is_declined() -> None:
+    engines = OrderedValueComparison(seeded_random("declined read"))
+    engines.serve(*b"XGROUP CREATE a g 0 MKSTREAM".split())
+    engines.serve(*b"XREADGROUP GROUP g new BLOCK 5 STREAMS a >".split())
+    assert engines.declined[b"XREADGROUP"] == 1 and not engines.served
+    assert b"new" in engines.python_value(b"a").groups[b"g"].consumers
+    engines.compare(b"a")
+
+
 _COMMON_REQUESTS = """
 XADD k MAXLEN ~ 10000 * event added
 XADD k NOMKSTREAM MINID ~ 1 LIMIT 100 * event added

@@ -33,6 +33,7 @@ class ValueComparison(HandlerComparison):
                 self.compare(args[1], args)
             return
         self.declined[args[0]] += 1
+        self.plain.node.context.may_block = False  # As in `run`, a blocking command replies as if it had timed out.
         self.plain.wire(*args, protocol=protocol)
         self.copy_to_native()
 
