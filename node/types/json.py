@@ -4,7 +4,7 @@ A document is stored as compact text, which takes a tenth of the memory of Pytho
 command needs its values, and closed again after about 0.2 s without use. A document of more than `PACKED_BYTES_MAX`
 stays open, because opening or closing it would stall the node.
 
-Numbers keep their type: 3 is an integer and 3.0 is not. Integers have 64 bits, signed or unsigned; larger ones become
+Numbers keep their type: 3 is an integer and 3.0 is not. Integers have 64 bits, signed or unsigned; larger ones and -0 become
 floats, as in RedisJSON. Input may nest 128 levels deep, which is RedisJSON's limit
 (https://redis.io/docs/latest/develop/data-types/json/). Insertions may deepen a document up to `DOCUMENT_DEPTH_MAX`,
 which orjson can still serialize.
@@ -19,10 +19,13 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from functools import cache
 from types import ModuleType
-from typing import Any, Literal
+from typing import TYPE_CHECKING, Any, Literal
 from weakref import ref
 
 from hashslot.node.text.numbers import LLONG_MAX, LLONG_MIN
+
+if TYPE_CHECKING:
+    from json import JSONDecodeError
 
 TEXT_DEPTH_MAX = 128
 """The maximum nesting of arrays and objects in JSON that a client sends."""
@@ -42,7 +45,12 @@ Arithmetic = Literal["+", "*", "**"]
 
 _PLUS = ord("+")
 _SIGNED_EXPONENT = re.compile(rb"e\+\d+(?:[,\]}]|\Z)")
-_STRING_OR_PLUS = re.compile(rb'("(?:[^"\\]++|\\.)*+")|\+')
+STRING_PATTERN = rb'"(?:[^"\\]++|\\.)*+"'
+"""Matches a JSON string. A search of JSON text lists it as an alternative in order to skip the contents of strings."""
+_STRING_OR_PLUS = re.compile(rb"(%b)|\+" % STRING_PATTERN)
+_NEGATIVE_ZERO = re.compile(rb"-0(?<![^\s,:\[]-0)(?![^\s,\]}])")
+_STRING_OR_NEGATIVE_ZERO = re.compile(rb"(%b)|%b" % (STRING_PATTERN, _NEGATIVE_ZERO.pattern))
+_NUMBER = re.compile(r"[-+.\deE]+")
 
 _TYPE_NAMES: dict[type, str] = {
     type(None): "null",
@@ -217,16 +225,21 @@ def parse(text: bytes, depth_max: int = TEXT_DEPTH_MAX) -> Any:
     try:
         value = orjson.loads(text)
     except orjson.JSONDecodeError as error:
-        raise JsonError(_describe_syntax_error(error.msg, error.lineno, error.colno)) from None
+        raise JsonError(_describe_syntax_error(error)) from None
     if text.count(b"[") + text.count(b"{") > depth_max and measure_depth(value) > depth_max:
         raise JsonError(TOO_DEEP)
+    if _NEGATIVE_ZERO.search(text):  # orjson reads it as the integer 0.
+        return orjson.loads(_STRING_OR_NEGATIVE_ZERO.sub(lambda match: match[1] or b"-0.0", text))
     return value
 
 
-def _describe_syntax_error(message: str, line: int, column: int) -> str:
+def _describe_syntax_error(error: JSONDecodeError) -> str:
     """Return the text for an error of orjson, without the details that differ between its versions."""
+    message, line, column = error.msg, error.lineno, error.colno
     if "depth" in message:
         return TOO_DEEP
+    if "infinity" in message and (number := _NUMBER.match(error.doc, error.pos)):
+        return f"number out of range at line {line} column {column + len(number[0]) - 1}"
     if "surrogate" in message or "escape" in message:
         return f"invalid escape at line {line}"
     reason = "expected value" if message.startswith("unexpected character") else message

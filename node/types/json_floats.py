@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from struct import pack, unpack
 from typing import Any
+
+from hashslot.node.types.json import STRING_PATTERN
 
 FloatEncoder = Callable[[float], bytes]
 """Encodes a number as the nearest value of a float type. Raises OverflowError if it is out of range."""
@@ -30,6 +33,9 @@ TYPES: dict[bytes, tuple[FloatEncoder, int]] = {
 }
 """For each type name, its encoder and the number of decimal digits that identifies any of its values."""
 
+_STRING_OR_NUMBER_ARRAY = re.compile(rb"%b|(\[[-+.\deE,\s]*+\])" % STRING_PATTERN)
+_ELEMENT = re.compile(rb"([-+.\deE]++)\s*+(?:\]|,\s*+)")
+
 
 def narrow_floats(value: Any, name: bytes) -> Any:
     """Return the JSON `value` with the numbers of every all-number array rounded to a float type (JSON.SET FPHA).
@@ -46,6 +52,27 @@ def narrow_floats(value: Any, name: bytes) -> Any:
         encode, digits = TYPES[name]
         return [_find_shortest_equivalent(float(child), encode, digits) for child in value]
     return [narrow_floats(child, name) for child in value]
+
+
+def describe_overflow(text: bytes, name: bytes) -> str:
+    """Return RedisJSON's message for the valid JSON `text`, for which `narrow_floats` with the type `name` has failed.
+
+    The position is that of the delimiter after the first number that is out of range.
+    """
+    end = _find_overflow(text, TYPES[name][0])
+    line, column = text.count(b"\n", 0, end) + 1, end - text.rfind(b"\n", 0, end) - 1
+    return f"value out of range for {name.decode().replace('FP', 'F')} at line {line} column {column}"
+
+
+def _find_overflow(text: bytes, encode: FloatEncoder) -> int:
+    """Return the offset in `text` after the first element of an all-number array that `encode` rejects, or the length."""
+    for array in _STRING_OR_NUMBER_ARRAY.finditer(text):
+        for element in _ELEMENT.finditer(array[1] or b""):
+            try:
+                encode(float(element[1]))
+            except OverflowError:
+                return array.start() + element.end()
+    return len(text)
 
 
 def _find_shortest_equivalent(number: float, encode: FloatEncoder, digits_max: int) -> float:

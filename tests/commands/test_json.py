@@ -223,8 +223,12 @@ ERRORS: list[tuple[str, str]] = [
     ("SET d $ {", "ERR unexpected end of data at line 1 column 2"),
     ("SET d $ 1 NX XX", "ERR syntax error"),
     ("SET d $ 1 FORMAT BSON", "ERR wrong format"),
-    ("SET d $ 1 FPHA FP8", "ERR syntax error"),
-    ("SET d $ [1,65520] FPHA FP16", "ERR value out of range for FP16"),
+    ("SET d $ 1 FPHA FP8", "ERR invalid FPHA type"),
+    ("SET d $ 1 FPHA", "ERR wrong number of arguments for 'json.set' command"),
+    ("SET d $ [1,65520] FPHA FP16", "ERR value out of range for F16 at line 1 column 9"),
+    ("SET d $ [4e38,1] FPHA BF16", "ERR value out of range for BF16 at line 1 column 6"),
+    ("SET d $ [1,-2.5e999]", "ERR number out of range at line 1 column 11"),
+    ("NUMINCRBY d $.n 1e999", "ERR number out of range at line 1 column 5"),
     ("SET d $ 1 WHAT", "ERR syntax error"),
     ("MSET d $ 1 d", "ERR wrong number of arguments for 'json.mset' command"),
     ("MSET none $.a 1", _ROOT),
@@ -541,3 +545,16 @@ def test_fpha_rounds_numeric_arrays_to_narrower_floats(name: str, kept: str) -> 
     redis.run("JSON.SET", "d", "$", '{"a":[[1,3.14159265,4e3],[1,"x"]],"n":3.14159265}', "FPHA", name)
     expected = f'{{"a":[[1.0,{kept},4000.0],[1,"x"]],"n":3.14159265}}'
     assert redis.run("JSON.GET", "d") == expected.encode()
+
+
+def test_fpha_error_locates_the_first_number_that_would_be_narrowed_and_does_not_fit() -> None:
+    text = '{"text": "[1e50]", "alone": 1e50, "mixed": [1e50, null],\n "numbers": [[], [1, 1e50 ], [1e60]]}'
+    error = Harness().error("JSON.SET", "d", "$", text, "FPHA", "FP32")
+    assert error == "ERR value out of range for F32 at line 2 column 27"
+
+
+def test_negative_zero_is_a_float() -> None:
+    redis = Harness()
+    redis.run("JSON.SET", "d", "$", r'[-0, {"a":-0}, 0, -0.5, 1e-0, -0e1, "\" -0 ", 3,-0]')
+    assert redis.run("JSON.GET", "d") == rb'[-0.0,{"a":-0.0},0,-0.5,1.0,-0.0,"\" -0 ",3,-0.0]'
+    assert redis.run("JSON.NUMMULTBY", "d", "$[7]", "-0") == b"[-0.0]"

@@ -44,7 +44,7 @@ from hashslot.node.types.json import (
     serialize,
     serialize_pretty,
 )
-from hashslot.node.types.json_floats import TYPES, narrow_floats
+from hashslot.node.types.json_floats import TYPES, describe_overflow, narrow_floats
 from hashslot.node.types.json_path import ROOT, VISITS_MAX, JsonMatch, JsonPath, MissingLibrary, PathError
 
 group = CommandGroup("module")
@@ -165,7 +165,7 @@ def json_set(ctx: Context, args: Args) -> Reply:
         try:
             value = narrow_floats(value, float_type)
         except OverflowError:
-            raise CommandError(f"ERR value out of range for {float_type.decode()}") from None
+            raise CommandError(f"ERR {describe_overflow(args[3], float_type)}") from None
     if document is None:
         if condition == b"XX":
             return None
@@ -202,7 +202,12 @@ def _parse_set_options(args: Args) -> tuple[bytes, bytes]:
         elif option == b"FORMAT":
             if next(rest, b"") not in _INPUT_FORMATS:
                 raise CommandError("ERR wrong format")
-        elif option != b"FPHA" or (float_type := next(rest, b"").upper()) not in TYPES:
+        elif option == b"FPHA":
+            if (name := next(rest, None)) is None:
+                raise arity_error("json.set")
+            if (float_type := name.upper()) not in TYPES:
+                raise CommandError("ERR invalid FPHA type")
+        else:
             raise CommandError(SYNTAX)
     return condition, float_type
 
