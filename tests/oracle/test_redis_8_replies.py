@@ -9,7 +9,7 @@ from tests.oracle.conftest import ReferenceServers
 from tests.oracle.oracle import Oracle
 from tests.oracle.propagation import PropagationRecorder
 
-TABLES = {
+_TABLES = {
     "timeouts": """
         WAIT 0 9223372036854775807
         WAIT 0 9223372036854775
@@ -49,11 +49,12 @@ TABLES = {
         DBSIZE
     """,
 }
+"""Private, so that `compatibility_page` does not send them to Redis 7.0, which blocks on the timeouts."""
 
 
-@pytest.mark.parametrize("name", TABLES)
+@pytest.mark.parametrize("name", _TABLES)
 def test_replies_match(servers: ReferenceServers, name: str) -> None:
-    Oracle(servers.get_server("redis8"), servers.get_connection("redis8", 2), 2).check_table(TABLES[name])
+    Oracle(servers.get_server("redis8"), servers.get_connection("redis8", 2), 2).check_table(_TABLES[name])
 
 
 def test_outcome_is_propagated_instead_of_the_request() -> None:
