@@ -538,10 +538,9 @@ class Stream:
 
     def compute_lag(self, group: ConsumerGroup) -> int | None:
         """Return the number of entries not yet delivered to `group`, or None if that cannot be determined."""
-        if not self.entries_added:
-            return 0
+        if not self.length or max(group.last_id, self.max_deleted_id) < self.first_id:
+            return self.length  # Entries that were removed unread will never be delivered, whatever the counters say.
         if group.entries_read != UNKNOWN and not self.has_tombstones_from(group.last_id):
-            # ENTRIESREAD may claim more than a group that is before the first entry can have read.
-            return max(self.entries_added - group.entries_read, self.length if group.last_id < self.first_id else 0)
+            return self.entries_added - group.entries_read
         position = self.estimate_entries_read(group.last_id)
         return None if position == UNKNOWN else self.entries_added - position

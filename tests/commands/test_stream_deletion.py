@@ -252,3 +252,13 @@ def test_xdelex_arguments_in_command_docs(redis: Harness) -> None:
     assert (policy["type"], policy["flags"]) == ("oneof", ["optional"])
     assert (block["type"], block["token"]) == ("block", "IDS")
     assert [(one["name"], one["type"]) for one in block["arguments"]] == [("numids", "integer"), ("id", "string")]
+
+
+@pytest.mark.parametrize(("removal", "lag"), [("XTRIM s MAXLEN 2", 2), ("XTRIM s MAXLEN 0", 0), ("XDEL s 1 2 3 4 5", 0)])
+def test_lag_leaves_out_entries_that_were_removed_unread(redis: Harness, removal: str, lag: int) -> None:
+    add_entries(redis, 1, 2, 3, 4, 5)
+    redis.run("XGROUP", "CREATE", "s", "g", 0)
+    redis.run("XREADGROUP", "GROUP", "g", "c", "COUNT", 1, "STREAMS", "s", ">")
+    redis.run(*removal.split())
+    (group,) = run_resp3(redis, "XINFO", "GROUPS", "s")
+    assert (group["entries-read"], group["lag"]) == (1, lag)

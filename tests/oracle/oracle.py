@@ -32,7 +32,7 @@ from hashslot.node.types.string import STRING_TYPES, to_bytes
 from hashslot.node.types.zset import ZSet
 from tests.commands.harness import Harness, encode_argument
 from tests.oracle.replies import RawConnection, ReplyTree, parse_single_reply, sort_reply, sort_reply_pairs
-from tests.oracle.streams import has_same_payload, stream_to_python
+from tests.oracle.streams import drop_redis_8_changes, has_same_payload, stream_to_python
 from tests.seeds import seed
 from tests.servers import ServerProcess, start
 
@@ -128,6 +128,7 @@ class Oracle:
                     f"differs from Redis 7.2{self.format_failure(theirs, ours)}"
                 )
             return ours
+        theirs, ours = self.drop_xinfo_differences(args, theirs), self.drop_xinfo_differences(args, ours)
         if normalize is not None:
             theirs, ours = normalize(theirs), normalize(ours)
         if tolerance and theirs.kind == ours.kind == ":":
@@ -135,6 +136,16 @@ class Oracle:
         else:
             assert theirs == ours, self.format_failure(theirs, ours)
         return ours
+
+    def drop_xinfo_differences(self, request: Sequence[object], reply: ReplyTree) -> ReplyTree:
+        """Return `reply`, without the parts in which this server differs from Redis 8.8 if `request` is an XINFO.
+
+        `request` must be the last one that was sent.
+        """
+        if self.kind == "redis8" or len(request) < 3 or encode_argument(request[0]).upper() != b"XINFO":
+            return reply
+        key = encode_argument(request[2])
+        return drop_redis_8_changes(reply, self.ours.client.database.get_mapping(key).get(key))
 
     def check_table(self, table: str, known_differences: dict[str, KnownDifference] | None = None) -> None:
         r"""Call `check` for each line of `table`, then `check_same_state`.

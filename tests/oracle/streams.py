@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
 from hashslot.node.persistence import payload
@@ -13,6 +14,7 @@ _FOOTER = 10
 _NOW_MS = 10**12
 """Any integer at least this large is treated as a timestamp."""
 _SINCE_7_2 = (b"inactive", b"active-time")
+_IDMP_FIELDS = b"idmp-duration idmp-maxsize pids-tracked iids-tracked iids-added iids-duplicates".split()
 _DURATIONS = (b"idle", b"inactive")
 _TIME = ReplyTree(":", b"a time")
 
@@ -81,22 +83,39 @@ def mask_times(tree: ReplyTree) -> ReplyTree:
     return ReplyTree(tree.kind, [mask_times(item) for item in items])
 
 
-_ALWAYS_IN_8_8 = frozenset(
-    b"idmp-duration idmp-maxsize pids-tracked iids-tracked iids-added iids-duplicates nacked-count".split()
-)
-
-
-def drop_redis_8_8_fields(tree: ReplyTree) -> ReplyTree:
-    """Drop the XINFO fields that Redis 8.8 reports for every stream, but we report only where they apply."""
-    if tree.value is None or tree.kind not in "*%":
+def _drop_fields(tree: ReplyTree, should_drop: Callable[[bytes, bytes], bool]) -> ReplyTree:
+    """Drop the fields of an XINFO reply for which `should_drop(first value in the field's map, field name)` is true."""
+    if not tree.value or tree.kind not in "*%":
         return tree
-    pairs = tree.value if tree.kind == "%" else list(zip(tree.value[::2], tree.value[1::2], strict=False))
-    if len(tree.value) > 1 and any(name.value in _ALWAYS_IN_8_8 for name, _ in pairs if name.kind == "$"):
-        pairs = [(name, drop_redis_8_8_fields(value)) for name, value in pairs if name.value not in _ALWAYS_IN_8_8]
-        return ReplyTree(tree.kind, pairs if tree.kind == "%" else [part for pair in pairs for part in pair])
-    if tree.kind == "%":
-        return ReplyTree("%", [(name, drop_redis_8_8_fields(value)) for name, value in pairs])
-    return ReplyTree("*", [drop_redis_8_8_fields(item) for item in tree.value])
+    items = tree.value
+    if tree.kind == "*" and (len(items) % 2 or items[0].value not in (b"name", b"length")):
+        return ReplyTree("*", [_drop_fields(item, should_drop) for item in items])
+    pairs = items if tree.kind == "%" else list(zip(items[::2], items[1::2], strict=True))
+    kept = [
+        (name, _drop_fields(value, should_drop)) for name, value in pairs if not should_drop(pairs[0][1].value, name.value)
+    ]
+    return ReplyTree(tree.kind, kept if tree.kind == "%" else [part for pair in kept for part in pair])
+
+
+def drop_nacked_count(tree: ReplyTree) -> ReplyTree:
+    """Drop the XINFO field that Redis 8.8 reports for every group, but we report only if it is not zero."""
+    return _drop_fields(tree, lambda _, field: field == b"nacked-count")
+
+
+def drop_redis_8_changes(tree: ReplyTree, stream: Stream | None) -> ReplyTree:
+    """Drop the parts of an XINFO reply in which we follow Redis 8.8, and Redis 7.0 and Valkey 9.1 differ.
+
+    They are the IDMP fields, and the lag of a group if `stream` is empty or was trimmed past the group: those servers
+    count entries that were removed unread. If `stream` is None, because its state is unknown, every lag is dropped.
+    """
+
+    def has_other_lag(group: bytes) -> bool:
+        if stream is None or not stream.length:
+            return True
+        last_id = stream.groups[group].last_id
+        return stream.entries_added > stream.length and max(last_id, stream.max_deleted_id) < stream.first_id
+
+    return _drop_fields(tree, lambda owner, field: field in _IDMP_FIELDS or (field == b"lag" and has_other_lag(owner)))
 
 
 def _mask_field_value(name: ReplyTree, value: ReplyTree) -> ReplyTree:

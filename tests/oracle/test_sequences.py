@@ -22,7 +22,7 @@ from tests.oracle.doubles import shorten_doubles
 from tests.oracle.oracle import EXAMPLES, SEED, Oracle
 from tests.oracle.random_requests import BLOCKING, Request, generate_sequence
 from tests.oracle.replies import ReplyTree, sort_reply, sort_reply_pairs
-from tests.oracle.streams import drop_redis_8_8_fields, mask_times
+from tests.oracle.streams import drop_nacked_count, drop_redis_8_changes, mask_times
 from tests.oracle.test_sets import ORDERS as SET_ORDERS
 
 STEPS = 250
@@ -72,6 +72,7 @@ class SequenceRunner:
     def __init__(self, oracle: Oracle) -> None:
         self._oracle = oracle
         self._queued: list[Request] = []
+        self._last_request: Request = []
         self.difference = ""
         self.newer = False
 
@@ -99,6 +100,7 @@ class SequenceRunner:
         if self._oracle.kind == "redis":
             self._create_consumer(request)
         theirs, ours = self._oracle.send_to_both(*request)
+        self._last_request = request
         pairs = [(request, theirs, ours)]
         if theirs == ReplyTree("+", b"QUEUED") or request[0] == "MULTI":
             self._queued.append(request)
@@ -125,9 +127,14 @@ class SequenceRunner:
         name = str(request[0]).upper()
         if self._oracle.kind == "redis":
             tree = shorten_doubles(tree)
-        if name in ("XINFO", "XPENDING"):
-            return mask_times(drop_redis_8_8_fields(tree) if self._oracle.kind == "redis8" else tree)
-        if "CLAIM" in request:
+        if name == "XINFO":
+            if self._oracle.kind == "redis8":
+                return mask_times(drop_nacked_count(tree))
+            is_last = request is self._last_request  # Later commands of a transaction may have changed the stream.
+            return mask_times(
+                self._oracle.drop_xinfo_differences(request, tree) if is_last else drop_redis_8_changes(tree, None)
+            )
+        if name == "XPENDING" or "CLAIM" in request:
             return mask_times(tree)
         if name.startswith("GEO") and self._oracle.kind == "redis8":
             return _round_coordinates(tree)

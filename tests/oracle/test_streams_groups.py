@@ -57,7 +57,7 @@ LAG = """
 
 
 def test_group_lag_matches(oracle: Oracle) -> None:
-    """We calculate lag like Valkey and Redis 7.2.6 or later. Redis 7.0 also counts entries that were trimmed unread."""
+    """Redis 7.0 also differs in `entries-read` after a trim, so only a simple case is compared with it."""
     if oracle.kind == "valkey":
         check_stream_table(oracle, LAG)
         return
@@ -66,9 +66,19 @@ def test_group_lag_matches(oracle: Oracle) -> None:
 
 
 def test_group_lag_matches_valkey_in_generated_sequences(oracle: Oracle) -> None:
-    """Creates, moves and reads groups at random positions while entries are added, deleted and trimmed."""
     if oracle.kind != "valkey":
         pytest.skip("7.0 counts otherwise")
+    _compare_generated_lags(oracle)
+
+
+def test_group_lag_matches_redis_8(redis8: Oracle) -> None:
+    """Unlike the comparisons with Valkey, this includes the lag of groups whose unread entries were removed."""
+    check_replies(redis8, LAG)
+    _compare_generated_lags(redis8)
+
+
+def _compare_generated_lags(oracle: Oracle) -> None:
+    """Create, move and read groups at random positions while entries are added, deleted and trimmed."""
     rng = Random(SEED)
     added = 0
     for step in range(1500):
@@ -78,7 +88,7 @@ def test_group_lag_matches_valkey_in_generated_sequences(oracle: Oracle) -> None
         request = _generate_lag_request(rng, added)
         if request[0] == "XADD":
             added = int(str(request[-3]))
-        if "ENTRIESREAD" in request:  # Like Redis 8.8, but unlike these servers, a node corrects an impossible count.
+        if "ENTRIESREAD" in request and oracle.kind == "valkey":  # Unlike Valkey, a node corrects an impossible count.
             stream = oracle.ours.node.databases[0].slots[0].get(b"s")
             possible = 0 if stream is None else stream.entries_added - (0 if request[4] == "$" else stream.length)
             request = *request[:-1], min(request[-1], possible)

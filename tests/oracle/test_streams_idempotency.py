@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 
 from tests.commands.harness import Harness
+from tests.commands.stream_helpers import get_test_stream
 from tests.oracle.oracle import Oracle, split_arguments
 from tests.oracle.replies import ReplyTree
 from tests.oracle.streams import mask_times
@@ -79,6 +80,12 @@ def test_idempotent_xadd_replies_match(redis8: Oracle) -> None:
             assert theirs_in_order(theirs) == ours_in_order(ours), redis8.format_failure(theirs, ours)
     infos = [mask_times(reply) for reply in redis8.send_to_both("XINFO", "STREAM", "s")]
     assert infos[0] == infos[1]
+
+
+def test_xinfo_reports_idmp_fields_of_a_stream_without_producers(redis8: Oracle) -> None:
+    redis8.reset(stream_idmp_duration="7", stream_idmp_maxsize="9")
+    redis8.check_table("XADD s 1-1 a 1\nXINFO STREAM s\nXINFO STREAM s FULL")
+    assert get_test_stream(redis8.ours).producers is None
 
 
 def test_idmpauto_detects_duplicates_in_a_stream_restored_from_redis(redis8: Oracle) -> None:

@@ -25,14 +25,19 @@ group = CommandGroup("stream")
 _OPTION_LIMITS = {b"IDMP-DURATION": (DURATION_S_LIMIT, "seconds"), b"IDMP-MAXSIZE": (MESSAGES_LIMIT, "entries")}
 
 
+def create_producers(ctx: Context) -> Producers:
+    """Return an empty deduplication table with the `stream-idmp-duration` and `stream-idmp-maxsize` settings."""
+    config = ctx.node.config
+    return Producers(config.stream_idmp_duration, config.stream_idmp_maxsize)
+
+
 def get_or_create_producers(ctx: Context, stream: Stream) -> Producers:
     """Return the stream's deduplication table for XADD IDMP, which maps each producer's message IDs to entry IDs.
 
-    On first use it is created with the `stream-idmp-duration` and `stream-idmp-maxsize` settings.
+    It is created on first use.
     """
     if stream.producers is None:
-        config = ctx.node.config
-        stream.producers = Producers(config.stream_idmp_duration, config.stream_idmp_maxsize)
+        stream.producers = create_producers(ctx)
     return stream.producers
 
 

@@ -9,6 +9,7 @@ from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.help import add_help
 from hashslot.node.commands.streams.common import encode_entry, encode_range
 from hashslot.node.commands.streams.groups import no_such_group_error, wrong_subcommand_error
+from hashslot.node.commands.streams.idempotency import create_producers
 from hashslot.node.engine.errors import NO_SUCH_KEY, CommandError
 from hashslot.node.engine.registry import Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import EncodedArray, Reply
@@ -114,10 +115,7 @@ def _get_entries_read(consumer_group: ConsumerGroup) -> int | None:
         ("7.2.0", "`seen-time` is the last read attempt; the new `active-time` is the last successful read."),
         (
             "8.6.0",
-            (
-                "Reports `idmp-duration`, `idmp-maxsize`, `pids-tracked`, `iids-tracked`, `iids-added` and "
-                "`iids-duplicates` for streams with idempotent producers."
-            ),
+            "Reports `idmp-duration`, `idmp-maxsize`, `pids-tracked`, `iids-tracked`, `iids-added` and `iids-duplicates`.",
         ),
         ("8.8.0", "`FULL` reports a group's `nacked-count` if it is not zero."),
     ),
@@ -133,7 +131,7 @@ def xinfo_stream(ctx: Context, args: Args) -> Reply:
     if len(args) == 3:
         return {
             **_describe_stream(stream),
-            **_describe_producers(stream, ctx.now_ms),
+            **_describe_producers(ctx, stream),
             b"groups": len(stream.groups),
             b"first-entry": _encode_edge_entry(stream, False),
             b"last-entry": _encode_edge_entry(stream, True),
@@ -152,7 +150,7 @@ def xinfo_stream(ctx: Context, args: Args) -> Reply:
         for name, consumer_group in sorted(stream.groups.items())
     ]
     encoded = encode_range(stream, 0, ID_MAX, count)
-    return {**_describe_stream(stream), **_describe_producers(stream, ctx.now_ms), b"entries": encoded, b"groups": groups}
+    return {**_describe_stream(stream), **_describe_producers(ctx, stream), b"entries": encoded, b"groups": groups}
 
 
 def _describe_stream(stream: Stream) -> dict[bytes, Any]:
@@ -168,15 +166,13 @@ def _describe_stream(stream: Stream) -> dict[bytes, Any]:
     }
 
 
-def _describe_producers(stream: Stream, now_ms: int) -> dict[bytes, int]:
+def _describe_producers(ctx: Context, stream: Stream) -> dict[bytes, int]:
     """Return the XINFO STREAM fields about deduplication (XADD IDMP): its limits and counters.
 
-    Redis 7.2 does not have these fields, so the result is empty for a stream that has never used deduplication.
+    A stream that has never used deduplication reports the limits that its first use would set.
     """
-    tracker = stream.producers
-    if tracker is None:
-        return {}
-    producers, messages = tracker.count_tracked(now_ms)
+    tracker = create_producers(ctx) if stream.producers is None else stream.producers
+    producers, messages = tracker.count_tracked(ctx.now_ms)
     return {
         b"idmp-duration": tracker.duration_s,
         b"idmp-maxsize": tracker.messages_max,
