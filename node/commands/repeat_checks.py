@@ -59,7 +59,7 @@ def _check_random_count(ctx: Context, command: Command, args: Args) -> None:
     value: Any = ctx.keys.get(args[1]) if count > FREE_USES else None
     if type(value) is not _SAMPLED_TYPES[command.name] or count > _COUNT_CHECKED_MAX:
         return
-    elements = value.by_name if type(value) is VectorSet else value.as_mapping()
+    elements = value.id_by_name if type(value) is VectorSet else value.as_mapping()
     if count > FREE_USES * len(elements) > 0:
         size = sum(map(len, elements)) + (sum(map(len, elements.values())) if type(value) is Hash and len(args) > 3 else 0)
         if size * (count - FREE_USES * len(elements)) // len(elements) > REPEATED_BYTES_MAX:

@@ -31,6 +31,8 @@ Neighbour = tuple[float, int]
 """A distance, and the ID of the vector at that distance."""
 IdFilter = Callable[[int], bool]
 """Returns whether the vector with this ID may appear in the results."""
+LinkObserver = Callable[[int], None]
+"""Receives the ID of a vector whose links are about to change."""
 
 
 # Vectors --------------------------------------------------------------------------------------------------------------
@@ -270,11 +272,13 @@ class HnswGraph:
             for other in others
         )
 
-    def add(self, vector_id: int, vector: bytes, layers: int, effort: int, exact: bool) -> None:
+    def add(
+        self, vector_id: int, vector: bytes, layers: int, effort: int, exact: bool, before_relink: LinkObserver | None = None
+    ) -> None:
         """Add a vector to the lowest `layers` layers and link it to near neighbours.
 
         Neighbours are found by comparing with all vectors if `exact`, otherwise by a search that keeps `effort`
-        candidates.
+        candidates. `before_relink` is called for each other vector whose links change, possibly more than once.
         """
         links = self._links
         highest = min(len(links[self.entry]), layers) - 1 if self.entry else -1
@@ -288,13 +292,13 @@ class HnswGraph:
             levels.append((level, nearest[: CANDIDATE_FACTOR * self._max_links]))
         self.add_unlinked(vector_id, vector, layers)
         for level, candidates in levels:
-            self._link_new_vector(vector_id, level, candidates)
+            self._link_new_vector(vector_id, level, candidates, before_relink or (lambda _: None))
 
     def _get_link_capacity(self, level: int) -> int:
         """Return the maximum number of links that a vector may have in layer `level`."""
         return self._max_links if level else 2 * self._max_links
 
-    def _link_new_vector(self, vector_id: int, level: int, candidates: list[Neighbour]) -> None:
+    def _link_new_vector(self, vector_id: int, level: int, candidates: list[Neighbour], before_relink: LinkObserver) -> None:
         """Link the new vector `vector_id` to neighbours in layer `level`, chosen from the (distance, ID) `candidates`.
 
         Near candidates that lie in different directions from the new vector are preferred (the HNSW heuristic).
@@ -306,17 +310,18 @@ class HnswGraph:
                 return
             if chosen and min(self.distances(self._vectors[candidate], chosen)) < distance:
                 others.append((distance, candidate))
-            elif self._try_link(vector_id, candidate, distance, level):
+            elif self._try_link(vector_id, candidate, distance, level, before_relink):
                 chosen.append(candidate)
         for distance, candidate in others:
             if len(chosen) >= self._max_links // 2:
                 return
-            if self._try_link(vector_id, candidate, distance, level):
+            if self._try_link(vector_id, candidate, distance, level, before_relink):
                 chosen.append(candidate)
         if not chosen and candidates:
+            before_relink(candidates[0][1])
             self._add_link(vector_id, candidates[0][1], level)
 
-    def _try_link(self, vector_id: int, other: int, distance: float, level: int) -> bool:
+    def _try_link(self, vector_id: int, other: int, distance: float, level: int, before_relink: LinkObserver) -> bool:
         """Try to link the vectors `vector_id` and `other`, which are `distance` apart, in layer `level`.
 
         Return whether it did.
@@ -330,8 +335,12 @@ class HnswGraph:
             farthest_links = self._links[farthest][level]
             if farthest_distance <= distance or len(farthest_links) <= self._max_links // 2:
                 return False
+            before_relink(other)
+            before_relink(farthest)
             links.remove(farthest)
             farthest_links.remove(other)
+        else:
+            before_relink(other)
         self._add_link(vector_id, other, level)
         return True
 
@@ -341,7 +350,7 @@ class HnswGraph:
         self._links[second][level].append(first)
 
     def remove(self, vector_id: int) -> None:
-        """Remove a vector, and link its former neighbours to each other."""
+        """Remove a vector, and link its former neighbours to each other. No other vector's links change."""
         removed_links = self._links.pop(vector_id)
         del self._vectors[vector_id]
         for level, links in enumerate(removed_links):

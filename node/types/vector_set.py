@@ -6,13 +6,16 @@ A small set is searched exhaustively, which is faster than the HNSW search (`vec
 from __future__ import annotations
 
 import itertools
+import marshal
 import math
 from array import array
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from weakref import ref
 from zlib import crc32
 
 from hashslot.gossip.ids import RandomSource
 from hashslot.node.types import vector_graph
+from hashslot.node.types.paged_dict import IdDict, NameDict
 from hashslot.node.types.vector_graph import (
     BITS,
     FLOATS,
@@ -35,6 +38,8 @@ DEFAULT_EFFORT = 200
 _EXACT_SEARCH_BYTES = 1 << 20
 _ELEMENT_OVERHEAD = 100
 """A search is exhaustive while the vectors, plus this overhead per element, take at most `_EXACT_SEARCH_BYTES`."""
+_PLAIN_NAMES_MAX = 4096
+"""A set with more elements keeps their names in a `NameDict`, which would waste memory in a small set."""
 _set_ids = itertools.count()
 
 
@@ -98,6 +103,38 @@ class VectorElement:
         self.attributes = attributes
 
 
+class VectorSetSnapshot:
+    """A point-in-time view of a vector set, which is read once while the set changes.
+
+    It reads the set's own graph, except for the elements that were saved just before a change.
+    """
+
+    __slots__ = ("__weakref__", "_graph", "_saved", "_unread", "count", "has_attributes")
+
+    def __init__(self, source: VectorSet) -> None:
+        """Create a view of `source`. Use `VectorSet.snapshot`, which also has the set report its changes."""
+        self.count = len(source)
+        self.has_attributes = source.attribute_count > 0
+        self._graph = source.graph
+        self._unread = source.by_id.copy()
+        self._saved: IdDict[bytes] = IdDict()
+        """The vector and links of each changed element. They are marshalled, which takes a fraction of the memory."""
+
+    def save(self, element_id: int) -> None:
+        """Save the current vector and links of an element, unless they are saved already or no longer needed."""
+        if element_id in self._unread and element_id not in self._saved:
+            self._saved[element_id] = marshal.dumps((self._graph.vector(element_id), self._graph.links(element_id)))
+
+    def read(self) -> Iterator[tuple[VectorElement, bytes, list[list[int]]]]:
+        """Yield each element with its stored vector and its links in each layer."""
+        for element in self._unread.drain():
+            if element.id in self._saved:
+                vector, links = marshal.loads(self._saved.pop(element.id))
+            else:
+                vector, links = self._graph.vector(element.id), self._graph.links(element.id)
+            yield element, vector, links
+
+
 class VectorSet:
     """The value of a vector set key.
 
@@ -105,14 +142,17 @@ class VectorSet:
         quantization: how vectors are stored: `FLOATS`, `BYTES` or `BITS`.
         max_links: the number of links per element in each layer (the M option).
         matrix: the projection applied to incoming vectors (REDUCE), or b"" for none.
+        attribute_count: the number of elements that have attributes.
     """
 
     __slots__ = (
+        "_snapshots",
         "_sorted_names",
+        "attribute_count",
         "by_id",
-        "by_name",
         "dimensions",
         "graph",
+        "id_by_name",
         "last_id",
         "matrix",
         "max_links",
@@ -131,12 +171,14 @@ class VectorSet:
         self.max_links = max_links
         self.matrix = matrix
         self.uid = next(_set_ids)
-        self.by_id: dict[int, VectorElement] = {}
-        self.by_name: dict[bytes, VectorElement] = {}
+        self.by_id: IdDict[VectorElement] = IdDict()
+        self.id_by_name: dict[bytes, int] | NameDict[int] = {}
+        self.attribute_count = 0
         self.graph = _implementations[0](quantization, dimensions, max_links)
         """The vectors and their links, keyed by element ID."""
         self.last_id = 0
         self._sorted_names: list[bytes] | None = None
+        self._snapshots: tuple[ref[VectorSetSnapshot], ...] = ()
 
     def __len__(self) -> int:
         return len(self.by_id)
@@ -154,17 +196,30 @@ class VectorSet:
     def copy(self) -> VectorSet:
         """Return an independent copy."""
         clone = VectorSet(self.quantization, self.dimensions, self.max_links, self.matrix)
-        clone.last_id, clone.graph = self.last_id, self.graph
-        clone.by_id, clone.by_name = self.by_id, self.by_name
-        clone.unshare()
+        clone.last_id, clone.attribute_count = self.last_id, self.attribute_count
+        clone.graph, clone.by_id, clone.id_by_name = self.graph.copy(), self.by_id.copy(), self.id_by_name.copy()
         return clone
 
-    def unshare(self) -> None:
-        """Replace this set's graph and element tables with copies, so that later changes do not affect the originals.
+    def find(self, name: bytes) -> VectorElement | None:
+        """Return the element `name`, or None if it does not exist."""
+        element_id = self.id_by_name.get(name)
+        return None if element_id is None else self.by_id[element_id]
 
-        The originals may be shared with a snapshot or with another set.
-        """
-        self.graph, self.by_id, self.by_name = self.graph.copy(), self.by_id.copy(), self.by_name.copy()
+    # Snapshots ----------------------------------------------------------------------------------------------------
+
+    def snapshot(self) -> VectorSetSnapshot:
+        """Return a view of the set as it is now, which later changes do not affect."""
+        snapshot = VectorSetSnapshot(self)
+        self._snapshots = (*(other for other in self._snapshots if other() is not None), ref(snapshot))
+        return snapshot
+
+    def _before_relink(self, element_id: int) -> None:
+        """Let the running snapshots save an element whose links are about to change, or that is about to be removed."""
+        for reference in self._snapshots:
+            if (snapshot := reference()) is not None:
+                snapshot.save(element_id)
+            else:
+                self._snapshots = tuple(other for other in self._snapshots if other is not reference)
 
     # Vectors ------------------------------------------------------------------------------------------------------
 
@@ -241,31 +296,45 @@ class VectorSet:
 
         `effort` is the number of candidates considered when linking it (EF). Return True if the element is new.
         """
-        previous = self.by_name.get(name)
+        previous = self.find(name)
         if previous is not None:
             self.remove(name)
         vector, norm = self.quantize(raw)
         self.last_id += 1
-        self.graph.add(self.last_id, vector, _compute_layer_count(name), effort, self._is_small())
-        element = VectorElement(self.last_id, name, norm, b"" if previous is None else previous.attributes)
-        self.by_id[element.id] = self.by_name[name] = element
-        self._sorted_names = None
+        observer = self._before_relink if self._snapshots else None
+        self.graph.add(self.last_id, vector, _compute_layer_count(name), effort, self._is_small(), observer)
+        self.register(VectorElement(self.last_id, name, norm, b"" if previous is None else previous.attributes))
         return previous is None
+
+    def register(self, element: VectorElement) -> None:
+        """Record `element`, whose name and ID must be new. The caller adds its vector to the graph."""
+        if len(self.by_id) >= _PLAIN_NAMES_MAX and isinstance(self.id_by_name, dict):
+            paged: NameDict[int] = NameDict()
+            paged.update(self.id_by_name)
+            self.id_by_name = paged
+        self.by_id[element.id], self.id_by_name[element.name] = element, element.id
+        self.attribute_count += bool(element.attributes)
+        self._sorted_names = None
 
     def set_attributes(self, name: bytes, attributes: bytes) -> bool:
         """Set the JSON attributes of the element `name`. Return False if it does not exist."""
-        element = self.by_name.get(name)
+        element = self.find(name)
         if element is None:
             return False
-        self.by_id[element.id] = self.by_name[name] = VectorElement(element.id, name, element.norm, attributes)
+        self.by_id[element.id] = VectorElement(element.id, element.name, element.norm, attributes)
+        self.attribute_count += bool(attributes) - bool(element.attributes)
         return True
 
     def remove(self, name: bytes) -> bool:
         """Remove the element `name`. Return False if it does not exist."""
-        element = self.by_name.pop(name, None)
+        element = self.find(name)
         if element is None:
             return False
-        del self.by_id[element.id]
+        if self._snapshots:
+            for element_id in itertools.chain((element.id,), *self.graph.links(element.id)):
+                self._before_relink(element_id)
+        del self.by_id[element.id], self.id_by_name[name]
+        self.attribute_count -= bool(element.attributes)
         self.graph.remove(element.id)
         self._sorted_names = None
         return True
@@ -275,7 +344,7 @@ class VectorSet:
     def get_sorted_names(self) -> list[bytes]:
         """Return all element names in sorted order. The list is cached, and the caller must not modify it."""
         if self._sorted_names is None:
-            self._sorted_names = sorted(self.by_name)
+            self._sorted_names = sorted(self.id_by_name)
         return self._sorted_names
 
     def sample_name(self, random: RandomSource) -> bytes:
@@ -287,4 +356,4 @@ class VectorSet:
             element = self.by_id.get(random.randrange(self.last_id) + 1)
             if element is not None:
                 return element.name
-        return list(self.by_name)[random.randrange(len(self.by_name))]
+        return list(self.id_by_name)[random.randrange(len(self))]

@@ -5,11 +5,13 @@ from __future__ import annotations
 import random
 from array import array
 from collections.abc import Iterable
+from itertools import islice
 from typing import Any
 
 import pytest
 
 from hashslot.node.engine.choice import NATIVE
+from hashslot.node.persistence.payload import dump, restore
 from hashslot.node.types import vector_graph, vector_set
 from hashslot.node.types.vector_graph import BITS, BYTES, FLOATS, HnswGraph
 from hashslot.node.types.vector_set import VectorSet
@@ -67,9 +69,62 @@ def test_graph_search_has_high_recall(monkeypatch: pytest.MonkeyPatch, kind: int
     assert _measure_recall(copied, rng) > 0.9
     odd = found.search(found.quantize(_make_random_vector(rng))[0], 5, 100, lambda node: int(node.name) % 2 == 1, 10_000)
     assert len(odd) == 5 and all(int(node.name) % 2 for _, node in odd)
-    for name in list(found.by_name):
+    for name in list(found.id_by_name):
         found.remove(name)
     assert not found.by_id and len(copied) == 400
+
+
+def _read_contents(snapshot: Iterable[Any]) -> list[Any]:
+    return [(element.id, element.name, element.attributes, vector, links) for element, vector, links in snapshot]
+
+
+def _change_randomly(found: VectorSet, rng: random.Random) -> None:
+    name, choice = b"%d" % rng.randrange(300), rng.random()
+    if choice < 0.6:
+        found.add(name, _make_random_vector(rng), rng.choice((1, 20)))
+    elif choice < 0.8:
+        found.remove(name)
+    else:
+        found.set_attributes(name, rng.choice((b"", b"1", b"2")))
+
+
+def test_overlapping_snapshots_are_unaffected_by_changes(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(vector_set, "_EXACT_SEARCH_BYTES", 3000)
+    monkeypatch.setattr(vector_set, "_PLAIN_NAMES_MAX", 50)
+    rng, found, readers = random.Random(FUZZ_SEED), VectorSet(BYTES, _DIMENSIONS, 4), []
+    found.last_id, graph = 800, found.graph  # The IDs then span two pages.
+    for step in range(1500):
+        _change_randomly(found, rng)
+        if step % 100 == 99:
+            expected = _read_contents((one, graph.vector(one.id), graph.links(one.id)) for one in found.by_id.values())
+            readers.append((found.snapshot().read(), [], expected))
+        for reader, read, _ in readers:
+            read += islice(reader, step % 2)
+    for reader, read, expected in readers:
+        assert _read_contents([*read, *reader]) == expected
+    assert found.graph is graph and not isinstance(found.id_by_name, dict)
+    for other in (found, found.copy(), restore(dump(found))):
+        assert other.attribute_count == sum(bool(element.attributes) for element in found.by_id.values()) > 0
+        assert dict(other.id_by_name) == {element.name: element.id for element in found.by_id.values()}
+    found.add(b"new", _make_random_vector(rng), 20)
+    assert not found._snapshots
+
+
+def test_write_during_a_snapshot_saves_only_the_elements_that_it_relinks() -> None:
+    rng, found = random.Random(FUZZ_SEED), VectorSet(BYTES, _DIMENSIONS, 4)
+    for at in range(200):
+        found.add(b"%d" % at, _make_random_vector(rng), 20)
+    before, snapshot = _get_links(found.graph, found.by_id), found.snapshot()
+    found.add(b"new", _make_random_vector(rng), 20)
+    assert set(snapshot._saved) == {number for number, links in before.items() if links != found.graph.links(number)}
+
+
+def test_exception_in_a_link_observer_fails_the_insertion() -> None:
+    graph = VectorSet(BITS, 64, 4).graph
+    graph.add(1, bytes(8), 1, 10, True)
+    with pytest.raises(ZeroDivisionError):
+        graph.add(2, bytes(8), 1, 10, True, lambda one: one / 0)
+    assert graph.links(1) == [[]]
 
 
 @pytest.mark.parametrize("kind", [FLOATS, BYTES, BITS])

@@ -325,7 +325,7 @@ def vsim(ctx: Context, args: Args) -> Reply:
     if vector_set is None:
         return []
     if args[2].upper() == b"ELE":
-        node = vector_set.by_name.get(args[3])
+        node = vector_set.find(args[3])
         if node is None:
             raise CommandError("ERR element not found in set")
         vector, index = array("f", vector_set.dequantize(node)).tobytes(), 4
@@ -354,7 +354,7 @@ def vsim(ctx: Context, args: Args) -> Reply:
 def _lookup_element(ctx: Context, args: Args) -> tuple[VectorSet, VectorElement] | None:
     """Return the vector set at the key `args[1]` and its element named `args[2]`, or None if either is missing."""
     vector_set = ctx.read_as(args[1], VectorSet)
-    node = None if vector_set is None else vector_set.by_name.get(args[2])
+    node = None if vector_set is None else vector_set.find(args[2])
     return None if vector_set is None or node is None else (vector_set, node)
 
 
@@ -456,7 +456,7 @@ def vinfo(ctx: Context, args: Args) -> Reply:
         "projection-input-dim": vector_set.input_dimensions,
         "size": len(vector_set),
         "max-level": vector_set.max_level,
-        "attributes-count": sum(1 for node in vector_set.by_id.values() if node.attributes),
+        "attributes-count": vector_set.attribute_count,
         "vset-uid": vector_set.uid,
         "hnsw-max-node-uid": vector_set.last_id,
     }
@@ -536,12 +536,12 @@ def vrandmember(ctx: Context, args: Args) -> Reply:
     if count < -_RANDOM_ELEMENTS_MAX:
         raise CommandError("ERR value is out of range")
     if count < -len(vector_set):
-        names = list(vector_set.by_name)
+        names = list(vector_set.id_by_name)
         return [names[random.randrange(len(names))] for _ in range(-count)]
     if count < 0:
         return [vector_set.sample_name(random) for _ in range(-count)]
     if count * 2 >= len(vector_set):
-        names = list(vector_set.by_name)
+        names = list(vector_set.id_by_name)
         start = random.randrange(len(names))
         return (names[start:] + names[:start])[:count]
     chosen: dict[bytes, None] = {}

@@ -7,14 +7,20 @@ layer, its links in each layer, and the vector's norm. Every link must be listed
 from __future__ import annotations
 
 from collections.abc import Iterator
-from operator import attrgetter
 from struct import Struct
 from typing import Final
 
 from hashslot.node.persistence.encodings.modules import ModulePart, ModuleParts, ModuleType, PartReader
 from hashslot.node.persistence.errors import RdbError
-from hashslot.node.types.vector_graph import BITS, BYTES, HnswGraph, compute_vector_size, read_int8_range
-from hashslot.node.types.vector_set import DEFAULT_WIDTH, DIMENSIONS_MAX, WIDTH_MAX, VectorElement, VectorSet
+from hashslot.node.types.vector_graph import BITS, BYTES, compute_vector_size, read_int8_range
+from hashslot.node.types.vector_set import (
+    DEFAULT_WIDTH,
+    DIMENSIONS_MAX,
+    WIDTH_MAX,
+    VectorElement,
+    VectorSet,
+    VectorSetSnapshot,
+)
 
 _HAS_MATRIX, _HAS_ATTRIBUTES = 1, 2
 _KIND_BITS = 8
@@ -33,30 +39,27 @@ _NORM_AND_RANGE = Struct("<ff")
 def _to_parts(value: VectorSet) -> ModuleParts:
     """Return an iterator over the numbers and byte strings that represent the vector set `value` in an RDB.
 
-    The iterator reads the graph and elements that `value` has now. Before changing during iteration, `value` must
-    replace both with copies.
+    The iterator gives the contents that `value` has now, even if it changes meanwhile.
     """
-    return _iter_parts(value, value.graph, value.by_id)
+    return _iter_parts(value, value.snapshot())
 
 
-def _iter_parts(value: VectorSet, graph: HnswGraph, nodes: dict[int, VectorElement]) -> Iterator[ModulePart | list[int]]:
+def _iter_parts(value: VectorSet, snapshot: VectorSetSnapshot) -> Iterator[ModulePart | list[int]]:
     """Yield the numbers and byte strings that represent the vector set `value` in an RDB: a header, then each element.
 
-    The elements come from `nodes`, and their vectors and links from `graph`. A yielded list stands for consecutive
-    integers.
+    The elements come from `snapshot`. A yielded list stands for consecutive integers.
     """
-    yield from (value.dimensions, len(nodes), value.max_links << _KIND_BITS | value.quantization)
-    has_attributes = any(node.attributes for node in nodes.values())
+    yield from (value.dimensions, snapshot.count, value.max_links << _KIND_BITS | value.quantization)
+    has_attributes = snapshot.has_attributes
     yield (_HAS_MATRIX if value.matrix else 0) | (_HAS_ATTRIBUTES if has_attributes else 0)
     if value.matrix:
         yield value.input_dimensions
         yield value.matrix
     size = compute_vector_size(value.quantization, value.dimensions) - (4 if value.quantization == BYTES else 0)
-    for node in nodes.values():
+    for node, vector, layers in snapshot.read():
         yield node.name
         if has_attributes:
             yield node.attributes
-        vector, layers = graph.vector(node.id), graph.links(node.id)
         yield vector[:size]
         row = [node.id, len(layers) - 1]
         for level, links in enumerate(layers):
@@ -85,9 +88,9 @@ def _from_parts(parts: list[ModulePart]) -> VectorSet:
     links: dict[int, list[list[int]]] = {}
     for _ in range(count):
         node, vector, node_links = _read_element(reader, value, bool(flags & _HAS_ATTRIBUTES))
-        if node.name in value.by_name or node.id in value.by_id or not node.id:
+        if node.name in value.id_by_name or node.id in value.by_id or not node.id:
             raise RdbError("a vector set has a duplicate element name or ID")
-        value.by_name[node.name] = value.by_id[node.id] = node
+        value.register(node)
         value.graph.add_unlinked(node.id, vector, len(node_links))
         links[node.id] = node_links
     reader.expect_end()
@@ -135,6 +138,6 @@ def _read_element(
 
 MODULES = (
     ModuleType(
-        "vectorset", 0, VectorSet, _to_parts, _from_parts, detach=VectorSet.unshare, get_retained=attrgetter("graph")
+        "vectorset", 0, VectorSet, _to_parts, _from_parts, detach=lambda value: None, get_retained=lambda value: value
     ),
 )

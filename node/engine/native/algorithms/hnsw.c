@@ -259,16 +259,22 @@ static Neighbor find_extreme(const Graph *g, const Point *p, Point *const *other
     return found;
 }
 
+/* Notify the observer, if any, that the links of `p` are about to change. Return nonzero if that failed. */
+static int before_relink(const LinkObserver *observer, const Point *p) {
+    return observer && observer->notify(observer->context, p) < 0;
+}
+
 /* Link `p` to `other` if that has space or can drop its farthest link. Return 1 if linked, 0 if not, or -1 if out of
  * memory. */
-static int try_link(Graph *g, Point *p, Neighbor other, uint32_t level) {
+static int try_link(Graph *g, Point *p, Neighbor other, uint32_t level, const LinkObserver *observer) {
     const Links *links = other.point->links[level];
     if (links && links->count >= max_links(g, level)) {
         Neighbor farthest = find_extreme(g, other.point, links->to, links->count, 0);
         if (farthest.distance <= other.distance || links_count(farthest.point, level) <= g->width / 2) return 0;
+        if (before_relink(observer, other.point) || before_relink(observer, farthest.point)) return -1;
         remove_link(other.point, farthest.point, level);
         remove_link(farthest.point, other.point, level);
-    }
+    } else if (before_relink(observer, other.point)) return -1;
     return link_both_ways(g, p, other.point, level) ? -1 : 1;
 }
 
@@ -281,18 +287,19 @@ static int is_nearer_to_chosen(const Graph *g, Neighbor candidate, Point *const 
 
 /* Link a new point to some of the candidates in `found`, preferring those in different directions. Return -1 if out of
  * memory. */
-static int link_new_point(Graph *g, Point *p, uint32_t level, const NeighborList *found) {
+static int link_new_point(Graph *g, Point *p, uint32_t level, const NeighborList *found, const LinkObserver *observer) {
     size_t considered = found->count < CONSIDERED * g->width ? found->count : CONSIDERED * g->width, count = 0, others = 0;
     Point **chosen = malloc((g->width + 1) * sizeof *chosen);
     Neighbor *deferred = malloc((considered + 1) * sizeof *deferred);
     int result = chosen && deferred ? 0 : -1;
     for (size_t i = 0; i < considered && count < g->width && result >= 0; i++) {
         if (is_nearer_to_chosen(g, found->items[i], chosen, count)) deferred[others++] = found->items[i];
-        else if ((result = try_link(g, p, found->items[i], level)) > 0) chosen[count++] = found->items[i].point;
+        else if ((result = try_link(g, p, found->items[i], level, observer)) > 0) chosen[count++] = found->items[i].point;
     }
     for (size_t i = 0; i < others && count < g->width / 2 && result >= 0; i++)
-        if ((result = try_link(g, p, deferred[i], level)) > 0) count++;
-    if (!count && considered && result >= 0) result = link_both_ways(g, p, found->items[0].point, level);
+        if ((result = try_link(g, p, deferred[i], level, observer)) > 0) count++;
+    if (!count && considered && result >= 0)
+        result = before_relink(observer, found->items[0].point) ? -1 : link_both_ways(g, p, found->items[0].point, level);
     free(chosen);
     free(deferred);
     return result < 0 ? -1 : 0;
@@ -343,7 +350,8 @@ Point *graph_add_unlinked(Graph *g, uint64_t id, const char *vector, uint32_t la
     return p;
 }
 
-Point *graph_add(Graph *g, uint64_t id, const char *vector, uint32_t layers, size_t effort, int exhaustive) {
+Point *graph_add(Graph *g, uint64_t id, const char *vector, uint32_t layers, size_t effort, int exhaustive,
+                 const LinkObserver *observer) {
     NeighborList found[LAYERS_MAX] = {0}, next = {0};
     uint32_t common = !g->entry ? 0 : g->entry->layers < layers ? g->entry->layers : layers;
     int failed = common && !exhaustive && descend(g, vector, common - 1, &next);
@@ -355,7 +363,7 @@ Point *graph_add(Graph *g, uint64_t id, const char *vector, uint32_t layers, siz
     }
     Point *p = failed ? NULL : graph_add_unlinked(g, id, vector, layers);
     for (uint32_t level = common; level-- && p;)
-        if (link_new_point(g, p, level, &found[level])) {
+        if (link_new_point(g, p, level, &found[level], observer)) {
             graph_remove(g, p);
             p = NULL;
         }

@@ -50,6 +50,12 @@ typedef struct {
 /* Return whether a search may return a point, or -1 on an error, which ends the search. */
 typedef int (*PointFilter)(void *context, const Point *point);
 
+/* Is called with each existing point before graph_add changes its links. A negative result makes graph_add fail. */
+typedef struct {
+    PointFilter notify;
+    void *context;
+} LinkObserver;
+
 /* Return the encoded vector of a point. */
 static inline char *point_vector(const Point *p) { return (char *)(p->links + p->layers); }
 
@@ -65,9 +71,10 @@ int graph_search(Graph *g, const char *vector, size_t effort, PointFilter accept
 /* Add a point without links. Return NULL if out of memory. */
 Point *graph_add_unlinked(Graph *g, uint64_t id, const char *vector, uint32_t layers);
 
-/* Add a point and link it to near points, which are found by comparing with all if `exhaustive`. Return NULL if out of
- * memory. */
-Point *graph_add(Graph *g, uint64_t id, const char *vector, uint32_t layers, size_t effort, int exhaustive);
+/* Add a point and link it to near points, which are found by comparing with all if `exhaustive`. `observer` may be
+ * NULL. Return NULL if out of memory or the observer failed. */
+Point *graph_add(Graph *g, uint64_t id, const char *vector, uint32_t layers, size_t effort, int exhaustive,
+                 const LinkObserver *observer);
 
 /* Add a one-way link. Return -1 if out of memory. */
 int graph_add_link(Graph *g, Point *from, Point *to, uint32_t level);

@@ -27,19 +27,27 @@ cdef extern from "algorithms/hnsw.h":
         Point **points
         Point *entry
     ctypedef int (*PointFilter)(void *context, const Point *point) noexcept
+    ctypedef struct LinkObserver:
+        PointFilter notify
+        void *context
     char *point_vector(const Point *p)
     int graph_nearest(CGraph *g, const char *vector, size_t count, uint32_t level, NeighborList *found)
     int graph_search(
         CGraph *g, const char *vector, size_t effort, PointFilter accepts, void *context, size_t tries, NeighborList *found
     )
     Point *graph_add_unlinked(CGraph *g, uint64_t id, const char *vector, uint32_t layers)
-    Point *graph_add(CGraph *g, uint64_t id, const char *vector, uint32_t layers, size_t effort, bint compares)
+    Point *graph_add(
+        CGraph *g, uint64_t id, const char *vector, uint32_t layers, size_t effort, bint compares, LinkObserver *observer
+    )
     int graph_add_link(CGraph *g, Point *a, Point *b, uint32_t level)
     bint graph_is_consistent(const CGraph *g)
     int graph_remove(CGraph *g, Point *p)
     int graph_copy(const CGraph *g, CGraph *copy)
     void graph_free_some(CGraph *g, size_t count)
     void graph_free(CGraph *g)
+
+cdef enum:
+    POINT_PAGE_BITS = 10
 
 
 def encode_vector(int kind, bytes vector not None, size_t size):
@@ -65,7 +73,7 @@ def project_vector(bytes matrix not None, bytes vector not None):
 
 
 cdef class SearchFilter:
-    """The Python filter of a search, and the exception that it raised, if any."""
+    """The Python filter of a search or observer of an insertion, and the exception that it raised, if any."""
 
     cdef object accepts, error
 
@@ -84,14 +92,14 @@ cdef class NativeVectorGraph:
     """The native version of `HnswGraph` in node/types/vector_graph.py, which documents the public methods."""
 
     cdef CGraph graph
-    cdef dict points  # point ID -> address of its Point
+    cdef dict pages  # ID >> POINT_PAGE_BITS -> {ID: address of its Point}; one dict would be resized in one step
 
     def __cinit__(self, int kind, size_t dimensions, size_t width):
         from hashslot.node.types.vector_graph import compute_vector_size
         cdef CGraph *graph = &self.graph
         graph.kind, graph.dimensions, graph.width = kind, dimensions, width
         graph.size = compute_vector_size(kind, dimensions)
-        self.points = {}
+        self.pages = {}
 
     def __dealloc__(self):
         graph_free(&self.graph)
@@ -100,7 +108,10 @@ cdef class NativeVectorGraph:
         return self.graph.count
 
     def __sizeof__(self):
-        return object.__sizeof__(self) + self.points.__sizeof__() + self.graph.capacity * sizeof(Point *) + self.graph.bytes
+        cdef size_t size = self.pages.__sizeof__() + self.graph.capacity * sizeof(Point *) + self.graph.bytes
+        for page in self.pages.values():
+            size += page.__sizeof__()
+        return object.__sizeof__(self) + size
 
     @property
     def entry(self):
@@ -108,7 +119,7 @@ cdef class NativeVectorGraph:
 
     cdef Point *get_point(self, number) except NULL:
         """Return the point with the ID `number`."""
-        return <Point *><size_t>self.points[number]
+        return <Point *><size_t>self.pages[number >> POINT_PAGE_BITS][number]
 
     cdef const char *checked_vector(self, bytes vector) except NULL:
         """Return the bytes of an encoded vector after checking its size."""
@@ -122,7 +133,7 @@ cdef class NativeVectorGraph:
         if graph_copy(&self.graph, &copied.graph):
             raise MemoryError
         for i in range(copied.graph.count):
-            copied.points[copied.graph.points[i].id] = <size_t>copied.graph.points[i]
+            copied.register_point(copied.graph.points[i].id, copied.graph.points[i])
         return copied
 
     def vector(self, number):
@@ -182,7 +193,7 @@ cdef class NativeVectorGraph:
         """Record a new point under the ID `number`. Raise MemoryError if `point` is NULL."""
         if point == NULL:
             raise MemoryError
-        self.points[number] = <size_t>point
+        self.pages.setdefault(number >> POINT_PAGE_BITS, {})[number] = <size_t>point
         return 0
 
     def add_unlinked(self, uint64_t number, bytes vector not None, uint32_t layers):
@@ -201,19 +212,31 @@ cdef class NativeVectorGraph:
     def has_symmetric_links(self):
         return graph_is_consistent(&self.graph)
 
-    def add(self, uint64_t number, bytes vector not None, uint32_t layers, size_t effort, bint compares):
-        self.register_point(number, graph_add(&self.graph, number, self.checked_vector(vector), layers, effort, compares))
+    def add(self, uint64_t number, bytes vector not None, uint32_t layers, size_t effort, bint compares, before_relink=None):
+        cdef SearchFilter callback = SearchFilter()
+        cdef LinkObserver observer = LinkObserver(call_search_filter, <void *>callback)
+        cdef const char *text = self.checked_vector(vector)
+        callback.accepts = before_relink
+        cdef Point *point = graph_add(
+            &self.graph, number, text, layers, effort, compares, NULL if before_relink is None else &observer
+        )
+        if callback.error is not None:
+            raise callback.error
+        self.register_point(number, point)
 
     def remove(self, number):
         cdef Point *point = self.get_point(number)
-        del self.points[number]
+        cdef dict page = self.pages[number >> POINT_PAGE_BITS]
+        del page[number]
+        if not page:
+            del self.pages[number >> POINT_PAGE_BITS]
         if graph_remove(&self.graph, point):
             raise MemoryError
 
     def free(self, size_t count):
         """Free up to `count` points of a dropped graph. Return None when done."""
+        cdef size_t freed = 0
         graph_free_some(&self.graph, count)
-        while count and self.points:
-            self.points.popitem()
-            count -= 1
+        while freed < count and self.pages:
+            freed += len(self.pages.popitem()[1])
         return [] if self.graph.count else None
