@@ -195,6 +195,9 @@ void zset_table_remove_ranks(ZsetTable *t, int64_t rank, int64_t count) {
         int size = cursor.nodes[cursor.leaf]->count - cursor.index[cursor.leaf];
         if (size > count) size = (int)count;
         for (int i = 0; i < size; i++) __builtin_prefetch(entries[i]);
+        /* Each member's bucket is a cache miss. Prefetching those of a whole leaf overlaps them. */
+        for (int i = 0; size > 1 && i < size; i++)
+            table_prefetch_bucket(t->members->tables, hash_bytes(entry_key(entries[i]), entry_key_size(entries[i])));
         for (int i = 0; i < size; i++) {
             replace_in_members(t, entries[i], NULL);
             release_entry(t, entries[i]);
