@@ -7,8 +7,12 @@ import random
 import pytest
 
 from hashslot.node.engine.choice import NATIVE
+from hashslot.node.engine.lazy_free import LazyFreeQueue
 from hashslot.node.persistence.encodings import hashes
 from hashslot.node.persistence.options import SaveOptions
+from hashslot.node.persistence.rdb import KeyChunks
+from hashslot.node.types.vector_graph import BITS
+from hashslot.node.types.vector_set import VectorSet
 from tests.commands.harness import Harness
 from tests.engine.connections import ServedNode
 
@@ -41,6 +45,22 @@ def test_large_consumer_group_is_freed_incrementally() -> None:
     redis.run("XREADGROUP", "GROUP", "g", "c", "STREAMS", "s", ">")
     dropped = record_lazy_frees(redis)
     assert redis.run("XGROUP", "DESTROY", "s", "g") == 1 and [len(group) for group in dropped] == [1100]
+
+
+def test_vector_set_deleted_during_a_snapshot_is_saved_and_then_freed_incrementally() -> None:
+    value, queue = VectorSet(BITS, 1, 4), LazyFreeQueue()
+    for number in range(200):
+        value.add(b"%d" % number, bytes(4), 4)
+    expected, chunks = b"".join(KeyChunks(b"k", value, None)), KeyChunks(b"k", value, None)
+    assert chunks.detach()
+    queue.add([value])
+    del value
+    queue.free(1 << 30)
+    assert b"".join(chunks) == expected
+    queue.add([chunks.retained])
+    del chunks
+    queue.free(50)
+    assert queue
 
 
 @pytest.mark.skipif(not NATIVE, reason="only the native engine has tables of expiry times")
