@@ -34,7 +34,7 @@ class FakeReplicaSide:
     """Stands in for `ReplicaSide`, and applies a little data at a time."""
 
     retry_ms = 60_000
-    is_paused = False
+    is_paused = may_read_ahead = False
 
     def __init__(self) -> None:
         self.waiting = self.applied = b""
