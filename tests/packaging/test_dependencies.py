@@ -71,7 +71,8 @@ def test_commands_run_with_click_rich_and_msgspec(execute):
     assert "failover" in run_hashslot("simulate", "failover")
     execute("SET", "{k}saved", 1)
     execute("SAVE")
-    directory = execute("CONFIG", "GET", "dir")[1].decode()
+    reply = execute("CONFIG", "GET", "dir")  # A map if redis-py defaults to RESP3.
+    directory = (reply[b"dir"] if isinstance(reply, dict) else reply[1]).decode()
     assert "string" in run_hashslot("rdb", "info", f"{directory}/dump.rdb")
 
 
