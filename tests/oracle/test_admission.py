@@ -90,7 +90,8 @@ def test_paused_replica_reads_the_stream_without_applying_it(kind, tmp_path):
     options = ("--repl-diskless-sync-delay", "0", "--repl-ping-replica-period", "3600")
     with start("redis8", tmp_path, *options) as primary, start(kind, tmp_path) as replica:
         replica.client.replicaof("127.0.0.1", primary.port)
-        primary.client.set("n", 0)
+        replica.until_caught_up(primary)
+        primary.client.set("n", 0)  # After the full sync, so that the stream's SELECT precedes the pause.
         replica.until_caught_up(primary)
         replica.client.execute_command("CLIENT PAUSE", 600_000, "WRITE")
         applied = replica.info()["slave_repl_offset"]
