@@ -59,6 +59,7 @@ def set_clock(ctx: Context, state: ClockState) -> None:
         injector.baselines.clean_marker = ()  # Expiry does not count as a change.
         node.io.clock_ms()
         _adjust_stored_times(node, node.now_ms - before_ms)
+        node.key_access.tick()
         if node.now_ms > before_ms:
             _expire_all_due(node)
             node.time_out_blocked_clients()
