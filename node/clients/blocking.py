@@ -303,9 +303,8 @@ class BlockedClients:
 
     def _has_type(self, kind: type, index: int, key: bytes) -> bool:
         """Return whether `key` in database `index` holds an unexpired value of type `kind`."""
-        database, now_ms = self._node.databases[index], self._node.now_ms
-        matches = type(database.get_mapping(key).get(key)) is kind
-        return matches and database.expires.get(key, now_ms + 1) > now_ms
+        database = self._node.databases[index]
+        return type(database.get_mapping(key).get(key)) is kind and not database.is_expired(key, self._node.now_ms)
 
     def retry_all(self) -> None:
         """Run the requests of all blocked clients again, as if their keys had changed.

@@ -38,7 +38,7 @@ class TransactionManager:
             watched = (client.database.index, key)
             if watched in transaction.watched:
                 continue
-            transaction.watched[watched] = self._is_expired(client.database, key)
+            transaction.watched[watched] = client.database.is_expired(key, self._node.now_ms)
             self.observed_keys.setdefault(watched, set()).add(client)
         if self not in self._node.observers:
             self._node.observers.append(self)
@@ -76,13 +76,9 @@ class TransactionManager:
         if transaction is None:
             return False
         return transaction.touched or any(
-            not was_expired and self._is_expired(self._node.databases[index], key)
+            not was_expired and self._node.databases[index].is_expired(key, self._node.now_ms)
             for (index, key), was_expired in transaction.watched.items()
         )
-
-    def _is_expired(self, database: Database, key: bytes) -> bool:
-        """Return whether `key` has an expiry time that has passed. Does not delete the key."""
-        return database.expires.get(key, self._node.now_ms + 1) <= self._node.now_ms
 
     def touch_migrated_keys(self, keys: Iterable[bytes]) -> None:
         """Make EXEC fail for the clients that WATCH any of `keys`, which have been migrated out of database 0.
@@ -119,7 +115,7 @@ class TransactionManager:
                 continue
             existed = key in database.get_mapping(key)
             will_exist = by is not None and key in by.get_mapping(key)
-            new_is_expired = will_exist and by is not None and self._is_expired(by, key)
+            new_is_expired = will_exist and by is not None and by.is_expired(key, self._node.now_ms)
             for client in clients:
                 transaction = client.transaction
                 if transaction is None or not (existed or will_exist):

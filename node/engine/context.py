@@ -23,6 +23,7 @@ from hashslot.node.engine.resp import Reply
 if TYPE_CHECKING:
     from hashslot.node.engine.client import Client
     from hashslot.node.engine.interfaces import Node
+    from hashslot.node.types.hash import Hash
 
 T = TypeVar("T")
 
@@ -184,28 +185,64 @@ class Context:
         """Return the expiry time of `key` as Unix time in ms, or None if it has none."""
         return self.expires.get(key)
 
-    def _expire_if_needed(self, key: bytes, *, writes: bool = False) -> bool:
-        """Return whether the current client must treat `key` as expired. If so, delete it if this node may expire keys.
+    # Expiry -----------------------------------------------------------------------------------------------------------
 
-        `key` must have an expiry time. On a replica, an expired key is hidden from readers but stays until the primary
-        sends DEL, and the primary's commands see it as not expired. `import-mode` treats the import source like a
-        primary, except that a write (`writes`) by another client deletes the expired key first.
+    @property
+    def expiry_cutoff_ms(self) -> int:
+        """The latest expiry time of a key or hash field that has expired for the current client, or -1 if none has.
+
+        Nothing expires for a client that replays another server's history: this node's primary, the AOF, the source of a
+        slot migration, or the import source in `import-mode`. Its commands may arrive long after they first ran, and a
+        later one may still extend or remove the TTL. That client sends the deletions itself.
         """
-        if self.expires[key] > self.now_ms:
+        client = self.client
+        is_replaying = client.is_primary or (client.is_import_source and self.node.config.import_mode)
+        return -1 if is_replaying else self.now_ms
+
+    def is_already_expired(self, expiry_ms: int) -> bool:
+        """Return whether a command that gives a key or hash field the expiry time `expiry_ms` must delete it instead."""
+        return max(expiry_ms, 0) <= self.expiry_cutoff_ms and not self.node.is_expiry_external
+
+    def may_delete_expired(self, *, writes: bool) -> bool:
+        """Return whether the request may delete the expired keys and hash fields that it finds in its slot.
+
+        On a primary, a request that `writes` to one always may. If it only ignored the old value, the replicas and the
+        AOF would apply the write to that value, and lose the result when it expires.
+        """
+        return (writes and not self.node.replication.is_replica) or self.node.can_expire_keys(self.slot)
+
+    def _expire_if_needed(self, key: bytes, *, writes: bool = False) -> bool:
+        """Return whether `key`, which has an expiry time, has expired for the current client. If so, delete it if allowed.
+
+        On a replica, an expired key is hidden from readers but stays until the primary sends DEL.
+        """
+        expiry_ms = self.expires[key]
+        if expiry_ms > self.now_ms or expiry_ms > self.expiry_cutoff_ms:  # The first test is cheaper, and usually enough.
             return False
-        if self.sees_expired_keys:
-            return False
-        if self.node.can_expire_keys() or (writes and self.node.config.import_mode):
+        if self.may_delete_expired(writes=writes):
             self.expire(key)
         return True
 
-    @property
-    def sees_expired_keys(self) -> bool:
-        """Whether expired keys still exist for the current client, because that client decides when they are deleted.
+    def expire(self, key: bytes) -> None:
+        """Delete an expired key, propagate the deletion, and notify observers."""
+        node = self.node
+        self.discard(key)
+        node.stats.expired_keys += 1
+        removal = b"UNLINK" if node.config.lazyfree_lazy_expire else b"DEL"
+        node.propagate_expiry(self.database, [removal, key])
+        node.notify_observers(self.database, "expired", key)
 
-        True for this node's primary and, in `import-mode`, for a client that has declared itself the import source.
-        """
-        return self.client.is_primary or (self.client.is_import_source and self.node.config.import_mode)
+    def finish_field_expiry(self, key: bytes, value: Hash, fields: Sequence[bytes]) -> None:
+        """Propagate and report that the expired `fields` were removed from the hash `value`. Delete `key` if it is empty."""
+        node = self.node
+        if fields:
+            node.stats.expired_subkeys += len(fields)
+            node.propagate_expiry(self.database, [b"HDEL", key, *fields])
+            node.notify_observers(self.database, "hexpired", key)
+            self.notify_fields("hexpired", key, fields)
+        if value.is_empty:
+            self.discard(key)
+            node.notify_observers(self.database, "del", key)
 
     # Modifications ----------------------------------------------------------------------------------------------------
 
@@ -272,16 +309,7 @@ class Context:
         if deadline_ms is None:
             self.expires.pop(key, None)
         else:
-            self.expires[key] = deadline_ms
-
-    def expire(self, key: bytes) -> None:
-        """Delete an expired key, propagate the deletion, and notify observers."""
-        node = self.node
-        self.discard(key)
-        node.stats.expired_keys += 1
-        removal = b"UNLINK" if node.config.lazyfree_lazy_expire else b"DEL"
-        node.propagate_expiry(self.database, [removal, key])
-        node.notify_observers(self.database, "expired", key)
+            self.expires[key] = max(deadline_ms, 0)
 
     def _notify_snapshots(self, key: bytes) -> None:
         """Let each incremental snapshot in progress save the current value of `key` before it changes."""

@@ -75,12 +75,8 @@ class Node(Protocol):
         admission checks.
         """
 
-    def can_expire_keys(self) -> bool:
-        """Return whether this node may delete expired keys now.
-
-        It may not as a replica or in `import-mode`, during a client pause, while loading data or running a long script,
-        or while a migration is handing over slots.
-        """
+    def can_expire_keys(self, slot: int | None = None) -> bool:
+        """Return whether this node may delete the expired keys of `slot` now or, without a slot, those of all slots."""
 
     def feed_monitors(self, client: Client, args: Args, *, from_script: bool = False) -> None:
         """Send the request `args` of `client` to all clients in MONITOR mode, with passwords redacted.

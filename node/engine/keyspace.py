@@ -192,6 +192,10 @@ class Database:
 
         return self._field_expiry_queue.estimate_current(has_ttls)
 
+    def is_expired(self, key: bytes, now_ms: int) -> bool:
+        """Return whether `key` is still stored although its expiry time is at or before `now_ms`."""
+        return self.expires.get(key, now_ms + 1) <= now_ms
+
     @property
     def next_field_expiry_ms(self) -> int | None:
         """The earliest time at which a hash field may expire, as Unix time in ms; None if nothing is scheduled."""

@@ -352,14 +352,18 @@ class Node:
 
     # Expiry and propagation -------------------------------------------------------------------------------------------
 
-    def can_expire_keys(self) -> bool:
-        """Return whether this node may delete expired keys now.
+    def can_expire_keys(self, slot: int | None = None) -> bool:
+        """Return whether this node may delete the expired keys of `slot` now or, without a slot, those of all slots.
 
         False on a replica or in `import-mode`, where another server decides expiry. Also False while clients are
-        paused, data is loading, a script is busy, or a migration is handing over slots.
+        paused, data is loading, a script is busy, or a migration has paused the writes to the slot.
         """
-        frozen = SlowPathFlags.PAUSED | SlowPathFlags.LOADING | SlowPathFlags.BUSY
-        return not self.is_expiry_external and not self.slow_path_flags & frozen and not self.migrations.paused_slots
+        frozen, paused_slots = (
+            SlowPathFlags.PAUSED | SlowPathFlags.LOADING | SlowPathFlags.BUSY,
+            self.migrations.paused_slots,
+        )
+        is_slot_paused = bool(paused_slots) if slot is None else slot in paused_slots
+        return not (self.is_expiry_external or self.slow_path_flags & frozen or is_slot_paused)
 
     @property
     def is_expiry_external(self) -> bool:
@@ -452,17 +456,10 @@ class Node:
                     continue
                 expired = value.remove_expired(self.now_ms, budget)
                 budget -= len(expired)
-                self.stats.expired_subkeys += len(expired)
                 self.stats.expired_subkeys_active += len(expired)
-                if expired:
-                    self.propagate(database, [b"HDEL", key, *expired])
-                    self.notify_observers(database, "hexpired", key)
-                    context.notify_fields("hexpired", key, expired)
+                context.finish_field_expiry(key, value, expired)
                 if not value.is_empty:
                     database.schedule_field_expiry(key, value)
-                else:
-                    context.discard(key)
-                    self.notify_observers(database, "del", key)
         self.update_next_field_expiry()
 
     def update_next_field_expiry(self) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import re
+import signal
 import threading
 from collections.abc import Iterator
 from pathlib import Path
@@ -246,6 +247,27 @@ def test_slots_move_with_everything_in_them_under_load(
     nodes: ThreePrimaries = request.getfixturevalue(cluster)
     nodes.reset_to_owner(source)
     move_under_load(nodes, source, target, 20_000 if cluster == "ours" else 3000)
+
+
+def test_keys_that_are_renewed_during_a_migration_outlive_their_first_ttl(ours: ThreePrimaries) -> None:
+    source, target = ours.nodes[:2]
+    source.client.eval("for n = 1, 200000 do redis.call('SET', KEYS[1] .. n, string.rep('x', 100)) end", 1, TAG)
+    received = target.info("stats")["total_net_input_bytes"]
+    ours.migrate(0, 1)
+    until(lambda: target.info("stats")["total_net_input_bytes"] > received + 100_000, "receiving keys")
+    target.kill(signal.SIGSTOP)
+    try:
+        with source.client.pipeline(transaction=False) as renewals:
+            renewals.set(TAG + b"lock", "v").pexpire(TAG + b"lock", 200).expire(TAG + b"lock", 1000)
+            renewals.hset(TAG + b"session", "f", "v").pexpire(TAG + b"session", 200).hset(TAG + b"session", "g", "v")
+            renewals.persist(TAG + b"session").set(TAG + b"short", "v", px=200).execute()
+        until(lambda: not source.client.exists(TAG + b"short"), "past the first TTL")
+    finally:
+        target.kill(signal.SIGCONT)
+    ours.until_state(0, b"success")
+    assert target.client.get(TAG + b"lock") == b"v"
+    assert target.client.hgetall(TAG + b"session") == {b"f": b"v", b"g": b"v"}
+    assert not target.client.exists(TAG + b"short")
 
 
 def move_under_load(cluster: ThreePrimaries, source: int, target: int, count_of_keys: int) -> None:

@@ -148,7 +148,7 @@ def type_command(ctx: Context, args: Args) -> Reply:
 def keys(ctx: Context, args: Args) -> Reply:
     matches = compile_glob(args[1])
     match_all = args[1] == b"*"  # Includes the empty key, which no other pattern with a star matches.
-    expiry_times, all_keys, cutoff_ms = ctx.expires, ctx.database.keys(), -1 if ctx.sees_expired_keys else ctx.now_ms
+    expiry_times, all_keys, cutoff_ms = ctx.expires, ctx.database.keys(), ctx.expiry_cutoff_ms
     return [key for key in all_keys if (match_all or matches(key)) and expiry_times.get(key, cutoff_ms + 1) > cutoff_ms]
 
 

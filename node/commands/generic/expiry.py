@@ -91,7 +91,7 @@ def _set_key_expiry(ctx: Context, args: Args, name: str, unit_ms: int, relative:
     key = args[1]
     if ctx.write(key) is None or not _meets_conditions(conditions, ctx.get_expiry_ms(key), expiry_ms):
         return 0
-    if expiry_ms <= ctx.now_ms and ctx.node.can_expire_keys():
+    if ctx.is_already_expired(expiry_ms):
         ctx.discard(key)
         ctx.modified("del", key)
         ctx.propagate(get_expiry_delete_command(ctx), key)

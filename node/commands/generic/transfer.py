@@ -178,7 +178,7 @@ def restore(ctx: Context, args: Args) -> Reply:
         raise CommandError(f"ERR {error}") from None
     replaced = options["replace"] and ctx.delete(key)
     expiry_ms = ttl_ms if options["absttl"] or not ttl_ms else ttl_ms + ctx.now_ms
-    if expiry_ms and expiry_ms <= ctx.now_ms and ctx.node.can_expire_keys():
+    if expiry_ms and ctx.is_already_expired(expiry_ms):
         if replaced:
             ctx.modified("del", key)
             ctx.propagate(get_expiry_delete_command(ctx), key)

@@ -4,8 +4,14 @@ from __future__ import annotations
 
 from hashslot.node.commands.arguments import parse_integer, parse_integer_between
 from hashslot.node.commands.collection_scan import scan_page, start_scan
+from hashslot.node.commands.hashes.lookup import (
+    get_or_create_hash,
+    get_visible_value,
+    lookup_hash_for_write,
+    lookup_visible_hash,
+)
 from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import NOT_A_FLOAT, OVERFLOW, SYNTAX, WRONG_TYPE, CommandError, arity_error
+from hashslot.node.engine.errors import NOT_A_FLOAT, OVERFLOW, SYNTAX, CommandError, arity_error
 from hashslot.node.engine.registry import (
     KEY_ACCESS_UPDATE,
     KEY_DELETE,
@@ -51,44 +57,6 @@ reaches the client's output buffer limit; we reply with an error instead.
 _reply_cache = ReplyCache()
 
 
-def _lookup_visible_hash(ctx: Context, key: bytes) -> Hash:
-    """Return the hash at `key` without its expired fields, or an empty hash if the key does not exist.
-
-    Expired fields are only present while they cannot be deleted: on a replica that has not yet received the deletion,
-    or while writes are paused.
-
-    Raises: CommandError if the key holds another type.
-    """
-    hash_value = ctx.read_as(key, Hash)
-    if hash_value is None:
-        return Hash({})
-    if hash_value.expiries is not None and not ctx.sees_expired_keys:
-        return hash_value.without_expired(ctx.now_ms)
-    return hash_value
-
-
-def _get_visible_value(ctx: Context, hash_value: Hash, field: bytes) -> bytes | None:
-    """Return the value of `field`, or None if it is missing or has expired."""
-    if hash_value.expiries is not None and hash_value.is_expired(field, ctx.now_ms) and not ctx.sees_expired_keys:
-        return None
-    return hash_value.get(field)
-
-
-def _get_or_create_hash(ctx: Context, key: bytes) -> Hash:
-    """Return the hash at `key` for writing, creating it if the key does not exist.
-
-    Raises: CommandError if the key holds another type.
-    """
-    hash_value = ctx.write(key)
-    if type(hash_value) is Hash:
-        return hash_value
-    if hash_value is not None:
-        raise CommandError(WRONG_TYPE)
-    hash_value = Hash({})
-    ctx.set(key, hash_value)
-    return hash_value
-
-
 # Reading --------------------------------------------------------------------------------------------------------------
 
 
@@ -104,7 +72,7 @@ def hget(ctx: Context, args: Args) -> Reply:
     hash_value = ctx.read_as(args[1], Hash)
     if hash_value is None:
         return None
-    return hash_value.get(args[2]) if hash_value.expiries is None else _get_visible_value(ctx, hash_value, args[2])
+    return hash_value.get(args[2]) if hash_value.expiries is None else get_visible_value(ctx, hash_value, args[2])
 
 
 @group.command(
@@ -120,7 +88,7 @@ def hmget(ctx: Context, args: Args) -> Reply:
     hash_value = ctx.read_as(args[1], Hash)
     if hash_value is None:
         return [None] * (len(args) - 2)
-    return [_get_visible_value(ctx, hash_value, field) for field in args[2:]]
+    return [get_visible_value(ctx, hash_value, field) for field in args[2:]]
 
 
 @group.command(
@@ -138,7 +106,7 @@ def hgetall(ctx: Context, args: Args) -> Reply:
 
     For a small (packed) hash, the encoded reply is cached until the hash changes.
     """
-    hash_value = _lookup_visible_hash(ctx, args[1])
+    hash_value = lookup_visible_hash(ctx, args[1])
     store = hash_value.store
     if not isinstance(store, bytes):
         return FlatMap(hash_value.flatten())
@@ -156,7 +124,7 @@ def hgetall(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for a hash of N fields.",
 )
 def hkeys(ctx: Context, args: Args) -> Reply:
-    return BulkStrings(_lookup_visible_hash(ctx, args[1]).list_fields())
+    return BulkStrings(lookup_visible_hash(ctx, args[1]).list_fields())
 
 
 @group.command(
@@ -170,7 +138,7 @@ def hkeys(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for a hash of N fields.",
 )
 def hvals(ctx: Context, args: Args) -> Reply:
-    return BulkStrings(_lookup_visible_hash(ctx, args[1]).values())
+    return BulkStrings(lookup_visible_hash(ctx, args[1]).values())
 
 
 @group.command(
@@ -196,7 +164,7 @@ def hlen(ctx: Context, args: Args) -> Reply:
 )
 def hexists(ctx: Context, args: Args) -> Reply:
     hash_value = ctx.read_as(args[1], Hash)
-    return int(hash_value is not None and _get_visible_value(ctx, hash_value, args[2]) is not None)
+    return int(hash_value is not None and get_visible_value(ctx, hash_value, args[2]) is not None)
 
 
 @group.command(
@@ -209,7 +177,7 @@ def hexists(ctx: Context, args: Args) -> Reply:
 )
 def hstrlen(ctx: Context, args: Args) -> Reply:
     hash_value = ctx.read_as(args[1], Hash)
-    return 0 if hash_value is None else len(_get_visible_value(ctx, hash_value, args[2]) or b"")
+    return 0 if hash_value is None else len(get_visible_value(ctx, hash_value, args[2]) or b"")
 
 
 # Writing --------------------------------------------------------------------------------------------------------------
@@ -230,22 +198,20 @@ def hset(ctx: Context, args: Args) -> Reply:
     key = args[1]
     hash_value = ctx.keys.get(key)
     if (
-        len(args) == 4 and type(hash_value) is Hash and not (ctx.observers or ctx.database.walkers or key in ctx.expires)
-    ):  # Fast path: `_set_fields` inlined for one field, with no observer, snapshot or key expiry to consider.
+        len(args) == 4
+        and type(hash_value) is Hash
+        and not (ctx.observers or ctx.database.walkers or key in ctx.expires or hash_value.expiries is not None)
+    ):  # Fast path: `_set_fields` inlined for one field, with no observer, snapshot or expiry to consider.
         ctx.dirty += 1
-        if hash_value.table:
-            fields: AnyFieldTable = hash_value.store  # type: ignore[assignment]
-            before = len(fields)
-            fields[args[2]] = args[3]
-            if len(fields) != before:
-                hash_value.on_added(args[2])
-                return 1
-            created = 0
-        else:
-            created = int(hash_value.put(args[2], args[3], ctx.node.config))
-        if hash_value.expiries is not None:
-            hash_value.persist((args[2],))
-        return created
+        if not hash_value.table:
+            return int(hash_value.put(args[2], args[3], ctx.node.config))
+        fields: AnyFieldTable = hash_value.store  # type: ignore[assignment]
+        before = len(fields)
+        fields[args[2]] = args[3]
+        if len(fields) == before:
+            return 0
+        hash_value.on_added(args[2])
+        return 1
     if len(args) & 1:
         raise arity_error("hset")
     return _set_fields(ctx, args)
@@ -273,7 +239,7 @@ def hmset(ctx: Context, args: Args) -> Reply:
 def _set_fields(ctx: Context, args: Args) -> int:
     """Set the field-value pairs of an HSET or HMSET request and remove their expiry times. Return how many are new."""
     key = args[1]
-    hash_value = _get_or_create_hash(ctx, key)
+    hash_value = get_or_create_hash(ctx, args)
     if len(args) == 4:
         created = int(hash_value.put(args[2], args[3], ctx.node.config))
     else:
@@ -297,7 +263,7 @@ def _set_fields(ctx: Context, args: Args) -> int:
 )
 def hsetnx(ctx: Context, args: Args) -> Reply:
     """Handle HSETNX: set a hash field and reply with 1, or reply with 0 if the field already exists."""
-    hash_value = _get_or_create_hash(ctx, args[1])
+    hash_value = get_or_create_hash(ctx, args)
     if args[2] in hash_value:
         return 0
     hash_value.put(args[2], args[3], ctx.node.config)
@@ -318,7 +284,7 @@ def hsetnx(ctx: Context, args: Args) -> Reply:
 )
 def hdel(ctx: Context, args: Args) -> Reply:
     key = args[1]
-    hash_value = ctx.write_as(key, Hash)
+    hash_value = lookup_hash_for_write(ctx, args)
     if hash_value is None:
         return 0
     hash_value.is_hashtable(ctx.node.config)
@@ -345,7 +311,7 @@ def hdel(ctx: Context, args: Args) -> Reply:
 def hincrby(ctx: Context, args: Args) -> Reply:
     key, field = args[1], args[2]
     amount = parse_integer(args[3])
-    hash_value = _get_or_create_hash(ctx, key)
+    hash_value = get_or_create_hash(ctx, args)
     text = hash_value.get(field)
     before = 0 if text is None else parse_int(text)
     if before is None:
@@ -378,7 +344,7 @@ def hincrbyfloat(ctx: Context, args: Args) -> Reply:
         raise CommandError(NOT_A_FLOAT)
     if amount.is_infinite:
         raise CommandError("ERR value is NaN or Infinity")
-    hash_value = _get_or_create_hash(ctx, key)
+    hash_value = get_or_create_hash(ctx, args)
     text = hash_value.get(field)
     before = ZERO if text is None else parse_float(text)
     if before is None:
@@ -417,7 +383,7 @@ def hrandfield(ctx: Context, args: Args) -> Reply:
     """
     random = ctx.node.random
     if len(args) == 2:
-        hash_value = _lookup_visible_hash(ctx, args[1])
+        hash_value = lookup_visible_hash(ctx, args[1])
         return None if hash_value.is_empty else hash_value.sample_fields(1, random)[0]
     count = parse_integer_between(args[2], -LONG_MAX, LONG_MAX)
     with_values = len(args) == 4 and args[3].upper() == b"WITHVALUES"
@@ -425,7 +391,7 @@ def hrandfield(ctx: Context, args: Args) -> Reply:
         raise CommandError(SYNTAX)
     if with_values and abs(count) > LONG_MAX // 2:
         raise CommandError("ERR value is out of range")
-    hash_value = _lookup_visible_hash(ctx, args[1])
+    hash_value = lookup_visible_hash(ctx, args[1])
     if hash_value.is_empty or count == 0:
         return []
     if count < -_RANDOM_FIELDS_MAX:
@@ -453,6 +419,6 @@ def hscan(ctx: Context, args: Args) -> Reply:
     cursor, names, names_only = scan_page(
         ctx, args, start_cursor, fields if hash_value.is_hashtable(ctx.node.config) else list(fields)
     )
-    if hash_value.expiries is not None and not ctx.sees_expired_keys:
-        names = [name for name in names if not hash_value.is_expired(name, ctx.now_ms)]
+    if hash_value.expiries is not None:
+        names = [name for name in names if not hash_value.is_expired(name, ctx.expiry_cutoff_ms)]
     return [cursor, names if names_only else [text for name in names for text in (name, fields[name])]]

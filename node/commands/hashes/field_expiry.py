@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from hashslot.node.commands.common import track_field_expiry
+from hashslot.node.commands.hashes.lookup import lookup_hash_for_write
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import NOT_AN_INTEGER, CommandError
 from hashslot.node.engine.registry import (
@@ -188,15 +189,6 @@ def _notify(ctx: Context, event: str, key: bytes) -> None:
         ctx.node.notify_observers(ctx.database, event, key)
 
 
-def _is_already_expired(ctx: Context, expires_at_ms: int) -> bool:
-    """Return whether `expires_at_ms` has passed, so that hash fields given this expiry time must be deleted at once.
-
-    Always false for commands from this node's primary or a CLIENT IMPORT-SOURCE connection, which send their own
-    deletions.
-    """
-    return expires_at_ms <= ctx.now_ms and not ctx.sees_expired_keys
-
-
 def _expire_fields(ctx: Context, key: bytes, hash_value: Hash, fields: Sequence[bytes], expires_at_ms: int) -> None:
     """Set the expiry time of existing hash `fields`, or delete them if that time has passed.
 
@@ -204,7 +196,7 @@ def _expire_fields(ctx: Context, key: bytes, hash_value: Hash, fields: Sequence[
     """
     if not fields:
         return
-    if _is_already_expired(ctx, expires_at_ms):
+    if ctx.is_already_expired(expires_at_ms):
         ctx.node.stats.expired_subkeys += len(fields)
         _delete_fields(ctx, key, hash_value, fields)
         return
@@ -260,13 +252,13 @@ def _execute_expire(ctx: Context, args: Args, unit_ms: int, *, relative: bool) -
     counts units of `unit_ms` milliseconds, and is a TTL if `relative` is true, otherwise a Unix time.
     """
     key, command = args[1], args[0].decode().lower()
-    hash_value = ctx.write_as(key, Hash)
+    hash_value = lookup_hash_for_write(ctx, args)
     expires_at_ms = _parse_expiry_ms(args[2], unit_ms, ctx.now_ms if relative else 0, command)
     condition, fields = _parse_condition_and_fields(args)
     if hash_value is None:
         return [-2] * len(fields)
     replies: list[int] = []
-    is_past = _is_already_expired(ctx, expires_at_ms)
+    is_past = ctx.is_already_expired(expires_at_ms)
     changed: dict[bytes, None] = {}
     for field in fields:
         if field not in hash_value or (is_past and field in changed):
@@ -337,7 +329,7 @@ def hpersist(ctx: Context, args: Args) -> Reply:
     The reply for each field is -2 (no such field), -1 (no expiry time) or 1 (expiry time removed).
     """
     key = args[1]
-    hash_value = ctx.write_as(key, Hash)
+    hash_value = lookup_hash_for_write(ctx, args)
     fields = _parse_fields(args, 2, "ERR Number of fields must be a positive integer")
     if hash_value is None:
         return [-2] * len(fields)
@@ -382,9 +374,9 @@ def _register_ttl_command(name: str, summary: str, unit_ms: int, *, relative: bo
         base_ms = ctx.now_ms if relative else 0
         if hash_value is None:
             return [-2] * len(fields)
-        expired_by_ms = 0 if ctx.sees_expired_keys else ctx.now_ms
+        cutoff_ms = ctx.expiry_cutoff_ms
         return [
-            -2 if hash_value.is_expired(field, expired_by_ms) else _get_field_ttl(hash_value, field, base_ms, unit_ms)
+            -2 if hash_value.is_expired(field, cutoff_ms) else _get_field_ttl(hash_value, field, base_ms, unit_ms)
             for field in fields
         ]
 
@@ -423,7 +415,7 @@ _register_ttl_command("HPEXPIRETIME", "Reports when each field expires, in Unix 
 def hgetdel(ctx: Context, args: Args) -> Reply:
     """Handle HGETDEL: delete the given hash fields, and reply with their values, with nil for the missing ones."""
     key = args[1]
-    hash_value = ctx.write_as(key, Hash)
+    hash_value = lookup_hash_for_write(ctx, args)
     fields = _parse_fields(args, 2, "ERR Number of fields must be a positive integer")
     if hash_value is None:
         return [None] * len(fields)
@@ -450,7 +442,7 @@ def hgetdel(ctx: Context, args: Args) -> Reply:
 def hgetex(ctx: Context, args: Args) -> Reply:
     """Handle HGETEX: reply with the values of hash fields, and optionally set or remove (PERSIST) their expiry times."""
     key = args[1]
-    hash_value = ctx.write_as(key, Hash)
+    hash_value = lookup_hash_for_write(ctx, args)
     options = _FieldExpiryOptions(ctx, args, "hgetex", b"PERSIST", with_values=False)
     fields = options.fields or []
     if hash_value is None:
@@ -483,7 +475,7 @@ def hsetex(ctx: Context, args: Args) -> Reply:
     """
     key = args[1]
     options = _FieldExpiryOptions(ctx, args, "hsetex", b"KEEPTTL", with_values=True)
-    hash_value = ctx.write_as(key, Hash)
+    hash_value = lookup_hash_for_write(ctx, args)
     pairs = options.fields or []
     fields = pairs[::2]
     exists = [hash_value is not None and field in hash_value for field in fields]

@@ -221,7 +221,7 @@ def _set_with_options(ctx: Context, args: Args) -> Reply:
         is_condition_met = not options.condition or (ctx.peek(key) is None) == (options.condition == b"NX")
     if not is_condition_met:
         return reply if options.get else None
-    if expires_at_ms is not None and has_expiry_passed(ctx, expires_at_ms):
+    if expires_at_ms is not None and ctx.is_already_expired(expires_at_ms):
         if ctx.peek(key) is not None:
             _delete_for_past_expiry(ctx, key)
         return reply
@@ -234,15 +234,6 @@ def _set_with_options(ctx: Context, args: Args) -> Reply:
     elif options.get:
         ctx.propagate(*args[:3], *(arg for arg in args[3:] if arg.upper() != b"GET"))
     return reply
-
-
-def has_expiry_passed(ctx: Context, expires_at_ms: int) -> bool:
-    """Return whether a new expiry time deletes its key at once.
-
-    It never does on a replica, in `import-mode`, or for a command from the AOF or a slot migration: a later command
-    there may remove the expiry time.
-    """
-    return expires_at_ms <= ctx.now_ms and not ctx.node.is_expiry_external and not ctx.sees_expired_keys
 
 
 def _delete_for_past_expiry(ctx: Context, key: bytes) -> None:
@@ -492,7 +483,7 @@ def getex(ctx: Context, args: Args) -> Reply:
         return None
     if options.unit:
         expires_at_ms = parse_expiry_ms(options.unit, options.amount, ctx.now_ms, "getex")
-        if has_expiry_passed(ctx, expires_at_ms):
+        if ctx.is_already_expired(expires_at_ms):
             _delete_for_past_expiry(ctx, key)
         else:
             ctx.set_expiry(key, expires_at_ms)

@@ -9,7 +9,6 @@ from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from hashslot.node.commands.arguments import EXPIRY_UNITS, parse_expiry_ms
-from hashslot.node.commands.strings.commands import has_expiry_passed
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import NOT_A_FLOAT, NOT_AN_INTEGER, SYNTAX, WRONG_TYPE, CommandError
 from hashslot.node.engine.registry import KEY_ACCESS_UPDATE, Args, CommandGroup, Flag
@@ -219,7 +218,7 @@ def _store_result(ctx: Context, key: bytes, key_exists: bool, number: Any, reque
     """
     current_expiry_ms = ctx.get_expiry_ms(key) if key_exists else None
     expires_at_ms = request.expires_at_ms if current_expiry_ms is None or b"ENX" not in request.options else None
-    if expires_at_ms is not None and has_expiry_passed(ctx, expires_at_ms):
+    if expires_at_ms is not None and ctx.is_already_expired(expires_at_ms):
         if key_exists:
             ctx.discard(key)
             ctx.modified("del", key)

@@ -1,0 +1,66 @@
+"""Look up a hash as the current client sees it: without its expired fields.
+
+The node deletes expired fields in the background. They are still there when a command runs if it cannot: on a replica,
+while writes are paused, or if more have expired than one iteration deletes.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from hashslot.node.engine.registry import Args
+from hashslot.node.types.hash import Hash
+
+if TYPE_CHECKING:
+    from hashslot.node.engine.context import Context
+
+
+def lookup_visible_hash(ctx: Context, key: bytes) -> Hash:
+    """Return the hash at `key` without its expired fields, or an empty hash if the key does not exist.
+
+    Raises: CommandError if the key holds another type.
+    """
+    hash_value = ctx.read_as(key, Hash)
+    if hash_value is None:
+        return Hash({})
+    return hash_value if hash_value.expiries is None else hash_value.without_expired(ctx.expiry_cutoff_ms)
+
+
+def get_visible_value(ctx: Context, hash_value: Hash, field: bytes) -> bytes | None:
+    """Return the value of `field`, or None if it is missing or has expired."""
+    if hash_value.expiries is not None and hash_value.is_expired(field, ctx.expiry_cutoff_ms):
+        return None
+    return hash_value.get(field)
+
+
+def lookup_hash_for_write(ctx: Context, args: Args) -> Hash | None:
+    """Return the hash that the write request `args` changes, or None if it does not exist.
+
+    Any expired field that an argument names is deleted first, so that the write does not inherit its value or its TTL.
+
+    Raises: CommandError if the key holds another type.
+    """
+    key = args[1]
+    hash_value = ctx.write_as(key, Hash)
+    if hash_value is None or hash_value.expiries is None:
+        return hash_value
+    cutoff_ms = ctx.expiry_cutoff_ms
+    expired = [field for field in dict.fromkeys(args[2:]) if hash_value.is_expired(field, cutoff_ms)]
+    if not expired or not ctx.may_delete_expired(writes=True):
+        return hash_value
+    for field in expired:
+        hash_value.remove(field)
+    ctx.finish_field_expiry(key, hash_value, expired)
+    return ctx.write_as(key, Hash)
+
+
+def get_or_create_hash(ctx: Context, args: Args) -> Hash:
+    """Return the hash that the write request `args` changes, creating it if it does not exist.
+
+    Raises: CommandError if the key holds another type.
+    """
+    hash_value = lookup_hash_for_write(ctx, args)
+    if hash_value is None:
+        hash_value = Hash({})
+        ctx.set(args[1], hash_value)
+    return hash_value
