@@ -54,7 +54,7 @@ class KeyspaceObserver(Protocol):
 class Context:
     """The state of the running request.
 
-    `now_ms` is Unix time, and is the same for all requests of one event-loop iteration.
+    `now_ms` is Unix time, read at most a millisecond before the request began. It stands still in a transaction or script.
     """
 
     __slots__ = (

@@ -37,6 +37,9 @@ log = logging.getLogger("hashslot")
 
 _ALLOCATION_REFUSED = "OOM out of memory: the operating system refused an allocation. Free memory or set maxmemory"
 
+TIME_VALID_NS = 1_000_000
+"""How long requests may share one reading of the wall clock. A later request reads it again, on either engine."""
+
 _SLOT_MASK = SLOT_COUNT - 1
 _BRACE = ord("{")  # Searching for an int is five times faster than searching for a one-byte string.
 
@@ -94,6 +97,7 @@ class Executor:
         """
         self._command_log = node.command_log
         self._ticks_ns = node.io.ticks_ns
+        self._time_valid_until_ns = 0
         self._metering = RequestMetering(node, self.call)
         self._cross_protocol = CrossProtocolGuard()
 
@@ -110,11 +114,16 @@ class Executor:
         append, encode, ticks_ns = out.append, client.encode, self._ticks_ns
         batch: list[Args] = []
         last = cast(Command, None)
-        began_ns, batch_size = ticks_ns(), self._command_log.timing_batch_size
+        began_ns, batch_size = 0, self._command_log.timing_batch_size
         for args in requests:
-            command = lookup(args[0])
+            command, now_ns = lookup(args[0]), ticks_ns()
             if batch and (command is not last or len(batch) >= batch_size or not last.is_constant_time):
-                began_ns = self._record_batch(client, last, batch, began_ns)
+                self._record_batch(client, last, batch, now_ns - began_ns)
+            if not batch:
+                began_ns = now_ns
+            if now_ns >= self._time_valid_until_ns:
+                self._time_valid_until_ns = now_ns + TIME_VALID_NS
+                node.io.clock_ms()
             if (
                 command is not None
                 and not client.slow_path_flags
@@ -144,7 +153,7 @@ class Executor:
                     batch.append(args)
                     continue
             if batch:
-                self._record_batch(client, last, batch, began_ns)
+                self._record_batch(client, last, batch, now_ns - began_ns)
             try:
                 node.dirty += context.dirty
                 context.dirty = 0
@@ -161,9 +170,8 @@ class Executor:
                 append(self._encode_internal_error(client, args))
             if client.closing:
                 return None
-            began_ns = ticks_ns()
         if batch:
-            self._record_batch(client, last, batch, began_ns)
+            self._record_batch(client, last, batch, ticks_ns() - began_ns)
         node.dirty += context.dirty  # Changes that are not propagated are added up once for the whole pipeline.
         context.dirty = 0
         return None
@@ -318,9 +326,7 @@ class Executor:
             context.may_block = True
         if slow_path_flags & _MEASURED and any(command.key_index for command, _ in queued):
             self._metering.record_transaction(len(queued), self._replication.offset - start_offset)
-        if node.blocking.ready_keys:
-            node.io.clock_ms()  # The clock was frozen during the transaction, and keys may have expired since.
-            node.blocking.serve_ready_keys()
+        node.blocking.serve_ready_keys()
         return replies
 
     def run_for_native_exec(self, client: Client, command: Command, args: Args) -> bytes | Deferred:
@@ -371,15 +377,10 @@ class Executor:
             self.finish_write(args)
         return reply
 
-    def _record_batch(self, client: Client, command: Command, batch: list[Args], began_ns: int) -> int:
-        """Add `batch`, consecutive calls of `command` that started at `began_ns`, to the command statistics.
-
-        Timing them together saves clock readings. Empties `batch`, and returns the current time in ns.
-        """
-        now_ns = self._ticks_ns()
-        self.record_call(client, command, batch[-1], now_ns - began_ns, len(batch))
+    def _record_batch(self, client: Client, command: Command, batch: list[Args], ns: int) -> None:
+        """Add `batch`, consecutive calls of `command` that took `ns` together, to the command statistics, and empty it."""
+        self.record_call(client, command, batch[-1], ns, len(batch))
         batch.clear()
-        return now_ns
 
     def record_call(self, client: Client, command: Command, args: Args, ns: int, calls: int = 1) -> None:
         """Add `calls` calls of `command`, which took `ns` in total, to the command statistics and latency histogram.

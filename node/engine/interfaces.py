@@ -58,7 +58,7 @@ class Node(Protocol):
 
     @property
     def now_ms(self) -> int:
-        """The cached Unix time in ms, from the start of the current event-loop iteration."""
+        """The cached Unix time in ms, which the running request uses throughout."""
 
     @property
     def is_propagating(self) -> bool:

@@ -187,11 +187,11 @@ class Node:
 
     @property
     def now_ms(self) -> int:
-        """The Unix time in ms at the start of the current event-loop iteration."""
+        """The cached Unix time in ms, which the running request uses throughout."""
         return self.context.now_ms
 
     def set_time(self, system_ms: int) -> None:
-        """Set the cached time at the start of an event-loop iteration, and expire the hash fields that are due.
+        """Set the cached time before a request or a timer runs, and expire the hash fields that are due.
 
         The cached time equals the system's Unix time `system_ms`, unless a test has moved the clock (REHEARSE CLOCK).
         """
@@ -438,8 +438,7 @@ class Node:
             observer.on_key_changed(database, event, key)
 
     def expire_fields(self) -> None:
-        """Delete expired hash fields and propagate HDEL. Called at the start of an event-loop iteration, before any
-        request.
+        """Delete expired hash fields and propagate HDEL. Called between requests, when the time has advanced.
 
         Does nothing on a replica, which waits for its primary's HDEL. At most `MAX_FIELD_EXPIRIES_PER_ITERATION` fields
         are deleted per call; the rest follow in later iterations.

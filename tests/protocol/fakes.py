@@ -82,6 +82,7 @@ class FakeExecutor(Executor):
         self._served, self._slot_mask = bytearray(1), 0
         self._replication, self._ready_keys = node.replication, deque()
         self._ticks_ns, self._command_log = int, SimpleNamespace(timing_batch_size=1)
+        self._time_valid_until_ns = 1
 
     def execute(self, client: Client, args: list[bytes]) -> Any:
         return cast(Any, self._node).execute(client, args)

@@ -84,6 +84,7 @@ cdef extern from "net/engine.h":
         const unsigned char *readable
         const unsigned char *migrating
         bint reads_allowed, writes_allowed, may_expire
+        uint64_t time_valid_until_ticks
         void *link
         const AclRules *acl
         int64_t database_index

@@ -44,6 +44,12 @@ static inline void attr_set(PyObject *object, const ClassLayout *class, int attr
     Py_XDECREF(old);
 }
 
+/* Set an attribute to the value of the attribute `source_attr` of another object. */
+static inline void attr_copy(PyObject *object, const ClassLayout *class, int attr, PyObject *source,
+                             const ClassLayout *source_class, int source_attr) {
+    attr_set(object, class, attr, Py_NewRef(attr_get(source, source_class, source_attr)));
+}
+
 /* Set an attribute to None. */
 static inline void attr_set_none(PyObject *object, const ClassLayout *class, int attr) {
     if (attr_get(object, class, attr) != Py_None) attr_set(object, class, attr, Py_NewRef(Py_None));

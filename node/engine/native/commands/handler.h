@@ -97,7 +97,7 @@ typedef struct {
 typedef struct {
     SlotTables *slots; /* the client's database */
     const Limits *limits;
-    int64_t now_ms;       /* Unix time of this event-loop iteration */
+    int64_t now_ms;       /* Unix time, at most a millisecond old when the request began */
     int resp;             /* protocol version: 2 or 3 */
     int propagates;       /* whether writes must be propagated to replicas or the AOF */
     int may_block;        /* false inside MULTI and scripts */

@@ -38,7 +38,6 @@ cdef class ReplicationApplier:
         if (client.slow_path_flags | service.node.slow_path_flags) & ~self.ignored_flags:
             return start
         service.select_primary(client, &self.discarded_replies)
-        engine.call.now_ms = service.context.now_ms
         engine.served = <const unsigned char *>PyBytes_AS_STRING(EVERY_SLOT)
         heap_max, engine.heap_max = engine.heap_max, NO_LIMIT  # a replica never refuses or evicts for its primary's writes
         offset = self.apply_batches(engine, PyBytes_AS_STRING(data), PyBytes_GET_SIZE(data), start)

@@ -91,6 +91,7 @@ cdef class NativeBlocking:
         """Retry the requests that are blocked on changed keys, like `BlockedClients.serve_ready_keys`."""
         cdef NativeService service = self.dispatcher.service
         cdef dict waiting
+        service.renew_stale_time(ticks_now())  # the command that changed the keys may have been slow
         self.set_serving(True)
         while self.ready_keys:
             key = self.ready_keys.popleft()

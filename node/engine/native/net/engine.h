@@ -66,6 +66,7 @@ struct Engine {
     const unsigned char *migrating;
     int reads_allowed, writes_allowed; /* whether read and write commands may take the fast path now */
     int may_expire;                    /* whether an expired key may be deleted on access */
+    uint64_t time_valid_until_ticks;   /* a client's request that begins later needs a new `call.now_ms` */
 
     /* The current client */
     void *link;          /* its NativeTransport; NULL while the primary's stream is applied */
@@ -79,7 +80,7 @@ struct Engine {
     int receives_pushes; /* whether it is tracked or subscribed */
 
     /* Why execute_batch returned early. All refer to the last request that it executed. */
-    int must_return;    /* set with each of the following, and if the client's state has changed */
+    int must_return;    /* set with each of the following, if the client's state has changed, or if the time is stale */
     int must_log;       /* whether the request at `log_index`, which cost `last_cost`, must be reported */
     int is_blocked;     /* whether it returned BLOCKED */
     int has_ready_keys; /* whether blocked clients must be served */

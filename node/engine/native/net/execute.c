@@ -220,6 +220,7 @@ int execute_batch(Engine *engine, int from, const char *chunk) {
         from = index;
         if (engine->call.slots->tables != tables)
             relocate_keys(engine, &tables, batch->requests + from, batch->count - from);
+        if (start_ticks >= engine->time_valid_until_ticks && engine->link) engine->must_return = 1;
         if (engine->must_return) break;
         engine->call.retry_args.size = 0;
     }

@@ -29,7 +29,7 @@ cdef class NativeService:
     cdef object node, context, observers, loop, guard, send_stream
     cdef object database  # the database that `engine` points to; None if it must be selected again
     cdef object database_index  # the index of `database`, as a Python int
-    cdef object now  # the time of this iteration in Unix ms, as a Python int
+    cdef uint64_t time_valid_ticks  # TIME_VALID_NS of node/engine/executor.py
     cdef object served, readable, migrating  # memoryviews that keep the per-slot tables from being reallocated
     cdef public size_t client_bytes_max  # maxmemory-clients, which Python enforces on a longer request
     cdef public int64_t check_after_bytes  # bytes that clients may send and receive before memory usage is checked again
@@ -87,6 +87,8 @@ cdef class NativeService:
         self.dispatcher = Dispatcher(self, node)
         self.scripting = ScriptFastPath(self, node)
         from hashslot.node.engine.client import SlowPathFlags
+        from hashslot.node.engine.executor import TIME_VALID_NS
+        self.time_valid_ticks = <uint64_t>(TIME_VALID_NS / self.counters.ns_per_tick)
         self.readonly_flag, self.queueing_flag = int(SlowPathFlags.READONLY), int(SlowPathFlags.QUEUEING)
         self.subscribed_flag, self.tracked_flag = int(SlowPathFlags.SUBSCRIBED), int(SlowPathFlags.TRACKED)
         self.ignored_flags = int(SlowPathFlags.RECORDING_ACCESS)
@@ -121,8 +123,6 @@ cdef class NativeService:
     def set_wall_clock(self, int64_t frozen_ms, int64_t offset_ms):
         """Use the time `frozen_ms` from now on or, if that is 0, the system's time plus `offset_ms` (REHEARSE CLOCK)."""
         self.fixed_time_ms, self.time_offset_ms = frozen_ms, offset_ms
-        # The requests that follow in this iteration must see the new time too.
-        self.now = self.engine.call.now_ms = frozen_ms or clock_ns(CLOCK_REALTIME) // 1000000 + offset_ms
 
     def call_after_next_write(self, callback):
         """Call `callback` once, after the next native change of the data. It must not use the node."""
@@ -130,21 +130,29 @@ cdef class NativeService:
 
     cdef int begin_iteration(self, int clients) except -1:
         """Prepare to serve `clients` ready clients: set their time slice and refresh the time and the node's state."""
-        cdef int64_t now_ms = self.fixed_time_ms or clock_ns(CLOCK_REALTIME) // 1000000 + self.time_offset_ms
         cdef int64_t slice_ns = (
             max(SLICE_MIN_NS, min(SLICE_MAX_NS, ITERATION_NS // max(clients, 1))) * self.time_slice_factor
         )
         self.slice_ticks = <uint64_t>(slice_ns / self.counters.ns_per_tick)
         self.new_output_bytes = 0
+        cdef uint64_t now = ticks_now()
         cdef bint must_refresh = not self.in_iteration  # otherwise no Python code has run since the last refresh
         if must_refresh:
-            self.in_iteration, self.needs_event_loop, self.start_ticks = True, False, ticks_now()
-        elif now_ms == self.engine.call.now_ms:
+            self.in_iteration, self.needs_event_loop, self.start_ticks = True, False, now
+        return self.read_clock(now, must_refresh)
+
+    cdef inline int renew_stale_time(self, uint64_t now) except -1:
+        """Read the wall clock again if the last reading is too old at the tick count `now`. Select the client afterwards."""
+        return self.read_clock(now, False) if now >= self.engine.time_valid_until_ticks else 0
+
+    cdef int read_clock(self, uint64_t now, bint must_refresh) except -1:
+        """Set the time of the following requests from the wall clock, and expire the hash fields that are due."""
+        cdef int64_t now_ms = self.fixed_time_ms or clock_ns(CLOCK_REALTIME) // 1000000 + self.time_offset_ms
+        self.engine.time_valid_until_ticks = now + self.time_valid_ticks
+        if now_ms == self.engine.call.now_ms and not must_refresh:
             return 0
         self.engine.call.now_ms = now_ms
-        self.now = now_ms
-        Py_INCREF(self.now)
-        attr_set(self.context, &CONTEXT, NOW, self.now)
+        attr_set_int(self.context, &CONTEXT, NOW, now_ms)
         if now_ms >= <int64_t>self.node.next_field_expiry_ms:
             must_refresh = True
             self.flush_to_python()
@@ -167,6 +175,7 @@ cdef class NativeService:
     cdef int refresh(self) except -1:
         """Reload the node state that the fast path depends on. Call this after Python code has run."""
         self.database = None
+        self.engine.call.now_ms = attr_get_int(self.context, &CONTEXT, NOW)
         cdef int64_t flags = self.node.slow_path_flags
         flags &= ~self.ignored_flags
         self.engine.costs.ns = NULL
@@ -531,8 +540,8 @@ cdef class NativeService:
         cdef bint has_lease = self.guard is None or now < self.lease_end_ticks
         self.out_of_time = False
         link.missing = 0
-        Py_INCREF(self.now)
-        attr_set(link.client, &CLIENT, LAST_SEEN, self.now)
+        self.renew_stale_time(now)
+        attr_copy(link.client, &CLIENT, LAST_SEEN, self.context, &CONTEXT, NOW)
         if not link.fast_path_allowed and link.connection is not None and link.blocked_on is None:
             link.refresh_client(link.connection.can_use_fast_path)  # it may have been woken or released since
         while consumed < size and not link.closing and not self.out_of_time:
@@ -548,7 +557,9 @@ cdef class NativeService:
                     break
                 return consumed + self.pass_bytes_to_python(link, chunk + consumed, size - consumed)
             consumed = self.serve_batch(link, chunk)
-            self.out_of_time = ticks_now() > slice_end or link.out.size > REPLY_BYTES_MAX
+            now = ticks_now()
+            self.out_of_time = now > slice_end or link.out.size > REPLY_BYTES_MAX
+            self.renew_stale_time(now)
         return consumed
 
     cdef size_t serve_batch(self, NativeTransport link, const char *chunk) except 0:
@@ -568,6 +579,7 @@ cdef class NativeService:
                 break
             elif engine.call.unsaved_key.data == NULL or not self.save_key_for_snapshots():
                 index = self.pass_requests_to_python(link, index)
+            self.renew_stale_time(ticks_now())
             self.select_client(link)
             if engine.call.slots.tables != tables:
                 break  # SELECT or FLUSHALL changed the tables, so the rest must be parsed again
