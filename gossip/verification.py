@@ -451,18 +451,19 @@ def on_probe_reply(gossip: Gossip, link: BusLink, message: Message, now_ms: int)
     """Accept or reject a member's reported new address, based on the `message` received on the test connection `link`.
 
     A PONG from that member proves that it is there. The address is then adopted, provided that the member announced it
-    or is silent at the old one. Any other message discards the report.
+    or is silent at the old one. A message from another node discards the report. The member's other messages are ignored:
+    if this node has been replaced, an UPDATE comes before the PONG.
     """
     member = link.probed_member
     assert member is not None
     claim = gossip.address_claims.get(member.id)
     if claim is None or claim.link is not link:
         gossip.drop_link(link)
-    elif isinstance(message, Ping) and message.type is MessageType.PONG and message.header.sender == member.id:
+    elif isinstance(message, LightPublish) or message.header.sender != member.id:
+        _drop_address_claim(gossip, member)
+    elif isinstance(message, Ping) and message.type is MessageType.PONG:
         claim.answered = True
         _accept_address_if_confirmed(gossip, member, claim, now_ms)
-    else:
-        _drop_address_claim(gossip, member)
 
 
 def on_probe_closed(gossip: Gossip, link: BusLink) -> None:

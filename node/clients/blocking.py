@@ -288,7 +288,7 @@ class BlockedClients:
     def serve_ready_keys(self) -> None:
         """Retry the requests that are blocked on changed keys (`ready_keys`), in the order in which they blocked."""
         if self.ready_keys:
-            self._node.io.clock_ms()  # The command that changed the keys may have been slow, and they may have expired since.
+            self._node.io.clock_ms()  # The command that changed the keys may have been slow, so they may have expired.
         while self.ready_keys:
             ready_key = self.ready_keys.popleft()
             for waiter in list(self.observed_keys.get(ready_key, {}).values()):

@@ -243,6 +243,32 @@ def test_pod_with_a_new_volume_copies_its_shard_and_blocks_evictions_meanwhile(a
     assert_data_is_complete(kubelet)
 
 
+def test_crashed_primary_with_a_new_volume_rejoins_as_a_replica_of_its_successor(
+    api: ControlPlane, kubelet: Kubelet
+) -> None:
+    """The pod claims its original slots again, and knows no current address."""
+
+    def is_primary(name: str) -> bool:
+        with connect(kubelet.running[name]) as client:
+            return bool(client.info("replication")["role"] == "master")
+
+    if not is_primary("hashslot-0"):
+        with connect(kubelet.running["hashslot-0"]) as client:
+            client.execute_command("CLUSTER FAILOVER")
+        kubelet.wait("a planned failover", lambda: is_primary("hashslot-0") and not is_primary("hashslot-3"))
+        wait_until_healthy(kubelet)
+    kubelet.starts_pods = False
+    try:
+        api.kubectl("delete", "pvc", "data-hashslot-0", "--wait=false")
+        api.kubectl("delete", "pod", "hashslot-0", "--grace-period=0", "--force")
+        kubelet.wait("a failover", lambda: "hashslot-0" not in kubelet.running and is_primary("hashslot-3"))
+    finally:
+        kubelet.starts_pods = True
+    wait_until_healthy(kubelet)
+    assert not is_primary("hashslot-0") and "Full resync from master" in kubelet.running["hashslot-0"].read_log()
+    assert_data_is_complete(kubelet)
+
+
 def test_added_pods_join_as_a_new_shard(api: ControlPlane, kubelet: Kubelet) -> None:
     run_documented(api, kubelet, "scale")
     wait_until_started(kubelet, 8)

@@ -50,6 +50,31 @@ def test_cluster_recovers_once_dns_has_the_new_addresses(seed: int, reused: int)
     assert not any(list_hostnames_to_resolve(node.cluster.gossip, node.now_ms) for node in nodes)
 
 
+@pytest.mark.parametrize("late_count", [1, 6])
+@pytest.mark.parametrize("seed", range(2))
+def test_replaced_primary_rejoins_as_a_replica_although_it_knows_no_current_address(seed: int, late_count: int) -> None:
+    """Every member answers its test connections with an UPDATE first, because it still claims its slots.
+
+    It restarts together with all others, or alone after them (`late_count`).
+    """
+    world, nodes = start_named_cluster(seed)
+    replaced, others = nodes[0], nodes[1:]
+    (successor,) = [node for node in others if node.cluster.myself.primary is node.cluster.members[replaced.id]]
+    replaced.kill()
+    world.run_until(lambda: successor.cluster.myself.is_primary and all(node.cluster.ok for node in others), 60_000)
+    for node in others:
+        node.kill()
+    for index, node in enumerate(nodes):
+        node.ip = f"10.0.8.{index}"
+    records = {node.name: [node.ip] for node in nodes}
+    for starting in (nodes[late_count:], nodes[:late_count]):
+        for node in starting:
+            node.start()
+        run_with_dns(world, records, 10)
+    world.run_until(lambda: world.has_converged() and all(node.cluster.ok for node in nodes), 20_000)
+    assert replaced.cluster.myself.primary is replaced.cluster.members[successor.id]
+
+
 def test_dns_answer_that_leads_to_another_node_changes_nothing() -> None:
     world, (*others, gone) = start_named_cluster(3)
     stranger = world.add_node()
