@@ -1,7 +1,10 @@
 """Compatibility aliases for the names that moved to `hashslot.testing.launcher_process`."""
 
+from hashslot.node.runtime.subprocesses import build_python_command
 from hashslot.testing.__main__ import main
-from hashslot.testing.launcher_process import COMMAND, LauncherProcess, NotStarted
+from hashslot.testing.launcher_process import PYTHON_ARGS, LauncherProcess, NotStarted
+
+COMMAND = tuple(build_python_command(PYTHON_ARGS)[0])
 
 
 class Process(LauncherProcess):

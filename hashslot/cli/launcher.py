@@ -30,7 +30,7 @@ from hashslot.cli.certificates import CertificateError
 from hashslot.cli.children import LOG_FILE, ChildNode, format_node_command
 from hashslot.cli.cluster_dir import ClusterManifest, StoredMember
 from hashslot.cli.readiness import ReadinessCheck, StatusFields
-from hashslot.cli.supervisor import CAN_WATCH_PARENT, NodeSupervisor, SupervisedProcess
+from hashslot.cli.supervisor import CAN_WATCH_PARENT, MINIMAL_PYTHON_ARGS, NodeSupervisor, SupervisedProcess
 from hashslot.cluster.nodes_conf import format_nodes_conf
 from hashslot.cluster.topology import PlannedNode, TopologyError, build_saved_state, plan_topology
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, NodeId
@@ -38,7 +38,12 @@ from hashslot.node.engine.choice import NATIVE
 from hashslot.node.engine.rehearse_dir import DIRECTORY_NAME as REHEARSE_DIR
 from hashslot.node.persistence.files import LockHeldError, acquire_lock, fsync_directory, write_atomically
 from hashslot.node.runtime.process import EXIT_ON_STDIN_EOF_VARIABLE, read_config, run_node
-from hashslot.node.runtime.subprocesses import IMPORT_ROOT, build_hashslot_command, build_node_command, can_fork_without_exec
+from hashslot.node.runtime.subprocesses import (
+    build_hashslot_command,
+    build_node_command,
+    build_python_command,
+    can_fork_without_exec,
+)
 from hashslot.node.settings.config import Config
 from hashslot.node.settings.config_file import ConfigFileError
 
@@ -567,7 +572,8 @@ class Launcher(NodeSupervisor):
         starts_nodes = self._requested.restart or self.serve_control_port is not None
         if can_fork_without_exec() and not starts_nodes and self._lock is not None:
             port_descriptors = [] if self._free_ports is None else self._free_ports.file_descriptors
-            self.exec_minimal_supervisor(IMPORT_ROOT, [self._alive_writer, self._lock.fileno(), *port_descriptors])
+            command, environment = build_python_command([*MINIMAL_PYTHON_ARGS, *sys.argv])
+            self.exec_minimal_supervisor(command, environment, [self._alive_writer, self._lock.fileno(), *port_descriptors])
         super().supervise()
 
     def wait(self, timeout_s: float) -> None:

@@ -8,14 +8,13 @@ from __future__ import annotations
 
 import asyncio
 import json
-import sys
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
 from msgspec import Struct
 
-from hashslot.node.runtime.subprocesses import build_hashslot_command
+from hashslot.node.runtime.subprocesses import build_python_command
 
 _DEFAULT_SETTINGS = {"enable-rehearse-command": "yes", "cluster-node-timeout": "2000"}
 """Partitions can be injected, and failovers finish within seconds."""
@@ -57,11 +56,10 @@ class LocalCluster:
             argument for name, value in {**_DEFAULT_SETTINGS, **settings}.items() for argument in (f"--{name}", value)
         ]
         plan = {"nodes": count, "replicas": replicas, "port": port}
-        _, environment = build_hashslot_command([])
+        command, environment = build_python_command(["-m", "hashslot.cli.control"])
         self._launcher = await asyncio.create_subprocess_exec(
-            sys.executable, "-m", "hashslot.cli.control", env=environment,
-            stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE,
-        )  # fmt: skip
+            *command, env=environment, stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE
+        )
         await self._request({**plan, "options": options})
         return self._processes[0].host, self._processes[0].port
 

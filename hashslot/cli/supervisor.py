@@ -17,6 +17,7 @@ from contextlib import suppress
 STOP_TIMEOUT_S = 60.0
 CAN_WATCH_PARENT = sys.platform != "win32"
 """On Windows, a process keeps its parent's ID after the parent has exited."""
+MINIMAL_PYTHON_ARGS = ("-S", "-c", "from hashslot.cli.supervisor import main; main()")
 _POLL_INTERVAL_S = 0.05
 _STATE_VARIABLE = "HASHSLOT_WATCHES"
 """The environment variable that passes the supervisor's state across the exec."""
@@ -184,11 +185,11 @@ class NodeSupervisor:
                 deadline = time.monotonic() + STOP_TIMEOUT_S
             time.sleep(0.01)
 
-    def exec_minimal_supervisor(self, import_root: str, files: list[int]) -> None:
+    def exec_minimal_supervisor(self, command: list[str], environment: dict[str, str], files: list[int]) -> None:
         """Replace this process with a minimal interpreter that continues supervising the nodes.
 
-        `import_root` becomes its PYTHONPATH, and the descriptors in `files` stay open. Returns only if the exec fails
-        or a stop has already been requested.
+        `command` and `environment` run Python with `MINIMAL_PYTHON_ARGS`, and the descriptors in `files` stay open. Returns
+        only if the exec fails or a stop has already been requested.
         """
         state = (
             self._temporary_directory,
@@ -196,8 +197,7 @@ class NodeSupervisor:
             _read_process_name(),
             [(node.name, node.log_path, node.pid, node.command) for node in self.nodes],
         )
-        environment = {**os.environ, "PYTHONPATH": import_root, _STATE_VARIABLE: marshal.dumps(state).hex()}
-        command = [sys.executable, "-SPc", "from hashslot.cli.supervisor import main; main()", *sys.argv]
+        environment = {**environment, _STATE_VARIABLE: marshal.dumps(state).hex()}
         for file in files:
             os.set_inheritable(file, True)
         sys.stdout.flush()

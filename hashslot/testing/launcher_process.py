@@ -7,12 +7,13 @@ from __future__ import annotations
 
 import json
 import subprocess
-import sys
 import threading
 from collections.abc import Iterable
 from typing import IO, Any, Protocol
 
-COMMAND = (sys.executable, "-m", "hashslot.testing")
+from hashslot.node.runtime.subprocesses import build_python_command
+
+PYTHON_ARGS = ("-m", "hashslot.testing")
 
 
 class NotStarted(Exception):
@@ -46,7 +47,8 @@ class LauncherProcess:
         self.details: dict[str, Any] = {}
         """The last reply, which also holds the cluster's directory, its TLS files and the time."""
         self._lock = threading.Lock()
-        self._process = subprocess.Popen(COMMAND, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        command, environment = build_python_command(PYTHON_ARGS)
+        self._process = subprocess.Popen(command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
 
     def start_nodes(self) -> list[dict[str, Any]]:
         """Start the nodes, wait until they are usable, and return the ID, host, port and PID of each.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import site
 import sys
 from collections.abc import Sequence
 from pathlib import Path
@@ -17,13 +18,22 @@ def build_node_command(arguments: Sequence[str]) -> tuple[list[str], dict[str, s
 
 
 def build_hashslot_command(args: Sequence[str]) -> tuple[list[str], dict[str, str]]:
-    """Return the command line and environment that run `hashslot` with `args`, whether it is installed or in a checkout.
+    """Return the command line and environment that run `hashslot` with `args` in a new process."""
+    return build_python_command(["-m", "hashslot", *args])
 
-    The user's PYTHONPATH is preserved, because dependencies may be installed there (`pip install --target`).
-    The working directory is not searched (`-P`), because it may hold another copy of hashslot.
+
+def build_python_command(args: Sequence[str]) -> tuple[list[str], dict[str, str]]:
+    """Return the command line and environment that run Python with `args`, such that it imports this copy of hashslot.
+
+    Every Python subprocess is started this way. The working directory is not searched (`-P`), because it may hold another
+    copy of hashslot, or a module with the name of a standard one. The user's PYTHONPATH is preserved, because dependencies
+    may be installed there (`pip install --target`). A site-packages directory is not added to it unless `args` start with
+    `-S`, because old backports in there would hide the standard library.
     """
-    path = os.pathsep.join([IMPORT_ROOT, *filter(None, [os.environ.get("PYTHONPATH")])])
-    return [sys.executable, "-P", "-m", "hashslot", *args], {**os.environ, "PYTHONPATH": path}
+    site_directories = [*site.getsitepackages(), site.USER_SITE if site.ENABLE_USER_SITE else None]
+    is_found_anyway = args[0] != "-S" and IMPORT_ROOT in site_directories
+    path = filter(None, ["" if is_found_anyway else IMPORT_ROOT, os.environ.get("PYTHONPATH")])
+    return [sys.executable, "-P", *args], {**os.environ, "PYTHONPATH": os.pathsep.join(path)}
 
 
 def can_fork_without_exec() -> bool:

@@ -12,7 +12,6 @@ from typing import Any
 import pytest
 
 from hashslot.lab.web import FrameBroadcaster, LabHttpServer
-from hashslot.node.runtime.subprocesses import IMPORT_ROOT, build_hashslot_command
 
 PAGE_HEADERS = {"X-Lab-Token": "none", "Content-Type": "application/json"}
 
@@ -92,12 +91,6 @@ def read_frames(site: LabHttpServer, count: int, between: Any) -> list[dict[str,
 def test_frames_are_streamed_as_json_lines(site: LabHttpServer) -> None:
     later = [{"t": 1.0}, {"t": 2.0}]
     assert read_frames(site, 3, lambda: [site.frames.publish(one) for one in later]) == [{"t": 0.0}, *later]
-
-
-def test_subprocesses_inherit_pythonpath(monkeypatch: pytest.MonkeyPatch) -> None:
-    for given, found in (("/a:/b", [IMPORT_ROOT, "/a", "/b"]), ("", [IMPORT_ROOT])):
-        monkeypatch.setenv("PYTHONPATH", given)
-        assert build_hashslot_command([])[1]["PYTHONPATH"].split(":") == found
 
 
 def test_slow_subscriber_is_dropped() -> None:

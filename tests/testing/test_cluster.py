@@ -336,7 +336,7 @@ def test_nodes_and_files_are_removed_when_the_program_is_killed(tmp_path: Path, 
         from hashslot.testing import launcher_process
 
         if not {forks}:
-            launcher_process.COMMAND = (sys.executable, "-c", {WITHOUT_FORK!r})
+            launcher_process.PYTHON_ARGS = ("-c", {WITHOUT_FORK!r})
         with Cluster(nodes=2) as cluster:
             cluster.get_client().set("a", 1)
             print(*(one.pid for one in cluster.nodes), flush=True)
