@@ -103,8 +103,9 @@ class SweepWorker:
 
     def __init__(self) -> None:
         """Start a Python subprocess that runs the simulation scenarios that `run_once` sends it over a pipe."""
-        program = "from hashslot.simulation.sweep import serve_requests; serve_requests()"
-        command, environment = build_python_command(["-c", program, *sys.path])
+        # A scenario may import modules from the working directory. It comes last, so that it hides no other module.
+        program = "import sys; from hashslot.simulation.sweep import serve_requests; sys.path.append(''); serve_requests()"
+        command, environment = build_python_command(["-c", program])
         self._process = subprocess.Popen(command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
 
     def run_once(self, source: str, parameters: dict[str, Any], seed: int) -> ScenarioRun:
@@ -134,11 +135,7 @@ class SweepWorker:
 
 
 def serve_requests() -> None:
-    """Run a worker's main loop: read run requests from standard input and write the results to standard output.
-
-    The command-line arguments are the parent's module search path, from which a scenario may import.
-    """
-    sys.path += [directory for directory in sys.argv[1:] if directory not in sys.path]
+    """Run a worker's main loop: read run requests from standard input and write the results to standard output."""
     gc.set_threshold(200_000, 20, 100)  # A run creates little garbage before it ends, so collect rarely.
     requests, answers = sys.stdin.buffer, sys.stdout.buffer
     sys.stdout = sys.stderr  # Keep a scenario's prints out of the result stream.
