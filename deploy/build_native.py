@@ -1,7 +1,7 @@
 """Compile the native engine (node/engine/native), either as a command for developers or as hatchling's build hook.
 
-    python deploy/build_native.py                          compile in place, only what changed
-    python deploy/build_native.py --sanitize tests/engine  run tests on an engine that checks its own memory accesses
+    python deploy/build_native.py                        compile in place, only what changed
+    python deploy/build_native.py --sanitize tests/node  run tests on an engine that checks its own memory accesses
 
 An installation gets the native engine if a C compiler is available. Otherwise it gets the Python engine, and a file
 that records the reason. `HASHSLOT_NATIVE=0` skips the compilation, and `HASHSLOT_NATIVE=1` makes a failure an error.
@@ -277,7 +277,7 @@ def _run_sanitized(command: Sequence[str]) -> int:
         "HASHSLOT_NATIVE": "1",
         "LD_PRELOAD": " ".join(libraries),
         "PYTHONMALLOC": "malloc",
-        # Python does not free everything at exit, so tests/engine/player.py checks for leaks while it runs.
+        # Python does not free everything at exit, so tests/node/engine/native/player.py checks for leaks while it runs.
         "ASAN_OPTIONS": "detect_leaks=1:leak_check_at_exit=0:abort_on_error=1",
         "UBSAN_OPTIONS": "print_stacktrace=1:abort_on_error=1",
     }

@@ -5,9 +5,10 @@ import pytest
 from deploy.build_native import is_outdated
 from hashslot.node.engine.choice import ENGINE, NATIVE
 from hashslot.node.types.json import OPEN_DOCUMENTS
-from tests.clients.six_nodes import six_nodes
+from tests.support.certificates import good
+from tests.support.six_nodes import six_nodes
 
-__all__ = ["six_nodes"]
+__all__ = ["good", "six_nodes"]
 
 
 def pytest_configure() -> None:

@@ -10,7 +10,7 @@ asks it, and differs only in which states it waives and, as in Redis, in the ord
     the retry of a blocked command             `check_retry`
 
 The native engine has no rules of its own: in any of these states it leaves the affected commands to this module.
-`tests/oracle/test_admission.py` compares all combinations with real servers.
+`tests/system/oracle/test_admission.py` compares all combinations with real servers.
 """
 
 from __future__ import annotations

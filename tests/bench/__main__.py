@@ -31,18 +31,18 @@ from typing import Any
 import click
 from rich.console import Console
 
-from tests.bench import applications, cluster, encrypted, eviction, load, memory, persistence, stalls, states
+from tests.bench import applications, cluster, encrypted, eviction, load, memory, memory_targets, persistence, stalls, states
 from tests.bench import complexity as costs
 from tests.bench.client import BenchError
 from tests.bench.comparison import MODES, BenchPlan
 from tests.bench.report import BenchReport
 from tests.bench.requests import PIPELINES, QUICK, REQUESTS, STRING_TARGETS
-from tests.bench.servers import NAMES, OURS, REPOSITORY, ServerProgram, find_real_server, prepare_hashslot, read_version
+from tests.bench.servers import NAMES, OURS, ServerProgram, find_real_server, prepare_hashslot, read_version
 from tests.bench.tables import ResultTable, write_page
-from tests.memory import targets as memory_targets
+from tests.support.tools import ROOT
 
 PARTS = ("SPEED", "REPLICA", "MEMORY", "PING", "UP")
-TLS_PAGE = REPOSITORY / "docs" / "tls.md"
+TLS_PAGE = ROOT / "docs" / "tls.md"
 WIDTH_OF_FILES = 150
 PIPELINED_SETS = 1_000_000
 
@@ -63,7 +63,7 @@ def _parse_numbers(text: str) -> list[int]:
     return [int(item) for item in items]
 
 
-def _parse_servers(names: str, checkout: Path = REPOSITORY) -> list[ServerProgram]:
+def _parse_servers(names: str, checkout: Path = ROOT) -> list[ServerProgram]:
     """Return the server programs selected by the comma-separated `names`."""
     makers: dict[str, Callable[[], ServerProgram]] = {kind.upper(): partial(find_real_server, kind) for kind in NAMES}
     makers["HASHSLOT"] = lambda: prepare_hashslot(checkout.absolute())
@@ -126,9 +126,7 @@ _add_share_option = click.option(
 @click.option("--no-memory", is_flag=True, help="Skip the memory measurement.")
 @_add_format_options
 @click.option("--page", is_flag=True, help="Also write the tables to docs/performance.md.")
-@click.option(
-    "--checkout", type=click.Path(path_type=Path, file_okay=False), default=REPOSITORY, help="Measure another checkout."
-)
+@click.option("--checkout", type=click.Path(path_type=Path, file_okay=False), default=ROOT, help="Measure another checkout.")
 @click.option(
     "--baseline", type=click.Path(path_type=Path, file_okay=False), help="Compare with this checkout, not with real servers."
 )

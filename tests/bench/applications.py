@@ -9,11 +9,12 @@ from dataclasses import asdict
 from hashslot.simulation.charts import draw_bar_chart
 from tests.bench import idle, latency, libraries, mixes, value_sizes
 from tests.bench.comparison import THROUGHPUT, BenchPlan, Comparison
-from tests.bench.servers import REPOSITORY, describe_machine, read_version
+from tests.bench.servers import describe_machine, read_version
 from tests.bench.tables import ResultTable, write_page
+from tests.support.tools import ROOT
 
-PAGE = REPOSITORY / "docs" / "performance.md"
-RESULTS = REPOSITORY / "docs" / "performance" / "results.json"
+PAGE = ROOT / "docs" / "performance.md"
+RESULTS = ROOT / "docs" / "performance" / "results.json"
 CHART = RESULTS.with_name("libraries.svg")
 PARTS = {"libraries": libraries, "mixes": mixes, "values": value_sizes, "latency": latency, "idle": idle}
 WORKLOADS = (*libraries.LIBRARIES, *mixes.MIXES, *[f"{size}-nodes" for size in idle.SIZES], "connections")

@@ -10,8 +10,9 @@ from pathlib import Path
 from hashslot.cli.certificates import CA_FILE, CERT_FILE, KEY_FILE, ensure_certificates
 from tests.bench.load import run
 from tests.bench.requests import REQUESTS, generate_setup_requests
-from tests.bench.servers import ServerProgram, find_free_ports, start_servers
+from tests.bench.servers import ServerProgram, start_servers
 from tests.bench.tables import ResultTable, format_number
+from tests.support.ports import free_port
 
 MEASURED_REQUESTS = ("GET", "SET")
 PIPELINES = (1, 16)
@@ -28,7 +29,7 @@ def measure(kinds: Sequence[ServerProgram], rounds: int, show_status: Callable[[
         ensure_certificates(directory, ["127.0.0.1"])
         options: dict[str, list[str]] = {}
         for server in servers:
-            port = find_free_ports()
+            port = free_port()
             files = {"tls-cert-file": CERT_FILE, "tls-key-file": KEY_FILE, "tls-ca-cert-file": CA_FILE}
             words = [word for name, file in files.items() for word in (name, str(directory / file))]
             server.execute("CONFIG", "SET", *words, "tls-auth-clients", "no", "tls-port", port)

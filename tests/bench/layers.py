@@ -27,7 +27,7 @@ from tests.bench.client import encode
 from tests.bench.datasets import generate_add_requests
 from tests.bench.requests import KEYS, NUMBER, REQUESTS, generate_setup_requests
 from tests.bench.tables import ResultTable
-from tests.commands.harness import RecordingIO
+from tests.support.harness import RecordingIO
 
 CHUNKS_MIN = 200
 REQUESTS_MIN = 20_000

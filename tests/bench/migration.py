@@ -18,18 +18,27 @@ import shutil
 import subprocess
 import tempfile
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any
 
 import redis
 from redis.cluster import RedisCluster
 from redis.crc import key_slot
 
-from tests.clients.up import find_free_port_range, until
-from tests.servers import ServerProcess, start
+from tests.support.cluster import ProcessCluster
+from tests.support.migrating_keys import (
+    SLOTS,
+    count_wrong_keys,
+    fill,
+    find_migrating_keys,
+    get_expected_value,
+    group_by_slot,
+)
+from tests.support.polling import until
+from tests.support.servers import ServerProcess
 
-SLOTS = (0, 2730)
 RANGES = ((0, 5460), (5461, 10922), (10923, 16383))
 COUNTERS = 200
 TIMEOUT_S = 600
@@ -52,73 +61,14 @@ class MigrationResult:
     idle_stall_ms: list[float]
 
 
-def find_migrating_keys(count: int) -> list[bytes]:
-    """Return the first `count` key names that hash to the migrating slots."""
-    names: list[bytes] = []
-    number = 0
-    while len(names) < count:
-        name = b"key:%d" % number
-        number += 1
-        if SLOTS[0] <= key_slot(name) <= SLOTS[1]:
-            names.append(name)
-    return names
-
-
-def get_expected_value(name: bytes) -> bytes:
-    return b"value of " + name[4:]
-
-
 @contextlib.contextmanager
 def start_cluster(kind: str) -> Iterator[list[ServerProcess]]:
     """Start three primaries of the given `kind`, joined into a cluster."""
-    directory = tempfile.mkdtemp(prefix="hashslot-migration-")
-    options = ["--cluster-enabled", "yes", "--cluster-node-timeout", "5000", "--appendonly", "no"]
-    nodes: list[ServerProcess] = []
-    try:
-        for _ in RANGES:
-            nodes.append(start(kind, directory, *options, port=find_free_port_range(1)))
-        for number, (node, (first, last)) in enumerate(zip(nodes, RANGES, strict=True)):
-            node.client.execute_command("CLUSTER", "ADDSLOTSRANGE", first, last)
-            node.client.execute_command("CLUSTER", "SET-CONFIG-EPOCH", number + 1)
-        for node in nodes[1:]:
-            nodes[0].client.execute_command("CLUSTER", "MEET", "127.0.0.1", node.port)
-
-        def ready() -> bool:
-            infos = [node.client.execute_command("CLUSTER", "INFO") for node in nodes]
-            return all(b"cluster_state:ok" in info and b"cluster_known_nodes:3" in info for info in infos)
-
-        until(ready, "a cluster")
-        yield nodes
-    finally:
-        for node in nodes:
-            node.stop()
-        shutil.rmtree(directory, ignore_errors=True)
-
-
-def group_by_slot(names: Sequence[bytes]) -> dict[int, list[bytes]]:
-    found: dict[int, list[bytes]] = {}
-    for name in names:
-        found.setdefault(key_slot(name), []).append(name)
-    return found
-
-
-def fill(node: ServerProcess, slots: dict[int, list[bytes]]) -> None:
-    """Store the expected value of every key in `slots` on `node`."""
-    pipe = node.client.pipeline(transaction=False)
-    for number, names in enumerate(slots.values()):
-        pipe.mset({name: get_expected_value(name) for name in names})
-        if number % 50 == 49:
-            pipe.execute()
-    pipe.execute()
-
-
-def count_wrong_keys(client: Any, slots: dict[int, list[bytes]]) -> int:
-    """Return how many keys in `slots` are missing or have the wrong value."""
-    wrong = 0
-    for names in slots.values():
-        found = client.mget(names)
-        wrong += sum(value != get_expected_value(name) for name, value in zip(names, found, strict=True))
-    return wrong
+    with (
+        tempfile.TemporaryDirectory(prefix="hashslot-migration-") as directory,
+        ProcessCluster(Path(directory), [kind] * 3, timeout_ms=5000) as cluster,
+    ):
+        yield cluster.servers
 
 
 # Load -----------------------------------------------------------------------------------------------------------------

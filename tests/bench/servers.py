@@ -6,7 +6,6 @@ import compileall
 import contextlib
 import os
 import platform
-import random
 import re
 import socket
 import subprocess
@@ -21,10 +20,12 @@ from typing import Any
 
 import psutil  # type: ignore[import-untyped]
 
-from tests import programs
 from tests.bench.client import BenchClient, BenchError
+from tests.support import tools
+from tests.support.polling import GiveUp, until
+from tests.support.ports import free_port
+from tests.support.tools import ROOT
 
-REPOSITORY = Path(__file__).resolve().parents[2]
 START_TIMEOUT_S = 60
 OURS = "hashslot"
 NAMES = {"redis": "redis-server", "redis8": "redis-server 8", "valkey": "valkey-server"}
@@ -40,17 +41,17 @@ class ServerProgram:
 
 
 def find_real_server(kind: str) -> ServerProgram:
-    """Return one of the server programs known to tests/programs.py.
+    """Return one of the server programs known to tests/support/tools.py.
 
     Raises: BenchError if it is not installed.
     """
-    program = programs.find(kind)
+    program = tools.find(kind)
     if program is None:
-        raise BenchError(f"{NAMES[kind]} is missing: {programs.INSTALL[kind]}")
+        raise BenchError(f"{NAMES[kind]} is missing: {tools.INSTALL[kind]}")
     return ServerProgram(NAMES[kind], (program,))
 
 
-def prepare_hashslot(repository: Path = REPOSITORY, name: str = OURS) -> ServerProgram:
+def prepare_hashslot(repository: Path = ROOT, name: str = OURS) -> ServerProgram:
     """Return the program for a hashslot node in `repository`, byte-compiled because startup time is measured too.
 
     Raises: BenchError if `repository` has no package to run, because Python would run the installed one instead.
@@ -169,14 +170,19 @@ class BenchServer:
 
         Raises: BenchError, with `what` and the end of the server's log, on a timeout or if the server exits.
         """
-        deadline = time.monotonic() + START_TIMEOUT_S
-        while time.monotonic() < deadline and self.process.poll() is None:
-            with contextlib.suppress(OSError, BenchError):
-                if holds():
-                    return
-            time.sleep(0.02)
-        tail = self._log.read_text(errors="replace")[-1500:]
-        raise BenchError(f"{self.kind.name}: never {description}. The end of its log:\n{tail}")
+
+        def holds_while_running() -> bool:
+            if self.process.poll() is not None:
+                raise GiveUp(f"exit status {self.process.returncode}")
+            with contextlib.suppress(BenchError):
+                return holds()
+            return False
+
+        try:
+            until(holds_while_running, description, START_TIMEOUT_S)
+        except AssertionError:
+            tail = self._log.read_text(errors="replace")[-1500:]
+            raise BenchError(f"{self.kind.name}: never {description}. The end of its log:\n{tail}") from None
 
     def wait_until_loaded(self) -> None:
         """Wait until the server answers PING."""
@@ -214,19 +220,6 @@ def _terminate(process: subprocess.Popen[bytes]) -> None:
     process.wait(10)
 
 
-def find_free_ports(count: int = 1) -> int:
-    """Return the first of `count` consecutive free ports whose bus ports (plus 10000) are also free."""
-    source = random.SystemRandom()
-    for _ in range(100):
-        first = source.randrange(20_000, 22_700)
-        with contextlib.ExitStack() as held, contextlib.suppress(OSError):
-            for port in range(first, first + count):
-                held.enter_context(socket.socket()).bind(("127.0.0.1", port))
-                held.enter_context(socket.socket()).bind(("127.0.0.1", port + 10_000))
-            return first
-    raise BenchError("no free ports between 20000 and 22700")
-
-
 @contextlib.contextmanager
 def start_empty_server(kind: ServerProgram, *, cluster: bool = True) -> Iterator[BenchServer]:
     """Start a server without persistence on a free port, in a temporary directory."""
@@ -248,7 +241,7 @@ def start_and_load(directory: Path, kind: ServerProgram, *options: str) -> Itera
 @contextlib.contextmanager
 def start_without_waiting(directory: Path, kind: ServerProgram, *options: str) -> Iterator[BenchServer]:
     """Start a server on a free port with its data in `directory`, and yield it as soon as it listens."""
-    port, log = find_free_ports(), directory / "log"
+    port, log = free_port(), directory / "log"
     environment = dict(os.environ)
     if kind.directory is not None:
         environment["PYTHONPATH"] = str(kind.directory)

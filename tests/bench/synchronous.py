@@ -25,9 +25,9 @@ from tests.bench.client import BenchError, encode
 from tests.bench.load import CLIENTS
 from tests.bench.requests import KEYS
 from tests.bench.tables import ResultTable, format_number, write_page
-from tests.rounds.nodes import ProcessCluster, tag_of
-from tests.rounds.trial import MODES
-from tests.servers import ROOT
+from tests.support.cluster import NODES, ProcessCluster, tag_of
+from tests.support.faults.trial import MODES
+from tests.support.tools import ROOT
 
 DEPTHS = (1, 16)
 SHARE_OF_DEFAULT_MIN = 0.5
@@ -118,7 +118,11 @@ def measure_all(rounds: int, seconds: float, appendonly: str) -> dict[tuple[int,
         for name, mode in MODES.items():
             directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="hashslot-bench-")))
             settings = {"appendonly": appendonly, **mode.settings}
-            clusters[name] = stack.enter_context(ProcessCluster(directory, _NODE_TIMEOUT_MS, mode.kind, settings))
+            clusters[name] = stack.enter_context(
+                ProcessCluster(
+                    directory, [mode.kind] * NODES, formed_by="files", timeout_ms=_NODE_TIMEOUT_MS, settings=settings
+                )
+            )
         for depth in DEPTHS:
             loads = {with_wait: build_pipelines(depth, with_wait=with_wait) for with_wait in (False, True)}
             for _, (name, nodes) in itertools.product(range(rounds), clusters.items()):

@@ -7,8 +7,8 @@ import pytest
 from hashslot.cluster.nodes_conf import format_nodes_conf
 from hashslot.gossip.messages import MessageType, Ping
 from hashslot.gossip.pings import build_gossip_entry
-from tests.cluster.machines import NOW, B, C, ping
-from tests.cluster.test_lease import HEADERS, T, ThreeShards
+from tests.cluster.three_shards import HEADERS, T, ThreeShards
+from tests.support.machines import NOW, B, C, ping
 
 HOUR_MS = 3_600_000
 

@@ -29,7 +29,7 @@ from hashslot.gossip.messages import (
     NodeFlag,
     Ping,
 )
-from tests.cluster.machines import (
+from tests.support.machines import (
     ME,
     NOW,
     SETTINGS,

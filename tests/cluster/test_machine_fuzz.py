@@ -42,7 +42,7 @@ from hashslot.gossip.messages import (
     Publish,
     Update,
 )
-from tests.cluster.machines import ME, NOW, B, C, D, three_shard_machine
+from tests.support.machines import ME, NOW, B, C, D, three_shard_machine
 
 POOL = [ME, B, C, D, *(NodeId(digit * 40) for digit in "16789af")]
 IPS = ["10.0.0.11", "10.0.0.12", "10.0.0.13", "10.0.0.99", "", "::1"]

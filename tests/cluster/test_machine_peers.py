@@ -39,7 +39,7 @@ from hashslot.gossip.messages import (
     Publish,
     Update,
 )
-from tests.cluster.machines import (
+from tests.support.machines import (
     ME,
     NOW,
     SETTINGS,

@@ -36,7 +36,7 @@ from hashslot.cluster.slotmap import SlotGrant
 from hashslot.cluster.slots import slots_to_bitmap
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import MessageType, NodeFlag
-from tests.cluster.machines import (
+from tests.support.machines import (
     ME,
     NOW,
     SETTINGS,

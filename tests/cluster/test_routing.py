@@ -16,7 +16,7 @@ from hashslot.cluster.views import ClientProfile, EndpointType
 from hashslot.gossip.ids import Address, ClientAddress, NodeId, ShardId
 from hashslot.gossip.members import PRIMARY, Member
 from hashslot.gossip.messages import NodeFlag
-from tests.cluster.machines import ME, NOW, SETTINGS, THIRD, B, C, make_saved_state, primary, replica, three_shard_machine
+from tests.support.machines import ME, NOW, SETTINGS, THIRD, B, C, make_saved_state, primary, replica, three_shard_machine
 
 IP = ClientProfile()
 ALL, NONE, HALF, ONE_GONE = (

@@ -17,7 +17,7 @@ from hashslot.cluster.slots import bitmap_to_slots, slots_to_bitmap
 from hashslot.gossip.events import Tick
 from hashslot.gossip.ids import NodeId, ShardId
 from hashslot.gossip.messages import MessageType, NodeFlag, Update
-from tests.cluster.machines import (
+from tests.support.machines import (
     ME,
     NOW,
     SETTINGS,

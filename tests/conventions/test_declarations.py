@@ -12,8 +12,7 @@ import pytest
 
 from hashslot.node.commands import GROUPS, TEST_ONLY_GROUPS
 from hashslot.node.engine.registry import Command, CommandGroup, Flag
-from tests.conventions.sources import sources_in
-from tests.conventions.test_style import is_stub
+from tests.support.sources import is_stub, sources_in
 
 REDIS_GROUPS = {
     *("generic", "string", "list", "set", "sorted-set", "hash", "pubsub", "transactions", "connection", "server"),

@@ -10,7 +10,7 @@ import pytest
 
 from hashslot.cli.main import main
 from hashslot.node.settings.config import BY_NAME
-from tests.conventions.test_docs import PAGES, read_page, shell_lines
+from tests.support.manual import PAGES, read_page, shell_lines
 
 
 def commands(page: str) -> set[str]:

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.conventions.sources import sources_in
+from tests.support.sources import sources_in
 
 IMPORT_ORDER = (
     "runtime",  # process startup

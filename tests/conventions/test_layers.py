@@ -9,7 +9,7 @@ from textwrap import dedent
 
 import pytest
 
-from tests.conventions.sources import LAYERS, says_io, sources, sources_in
+from tests.support.sources import LAYERS, says_io, sources, sources_in
 
 MAY_IMPORT = {"gossip": ("gossip",), "cluster": ("gossip", "cluster"), "node": LAYERS}
 OUR_PACKAGES = {*LAYERS, "tests", "deploy", "hashslot"}

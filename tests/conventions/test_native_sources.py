@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.conventions.sources import ROOT
+from tests.support.tools import ROOT
 
 NATIVE = ROOT / "node" / "engine" / "native"
 

@@ -10,7 +10,7 @@ from collections import Counter
 
 import pytest
 
-from tests.conventions.sources import Source, sources
+from tests.support.sources import Source, is_stub, sources
 
 FILE_LINES_MAX = 800
 """A backstop, not a target: split a file when it holds more than one concept."""
@@ -44,16 +44,6 @@ def find_unfinished_work(text: str) -> list[str]:
         if isinstance(node, ast.Raise) and node.exc is not None and "NotImplemented" in ast.unparse(node.exc):
             found.append(f"{node.lineno}: {ast.unparse(node)}")
     return found
-
-
-def is_stub(body: list[ast.stmt]) -> bool:
-    """Whether a function's body does nothing: a docstring at most, `pass` or `...`."""
-    rest = [
-        statement
-        for statement in body
-        if not (isinstance(statement, ast.Expr) and isinstance(statement.value, ast.Constant))
-    ]
-    return all(isinstance(statement, ast.Pass) for statement in rest)
 
 
 def _find_protocol_nodes(source: Source) -> set[ast.AST]:

@@ -15,7 +15,7 @@ from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.simulation.network import NetworkFaults
 from hashslot.simulation.world import BUS_PORT, PORT
 from tests.gossip.transcript import Transcript
-from tests.simulation.world import CheckedWorld
+from tests.support.checked_world import CheckedWorld
 
 TRANSCRIPT_DIR = Path(__file__).parent / "transcripts"
 

@@ -15,7 +15,7 @@ from hashslot.gossip.messages import Fail, LightPublish, Message, NodeFlag, Ping
 from hashslot.gossip.outbox import message_type
 from hashslot.simulation.nodes import SimNode
 from hashslot.simulation.world import EPOCH_START_MS
-from tests.simulation.world import CheckedWorld
+from tests.support.checked_world import CheckedWorld
 
 
 class Transcript:

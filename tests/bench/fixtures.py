@@ -1,0 +1,76 @@
+"""Measures what the pytest fixtures cost: importing the plugin, startup, each reset and each failure. Not a test.
+
+    python -m tests.bench.fixtures [ROUNDS]
+
+The fastest round is reported, because other load on the machine only makes rounds slower.
+"""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+import time
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+import redis.cluster  # noqa: F401  As applications do, whose tests these are.
+
+from hashslot import Cluster
+
+_IMPORT = "import pytest, time; began = time.perf_counter(); import hashslot.plugin; print(time.perf_counter() - began)"
+
+
+def measure_best_ms(action: Callable[[], object], rounds: int, before: Callable[[], object] = lambda: None) -> float:
+    """Return the fastest of `rounds` runs of `action`, in ms. `before` runs untimed before each."""
+    times = []
+    for _ in range(rounds):
+        before()
+        began = time.perf_counter()
+        action()
+        times.append(time.perf_counter() - began)
+    return min(times) * 1000
+
+
+def print_result(what: str, took_ms: float, bar_ms: float = 0) -> None:
+    """Print one measurement, and whether it is below the target `bar_ms` (0 for no target)."""
+    held = "held" if took_ms < bar_ms else "MISSED"
+    print(f"{what:45} {took_ms:8.2f} ms" + (f"   bar {bar_ms:g}: {held}" if bar_ms else ""))
+
+
+def measure_start_ms() -> float:
+    """Return the time until six nodes are ready, in ms."""
+    began = time.perf_counter()
+    with Cluster():
+        return (time.perf_counter() - began) * 1000
+
+
+def main() -> None:
+    rounds = int(sys.argv[1]) if len(sys.argv) > 1 else 5
+    command = [sys.executable, "-c", _IMPORT]
+    print_result("import of the plugin", min(float(subprocess.check_output(command)) for _ in range(rounds)) * 1000)
+    print_result("six nodes are ready", min(measure_start_ms() for _ in range(rounds)), 700)
+    with Cluster() as cluster:
+        client = cluster.get_client()
+
+        def write(keys: int) -> Callable[[], None]:
+            return lambda: [client.set(f"new{number}", 1) for number in range(keys)] and None
+
+        def fill(data: Any) -> None:
+            for number in range(500):
+                data.set(f"string{number}", number)
+                data.hset(f"hash{number}", mapping={"name": number, "price": number})
+
+        print_result("emptied after a test that wrote one key", measure_best_ms(cluster.reset, 40 * rounds, write(1)), 2)
+        print_result("emptied after a test that wrote 20 keys", measure_best_ms(cluster.reset, 40 * rounds, write(20)), 2)
+        cluster.load(fill)
+        print_result("1,000 keys back, one had changed", measure_best_ms(cluster.reset, 40 * rounds, write(1)), 5)
+        print_result("1,000 keys back, 20 had changed", measure_best_ms(cluster.reset, 40 * rounds, write(20)), 5)
+        for name in ("kill", "pause", "partition", "failover"):
+            fail = getattr(cluster, name)
+            print_result(f"{name}, until every node knows", measure_best_ms(partial(fail, "a"), rounds, cluster.reset))
+        print_result("all as new after a failure", measure_best_ms(cluster.reset, rounds, lambda: cluster.kill("a")))
+
+
+if __name__ == "__main__":
+    main()

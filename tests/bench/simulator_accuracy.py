@@ -1,0 +1,149 @@
+"""Compare simulated clusters with real ones.
+
+    python -m tests.bench.simulator_accuracy [--nodes 6,12] [--timeout-ms 1000,2000]
+
+For each size and node timeout, real clusters are started on this machine with `hashslot up`. Their bus traffic is read
+from the kernel's socket counters. Then a primary is killed, and a write is retried on its replica until it succeeds.
+The `gossip` and `failover` scenarios simulate the same.
+
+With --loss 1% (Linux, root), both lose packets. The program then restarts in its own network namespace, so that only
+this cluster is affected.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+from statistics import median
+
+import click
+import redis
+from rich.console import Console
+from rich.table import Table
+
+from hashslot.cluster.slots import key_slot
+from hashslot.node.persistence.files import write_atomically
+from hashslot.simulation.scenario import load_scenario
+from hashslot.simulation.sweep import run_sweep
+from hashslot.simulation.values import parse_value
+from tests.support.up import UpProcess
+
+NAMESPACE = "HASHSLOT_MEASURED_APART"
+POLL_S = 0.002
+SEEDS = 10
+
+
+def bus_bytes(ports: list[int]) -> int:
+    """Return the bytes sent so far on the bus connections of the nodes at `ports`, as counted by the kernel."""
+    buses = {port + 10_000 for port in ports}
+    lines = subprocess.run(["ss", "-tinH"], capture_output=True, text=True, check=True).stdout.splitlines()
+    total = 0
+    for head, details in zip(lines[::2], lines[1::2], strict=False):
+        ends = {int(word.rpartition(":")[2]) for word in head.split()[3:5]}
+        sent = re.search(r"bytes_sent:(\d+)", details)
+        if ends & buses and sent:
+            total += int(sent[1])
+    return total
+
+
+def measure_failover_ms(cluster: UpProcess) -> float:
+    """Kill a primary and return the milliseconds until its replica accepts a write."""
+    with cluster.connect() as client:
+        nodes = client.execute_command("CLUSTER NODES")
+    victim = next(item for item in nodes.values() if "myself" in item["flags"])
+    replicas = [address for address, item in nodes.items() if item["master_id"] == victim["node_id"]]
+    port = int(replicas[0].split("@")[0].rpartition(":")[2])
+    first, last = (int(slot) for slot in victim["slots"][0])
+    key = next(name for name in map(str, range(10**6)) if first <= key_slot(name.encode()) <= last)
+    pid = cluster.pid_of(cluster.port)
+    with cluster.connect(port) as promoted:
+        promoted.ping()
+        began = time.monotonic()
+        os.kill(pid, signal.SIGKILL)
+        while True:
+            try:
+                promoted.set(key, "1")
+                return (time.monotonic() - began) * 1000
+            except redis.RedisError:
+                time.sleep(POLL_S)
+
+
+def measure_real_cluster(nodes: int, timeout_ms: int, kills: int) -> tuple[float, float]:
+    """Return a real cluster's bus traffic in kB per node and second, and its median failover time in milliseconds."""
+    gaps, rates = [], []
+    for at in range(kills):
+        with UpProcess("--cluster-node-timeout", str(timeout_ms), nodes=nodes) as cluster:
+            time.sleep(max(1.0, timeout_ms / 1000) + at * 0.13)
+            if at == 0:
+                before, began = bus_bytes(cluster.ports), time.monotonic()
+                time.sleep(2 * timeout_ms / 1000)
+                rates.append((bus_bytes(cluster.ports) - before) / nodes / (time.monotonic() - began) / 1000)
+            gaps.append(measure_failover_ms(cluster))
+    return median(rates), median(gaps)
+
+
+def measure_fsync_ms() -> int:
+    """Return how long this machine takes to fsync a file like nodes.conf, which nodes do several times in a failover."""
+    took = []
+    with tempfile.TemporaryDirectory() as directory:
+        for _ in range(20):
+            began = time.monotonic()
+            write_atomically(Path(directory, "nodes.conf"), b"x" * 1500)
+            took.append((time.monotonic() - began) * 1000)
+    return round(median(took))
+
+
+def simulate_cluster(nodes: int, timeout_ms: int, loss: str, disk: int) -> tuple[float, float]:
+    """Return the simulated bus traffic and failover time, in the units of `measure_real_cluster`."""
+    sent = run_sweep(load_scenario("gossip"), {"nodes": nodes, "node_timeout": timeout_ms}, range(1, 4))
+    parameters = {"nodes": nodes, "node_timeout": timeout_ms, "latency": 0, "loss": loss, "disk": disk}
+    gaps = run_sweep(load_scenario("failover"), parameters, range(1, 1 + SEEDS))
+    return median(item.figures["sent_kb"] for item in sent), median(item.figures["without_owner_ms"] for item in gaps)
+
+
+def _reexec_in_lossy_namespace(loss: str) -> None:
+    """Replace this process with a copy that runs in a new network namespace with the packet loss rate `loss`."""
+    drop = f"iptables -A INPUT -m statistic --mode random --probability {float(parse_value(loss)):.4f} -j DROP"
+    set_up = f"ip link set lo up && {drop}"
+    again = [sys.executable, "-m", "tests.bench.simulator_accuracy", *sys.argv[1:]]
+    command = ["unshare", "-n", "sh", "-c", f'{set_up} && exec "$@"', "sh", *again]
+    os.execvpe("unshare", command, {**os.environ, NAMESPACE: "1"})
+
+
+@click.command(help=__doc__)
+@click.option("--nodes", default="6,12", show_default=True)
+@click.option("--timeout-ms", default="1000,2000", show_default=True)
+@click.option("--kills", default=5, show_default=True)
+@click.option("--loss", default="0", show_default=True)
+def main(nodes: str, timeout_ms: str, kills: int, loss: str) -> None:
+    if parse_value(loss) and NAMESPACE not in os.environ:
+        _reexec_in_lossy_namespace(loss)
+    disk = measure_fsync_ms()
+    table = Table(title=f"Measured and simulated; packets lost: {loss}, a file is safe after {disk} ms")
+    for head in ("nodes", "node timeout", "bus, kB/s a node", "simulated", "off by", "without owner", "simulated", "off by"):
+        table.add_column(head, justify="right")
+    for count in map(int, nodes.split(",")):
+        for timeout in map(int, timeout_ms.split(",")):
+            real, played = measure_real_cluster(count, timeout, kills), simulate_cluster(count, timeout, loss, disk)
+            off = [f"{item / other - 1:+.1%}" for item, other in zip(played, real, strict=True)]
+            table.add_row(
+                str(count),
+                f"{timeout} ms",
+                f"{real[0]:.1f}",
+                f"{played[0]:.1f}",
+                off[0],
+                f"{real[1]:.0f} ms",
+                f"{played[1]:.0f} ms",
+                off[1],
+            )
+    Console(width=120).print(table)
+
+
+if __name__ == "__main__":
+    main()

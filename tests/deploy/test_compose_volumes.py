@@ -1,0 +1,69 @@
+"""The Compose cluster opens the volumes of an earlier release, and keeps its data when all containers are killed.
+
+The files in `tests/system/released/of_988fe00/compose` were written by the entry point and nodes of commit 988fe00, in six
+containers with the command and environment of its Compose file. The keys `old:0` to `old:299` were set to their numbers,
+node-3 replaced node-0 with CLUSTER FAILOVER, and the containers were stopped. That release wrote no AOF.
+"""
+
+from __future__ import annotations
+
+import io
+import os
+import tarfile
+
+import pytest
+import redis
+
+from hashslot.cluster.nodes_conf import parse_nodes_conf
+from hashslot.cluster.slots import key_slot
+from tests.support.tools import IN_CI, ROOT, skip_or_fail
+
+if not IN_CI:
+    pytest.importorskip("testcontainers", reason="pip install testcontainers")
+
+from tests.deploy.compose import HOST, INSTALL, PORTS, ComposeCluster, six_nodes
+from tests.deploy.engine import Engine, compose_commands
+
+pytestmark = [pytest.mark.containers, pytest.mark.timeout(600)]
+
+STORED = ROOT / "tests/system/released/of_988fe00/compose"
+FILES_BY_SHARD = [("nodes.conf", "dump.rdb"), ("nodes.conf",), ("dump.rdb",)]
+"""A clean stop leaves both files. Containers that were killed before their first snapshot have only nodes.conf."""
+SLOTS_WITHOUT_SNAPSHOT = range(5461, 10923)
+
+
+def fill_volumes(nodes: ComposeCluster) -> None:
+    """Copy the stored files into the volumes, owned by the image's user."""
+    for index in range(len(PORTS)):
+        archive = io.BytesIO()
+        with tarfile.open(fileobj=archive, mode="w") as tar:
+            for name in FILES_BY_SHARD[index % 3]:
+                data = (STORED / f"node-{index}" / name).read_bytes()
+                entry = tarfile.TarInfo(name)
+                entry.size, entry.uid, entry.gid = len(data), 10001, 10001
+                tar.addfile(entry, io.BytesIO(data))
+        assert nodes.container(index).put_archive("/data", archive.getvalue())
+
+
+def test_old_volumes_open_and_writes_survive_killing_all_containers(engine: Engine, base: str) -> None:
+    program = compose_commands().get("v2") or skip_or_fail(INSTALL["v2"])
+    old = {f"old:{number}": str(number) for number in range(300)}
+    expected = {key: None if key_slot(key.encode()) in SLOTS_WITHOUT_SNAPSHOT else value for key, value in old.items()}
+    saved = parse_nodes_conf((STORED / "node-0" / "nodes.conf").read_bytes())
+    with six_nodes(engine, program, f"hashslot-test-volumes-{os.getpid()}", waits=True, prepare=fill_volumes) as nodes:
+        for index in range(len(PORTS)):
+            members = nodes.members(index)
+            assert {port: member["node_id"] for port, member in members.items()} == {
+                node.address.port: node.id for node in saved.nodes
+            }
+            assert members[7003]["slots"] == [["0", "5460"]], "the failover is remembered"
+        with redis.RedisCluster(host=HOST, port=7000, decode_responses=True) as cluster:
+            assert {key: cluster.get(key) for key in expected} == expected
+            for number in range(100):
+                expected[f"new:{number}"] = str(number)
+                assert cluster.set(f"new:{number}", number)
+        nodes.compose.run("kill")
+        nodes.compose.down()
+        nodes.compose.run("up", "--wait")
+        with redis.RedisCluster(host=HOST, port=7000, decode_responses=True) as cluster:
+            assert {key: cluster.get(key) for key in expected} == expected

@@ -1,0 +1,264 @@
+"""The container entry point, tested without Docker: topology, addresses and networks. A real Valkey validates the file."""
+
+from __future__ import annotations
+
+import random
+import socket
+import subprocess
+import sys
+from collections.abc import Mapping
+from pathlib import Path
+
+import pytest
+import redis
+from redis.backoff import ConstantBackoff
+from redis.retry import Retry
+
+from deploy import entrypoint, healthcheck
+from deploy.entrypoint import ContainerConfigError
+from hashslot.admin.options import get_default_address
+from hashslot.cluster.nodes_conf import parse_nodes_conf
+from hashslot.gossip.messages import NodeFlag
+from tests.support.servers import program
+from tests.support.tools import ROOT
+
+PYTHONPATH = str(ROOT)
+SIX = "node-0:7000 node-1:7001 node-2:7002 node-3:7003 node-4:7004 node-5:7005"
+ADDRESSES = {f"node-{index}": f"172.18.0.{index + 2}" for index in range(6)}
+ROUTES = """Iface\tDestination\tGateway \tFlags\tRefCnt\tUse\tMetric\tMask\t\tMTU\tWindow\tIRTT
+eth0\t00000000\t010012AC\t0003\t0\t0\t0\t00000000\t0\t0\t0
+eth0\t000012AC\t00000000\t0001\t0\t0\t0\t0000FFFF\t0\t0\t0
+eth1\t0005A8C0\t00000000\t0001\t0\t0\t0\t00FFFFFF\t0\t0\t0
+"""
+
+
+def make_config(hostname: str = "node-0", **environ: str) -> entrypoint.ContainerConfig:
+    return entrypoint.read_container_config({"HASHSLOT_MEMBERS": SIX, **environ}, hostname)
+
+
+def free_base() -> int:
+    """Return the first of six consecutive free ports, chosen at random because other tests look for ports too."""
+    while True:
+        base = random.randrange(20_000, 32_000)
+        try:
+            for port in [*range(base, base + 6), *range(base + 10_000, base + 10_006)]:
+                with socket.socket() as probe:
+                    probe.bind(("127.0.0.1", port))
+        except OSError:
+            continue
+        return base
+
+
+def lines_by_id(text: str) -> dict[str, list[str]]:
+    return {fields[0]: fields[1:] for line in text.splitlines() if (fields := line.split()) and fields[0] != "vars"}
+
+
+def test_all_members_compute_one_topology() -> None:
+    texts = [entrypoint.build_initial_nodes_conf(make_config(host), ADDRESSES) for host in ADDRESSES]
+    assert len(set(texts)) == 6, "each marks itself"
+    assert len({text.replace("myself,", "") for text in texts}) == 1
+    for index, text in enumerate(texts):
+        (mine,) = [fields for fields in lines_by_id(text).values() if fields[1].startswith("myself,")]
+        assert mine[0].startswith(f"172.18.0.{index + 2}:{7000 + index}@{17000 + index},")
+
+
+def test_three_primaries_share_the_slots_and_have_a_replica_each() -> None:
+    members = lines_by_id(entrypoint.build_initial_nodes_conf(make_config(), ADDRESSES))
+    primaries = {name: fields for name, fields in members.items() if fields[1].endswith("master")}
+    replicas = [fields for fields in members.values() if fields[1].endswith("slave")]
+    # The same split as redis-cli's.
+    assert [fields[7] for fields in primaries.values()] == ["0-5460", "5461-10922", "10923-16383"]
+    assert [fields[5] for fields in primaries.values()] == ["1", "2", "3"]
+    assert sorted(fields[2] for fields in replicas) == sorted(primaries)
+
+
+@pytest.mark.parametrize(("members", "replicas", "primaries"), [(1, 0, 1), (3, 0, 3), (7, 1, 3), (9, 2, 3), (99, 0, 99)])
+def test_every_slot_has_one_owner_and_every_node_a_role(members: int, replicas: int, primaries: int) -> None:
+    names = [f"n{index}" for index in range(members)]
+    text = " ".join(f"{name}:{7000 + index}" for index, name in enumerate(names))
+    config = entrypoint.read_container_config({"HASHSLOT_MEMBERS": text, "HASHSLOT_REPLICAS": str(replicas)}, names[-1])
+    conf = lines_by_id(entrypoint.build_initial_nodes_conf(config, dict.fromkeys(names, "10.0.0.1")))
+    ranges = [fields[7].split("-") for fields in conf.values() if fields[1].endswith("master")]
+    owned = [slot for ends in ranges for slot in range(int(ends[0]), int(ends[-1]) + 1)]
+    assert len(ranges) == primaries
+    assert sorted(owned) == list(range(16_384))
+    assert len(conf) == members
+
+
+def test_another_cluster_name_gives_other_ids() -> None:
+    one = lines_by_id(entrypoint.build_initial_nodes_conf(make_config(), ADDRESSES))
+    other = lines_by_id(entrypoint.build_initial_nodes_conf(make_config(HASHSLOT_CLUSTER="other"), ADDRESSES))
+    assert one.keys().isdisjoint(other)
+
+
+@pytest.mark.parametrize(
+    ("environ", "hostname", "reason"),
+    [
+        ({"HASHSLOT_MEMBERS": "node-0"}, "node-0", "'node-0' is not host:port"),
+        ({"HASHSLOT_MEMBERS": "node-0:60000"}, "node-0", "port is above 55535"),
+        ({"HASHSLOT_MEMBERS": "node-0:7000 node-0:7001"}, "node-0", "listed twice"),
+        ({}, "3f2a", "'3f2a' is not one of"),
+        ({"HASHSLOT_REPLICAS": "six"}, "node-0", "'six' is not a number"),
+        ({"HASHSLOT_ADDRESS": "localhost"}, "node-0", "not an IPv4 address"),
+        ({"HASHSLOT_ADDRESS": "0.0.0.0"}, "node-0", "cannot connect to 0.0.0.0"),
+    ],
+)
+def test_invalid_environment_gives_a_clear_error(environ: Mapping[str, str], hostname: str, reason: str) -> None:
+    with pytest.raises(ContainerConfigError, match=reason):
+        entrypoint.read_container_config({"HASHSLOT_MEMBERS": SIX, **environ}, hostname)
+
+
+def test_too_few_members_for_the_replicas() -> None:
+    with pytest.raises(ContainerConfigError, match="6 nodes are too few for 6 replicas"):
+        entrypoint.build_initial_nodes_conf(make_config(HASHSLOT_REPLICAS="6"), ADDRESSES)
+
+
+def test_new_addresses_replace_old_ones_and_nothing_else_changes() -> None:
+    config = make_config()
+    before = entrypoint.build_initial_nodes_conf(config, ADDRESSES)
+    stranger = f"{'e' * 40} 172.18.0.3:7009@17009,,shard-id={'d' * 40} master - 0 0 9 connected\n"
+    swapped = {**ADDRESSES, "node-0": "172.18.0.7", "node-5": "172.18.0.2"}
+    after = entrypoint.update_member_addresses(stranger + before, config, swapped)
+    assert after == stranger + entrypoint.build_initial_nodes_conf(config, swapped)
+
+
+def test_a_member_without_an_address_keeps_its_last_one() -> None:
+    config = make_config()
+    before = entrypoint.build_initial_nodes_conf(config, ADDRESSES)
+    present = {host: ip for host, ip in ADDRESSES.items() if host != "node-5"}
+    assert entrypoint.update_member_addresses(before, config, present) == before
+
+
+@pytest.mark.parametrize("cut", range(0, 700, 7))
+def test_a_damaged_file_is_left_for_the_node_to_report(cut: int) -> None:
+    config = make_config()
+    before = entrypoint.build_initial_nodes_conf(config, ADDRESSES)[:cut]
+    assert entrypoint.update_member_addresses(before, config, ADDRESSES) == before
+
+
+def test_peers_of_the_containers_network_are_inside_and_its_gateway_is_not() -> None:
+    networks = entrypoint.find_internal_networks(ROUTES)
+    assert networks == ["127.0.0.0/8", "::1/128", "172.18.0.0/16", "192.168.5.0/24", "!172.18.0.1", "!192.168.5.1"]
+
+
+def test_the_wait_ends_when_the_slowest_name_resolves() -> None:
+    now = [0.0]
+
+    def find(host: str) -> str | None:
+        return ADDRESSES[host] if host != "node-3" or now[0] > 2 else None
+
+    def sleep(seconds: float) -> None:
+        now[0] += seconds
+
+    hosts = list(ADDRESSES)
+    assert entrypoint.resolve_hosts(hosts, 60, find, lambda: now[0], sleep) == ADDRESSES
+    assert 2 < now[0] < 2.2
+    now[0] = 0.0
+    assert "node-3" not in entrypoint.resolve_hosts(hosts, 1, find, lambda: now[0], sleep)
+
+
+def test_only_the_first_start_needs_all_members_to_resolve(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    here = dict(ADDRESSES)
+    monkeypatch.setattr(entrypoint, "resolve_hosts", lambda hosts, wait_s: {one: here[one] for one in hosts if one in here})
+    del here["node-4"]
+    with pytest.raises(ContainerConfigError, match="cannot resolve node-4"):
+        entrypoint.prepare_nodes_conf(make_config(), tmp_path)
+    assert not (tmp_path / "nodes.conf").exists()
+    here["node-4"] = "172.18.0.6"
+    assert entrypoint.prepare_nodes_conf(make_config(), tmp_path) == "172.18.0.2"
+    del here["node-4"]
+    here["node-0"] = "172.18.0.9"
+    assert entrypoint.prepare_nodes_conf(make_config(), tmp_path) == "172.18.0.9"
+    assert (tmp_path / "nodes.conf").read_text() == entrypoint.build_initial_nodes_conf(make_config(), {**ADDRESSES, **here})
+    assert [path.name for path in tmp_path.iterdir()] == ["nodes.conf"]
+
+
+def test_member_with_a_dns_name_lists_the_others_by_name_and_keeps_its_file(tmp_path: Path) -> None:
+    config = make_config("node-1", HASHSLOT_HOSTNAME="node-1.nodes")
+    assert entrypoint.prepare_named_nodes_conf(config, tmp_path, "127.0.0.5") == "127.0.0.5"
+    text = (tmp_path / "nodes.conf").read_bytes()
+    first, own, *others = parse_nodes_conf(text).nodes
+    assert own.flags & NodeFlag.MYSELF and own.address.ip == "127.0.0.5"
+    assert [node.hostname for node in (first, *others)] == ["node-0", "node-2", "node-3", "node-4", "node-5"]
+    assert all(node.flags & NodeFlag.NOADDR and node.pong_received_ms for node in (first, *others))
+    assert entrypoint.prepare_named_nodes_conf(config, tmp_path, "127.0.0.6") == "127.0.0.6"
+    assert (tmp_path / "nodes.conf").read_bytes() == text
+
+
+def test_unlisted_container_with_a_dns_name_starts_as_an_empty_node(tmp_path: Path) -> None:
+    config = make_config("node-6", HASHSLOT_HOSTNAME="node-6.nodes")
+    own_ip = entrypoint.prepare_named_nodes_conf(config, tmp_path, "127.0.0.5")
+    options = entrypoint.build_node_options(config, tmp_path, own_ip, ROUTES)
+    assert not list(tmp_path.iterdir())
+    assert (options["port"], options["cluster-announce-hostname"]) == ("7000", "node-6.nodes")
+
+
+@pytest.mark.parametrize(("value", "port"), [("7004", 7004), ("", 7000), ("tcp://10.96.0.7:6379", 7000)])
+def test_admin_tool_defaults_to_the_containers_port(monkeypatch: pytest.MonkeyPatch, value: str, port: int) -> None:
+    monkeypatch.setenv("HASHSLOT_PORT", value)
+    assert get_default_address() == f"127.0.0.1:{port}"
+
+
+def test_container_command_selects_the_hashslot_subcommand(monkeypatch: pytest.MonkeyPatch) -> None:
+    ran: list[list[str]] = []
+    monkeypatch.setattr("os.execvp", lambda program, command: ran.append(command))
+    entrypoint.main([], {})
+    entrypoint.main(["node", "--port", "6379"], {})
+    entrypoint.main(["cluster", "check", "node-0:7000"], {"HASHSLOT_MEMBERS": SIX})
+    assert [command[:2] for command in ran] == [["hashslot", "up"], ["hashslot", "node"], ["hashslot", "cluster"]]
+
+
+def test_invalid_environment_exits_with_status_2() -> None:
+    command = [sys.executable, entrypoint.__file__]
+    environ = {"HASHSLOT_MEMBERS": "a:1 b:2", "PYTHONPATH": PYTHONPATH}
+    ended = subprocess.run(command, env=environ, capture_output=True, text=True, check=False)
+    assert ended.returncode == 2
+    assert ended.stderr.startswith("hashslot: this container's host name")
+    assert ended.stderr.count("\n") == 1
+
+
+def test_a_real_valkey_starts_from_the_file(tmp_path: Path) -> None:
+    base = free_base()
+    members = " ".join(f"node-{index}:{base + index}" for index in range(6))
+    config = make_config("node-1", HASHSLOT_MEMBERS=members, HASHSLOT_ADDRESS="127.0.0.1")
+    (tmp_path / "nodes.conf").write_text(entrypoint.build_initial_nodes_conf(config, dict.fromkeys(ADDRESSES, "127.0.0.1")))
+    options = {"port": config.me.port, "cluster-enabled": "yes", "dir": tmp_path, "save": "", "bind": "127.0.0.1"}
+    command = [*program("valkey"), *(word for name, value in options.items() for word in (f"--{name}", str(value)))]
+    with (tmp_path / "log").open("w") as log:
+        process = subprocess.Popen(command, stdout=log)
+    try:
+        client = redis.Redis(port=config.me.port, decode_responses=True, retry=Retry(ConstantBackoff(0.05), 100))
+        planned = entrypoint.plan_members(config, {})
+        assert client.execute_command("CLUSTER MYID") == planned[1].id
+        seen = client.execute_command("CLUSTER NODES")
+        assert {member["node_id"] for member in seen.values()} == {one.id for one in planned}
+        assert seen[f"127.0.0.1:{base}"]["slots"] == [["0", "5460"]]
+        assert seen[f"127.0.0.1:{base + 4}"]["master_id"] == planned[1].id
+        assert client.execute_command("CLUSTER INFO")["cluster_slots_assigned"] == "16384"
+    finally:
+        process.terminate()
+        process.wait()
+
+
+@pytest.mark.parametrize(
+    ("info", "reason"),
+    [
+        ("cluster_state:ok\r\nrole:master\r\n", ""),
+        ("cluster_state:fail\r\nrole:master\r\n", "cluster_state is fail"),
+        ("cluster_state:ok\r\nrole:slave\r\nmaster_link_status:down\r\n", "the link to the primary is down"),
+        ("cluster_state:ok\r\nrole:slave\r\nmaster_link_status:up\r\n", ""),
+        ("cluster_state:ok\r\nabc :7003@17003 myself,slave def\nrole:master\r\n", "the link to the primary is down"),
+        ("-ERR This instance has cluster support disabled\r\nrole:master\r\n", ""),
+        ("-NOAUTH Authentication required.\r\n", "no INFO"),
+        ("-LOADING Redis is loading the dataset in memory\r\n", "no INFO"),
+        ("", "no INFO"),
+    ],
+)
+def test_health_check_requires_cluster_ok_and_a_replication_link(info: str, reason: str) -> None:
+    assert healthcheck.find_problem(info) == reason
+
+
+def test_health_check_uses_the_port_of_its_own_member() -> None:
+    assert healthcheck.find_own_port({"HASHSLOT_MEMBERS": SIX}, "node-4") == 7004
+    assert healthcheck.find_own_port({"HASHSLOT_MEMBERS": SIX, "HASHSLOT_PORT": "1"}, "node-4") == 1
+    assert healthcheck.find_own_port({}, "3f2a") == 7000

@@ -1,0 +1,179 @@
+"""`hashslot cluster rebalance --by` on real hashslot, Redis and Valkey clusters, and admin commands beside a hung node."""
+
+from __future__ import annotations
+
+import shlex
+import signal
+from collections import Counter
+from contextlib import contextmanager
+from random import Random
+
+import pytest
+
+from hashslot.admin.balancer import Balancer
+from hashslot.admin.connection import AdminConnection, ConnectOptions, parse_host_port
+from hashslot.cluster.admin.watch_policy import WatchSettings
+from tests.support.admin_tool import run
+from tests.support.cluster import ProcessCluster
+from tests.support.polling import until
+from tests.support.skewed_loads import find_key_for_each_slot
+from tests.support.traffic import Traffic, query_owners
+
+pytestmark = pytest.mark.real
+
+KEYS = find_key_for_each_slot()
+FAST = WatchSettings(threshold=20, interval_s=0.3, cooldown_s=0.5)
+
+
+@contextmanager
+def create_cluster(kind, directory, *options, count=3, replicas=0):
+    """Yield the servers of a new cluster."""
+    settings = dict(zip([name.removeprefix("--") for name in options[::2]], options[1::2], strict=True))
+    with ProcessCluster(directory, [kind] * count, formed_by=None, timeout_ms=15_000, settings=settings) as cluster:
+        run("create", *[node.address for node in cluster.servers], "--replicas", replicas, "--yes")
+        yield cluster.servers
+
+
+@pytest.fixture(scope="module", params=["hashslot", "redis8", "valkey"])
+def servers(request, tmp_path_factory):
+    with create_cluster(request.param, tmp_path_factory.mktemp("balance"), "--cluster-slot-stats-enabled", "yes") as nodes:
+        yield nodes
+
+
+@pytest.fixture
+def nodes(servers):
+    for node in servers:
+        node.client.flushall()
+    return servers
+
+
+def find_slots(node, count):
+    """Return `count` of the slots that `node` owns."""
+    return [slot for slot, owner in enumerate(query_owners(node.address)) if owner == node.address][:count]
+
+
+def count_per_node(node, slots):
+    """Return how many of `slots` each of their owners has, in ascending order."""
+    owners = query_owners(node.address)
+    return sorted(Counter(owners[slot] for slot in slots).values())
+
+
+def check_keys_and_memory_are_balanced(nodes):
+    first, slots = nodes[0], find_slots(nodes[0], 12)
+    for slot in slots:
+        first.client.set(KEYS[slot], "x")
+    output = run("rebalance", first.address, "--by", "keys", "--dry-run").output
+    assert "200.0% above the best possible placement, and 0.0% afterwards" in output
+    assert count_per_node(first, slots) == [12]
+    assert "8 slots done" in run("rebalance", first.address, "--by", "keys", "--yes").output
+    assert count_per_node(first, slots) == [4, 4, 4]
+    assert "No slots need to move" in run("rebalance", first.address, "--by", "keys").output
+    large = [slot for slot in slots if slot in find_slots(first, 12)][:3]
+    for slot in large:
+        first.client.set(KEYS[slot], Random(slot).randbytes(200_000))
+    assert "2 slots done" in run("rebalance", first.address, "--by", "memory", "--yes").output
+    assert count_per_node(first, large) == [1, 1, 1]
+
+
+def test_keys_and_memory_are_balanced(nodes):
+    check_keys_and_memory_are_balanced(nodes)
+
+
+def test_requests_are_balanced_without_client_errors(nodes):
+    entry, slots = nodes[1].address, find_slots(nodes[1], 6)
+    with Traffic(entry, dict.fromkeys(slots, 1), 2000, Random(1), KEYS) as traffic:
+        assert "CPU us/s" in run("rebalance", entry, "--by", "cpu", "--sample", 0.5, "--dry-run").output
+        output = run("rebalance", entry, "--by", "requests", "--sample", 1.5, "--threshold", 30, "--yes").output
+    assert count_per_node(nodes[1], slots) == [2, 2, 2], output
+    assert not traffic.errors
+    assert "too little load" in run("rebalance", entry, "--by", "requests", "--sample", 0.1).output
+
+
+def test_too_hot_key_is_named_with_cures(nodes):
+    entry, (slot,) = nodes[2].address, find_slots(nodes[2], 1)
+    nodes[2].client.set(b"{%b}cold" % KEYS[slot], "x")
+    with Traffic(entry, {slot: 1}, 1000, Random(1), KEYS):
+        output = run("rebalance", entry, "--by", "requests", "--sample", 0.5).output
+    assert f"Slot {slot} on {entry} has 100% of the requests" in output and "CLIENT TRACKING" in output
+    if nodes[2].kind == "valkey":
+        assert f"It holds {KEYS[slot].decode()}, " in output and "share the hash tag" in output
+    else:
+        assert f"The cause is the key {KEYS[slot].decode()}." in output
+        assert nodes[2].client.execute_command("HOTKEYS", "GET") is None
+
+
+def test_statistics_that_are_off_are_reported_with_the_remedy(nodes):
+    entry = nodes[0].address
+    nodes[1].client.config_set("cluster-slot-stats-enabled", "no")
+    for options in (["--by", "cpu"], ["--by", "requests", "--watch"]):
+        error = run("rebalance", entry, *options, status=1).stderr
+        assert f"slot statistics are off on {nodes[1].address}" in error
+    run(*shlex.split(error.rpartition("hashslot cluster ")[2]))
+    run("rebalance", entry, "--by", "requests", "--sample", 0.1)
+
+
+def test_redis_7_is_balanced_by_keys_and_memory_only(tmp_path):
+    with create_cluster("redis", tmp_path) as nodes:
+        error = run("rebalance", nodes[0].address, "--by", "cpu", status=1).stderr
+        assert "has no CLUSTER SLOT-STATS" in error and "Use --by keys or --by memory" in error
+        events = []
+        balancer = Balancer(parse_host_port(nodes[0].address), ConnectOptions(), events.append)
+        balancer.start()
+        until(lambda: not balancer.is_running, "ended")
+        assert [event.kind for event in events] == ["error"]
+        check_keys_and_memory_are_balanced(nodes)
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        (["--watch"], "--watch needs --by"),
+        (["--by", "keys", "--sample", "1"], "--sample needs --by cpu"),
+        (["--by", "cpu", "--cooldown", "1"], "--cooldown needs --watch"),
+        (["--by", "cpu", "--threshold", "nan"], "--threshold must be a number"),
+    ],
+)
+def test_options_without_effect_are_refused(options, message):
+    assert message in run("rebalance", "127.0.0.1:1", *options, status=2).stderr
+
+
+def test_hung_replica_pauses_the_balancer_and_delays_no_command(tmp_path, monkeypatch):
+    options = "--cluster-slot-stats-enabled", "yes", "--cluster-node-timeout", "2000"
+    with create_cluster("hashslot", tmp_path, *options, count=6, replicas=1) as nodes:
+        first = next(node for node in nodes if node.info()["role"] == "master")
+        replicas = sorted(
+            (node for node in nodes if node.info()["role"] == "slave"),
+            key=lambda node: node.info()["master_port"] != first.port,
+        )
+        promoted, hung, entry = replicas[0], replicas[1], first.address
+        hung.kill(signal.SIGSTOP)
+        until(lambda: "slave,fail " in first.client.execute_command("CLUSTER", "NODES").decode(), "flagged as failed")
+
+        timeouts, execute = [], AdminConnection._execute_pipeline
+
+        def record_timeout(connection, requests):
+            if connection.host.port == hung.port:
+                timeouts.append(connection._connect_options.timeout_s)
+            return execute(connection, requests)
+
+        with monkeypatch.context() as patch:
+            patch.setattr(AdminConnection, "_execute_pipeline", record_timeout)
+            assert "Done" in run("failover", entry, promoted.address, "--yes").output
+            run("reshard", entry, "--to", promoted.address, "--ranges", "8000,16000", "--yes")
+            assert "no answer" in run("call", entry, "PING", status=1).output
+            assert hung.address in run("check", entry, status=1).output
+        assert timeouts == [0.5] * 4, "each command probes it once, briefly"
+
+        slots, events = find_slots(promoted, 6), []
+        balancer = Balancer(parse_host_port(entry), ConnectOptions(), events.append, settings=FAST)
+        with Traffic(entry, dict.fromkeys(slots, 1), 2000, Random(1), KEYS) as traffic:
+            balancer.start()
+            try:
+                until(lambda: events and traffic.requests > 4000, "paused under load")
+                assert [event.text for event in events] == [f"Paused: {hung.address} is flagged as failing."]
+                hung.kill(signal.SIGCONT)
+                until(lambda: events[-1].kind == "balanced", "balanced", 60)
+            finally:
+                balancer.stop()
+        assert count_per_node(first, slots) == [2, 2, 2] and not traffic.errors
+        assert [event.kind for event in events if event.kind != "paused"][:3] == ["sampling", "moving", "moved"]

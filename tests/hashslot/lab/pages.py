@@ -1,0 +1,59 @@
+"""Starts labs, opens their pages, and checks what must hold on every page. Performs I/O."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
+
+from tests.support.tools import ROOT
+
+LAB = [sys.executable, "-m", "hashslot", "lab", "--no-open"]
+LAPTOP = {"width": 1366, "height": 768}
+PHONE = {"width": 390, "height": 844}
+
+
+@contextmanager
+def start_lab(*args: str, **environment: str) -> Iterator[str]:
+    """Run `hashslot lab` with `args`, and yield the URL of its page. It must exit cleanly and print no error."""
+    pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
+    with subprocess.Popen([*LAB, *args], cwd=ROOT, env=os.environ | environment, text=True, **pipes) as lab:
+        try:
+            url = next((found[0] for line in lab.stdout if (found := re.search(r"http://\S+", line))), None)
+            assert url is not None, lab.stderr.read()
+            yield url
+        finally:
+            lab.terminate()
+            _, errors = lab.communicate(timeout=60)
+            print(errors)
+        assert lab.returncode == 0 and "Traceback" not in errors
+
+
+@contextmanager
+def open_page(browser: Any, url: str, color_scheme: str = "light") -> Iterator[Any]:
+    """Yield the lab's page on a laptop's screen, once it shows a cluster. It must log no error."""
+    page, errors = browser.new_page(viewport=LAPTOP, color_scheme=color_scheme), []
+    page.set_default_timeout(90_000)
+    page.on("pageerror", errors.append)
+    page.on("console", lambda message: errors.append(message.text) if message.type == "error" else None)
+    try:
+        page.goto(url)
+        page.locator(".node").first.wait_for()
+        yield page
+        assert not errors
+    finally:
+        print(*errors, *page.locator("#events li").all_text_contents(), sep="\n")
+        page.close()
+
+
+def check_first_screen(page: Any) -> None:
+    """Assert that every part of the dashboard is visible without scrolling, and that nothing overflows its panel."""
+    script = """() => [...document.querySelectorAll("header, #dashboard section")].filter((part) =>
+        part.getBoundingClientRect().bottom > innerHeight || part.scrollHeight > part.clientHeight + 1
+        || part.scrollWidth > part.clientWidth + 1).map((part) => part.id || part.tagName)"""
+    assert page.evaluate(script) == []
+    assert page.evaluate("document.documentElement.scrollWidth <= innerWidth")

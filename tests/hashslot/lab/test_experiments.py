@@ -1,0 +1,80 @@
+"""The lab's three experiments, clicked in Chromium on real nodes, in the light and the dark theme."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from tests.hashslot.lab.pages import check_first_screen, open_page, start_lab
+
+pytestmark = [pytest.mark.real, pytest.mark.timeout(300)]
+
+
+@pytest.fixture(scope="module")
+def url() -> Iterator[str]:
+    """One lab for all experiments, because each must work after the others."""
+    with start_lab() as found:
+        yield found
+
+
+def start_experiment(page: Any, name: str) -> None:
+    page.click(f"[data-experiment={name}] button")
+    page.locator(f"[data-experiment={name}].running").wait_for()
+
+
+def read_result(page: Any) -> list[float]:
+    """Wait until the experiment has finished, and return the numbers in its result."""
+    page.locator("#progress:not([data-state=running])").wait_for(timeout=240_000)
+    text = page.inner_text("#progress")
+    print(text)
+    assert page.get_attribute("#progress", "data-state") == "finished", text
+    check_first_screen(page)
+    return [float(number) for number in re.findall(r"\d+(?:\.\d+)?", text)]
+
+
+def test_failover_is_shown_from_cause_to_effect(browser: Any, url: str) -> None:
+    with open_page(browser, url, "light") as page:
+        start_experiment(page, "failover")
+        page.locator(".node.down", has_text="killed").wait_for()
+        check_first_screen(page)
+        outage_s, _ = read_result(page)
+        log = page.inner_text("#events")
+        steps = ("experiment: kill", "is promoted", "experiment: restart", "is now a replica")
+        positions = [log.index(step) for step in steps]
+        assert positions == sorted(positions) and "(FAIL)" in log and "unavailable for" in log and outage_s > 0
+        assert page.inner_text("#state") == "All slots served · 6 of 6 nodes up"
+        assert page.locator("#figures div", has_text="Keys last migrated").locator("dd").inner_text() == "0"
+
+
+def test_lagging_replica_loses_writes_only_in_the_default_mode(browser: Any, url: str) -> None:
+    with open_page(browser, url, "dark") as page:
+        start_experiment(page, "lagging-replica")
+        page.locator(".link", has_text="out of sync").first.wait_for()
+        assert page.get_attribute("[data-switch=sync]", "aria-checked") == "true"
+        lost_in_default_mode, lost_in_synchronous_mode = read_result(page)
+        assert lost_in_default_mode >= 30 and lost_in_synchronous_mode == 0
+        assert int(page.inner_text("#lost .value")) >= lost_in_default_mode
+        assert page.get_attribute("[data-switch=sync]", "aria-checked") == "false"
+
+
+def test_stopped_experiment_undoes_its_faults(browser: Any, url: str) -> None:
+    with open_page(browser, url, "light") as page:
+        start_experiment(page, "lagging-replica")
+        page.locator(".link", has_text="link cut").wait_for()
+        page.get_by_role("button", name="Stop").click()
+        page.locator("#progress[data-state=stopped]").wait_for()
+        page.locator("#state", has_text="All slots served · 6 of 6 nodes up").wait_for()
+        assert page.is_disabled("[data-action=heal]")
+
+
+def test_hot_spot_is_balanced(browser: Any, url: str) -> None:
+    with open_page(browser, url, "dark") as page:
+        start_experiment(page, "hot-spot")
+        before, after, moved_slots, _ = read_result(page)
+        assert before >= 1.8 and after <= 1.4 and 0 < moved_slots <= 100
+        assert page.locator("#map .range.narrow").count() > 0
+        page.locator("[data-switch=balance][aria-checked=true]").click()
+        page.locator("[data-switch=balance][aria-checked=false]").wait_for()

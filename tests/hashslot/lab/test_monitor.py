@@ -1,0 +1,84 @@
+"""Which commands the lab's monitor sends to nodes, and how often. The nodes are fakes."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections import Counter
+from collections.abc import Sequence
+from typing import Any
+
+from hashslot.admin.async_connections import Address, AsyncConnectionPool, NodeReplyError, NoReplyError
+from hashslot.admin.connection import ConnectOptions
+from hashslot.lab import monitor
+from hashslot.lab.load import LoadGenerator, parse_load
+from hashslot.lab.lost_writes import LostWriteCounter
+from hashslot.lab.monitor import ClusterMonitor
+from tests.hashslot.lab.samples import HEALTHY, format_cluster_nodes
+
+SPEEDUP = 20
+"""Sampling runs this many times faster than with real nodes."""
+
+
+class FakeNodes:
+    """Replaces the connection pool with three fake nodes. Ports in `silent` do not respond."""
+
+    def __init__(self) -> None:
+        self.request_counts: Counter[str] = Counter()
+        self.silent: set[int] = set()
+
+    def get_connection(self, address: Address) -> _FakeConnection:
+        return _FakeConnection(self, address[1])
+
+
+class _FakeConnection:
+    def __init__(self, nodes: FakeNodes, port: int) -> None:
+        self._nodes, self._port = nodes, port
+
+    async def execute(self, requests: Sequence[Sequence[Any]], timeout_s: float) -> Any:
+        raise NodeReplyError("ERR not known here")
+
+    async def execute_all(self, requests: Sequence[Sequence[Any]], timeout_s: float) -> list[Any]:
+        if self._port in self._nodes.silent:
+            raise NoReplyError("no answer")
+        return [self._reply(" ".join(command)) for command in requests]
+
+    def _reply(self, command: str) -> bytes:
+        self._nodes.request_counts[command] += 1
+        myself = list(HEALTHY)[self._port - 7000]
+        return {
+            "CLUSTER NODES": format_cluster_nodes(myself, HEALTHY).encode(),
+            "CLUSTER INFO": b"cluster_state:ok\r\n",
+        }.get(command, b"")
+
+
+async def _check_polling(nodes: FakeNodes) -> None:
+    frames: list[dict[str, Any]] = []
+    client = LoadGenerator(AsyncConnectionPool(ConnectOptions()), parse_load("none"), random.Random(1))
+    monitor = ClusterMonitor(("127.0.0.1", 7000), nodes, client, LostWriteCounter(ConnectOptions()), frames.append)
+    await monitor.connect()
+    task = asyncio.create_task(monitor.run())
+
+    async def looks(count: int) -> Counter[str]:
+        """Return the requests sent during the next `count` samples."""
+        end, before = len(frames) + count, nodes.request_counts.copy()
+        while len(frames) < end:
+            await asyncio.sleep(0.001)
+        return nodes.request_counts - before
+
+    while (await looks(5))["PING"] == 0:
+        pass
+    calm = await looks(25)
+    assert 50 <= calm["PING"] <= 70 and 10 <= calm["CLUSTER NODES"] <= 20, "three nodes see the same 20 times of 25"
+    nodes.silent.add(7000)
+    found = await looks(10)
+    assert any("is not responding" in event["text"] for frame in frames[-10:] for event in frame["events"])
+    assert found["CLUSTER NODES"] >= 14, "now every look counts"
+    task.cancel()
+    await client.close()
+
+
+def test_idle_cluster_is_polled_less_often(monkeypatch: Any) -> None:
+    monkeypatch.setattr(monitor, "_SAMPLE_INTERVAL_S", monitor._SAMPLE_INTERVAL_S / SPEEDUP)
+    monkeypatch.setattr(monitor, "_IDLE_AFTER_S", monitor._IDLE_AFTER_S / SPEEDUP)
+    asyncio.run(_check_polling(FakeNodes()))

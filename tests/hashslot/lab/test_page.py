@@ -1,0 +1,173 @@
+"""The lab's page in Chromium, fed with frames that need no running nodes."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
+
+import pytest
+
+from hashslot.lab.metrics import LabMetrics
+from hashslot.lab.samples import NodeStats
+from hashslot.lab.timeline import LabEvent
+from hashslot.lab.web import FrameBroadcaster, LabHttpServer
+from tests.hashslot.lab.pages import LAPTOP, PHONE, check_first_screen, open_page, start_lab
+from tests.hashslot.lab.samples import FIRST, HEALTHY, A, B, C, make_sample
+from tests.support.tools import ROOT
+
+pytestmark = [pytest.mark.real, pytest.mark.timeout(180)]
+ACTIONS = [
+    "kill",
+    "pause",
+    "start",
+    "cut",
+    "lag",
+    "heal",
+    "add",
+    "remove",
+    "rebalance",
+    "move",
+    "failover",
+    "load",
+    "sync",
+    "balance",
+    "experiment",
+]
+CLIENT = {"p50": 1.0, "p99": 2.0, "requests": 50, "errors": 1}
+
+
+class FakeLab:
+    """Serves the page, and publishes the frames that a test asks for. Every action fails."""
+
+    def __init__(self) -> None:
+        self.metrics, self.t, self.requests = LabMetrics(), 0.0, []
+        self.metrics.on_slot_stats(100, 1, 5000)
+        self.server = LabHttpServer(("127.0.0.1", 0), "", FrameBroadcaster(), self._get_full_frame, self._handle_post)
+
+    def _get_full_frame(self):
+        return self._build_frame(FIRST, [], True) | {"whole": True, "actions": ACTIONS}
+
+    def _handle_post(self, request):
+        self.requests.append(request)
+        return {"error": "<b>refused</b>"}
+
+    def _build_frame(self, sample, events, with_heat):
+        self.metrics.on_sample(sample, sample)
+        frame = self.metrics.build_frame(sample, events, with_heat)
+        return frame | {"load": {"text": "zipf:1.1"}, "client": CLIENT, "t": self.t}
+
+    def publish(self, sample, events=(), with_heat=False, **fields):
+        self.t += 0.2
+        timed = [LabEvent(self.t, kind, text) for kind, text in events]
+        self.server.frames.publish(self._build_frame(sample, timed, with_heat) | fields)
+
+
+@contextmanager
+def open_fake_lab(browser: Any, color_scheme: str = "light") -> Iterator[tuple[FakeLab, Any]]:
+    lab = FakeLab()
+    threading.Thread(target=lab.server.serve_forever, args=(0.05,), daemon=True).start()
+    try:
+        with open_page(browser, f"http://127.0.0.1:{lab.server.port}/", color_scheme) as page:
+            yield lab, page
+    finally:
+        lab.server.frames.close()
+        lab.server.shutdown()
+        lab.server.server_close()
+
+
+def read_node(page: Any, node: str) -> list[str]:
+    return page.locator(f".node[data-id='{node}'] > *").all_inner_texts()
+
+
+@pytest.mark.parametrize("color_scheme", ["light", "dark"])
+def test_failure_fits_the_first_screen_and_is_accessible(browser: Any, color_scheme: str) -> None:
+    from axe_playwright_python.sync_playwright import Axe
+
+    with open_fake_lab(browser, color_scheme) as (lab, page):
+        failed = make_sample(2.0, {**HEALTHY, A: "master,fail - 0 0 1 disconnected 0-9999"}, FIRST, silent=A)
+        for lab.t, event in ((20, ("done", "user action: kill 127.0.0.1:7000")), (22, ("failed", "it failed"))):
+            lab.publish(FIRST, [event])
+        events = [("lost", "12 writes were lost")]
+        result = {"name": "failover", "state": "running", "text": "A step that takes three lines to describe. " * 3}
+        lab.publish(failed, events, faults={"killed": [A]}, writes={"acknowledged": 1000, "lost": 12}, experiment=result)
+        page.locator("#map", has_text="Slots 0–9999 are unserved").wait_for()  # noqa: RUF001
+        assert page.inner_text("#state") == "10,000 slots unserved · 2 of 3 nodes up"
+        assert read_node(page, A) == ["7000", "primary", "killed · FAIL"]
+        assert page.locator(".shard.unserved .node b").all_inner_texts() == ["7000", "7002"]
+        assert page.locator("#nodes tr").first.locator("td").all_inner_texts()[3:7] == ["\N{EN DASH}"] * 4
+        assert page.locator("#lost dd").all_inner_texts() == ["12", "of 1,000 checked writes"]
+        assert sorted(page.locator("#chart .mark text").all_text_contents()) == ["12 lost", "FAIL", "kill"]
+        check_first_screen(page)
+        for viewport in (LAPTOP, PHONE):
+            page.set_viewport_size(viewport)
+            found = Axe().run(page)
+            assert not found.violations_count, found.generate_report()
+            assert page.evaluate("document.documentElement.scrollWidth <= innerWidth")
+
+
+def test_links_show_lag_in_sync_state_and_partitions(browser: Any) -> None:
+    with open_fake_lab(browser) as (lab, page):
+        lab.metrics.on_node_stats(1.0, C, NodeStats(offset=500, link="up"), 0)
+        for stats, faults, expected in (
+            (NodeStats(offset=2000), {}, "async · lag 1.5 kB"),
+            (NodeStats(sync_state="active", sync_replica_ids=(C,)), {}, "in sync"),
+            (NodeStats(sync_state="active"), {"cut_links": [[A, C]]}, "link cut · out of sync"),
+            (NodeStats(offset=600), {"partitioned": [A]}, "link cut · lag 100 B"),
+        ):
+            lab.metrics.on_node_stats(1.0, A, stats, 0)
+            lab.publish(FIRST, faults=faults)
+            page.locator(".link").get_by_text(expected, exact=True).wait_for()
+        assert page.locator(".node.partitioned .detail").all_inner_texts() == ["partitioned"]
+        lab.publish(FIRST, client=CLIENT | {"behind": True})
+        page.locator("#load-note", has_text="The load generator is behind").wait_for()
+
+
+def test_selected_slot_and_buttons_follow_the_cluster(browser: Any) -> None:
+    with open_fake_lab(browser) as (lab, page):
+        page.locator("#map").press("Home")
+        assert page.inner_text("#slot") == "Slot 0: 7000"
+        promoted = {A: "master,fail - 0 0 1 disconnected", B: HEALTHY[B], C: "master - 0 0 5 connected 0-9999"}
+        lab.publish(make_sample(2.0, promoted, FIRST, silent=A), faults={"paused": [A]})
+        page.locator("#slot", has_text="Slot 0: 7002").wait_for()
+        assert read_node(page, A) == ["7000", "old primary", "paused · FAIL"]
+        assert page.locator("[data-action]:enabled").all_inner_texts()[:2] == ["Resume", "Kill"]
+        page.click(f".node[data-id='{B}']")
+        page.click(".destructive [data-action=pause]")
+        page.get_by_role("alert").get_by_text("<b>refused</b>").wait_for()
+        assert lab.requests == [{"action": "pause", "node": B}] and "refused" not in page.inner_text("#command")
+
+
+def test_recording_of_an_earlier_release_is_displayed(browser: Any) -> None:
+    recording = ROOT / "tests/system/released/of_988fe00/lab.jsonl"
+    with start_lab("--replay", str(recording), "--speed", "2") as url, open_page(browser, url) as page:
+        page.locator("#clock", has_text="2 s").wait_for()
+        page.locator("#chart .line").first.wait_for(state="attached")
+        assert page.inner_text("#state") == "Replay · All slots served · 3 of 3 nodes up"
+        assert page.locator(".shard").count() == page.locator("#map .range").count() == 3
+        assert page.is_hidden("#controls") and page.locator("#lost .note").inner_text() == "Not recorded"
+        check_first_screen(page)
+
+
+def test_page_does_not_grow_over_ten_minutes_of_frames(browser: Any) -> None:
+    """Each frame carries an event."""
+    with open_fake_lab(browser) as (lab, page):
+        tools = page.context.new_cdp_session(page)
+
+        def measure_after(first: int, last: int) -> tuple[int, int]:
+            for at in range(first, last):
+                lab.metrics.on_slot_stats(at, at, at)
+                lab.publish(FIRST, [("failed", f"event {at}")], at % 25 == 0)
+                if at % 50 == 49:
+                    page.locator("#events").get_by_text(f"event {at}", exact=True).wait_for()
+            page.evaluate("() => new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done)))")
+            tools.send("HeapProfiler.collectGarbage")
+            tools.send("Performance.enable")
+            metrics = {one["name"]: one["value"] for one in tools.send("Performance.getMetrics")["metrics"]}
+            return metrics["Nodes"], metrics["JSHeapUsedSize"]
+
+        nodes, heap = measure_after(1, 700)
+        later_nodes, later_heap = measure_after(700, 3000)
+        assert later_nodes <= nodes + 50 and later_heap < heap * 1.2
+        assert page.locator("#events li").count() == 200

@@ -1,0 +1,114 @@
+"""The control port of `hashslot up --rehearse`, and `hashslot up --detach` with `hashslot down`."""
+
+import json
+import socket
+import subprocess
+
+import pytest
+import redis
+
+from tests.hashslot.testing.checks import ONCE
+from tests.support.ports import is_listening
+from tests.support.up import COMMAND, is_alive
+
+pytestmark = pytest.mark.real
+
+
+@pytest.fixture
+def hashslot(tmp_path, monkeypatch):
+    """Runs the command with a run directory of its own, and stops what it has left running."""
+    monkeypatch.setenv("HASHSLOT_RUN_DIR", str(tmp_path / "run"))
+
+    def run(*arguments, status=0):
+        done = subprocess.run([*COMMAND, *map(str, arguments)], capture_output=True, text=True, timeout=100, check=False)
+        assert done.returncode == status, done.stdout + done.stderr
+        return done.stderr if status else done.stdout
+
+    yield run
+    run("down", "--all")
+
+
+def start(hashslot, *options):
+    return json.loads(hashslot("up", "--detach", "--json", "--port", 0, *options))
+
+
+def connect_control(description, **options):
+    client = redis.Redis(**description["control"], decode_responses=True, socket_timeout=60, **ONCE, **options)
+    return lambda line: client.execute_command("REHEARSE", *line.split())
+
+
+def test_every_fault_the_clock_and_the_reset(hashslot):
+    up = start(hashslot, "--rehearse", "--nodes", 4, "--replicas", 1)
+    rehearse, client = connect_control(up, protocol=3), redis.RedisCluster.from_url(up["url"], socket_timeout=2)
+    assert [node["role"] for node in up["nodes"]] == ["primary", "primary", "replica", "replica"]
+    assert "KILL node [NOFAILOVER] [NOSAVE]" in rehearse("HELP")
+    assert rehearse("CLOCK FREEZE") and rehearse("CLOCK SET 1700000000") == 1_700_000_000_000
+    client.set("a", 0, ex=100)
+    assert rehearse("CLOCK ADVANCE 40.5") == 1_700_000_040_500
+    faults = {"KILL": "killed", "PAUSE": "paused", "PARTITION": "partitioned", "RESTART": "up", "FAILOVER": "up"}
+    for count, (fault, state) in enumerate(faults.items(), 1):
+        assert rehearse(f"{fault} a") == "OK"
+        assert {node["state"] for node in rehearse("NODES")} == {"up", state}
+        rehearse("HEAL")
+        assert client.incr("a") == count
+    rehearse("MOVESLOT a b")
+    client.incr("a")
+    rehearse("LOSEWRITES a")
+    rehearse("ANSWER a* 1 LOST COMMAND incrby ID mine")
+    assert client.incr("a") == 7 and rehearse("FIRED mine") == 1 and client.pttl("a") == 59_500
+    assert "kill node" in rehearse("REPORT")
+    rehearse("RESET")
+    client.set("seed", 1)
+    rehearse("KEEP")
+    client.incr("seed")
+    rehearse("RESET")
+    assert client.get("a") is None and client.get("seed") == b"1"
+    for line in ("KILL a b", "CLOCK ADVANCE -1", "CLOCK ADVANCE inf", "ANSWER a 1 NOTHING", "FIRED none", "KILL", ""):
+        with pytest.raises(redis.ResponseError):
+            rehearse(line)
+    for line in ("KILL a", "CLOCK FREEZE"):
+        with pytest.raises(redis.ResponseError, match=f"Send it to the control port, 127.0.0.1:{up['control']['port']}"):
+            redis.Redis(port=up["port"]).execute_command("REHEARSE", *line.split())
+    pids = [up["pid"], *(node["pid"] for node in rehearse("NODES"))]
+    assert hashslot("down") == f"Stopped {up['url']}.\n"
+    assert not any(map(is_alive, pids[1:])) and not is_listening(up["control"]["port"])
+
+
+def test_standalone_server_with_password_and_tls(hashslot):
+    up = start(hashslot, "--rehearse", "--standalone", "--tls", "--requirepass", "secret")
+    tls = {"ssl": True, "ssl_ca_certs": up["tls"]["cacert"]}
+    for wrong in ({}, {"password": "guess"}):
+        with pytest.raises(redis.AuthenticationError):
+            connect_control(up, **tls, **wrong)("KILL")
+    rehearse = connect_control(up, password="secret", protocol=2, **tls)
+    client = redis.Redis(port=up["port"], password="secret", db=2, **tls, **ONCE)
+    client.set("a", 1)
+    rehearse("KILL")
+    with pytest.raises(redis.ConnectionError):
+        client.get("a")
+    rehearse("HEAL")
+    assert client.get("a") == b"1"
+
+
+def test_down_chooses_among_clusters_and_reset_spares_persistent_data(hashslot, tmp_path):
+    plain = start(hashslot, "--nodes", 1)
+    assert plain["control"] is None
+    with pytest.raises(redis.ResponseError, match="unknown command"):
+        redis.Redis(port=plain["port"]).execute_command("REHEARSE", "HELP")
+    assert "Address already in use" in hashslot(
+        "up", "--detach", "--nodes", 1, "--port", plain["port"], "--standalone", status=2
+    )
+    kept = start(hashslot, "--nodes", 1, "--rehearse", "--sync", "--dir", tmp_path / "kept")
+    with pytest.raises(redis.ResponseError, match="would delete the data"):
+        connect_control(kept)("RESET")
+    with socket.create_connection(tuple(kept["control"].values())) as browser:
+        browser.sendall(b"POST / HTTP/1.1\r\nHost: x\r\n\r\nREHEARSE KILL\r\n")
+        assert browser.recv(100) == b""
+    assert "Choose one with --port" in hashslot("down", status=2)
+    hashslot("down", "--dir", tmp_path / "kept")
+    assert not is_listening(kept["port"]) and is_listening(plain["port"])
+    hashslot("down", "--port", plain["port"])
+    assert "hashslot down --port" in hashslot("up", "--detach", "--dir", tmp_path / "kept")
+    assert redis.Redis(port=kept["port"]).info("replication")["sync_state"] == "active"
+    hashslot("down")
+    assert "No such cluster" in hashslot("down")

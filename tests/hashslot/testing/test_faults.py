@@ -1,0 +1,202 @@
+"""Faults of `Cluster` and `Server`: which writes survive them, how nodes are named, and faults for single requests."""
+
+import pytest
+import redis
+
+from hashslot import Cluster, Server, factories
+from tests.hashslot.testing.checks import ONCE, check_no_write_is_lost
+
+pytestmark = pytest.mark.real
+
+
+@pytest.mark.parametrize("fault", ["kill", "pause", "partition", "restart"])
+def test_no_fault_loses_an_acknowledged_write(servers, fault):
+    check_no_write_is_lost(servers, fault)
+
+
+def test_stale_replica_is_not_promoted_by_heal(cluster):
+    with cluster.get_client() as client:
+        primary, (replica,) = cluster.node("a"), cluster.replicas_of("a")
+        cluster.kill(replica)
+        client.set("a", 1)
+        cluster.kill(primary)
+        cluster.restart(replica)
+        cluster.heal()
+        assert client.get("a") == b"1"
+
+
+def test_lose_writes_loses_exactly_the_writes_since_the_checkpoint(servers):
+    with servers.get_client() as client:
+        for round_ in range(2):
+            client.set("{a}kept", round_, ex=1000)
+            client.rpush("{a}list", round_)
+            servers.checkpoint()
+            assert client.set("{a}lock", 1, nx=True)
+            client.delete("{a}kept")
+            client.rpush("{a}list", "lost")
+            before = servers.node("a")
+            servers.lose_writes("a")
+            assert servers.node("a").pid != before.pid
+            assert client.get("{a}lock") is None and client.get("{a}kept") == b"%d" % round_
+            assert 900 < client.ttl("{a}kept") <= 1000 and client.llen("{a}list") == round_ + 1
+            servers.heal()
+
+
+def test_standalone_server_goes_down_and_comes_back(server):
+    with server.get_client(socket_timeout=0.2, **ONCE) as client, server.get_client() as patient:
+        patient.set("a", 1)
+        for fault, error in (
+            (server.kill, redis.ConnectionError),
+            (server.pause, redis.TimeoutError),
+            (server.cut_off, redis.TimeoutError),
+        ):
+            fault()
+            with pytest.raises(error):
+                client.get("a")
+            server.heal()
+            assert patient.get("a") == b"1"
+        patient.set("unsaved", 1)
+        server.restart(save=False)
+        assert patient.get("unsaved") is None
+
+
+def test_node_is_named_by_index_port_address_or_id(cluster):
+    node = cluster.nodes[5]
+    names = (5, node.port, node.address, f"127.0.0.1:{node.port}", f"localhost:{node.port}".encode(), node.id)
+    assert {cluster.node(name) for name in names} == {node}
+    for wrong in (6, ("127.0.0.1", 1)):
+        with pytest.raises(ValueError, match="No node has"):
+            cluster.node(wrong)
+    with pytest.raises(TypeError, match="Pass a node"):
+        cluster.kill()
+
+
+def test_pattern_fault_is_counted_across_all_nodes(cluster):
+    keys = [f"session:{number}" for number in range(12)]
+    assert len({cluster.node(key) for key in keys}) == 3
+    fault, failed = cluster.answer("session:*", "ERR no", times=5, command="set"), 0
+    with cluster.get_client() as client:
+        assert client.set("other", 1) and client.get(keys[0]) is None and fault.fired == 0
+        for key in keys:
+            try:
+                client.set(key, 1)
+            except redis.ResponseError:
+                failed += 1
+    assert fault.fired == failed == 5
+    cluster.reset()
+    assert fault.fired == 5
+
+
+def test_fault_follows_its_key_through_a_failover_and_a_restart(servers):
+    fault = servers.answer("a", "ERR no")
+    servers.restart("a")
+    with servers.get_client() as client, pytest.raises(redis.ResponseError, match="no"):
+        client.get("a")
+    assert fault.fired == 1
+
+
+@pytest.mark.parametrize("options", [{"key": "a"}, {"command": "EXEC"}, {"key": "a*", "command": "INCRBY"}])
+def test_lost_reply_in_a_transaction_is_that_of_exec(server, options):
+    fault = server.answer(what="LOST", **options)
+    with server.get_client(**ONCE) as client:
+        with pytest.raises(redis.ConnectionError):
+            client.pipeline().incr("a").incr("b").execute()
+        assert client.mget("a", "b") == [b"1", b"1"] and fault.fired == 1
+
+
+def test_fault_for_an_unknown_command_is_refused(server):
+    with pytest.raises(ValueError, match="cannot inject a fault into 'gett'"):
+        server.answer("a", "LOST", command="GETT")
+
+
+# Options --------------------------------------------------------------------------------------------------------------
+
+
+def test_cluster_with_password_tls_and_settings():
+    with Cluster(nodes=4, replicas=1, password="se:cr@t", tls=True, settings={"maxclients": 77}) as cluster:
+        with cluster.get_client() as client, redis.RedisCluster.from_url(cluster.url) as by_url:
+            client.set("a", 1)
+            cluster.kill("a")
+            assert by_url.get("a") == b"1" and by_url.config_get("maxclients") == {"maxclients": "77"}
+        assert cluster.url.startswith("rediss://")
+        files = {
+            name: cluster._execute(cluster._reachable_nodes, ["CONFIG", "GET", name])[0][0][1].decode()
+            for name in ("tls-cert-file", "tls-key-file", "tls-ca-cert-file")
+        }
+        with Cluster(nodes=2, settings={"tls-cluster": "yes", **files}) as own, own.get_client() as client:
+            assert client.set("a", 1) and "ssl_certfile" in own.tls_options
+
+
+@pytest.mark.parametrize("is_temporary", [True, False])
+def test_server_on_a_unix_socket(tmp_path_factory, is_temporary):
+    path = is_temporary or tmp_path_factory.mktemp("s") / "s"
+    with Server(unixsocket=path, password="x") as server, server.get_client() as client:
+        client.set("a", 1)
+        server.restart()
+        assert "U" in client.client_info()["flags"] and redis.Redis.from_url(server.url).get("a") == b"1"
+        assert is_temporary or server.unixsocket == str(path)
+
+
+@pytest.mark.parametrize(
+    ("create", "message"),
+    [
+        (lambda: Cluster(pasword="x"), "Cluster.. got an unknown option 'pasword'. Did you mean 'password'"),
+        (lambda: Cluster(settings={"maxmemroy": 1}), "Did you mean 'maxmemory'"),
+        (lambda: Cluster(unixsocket="x"), "redirects need TCP"),
+        (lambda: Server(version="6.2"), "no version emulation"),
+        (lambda: factories.redis_cluster_proc(node=3), "Did you mean 'nodes'"),
+    ],
+)
+def test_unknown_option_is_a_type_error_with_a_suggestion(create, message):
+    with pytest.raises(TypeError, match=message):
+        create()
+
+
+# Synchronous replication ----------------------------------------------------------------------------------------------
+
+
+@pytest.fixture(scope="module")
+def shared_sync_cluster():
+    with Cluster(sync=True) as running:
+        yield running
+
+
+@pytest.fixture
+def sync_cluster(shared_sync_cluster):
+    shared_sync_cluster.reset()
+    states = [shared_sync_cluster._fetch_info(node, "replication")["sync_state"] for node in shared_sync_cluster.nodes]
+    assert states == ["active"] * 3 + ["in-sync"] * 3
+    return shared_sync_cluster
+
+
+@pytest.mark.parametrize("fault", ["kill", "partition", "failover"])
+def test_synchronous_cluster_loses_no_write(sync_cluster, fault):
+    check_no_write_is_lost(sync_cluster, fault)
+
+
+def test_synchronous_cluster_serves_right_after_each_fault(sync_cluster):
+    cluster = sync_cluster
+    faults = (
+        lambda: cluster.partition(cluster.replicas_of("a")[0]),
+        lambda: (cluster.kill(primary := cluster.node("a"), failover=False), cluster.restart(primary)),
+        lambda: cluster.move_slot("a", "b"),
+        lambda: cluster.lose_writes("a"),
+    )
+    for count, fault in enumerate(faults, 1):
+        if count == len(faults):
+            cluster.checkpoint()
+        fault()
+        with redis.Redis(*cluster.node("a").address, socket_timeout=10, **ONCE) as direct:
+            assert direct.incr("a") == count
+        cluster.heal()
+
+
+def test_synchronous_primary_without_replicas_restarts():
+    with Cluster(nodes=1, sync=True, load=lambda client: client.set("a", 1)) as cluster, cluster.get_client() as client:
+        client.incr("a")
+        cluster.restart()
+        assert client.incr("a") == 3
+        cluster.restart(save=False)
+        assert client.get("a") == b"2"
+        cluster.reset()
+        assert client.get("a") == b"1"

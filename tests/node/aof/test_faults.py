@@ -1,0 +1,182 @@
+"""Fail each of the AOF's disk calls in every way, and check that a restart finds all acknowledged writes."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import pytest
+
+from hashslot.node.engine import resp
+from hashslot.node.engine.errors import CommandError
+from tests.support.aof_nodes import StartupFailed, call_when_safe, close_all_nodes, dataset, start, tick
+from tests.support.disk_faults import FaultCase, FaultyDisk, every_fault
+from tests.support.replication_world import WorldNode
+
+pytestmark = pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
+"""Files are left open after a simulated crash."""
+
+LONG = os.environ.get("HASHSLOT_FAULTS") == "all"
+STEPS, _REWRITES = (8, (1, 4)) if LONG else (3, (1,))
+
+
+@dataclass
+class AofProgress:
+    """Step n sets a key to n. `acknowledged` is the last step whose reply was sent, and `tried` the last one run."""
+
+    acknowledged: int = -1
+    tried: int = -1
+    refused: list[str] = field(default_factory=list)
+
+    def acknowledge(self, step: int) -> None:
+        self.acknowledged = max(self.acknowledged, step)
+
+
+def write_step(disk: FaultyDisk, server: WorldNode, progress: AofProgress, step: int) -> None:
+    """Write step `step` and wait until it is acknowledged. If writes are refused, the disk is healed after a while."""
+    tail = server.node.aof.writer
+    progress.tried = step
+    for _ in range(200):
+        try:
+            server.run("MULTI")
+            server.run("SET", f"k{step}", step)
+            server.run("SET", "last", step)
+            server.run("EXEC")
+            break
+        except CommandError as error:
+            progress.refused.append(error.text)
+            server.client.transaction = None
+            server.client.slow_path_flags = 0
+            disk.heal()
+            tick(server)
+    else:
+        raise AssertionError("the disk is well, and writes are refused")
+    if tail.is_holding_replies():
+        call_when_safe(server, lambda: progress.acknowledge(step))
+    else:
+        progress.acknowledge(step)
+    for _ in range(200):
+        if progress.acknowledged >= step:
+            return
+        if server.node.aof.write_error:
+            disk.heal()
+        tick(server)
+    raise AssertionError("the disk is well, and replies wait")
+
+
+def write_and_rewrite(policy: str) -> object:
+    def scenario(disk: FaultyDisk, progress: AofProgress) -> None:
+        try:
+            server = start(disk.directory, appendfsync=policy)
+        except OSError:
+            return  # Startup failed with an error, which is acceptable.
+        for step in range(STEPS):
+            if step in _REWRITES:
+                server.world.until(lambda: server.node.aof.current_rewrite is None)
+                server.run("BGREWRITEAOF")
+            write_step(disk, server, progress, step)
+        server.world.until(lambda: server.node.aof.current_rewrite is None)
+        server.world.advance(3)
+
+    return scenario
+
+
+def create_legacy_aof(directory: Path) -> None:
+    """Write a single-file AOF, as servers before Redis 7 did."""
+    (directory / "appendonly.aof").write_bytes(
+        resp.encode_request([b"SELECT", b"0"]) + resp.encode_request([b"SET", b"before", b"1"])
+    )
+
+
+def create_rdb_file(directory: Path) -> None:
+    server = start(directory, appendonly="no")
+    server.run("SET", "before", 1)
+    server.run("SAVE")
+    close_all_nodes()
+
+
+def create_truncated_aof(directory: Path) -> None:
+    """Write an AOF that ends in the middle of a request, as after a kill."""
+    server = start(directory)
+    server.run("SET", "before", 1)
+    path = server.node.aof.directory.file_path(server.node.aof.directory.manifest.increments[-1])
+    close_all_nodes()
+    path.write_bytes(path.read_bytes() + resp.encode_request([b"SET", b"half", b"1"])[:-5])
+
+
+def start_and_write(disk: FaultyDisk, progress: AofProgress) -> None:
+    try:
+        server = start(disk.directory, appendfsync="always")
+    except (StartupFailed, OSError):
+        return  # Startup failed with an error, which is acceptable.
+    for step in range(2):
+        write_step(disk, server, progress, step)
+    server.world.until(lambda: server.node.aof.current_rewrite is None)
+    server.world.advance(3)
+
+
+def enable_aof_at_runtime(disk: FaultyDisk, progress: AofProgress) -> None:
+    """Run CONFIG SET appendonly yes. Once its rewrite ends, writes are as safe as if the AOF had always been on."""
+    server = start(disk.directory, appendonly="no", appendfsync="always")
+    server.run("CONFIG", "SET", "appendonly", "yes")
+    for _ in range(200):
+        disk.heal() if server.node.aof.consecutive_failures else None
+        tick(server)
+        if server.node.aof.current_rewrite is None and not server.node.aof.consecutive_failures:
+            break
+    for step in range(2):
+        write_step(disk, server, progress, step)
+    server.world.advance(3)
+
+
+def check_recovery(case: FaultCase, keeps_without_power: bool, before: bool = False) -> None:
+    progress: AofProgress = case.notes
+    for name, directory in case.directories_after_restart():
+        found = dataset(start(directory))
+        close_all_nodes()
+        assert not before or found.pop((0, b"before"), None) is not None, f"{name}: {progress}, found {found}"
+        least = progress.acknowledged if keeps_without_power or "killed" in name else -1
+        steps = [key for _, key in found if key != b"last"]
+        state = f"{name}: {progress}, found {found}"
+        assert len(steps) in range(least + 1, progress.tried + 2), state
+        assert {(0, b"k%d" % step) for step in range(len(steps))} == {(0, key) for key in steps}, state
+
+
+@pytest.mark.parametrize(("policy", "lasting"), [("always", False), ("always", True), ("everysec", False)])
+def test_acknowledged_writes_survive_a_fault_in_any_disk_call(
+    policy: str, lasting: bool, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    cases = 0
+    place = tmp_path_factory.mktemp("disk")
+    for case in every_fault(place, write_and_rewrite(policy), AofProgress, persistent=lasting):  # type: ignore[arg-type]
+        cases += 1
+        check_recovery(case, keeps_without_power=policy == "always")
+        progress: AofProgress = case.notes
+        if not case.disk.crashed and progress.tried >= 0:
+            assert progress.acknowledged == STEPS - 1
+            assert all(text.startswith("MISCONF Errors writing to the AOF file") for text in progress.refused)
+    assert cases > 30
+
+
+@pytest.mark.parametrize(
+    ("left", "scenario"),
+    [
+        (create_legacy_aof, start_and_write),
+        (create_rdb_file, start_and_write),
+        (create_truncated_aof, start_and_write),
+        (create_rdb_file, enable_aof_at_runtime),
+    ],
+)
+def test_existing_data_survives_a_fault_while_the_aof_is_set_up(
+    left: Callable[[Path], None], scenario: Callable[[FaultyDisk, AofProgress], None], tmp_path: Path
+) -> None:
+    """Data from before is kept, whether its file is upgraded, linked or truncated."""
+    cases, before = 0, tmp_path / "before"
+    before.mkdir()
+    left(before)
+    for case in every_fault(tmp_path, scenario, AofProgress, persistent=True, before=before):
+        cases += 1
+        check_recovery(case, keeps_without_power=True, before=True)
+    assert cases > 10

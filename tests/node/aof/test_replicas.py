@@ -1,0 +1,133 @@
+"""A replica's AOF records the primary's stream, and lets the replica resume after a restart."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from tests.support.aof_nodes import dataset, start, tick
+from tests.support.replication_world import World, WorldNode, follow
+
+
+def start_pair(directory: Path, world: World) -> tuple[WorldNode, WorldNode]:
+    """Return a primary with data and its replica, which had other data before. Each has its own AOF."""
+    for name in ("primary", "replica"):
+        (directory / name).mkdir(exist_ok=True)
+    primary, replica = start(directory / "primary", world, 7000), start(directory / "replica", world, 7001)
+    for number in range(200):
+        primary.run("SET", f"k{number}", number)
+    replica.run("SET", "other", "data")
+    follow(replica, 7000)
+    world.settle()
+    return primary, replica
+
+
+def test_full_sync_starts_a_new_base(tmp_path: Path) -> None:
+    world = World()
+    primary, replica = start_pair(tmp_path, world)
+    primary.run("SELECT", 3)
+    primary.run("SET", "while it is written", 1)
+    world.until(lambda: replica.node.aof.current_rewrite is None)
+    primary.run("SET", "behind", 1)
+    world.settle()
+    world.advance(3)
+    assert dataset(start(tmp_path / "replica")) == dataset(replica) == dataset(primary)
+
+
+def test_old_aof_is_kept_until_the_new_base_is_written(tmp_path: Path) -> None:
+    """A replica that is killed before the new base is complete starts with its old data and its old history."""
+    world = World()
+    (tmp_path / "replica").mkdir()
+    replica = start(tmp_path / "replica", world, 7001)
+    replica.run("SET", "other", "data")
+    follow(replica, 7000)
+    replica.node.replication.discard_data()
+    assert replica.run("BGREWRITEAOF") == "Background append only file rewriting scheduled"
+    for _ in range(100):
+        tick(replica)
+    assert len(dataset(start(tmp_path / "replica"))) == 1
+    replica.node.aof.flush_on_shutdown()
+    assert len(dataset(start(tmp_path / "replica"))) == 1, "it was shut down"
+    replica.run("REPLICAOF", "NO", "ONE")
+    replica.run("SET", "new", 1)
+    for _ in range(3):
+        tick(replica)
+    replica.run("SET", "behind", 1)
+    assert len(dataset(start(tmp_path / "replica"))) == 2, "as a primary, it persists its own writes"
+
+
+def test_restarted_replica_needs_no_full_sync(tmp_path: Path) -> None:
+    world = World()
+    primary, replica = start_pair(tmp_path, world)
+    world.until(lambda: replica.node.aof.current_rewrite is None)
+    primary.run("SET", "a", 1)
+    world.settle()
+    replica.node.replication.stop_following()
+    (tmp_path / "again").mkdir()
+    (tmp_path / "replica" / "appendonlydir").rename(tmp_path / "again" / "appendonlydir")
+    restarted = start(tmp_path / "again", world, 7001)
+    assert restarted.node.replication.offset <= primary.node.replication.offset
+    assert restarted.node.replication.second_id == primary.node.replication.id, "it remembers its replication history"
+
+
+def test_restarted_primary_keeps_its_replication_position(tmp_path: Path) -> None:
+    """The killed primary has everything that it propagated, so its replica can resync partially."""
+    world = World()
+    primary, replica = start_pair(tmp_path, world)
+    offset = primary.node.replication.offset
+    restarted = start(tmp_path / "primary", World(), 7000)
+    assert restarted.node.replication.offset == offset == replica.node.replication.offset
+    assert restarted.node.replication.second_id == replica.node.replication.id
+
+
+def test_replicas_report_their_fsynced_offset_for_waitaof(tmp_path: Path) -> None:
+    world = World()
+    primary, replica = start_pair(tmp_path, world)
+    world.until(lambda: replica.node.aof.current_rewrite is None)
+    primary.run("SET", "a", 1)
+    reply = primary.run_deferred("WAITAOF", 1, 1, 0)
+    for _ in range(40):
+        tick(primary)
+        tick(replica)
+    assert reply.ready and reply.value == [1, 1]
+    replica.run("CONFIG", "SET", "appendonly", "no")
+    primary.run("SET", "a", 2)
+    late = primary.run_deferred("WAITAOF", 0, 1, 500)
+    for _ in range(10):
+        tick(primary)
+    assert late.value == [1, 0]
+
+
+def test_slow_disk_makes_a_replica_stop_reading_the_stream(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A replica cannot refuse writes, so it reads only what it can queue, and the rest waits at the primary."""
+    monkeypatch.setattr("hashslot.node.aof.append_only_file._QUEUED_MAX", 10_000)
+    world = World()
+    primary, replica = start_pair(tmp_path, world)
+    world.until(lambda: replica.node.aof.current_rewrite is None)
+    busy: list[tuple[Callable[[], None], Callable[[], None]]] = []
+    with monkeypatch.context() as slow:
+        slow.setattr(replica, "run_in_thread", lambda work, then: busy.append((work, then)))
+        for number in range(400):
+            primary.run("SET", f"k{number}", "x" * 1000)
+            if number % 10 == 0:
+                tick(replica)
+        for _ in range(20):
+            tick(replica)
+        assert busy and 10_000 < replica.node.aof.writer.queued < 100_000
+    for work, then in busy:
+        work()
+        then()
+    world.settle()
+    assert dataset(replica) == dataset(primary)
+
+
+def test_promoted_replica_appends_its_own_writes(tmp_path: Path) -> None:
+    world = World()
+    _, replica = start_pair(tmp_path, world)
+    world.until(lambda: replica.node.aof.current_rewrite is None)
+    replica.run("REPLICAOF", "NO", "ONE")
+    replica.run("SET", "mine", 1)
+    restarted = start(tmp_path / "replica")
+    assert restarted.run("GET", "mine") == b"1" and dataset(restarted) == dataset(replica)

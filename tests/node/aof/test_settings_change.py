@@ -1,0 +1,104 @@
+"""Changing AOF settings while clients wait for the disk leaves no client waiting forever."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from tests.support.aof_nodes import call_when_safe, dataset, list_aof_directory, rewrite, start, tick, write
+from tests.support.disk_faults import FaultyDisk
+from tests.support.replication_world import WorldNode
+
+
+def watch_reply_release(server: WorldNode) -> list[str]:
+    """Return a list that receives "OK" when the replies held so far are released."""
+    found: list[str] = []
+    call_when_safe(server, lambda: found.append("OK"))
+    return found
+
+
+@pytest.mark.parametrize("before", ["everysec", "no"])
+def test_switch_to_always_fsyncs_earlier_writes_at_once(before: str, tmp_path: Path) -> None:
+    """Otherwise the next reply would wait until another write triggers an fsync."""
+    server = start(tmp_path, appendfsync=before)
+    assert write(server, "SET", "k", 1)
+    assert not write(server, "CONFIG", "SET", "appendfsync", "always")
+    replies = watch_reply_release(server)
+    server.world.advance(3)
+    assert replies == ["OK"] and write(server, "GET", "k")
+
+
+def test_no_appendfsync_on_rewrite_suspends_always(tmp_path: Path) -> None:
+    server = start(tmp_path, appendfsync="always", no_appendfsync_on_rewrite="yes")
+    rewrite(server)
+    server.run("BGREWRITEAOF")
+    assert write(server, "SET", "k", 1)
+    server.world.until(lambda: server.node.aof.current_rewrite is None)
+    server.world.advance(2)
+    assert write(server, "GET", "k") and not write(server, "SET", "k", 2)
+
+
+def test_enabling_keeps_an_unloaded_aof_until_the_new_one_is_complete(tmp_path: Path) -> None:
+    """The older AOF is unchanged until then, and deleted afterwards."""
+    older = start(tmp_path)
+    older.run("SET", "older", 1)
+    rewrite(older)
+    older.run("SET", "older still", 1)
+    server = start(tmp_path, appendonly="no")
+    server.run("SET", "new", 1)
+    server.run("CONFIG", "SET", "appendonly", "yes")
+    found = []
+    while server.node.aof.current_rewrite is not None:
+        server.run("INCR", "new")
+        killed = start(shutil.copytree(tmp_path, tmp_path.with_name(f"killed{len(found)}")))
+        found.append(dataset(killed) == dataset(older))
+        assert found[-1] or dataset(killed) == dataset(server)
+        server.world.step()
+    assert found[0]
+    server.world.advance(2)
+    assert dataset(start(tmp_path)) == dataset(server) and len(list_aof_directory(tmp_path)) == 3
+
+
+def test_files_without_a_manifest_are_left_untouched(tmp_path: Path) -> None:
+    server = start(tmp_path)
+    server.run("SET", "k", 1)
+    parts = {
+        path: path.read_bytes()
+        for path in map(server.node.aof.directory.file_path, server.node.aof.directory.manifest.data_files)
+    }
+    server.node.aof.directory.manifest_path.unlink()
+    assert dataset(start(tmp_path)) == {}
+    assert len(parts) == 2 and all(path.read_bytes() == data for path, data in parts.items())
+
+
+def test_disabling_on_a_full_disk_releases_waiting_clients(tmp_path: Path) -> None:
+    """Later writes are answered too, and the AOF can be enabled again."""
+    with FaultyDisk(tmp_path) as disk:
+        server = start(tmp_path)
+        disk.at, disk.kind, disk.persistent = len(disk.calls), "full", True
+        assert not write(server, "SET", "k", 1)
+        replies = watch_reply_release(server)
+        server.run("CONFIG", "SET", "appendonly", "no")
+        tick(server)
+        assert replies == ["OK"] and write(server, "SET", "k", 2) and server.node.aof.writer.queued == 0
+        disk.heal()
+        server.run("CONFIG", "SET", "appendonly", "yes")
+        server.world.until(lambda: server.node.aof.current_rewrite is None)
+        assert write(server, "SET", "l", 1)
+    assert dataset(start(tmp_path)) == dataset(server)
+
+
+def test_disabling_releases_clients_when_the_final_flush_fails(tmp_path: Path) -> None:
+    with FaultyDisk(tmp_path) as disk:
+        server = start(tmp_path, appendfsync="always")
+        server.world.advance(3)
+        assert not write(server, "SET", "k", 1) and not write(server, "SET", "k", 2)
+        replies = watch_reply_release(server)
+        disk.at, disk.kind, disk.persistent = len(disk.calls), "error", True
+        server.run("CONFIG", "SET", "appendonly", "no")
+        server.world.advance(3)
+        assert replies == []
+        tick(server)
+        assert replies == ["OK"]

@@ -1,0 +1,111 @@
+"""The AOF on a slow disk, a full disk, and a disk that has lost data."""
+
+from __future__ import annotations
+
+import resource
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+import redis
+
+from tests.support.aof_nodes import call_when_safe, start, tick, write
+from tests.support.disk_faults import FaultyDisk
+from tests.support.forked import fork
+from tests.support.ports import free_port
+from tests.support.replication_world import World
+from tests.support.servers import start as start_server
+
+
+@pytest.mark.parametrize("sync_ms", [5, 700, 3000, 20_000])
+def test_everysec_is_at_most_two_seconds_behind(sync_ms: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """However long an fsync takes, every acknowledged write that is not fsynced is at most two seconds old."""
+    world = World()
+    server = start(tmp_path, world)
+    tail = server.node.aof.writer
+
+    def in_thread(work: Callable[[], None], then: Callable[[], None]) -> None:
+        work()
+        world.later(sync_ms if getattr(work, "data", b"") is None else 1, then)
+
+    monkeypatch.setattr(server, "run_in_thread", in_thread)
+    answered: list[tuple[int, int]] = []
+    """Acknowledgement times, each with the position that must be fsynced to cover it."""
+    waits = False
+    longest_ms = 0
+
+    def release(position: int) -> None:
+        nonlocal waits
+        answered.append((world.now_ms, position))
+        waits = False
+
+    for now in range(12_000):
+        world.step()
+        if now % 100 == 0:
+            server.node.aof.tick(world.now_ms, world.now_ms)
+        if now % 10 == 0 and not waits:
+            server.run("SET", "k", now)
+            waits = tail.is_holding_replies()
+            if waits:
+                call_when_safe(server, lambda position=tail.appended: release(position))  # type: ignore[misc]
+            else:
+                answered.append((world.now_ms, tail.appended))
+        answered = [one for one in answered if one[1] > tail.synced]
+        if answered:
+            longest_ms = max(longest_ms, answered[-1][0] - answered[0][0])
+    assert 800 < longest_ms <= 2000, longest_ms
+    assert bool(tail.delayed_fsyncs) == (sync_ms > 800)
+
+
+def test_acknowledged_client_can_read_after_fsync_fails(tmp_path: Path) -> None:
+    """Its write reached the file and was acknowledged, so the client need not wait for the failing disk."""
+    with FaultyDisk(tmp_path) as disk:
+        server = start(tmp_path)
+        assert write(server, "SET", "k", 1)
+        disk.at, disk.kind, disk.persistent = len(disk.calls), "error", True
+        while not server.node.aof.write_error:
+            tick(server)
+        assert write(server, "GET", "k") and server.error("SET", "k", 2).startswith("MISCONF")
+
+
+@pytest.mark.real
+def test_corrupt_aof_aborts_startup(tmp_path: Path) -> None:
+    """The exit status is 1, the log names the file and the offset, and nothing is changed."""
+    server = start(tmp_path)
+    for key in "abc":
+        server.run("SET", key, "value")
+    directory = server.node.aof.directory
+    path = directory.file_path(directory.manifest.increments[-1])
+    damaged = path.read_bytes().replace(b"$1\r\nb\r\n", b"#1\r\nb\r\n")
+    path.write_bytes(damaged)
+    log = tmp_path / "log"
+    process = fork(["node", "--port", str(free_port()), "--dir", str(tmp_path), "--appendonly", "yes", "--save", ""], log)
+    assert process.wait(30) == 1
+    at = damaged.index(b"*3\r\n$3\r\nSET\r\n#1")
+    assert f"{path} cannot be loaded, at offset {at}: expected '$', got '#'" in log.read_text()
+    assert path.read_bytes() == damaged
+
+
+@pytest.mark.real
+@pytest.mark.skipif(not hasattr(resource, "prlimit"), reason="the system has no prlimit")
+@pytest.mark.parametrize("policy", ["always", "everysec"])
+def test_server_accepts_writes_again_when_space_is_available(policy: str, tmp_path: Path) -> None:
+    """While files cannot grow, an executed write is answered only once it is stored, and other writes are refused."""
+    with start_server("hashslot", tmp_path, "--appendonly", "yes", "--appendfsync", policy, in_place=True) as server:
+        client, endless = server.client, resource.RLIM_INFINITY
+        client.set("a", "x" * 1000)
+        size = max(path.stat().st_size for path in (tmp_path / "appendonlydir").iterdir())
+        resource.prlimit(server.process.pid, resource.RLIMIT_FSIZE, (size + 500, endless))
+        with ThreadPoolExecutor(1) as pool, server.connect() as other:
+            answer = pool.submit(other.set, "b", "y" * 1000)
+            server.until(lambda: server.info("persistence")["aof_last_write_status"] == "err", "refused by the disk")
+            with pytest.raises(redis.ResponseError, match="MISCONF Errors writing to the AOF file"):
+                client.set("c", 1)
+            assert client.strlen("a") == 1000 and not answer.done()
+            resource.prlimit(server.process.pid, resource.RLIMIT_FSIZE, (endless, endless))
+            assert answer.result(20)
+        assert client.set("c", 2)
+        server.kill()
+    with start_server("hashslot", tmp_path, "--appendonly", "yes", in_place=True) as server:
+        assert server.client.strlen("b") == 1000 and server.client.get("c") == b"2"

@@ -1,0 +1,134 @@
+"""The native heap: accounting, defragmentation and native eviction."""
+
+from __future__ import annotations
+
+import gc
+import os
+import random
+from itertools import pairwise
+
+import psutil
+import pytest
+
+from hashslot.node.engine.resp import encode_request
+from tests.support.engines.connections import ServedNode, SocketClient, core
+
+SIZES = (5, 40, 300, 1000, 1001, 5000, 60_000, 70_000)
+
+
+def test_defragmentation_frees_memory_and_preserves_values() -> None:
+    rng = random.Random(3)
+    keys = core.Keyspace(16384)
+    fields = core.FieldTable({b"f%d" % number: b"%d" % number * 20 for number in range(20_000)})
+    before, _ = core.heap_usage()
+    kept: dict[bytes, bytes] = {}
+    for number in range(30_000):
+        key = b"k%d" % number
+        kept[key] = bytes([number % 256]) * rng.choice(SIZES[:5] if number % 100 else SIZES)
+        keys.store(key, number % 16384 if number % 3 else 7, kept[key], None if number % 2 else 10**13)
+    live, held = core.heap_usage()
+    assert live - before > sum(map(len, kept.values()))
+    for number in range(30_000):
+        if number % 5:
+            key = b"k%d" % number
+            del kept[key]
+            keys.by_slot[number % 16384 if number % 3 else 7].pop(key)
+            if number < 20_000:
+                del fields[b"f%d" % number]
+    while core.defrag_step(1000):
+        pass
+    after, gathered = core.heap_usage()
+    assert gathered < held and gathered - after < after // 10 + (16 << 20)
+    for key, value in kept.items():
+        number = int(key[1:])
+        assert keys.by_slot[number % 16384 if number % 3 else 7][key] == value
+    assert dict(fields.items()) == {b"f%d" % number: b"%d" % number * 20 for number in range(0, 20_000, 5)}
+    assert len(keys.expiry_times) == sum(int(key[1:]) % 2 == 0 for key in kept)
+    del keys, fields
+    assert core.heap_usage()[0] < after
+
+
+def test_defragmentation_returns_memory_a_few_megabytes_at_a_time() -> None:
+    keys = core.Keyspace(1).by_slot[0]
+    for number in range(150_000):
+        keys[b"%d" % number] = b"v" * 200
+    for number in range(0, 150_000, 2):
+        del keys[b"%d" % number]
+    resident = [core.heap_usage()[1]]
+    while core.defrag_step(10_000):
+        resident.append(core.heap_usage()[1])
+    assert resident[0] - core.heap_usage()[1] > 10 << 20
+    assert max(before - after for before, after in pairwise(resident)) <= 2 << 20
+
+
+@pytest.mark.skipif("LD_PRELOAD" in os.environ, reason="a sanitized heap has no chunks to defragment")
+def test_empty_chunks_do_not_pile_up_over_many_defragmentation_passes() -> None:
+    """Each pass finds the retained, empty chunks of many size classes, and a request needs those classes meanwhile."""
+    keys, mapped = core.Keyspace(1).by_slot[0], []
+    for _ in range(12):
+        for number in range(8000):
+            keys[b"%d" % number] = b"v" * 900
+        for number in range(8000):
+            if number % 8:
+                del keys[b"%d" % number]
+        has_more = core.defrag_step(1)
+        for size in range(16, 800, 16):
+            keys[b"temporary"] = b"v" * size
+            del keys[b"temporary"]
+        while has_more:
+            has_more = core.defrag_step(10_000)
+        mapped.append(psutil.Process().memory_info().vms)
+    assert mapped[-1] - mapped[1] < 20 << 20
+
+
+def start_nearly_full_node(policy: str) -> tuple[ServedNode, SocketClient, int]:
+    """Return a native node with one megabyte left before maxmemory, a client, and the limit."""
+    gc.collect()  # Garbage from other tests must not be freed in the middle of this one.
+    served = ServedNode(native=True, settings={"maxmemory-policy": policy})
+    wire = served.connect()
+    assert isinstance(wire, SocketClient)
+    memory = served.node.memory
+    wire.execute("SET first 1")
+    memory.measure()
+    limit = memory.used + (1 << 20)
+    wire.execute(f"CONFIG SET maxmemory {limit}")
+    memory.tick()
+    return served, wire, limit
+
+
+def test_writes_evict_without_calling_python() -> None:
+    served, wire, limit = start_nearly_full_node("allkeys-lru")
+    calls = []
+    served.node.memory.evict_if_needed = lambda: calls.append(1) or True  # type: ignore[method-assign, func-returns-value]
+    for number in range(100):
+        wire.send(b"".join(encode_request([b"SET", b"k%d:%d" % (number, at), b"v" * 1000]) for at in range(50)))
+        assert wire.take() == b"+OK\r\n" * 50
+        assert served.node.memory.used <= limit + 2000
+    held = len(served.node.databases[0])
+    assert not calls and 800 < held < 1100
+    assert served.node.stats.evicted_keys == 5001 - held
+
+
+def test_evicting_a_watched_key_fails_exec() -> None:
+    served, wire, _ = start_nearly_full_node("allkeys-lru")
+    other = served.connect()
+    other.execute("WATCH first")
+    served.now_ms += 10_000
+    wire.execute("PING x")
+    served.node.key_access.tick()
+    for number in range(2000):
+        wire.send(encode_request([b"SET", b"k%d" % number, b"v" * 1000]))
+    assert wire.take() == b"+OK\r\n" * 2000
+    assert wire.execute("EXISTS first") == b":0\r\n"
+    assert other.execute("MULTI", "GET k", "EXEC").endswith(b"*-1\r\n")
+
+
+def test_full_node_rejects_writes_and_serves_reads() -> None:
+    _, wire, _ = start_nearly_full_node("noeviction")
+    for number in range(2000):
+        wire.send(encode_request([b"SET", b"k%d" % number, b"v" * 1000]))
+    got = wire.take()
+    assert 800 < got.count(b"+OK") < 1100 and got.endswith(b"'maxmemory'.\r\n")
+    assert wire.execute("GET first", "SET a b", "DEL k0", "GET k0").count(b"-OOM") == 1
+    wire.execute("DEL " + " ".join(f"k{number}" for number in range(200)))  # The test's own objects count too.
+    assert wire.execute("SET a b") == b"+OK\r\n"

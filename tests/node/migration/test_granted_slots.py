@@ -1,0 +1,54 @@
+"""A restarted node that had granted slots to another holds writes to them until it knows the outcome."""
+
+from __future__ import annotations
+
+import pytest
+
+from hashslot.cluster.migration import TAKEOVER_WINDOW_MS
+from hashslot.cluster.slotmap import SlotGrant
+from hashslot.cluster.slots import key_slot
+from hashslot.gossip.ids import NodeId
+from hashslot.gossip.sync_status import SyncStage
+from hashslot.node.engine.executor import Postponed
+from tests.support.harness import Harness, make_single_node_cluster
+
+NAME, GONE = "f" * 40, NodeId("b" * 40)
+SLOT = key_slot(b"k")
+
+
+def test_writes_to_granted_slots_wait_until_the_grant_cannot_be_used() -> None:
+    cluster = make_single_node_cluster()
+    cluster.slotmap.grants[NAME] = SlotGrant(NAME, GONE, ((SLOT, SLOT),))
+    node = Harness(cluster=cluster)
+    node.node.migrations.resume_after_restart()
+    (job,) = node.node.migrations.jobs
+    assert job.name == NAME and str(job.stage) == "failover-granted"
+    with pytest.raises(Postponed):
+        node.run("SET", "k", "v")
+    assert node.run("SET", "elsewhere", "v") and node.run("GET", "k") is None
+    watched = node.node.migrations.slow_path_slots
+    assert watched[SLOT] and sum(watched) == 1, "the native engine serves the other slots"
+    node.advance(2 * TAKEOVER_WINDOW_MS - 1)
+    node.node.migrations.tick()
+    assert str(job.stage) == "failover-granted", "the target may still be taking over"
+    for _ in range(5):
+        node.advance(500)
+        node.node.migrations.tick()
+    assert str(job.stage) == "failed" and not node.node.migrations.paused_slots and not any(watched)
+    assert not cluster.slotmap.grants and not cluster.saved_state().grants
+    assert node.run("SET", "k", "v")
+
+
+def test_synchronous_shard_also_holds_reads_of_granted_slots() -> None:
+    cluster = make_single_node_cluster()
+    cluster.slotmap.grants[NAME] = SlotGrant(NAME, GONE, ((SLOT, SLOT),))
+    node = Harness(cluster=cluster)
+    node.node.migrations.resume_after_restart()
+    cluster.sync.stage = SyncStage.ACTIVE
+    for request in (("GET", "k"), ("EVAL_RO", "return redis.call('get', KEYS[1])", "1", "k")):
+        with pytest.raises(Postponed):
+            node.run(*request)
+    assert node.run("GET", "elsewhere") is None and node.run("PING")
+    assert node.run("MULTI") and node.run("GET", "k")
+    with pytest.raises(Postponed):
+        node.run("EXEC")

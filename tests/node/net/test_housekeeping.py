@@ -1,0 +1,130 @@
+"""The ticks in which a node works (`net/housekeeping.py`), and those that it sleeps through (`net/cron_timer.py`)."""
+
+from __future__ import annotations
+
+from collections import Counter
+from types import SimpleNamespace
+
+import pytest
+
+from hashslot.node.engine.stats import RateSampler
+from hashslot.node.net import cron_timer
+from hashslot.node.net.cron_timer import TICK_MS, CronTimer
+from hashslot.node.net.housekeeping import BUSY_MS, LIGHT_BYTES_PER_MS, ROUND_MS, Housekeeping
+from tests.support.engines.fake_time import CLOCK, START_MS, FakeClockLoop
+from tests.support.harness import Harness
+
+
+class TickedNode:
+    """A node that has become quiet, and the times of its ticks."""
+
+    def __init__(self, *requests, connections=None):
+        self.harness = Harness()
+        self.node = self.harness.node
+        for request in requests:
+            self.harness.run(*request.split())
+        self.housekeeping = Housekeeping(self.node, connections or {})
+        self.now_ms = START_MS
+        self.count_due(BUSY_MS + ROUND_MS)
+
+    def count_due(self, duration_ms, before_tick=lambda: None):
+        """Tick for `duration_ms`, and return how often the periodic work was due."""
+        count = 0
+        for _ in range(duration_ms // TICK_MS):
+            before_tick()
+            self.now_ms += TICK_MS
+            count += self.housekeeping.is_due(self.now_ms)
+        return count
+
+    def read(self, size=50):
+        self.node.stats.net_output_bytes += size
+
+    def write(self):
+        self.harness.run("INCR", "counter")
+
+
+def test_idle_node_works_once_a_second_and_may_sleep_in_between():
+    ticked = TickedNode()
+    assert ticked.count_due(5000) == 5
+    while not ticked.count_due(TICK_MS):
+        pass
+    assert ROUND_MS - TICK_MS < ticked.housekeeping.get_idle_ms(ticked.now_ms) <= ROUND_MS
+
+
+def test_light_traffic_on_the_fast_path_leaves_a_node_quiet():
+    ticked = TickedNode()
+    assert ticked.count_due(3000, ticked.read) == ticked.count_due(3000, ticked.write) == 3
+    assert not ticked.housekeeping.get_idle_ms(ticked.now_ms)
+
+
+@pytest.mark.parametrize("cause", ["slow path", "traffic"])
+def test_busy_node_uses_every_tick_for_a_while(cause):
+    ticked = TickedNode()
+    if cause == "traffic":
+        ticked.read(LIGHT_BYTES_PER_MS * TICK_MS + 1)
+    else:
+        ticked.housekeeping.has_served_in_python = True
+    assert ticked.count_due(BUSY_MS) == BUSY_MS // TICK_MS
+    assert not ticked.housekeeping.get_idle_ms(ticked.now_ms)
+    assert ticked.count_due(3000) == 3
+
+
+@pytest.mark.parametrize("setting", ["maxmemory 1gb", "maxmemory-clients 1gb", "maxmemory-policy allkeys-lru"])
+def test_any_request_needs_every_tick_with_a_memory_policy(setting):
+    ticked = TickedNode(f"CONFIG SET {setting}")
+    assert ticked.count_due(3000, ticked.read) == 30
+
+
+@pytest.mark.parametrize("request_", ["EXPIRE h 100", "HEXPIRE h 100 FIELDS 1 f"])
+def test_first_ttl_needs_every_tick_until_it_is_gone(request_):
+    ticked = TickedNode("HSET h f v")
+    ticked.harness.run(*request_.split())
+    assert ticked.count_due(10_000) == 100
+    ticked.harness.advance(100_001)
+    assert not ticked.harness.run("EXISTS", "h")
+    ticked.node.update_next_field_expiry()
+    ticked.count_due(BUSY_MS + ROUND_MS)
+    assert ticked.count_due(3000) == 3
+
+
+def test_pause_needs_every_tick():
+    assert TickedNode("CLIENT PAUSE 100000").count_due(5000) == 50
+
+
+@pytest.mark.parametrize(("count", "timeout_s", "checks"), [(100, 0, 1), (5000, 0, 10), (5000, 60, 1)])
+def test_every_connection_is_checked_once_in_a_bounded_number_of_checks(count, timeout_s, checks):
+    checked = Counter()
+    connections = {number: SimpleNamespace(tick=lambda _, n=number: checked.update([n])) for number in range(count)}
+    ticked = TickedNode(f"CONFIG SET timeout {timeout_s}", connections=connections)
+    for _ in range(checks):
+        assert len(checked) < count
+        ticked.housekeeping.check_connections(ticked.now_ms)
+    assert checked == Counter(range(count))
+
+
+def test_rates_cover_the_same_time_when_ticks_are_skipped():
+    sampler = RateSampler()
+    for second, total in enumerate((0, 100, 200), start=1):
+        sampler.sample(total, second * 1000)
+    assert sampler.per_second == 100
+    for second in (4, 5):
+        sampler.sample(200, second * 1000)
+    assert sampler.per_second == 0
+
+
+def test_timer_sleeps_until_work_is_due_or_it_is_woken(monkeypatch):
+    monkeypatch.setattr(cron_timer, "time", SimpleNamespace(monotonic=CLOCK.seconds))
+    monkeypatch.setattr(CLOCK, "now_ms", 0)
+    loop, ticks, idle_ms = FakeClockLoop(), [], [0, 970, 970, 0, 0, 970, 0]
+
+    def run():
+        ticks.append(round(CLOCK.now_ms, -2))
+        return idle_ms.pop(0)
+
+    timer = CronTimer(loop, run)
+    timer.start()
+    for CLOCK.now_ms in range(2640):
+        if CLOCK.now_ms in (1450, 1460, 1550):
+            timer.wake()
+        loop.run_pending()
+    assert ticks == [100, 200, 1200, 1500, 1600, 1700]

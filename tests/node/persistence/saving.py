@@ -1,0 +1,36 @@
+"""In-process nodes that save RDB files."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from hashslot.node.engine.resp import Verbatim
+from tests.support.replication_world import World, WorldNode
+
+
+def saving_node(world: World, directory: Path, *points: str, port: int = 7000) -> WorldNode:
+    server = world.node(port)
+    server.node.config.load("dir", [str(directory)])
+    server.node.config.load("save", list(points) or [""])
+    return server
+
+
+def wait_for_save(world: World, server: WorldNode) -> None:
+    """Advance the simulated clock until the save ends, also waiting for its real writer thread."""
+    for _ in range(20_000):
+        if not server.node.rdb_saver.in_progress:
+            return
+        save = server.node.rdb_saver._save
+        if save is not None and save.snapshot is not None and save.snapshot.finished and save.file is not None:
+            thread = save.file._thread
+            assert thread is not None
+            thread.join()
+        world.step()
+    raise AssertionError("the save does not end")
+
+
+def info(server: WorldNode) -> dict[str, str]:
+    reply = server.run("INFO", "persistence")
+    assert isinstance(reply, Verbatim)
+    text = reply.text.decode()
+    return dict(line.split(":", 1) for line in text.splitlines() if ":" in line)

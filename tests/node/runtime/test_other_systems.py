@@ -1,0 +1,134 @@
+"""The code paths for macOS and Windows, run on Linux by pretending to be those systems.
+
+This shows that the paths work, not that those systems behave as they assume. `.ci/build_for_macos.py` checks the native
+engine against macOS's headers and libraries.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+import signal
+import subprocess
+import sys
+
+import pytest
+from click.testing import CliRunner
+
+from hashslot.cli import certificates, supervisor
+from hashslot.cli.main import main
+from hashslot.node.engine.choice import NATIVE
+from hashslot.node.net.sockets import RESERVED_FDS, raise_open_files_limit
+from hashslot.node.runtime.process import read_config
+from hashslot.node.settings.config_file import ConfigFileError
+from tests.support.polling import until
+from tests.support.ports import free_port
+from tests.support.server_run import client_of
+from tests.support.up import COMMAND, READY, is_alive
+
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="is about other systems than this one")
+
+MACOS = """
+import asyncio, os, subprocess, sys, sysconfig
+
+def fork():
+    raise AssertionError("fork without exec")
+
+sysconfig.get_config_vars()
+sys.platform, os.fork = "darwin", fork
+"""
+
+
+@pytest.fixture
+def macos(tmp_path):
+    """Return the environment of a Python that reports macOS and fails when it forks."""
+    (tmp_path / "site").mkdir()
+    (tmp_path / "site" / "sitecustomize.py").write_text(MACOS)
+    path = os.pathsep.join([str(tmp_path / "site"), *filter(None, [os.environ.get("PYTHONPATH")])])
+    return {**os.environ, "PYTHONPATH": path, "HASHSLOT_RUN_DIR": str(tmp_path / "run")}
+
+
+@pytest.mark.real
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL], ids=["Ctrl-C", "launcher killed"])
+def test_macos_cluster_serves_without_fork_or_epoll_and_shuts_down_gracefully(macos, tmp_path, number):
+    port = free_port()
+    command = [*COMMAND, "up", "--nodes", "1", "--port", str(port), "--dir", tmp_path / "cluster"]
+    with (
+        subprocess.Popen(command, env=macos, stdout=subprocess.PIPE, text=True, start_new_session=True) as up,
+        client_of(port) as client,
+    ):
+        try:
+            assert any(READY in line for line in up.stdout)
+            assert client.set("a", 1) and client.eval("return redis.call('incr', KEYS[1])", 1, "a") == 2
+            server = client.info("server")
+            assert server["engine"] == ("native" if NATIVE else "python")
+        finally:
+            (os.killpg if number == signal.SIGINT else os.kill)(up.pid, number)
+    until(lambda: not is_alive(server["process_id"]), "ended")
+    assert "bye bye" in (tmp_path / "cluster" / str(port) / "node.log").read_text()
+
+
+@pytest.mark.real
+def test_macos_daemon_is_a_new_process_with_the_same_configuration(macos, tmp_path):
+    port, pidfile = free_port(), tmp_path / "n.pid"
+    command = [*COMMAND, "node", "-", "--daemonize", "yes", "--dir", tmp_path]
+    text = f"port {port}\npidfile n.pid\n"
+    subprocess.run(command, env=macos, input=text, text=True, capture_output=True, timeout=60, check=True)
+    pid = until(lambda: pidfile.exists() and int(pidfile.read_text() or 0), "started")
+    try:
+        with client_of(port) as client:
+            assert until(lambda: client.info("server")["process_id"], "ready") == pid == os.getsid(pid)
+    finally:
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(pid, signal.SIGKILL)
+
+
+def test_open_file_limit_stops_at_a_maximum_that_the_system_does_not_report(monkeypatch):
+    import resource
+
+    def set_limit(_kind, limits):
+        if limits[0] > 10_240:
+            raise ValueError("current limit exceeds maximum limit")
+
+    monkeypatch.setattr(resource, "getrlimit", lambda _kind: (256, 2**63 - 1))
+    monkeypatch.setattr(resource, "setrlimit", set_limit)
+    assert raise_open_files_limit(10_000) == 10_000
+    assert 9_000 < raise_open_files_limit(1_000_000) <= 10_240 - RESERVED_FDS
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("daemonize", "yes"),
+        ("unixsocket", "s"),
+        ("syslog-enabled", "yes"),
+        ("supervised", "systemd"),
+        ("server_cpulist", "0"),
+    ],
+)
+def test_windows_refuses_settings_that_cannot_work(monkeypatch, name, value):
+    read_config([f"--{name}", value])
+    monkeypatch.setattr(sys, "platform", "win32")
+    read_config(["--daemonize", "no", "--supervised", "auto"])
+    with pytest.raises(ConfigFileError, match=f"{name} is not available on Windows"):
+        read_config([f"--{name}", value])
+
+
+def test_with_parent_is_refused_where_the_parent_cannot_be_watched(monkeypatch):
+    monkeypatch.setattr(supervisor, "CAN_WATCH_PARENT", False)
+    result = CliRunner().invoke(main, ["up", "--with-parent", "--port", "0"])
+    assert result.exit_code == 2 and "--with-parent is not available on Windows" in result.output
+
+
+def test_openssl_is_found_in_gits_installation_or_the_error_says_how_to_get_it(monkeypatch, tmp_path):
+    openssl = shutil.which("openssl")
+    for directory in ("cmd", "usr/bin"):
+        (tmp_path / directory).mkdir(parents=True)
+    (tmp_path / "cmd" / "git").touch(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path / "cmd"))
+    with pytest.raises(certificates.CertificateError, match=r"openssl is not installed.*on Windows"):
+        certificates.ensure_certificates(tmp_path / "tls", ["localhost"])
+    (tmp_path / "usr" / "bin" / "openssl").symlink_to(openssl)
+    certificates.ensure_certificates(tmp_path / "tls", ["localhost"])
+    assert (tmp_path / "tls" / certificates.CERT_FILE).exists()

@@ -1,1 +1,0 @@
-"""Lua scripts: what they can do, what they cannot reach, and how long they may run."""

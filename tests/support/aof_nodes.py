@@ -1,0 +1,99 @@
+"""In-process nodes with an AOF. They start from a directory like a server, and stop without a clean shutdown."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+from hashslot.node.aof.loader import AofLoader
+from hashslot.node.persistence.payload import dump
+from hashslot.node.persistence.rdb_loader import LoadError, RdbLoader
+from hashslot.node.types.hash import Hash
+from hashslot.node.types.set import Set
+from tests.support.replication_world import World, WorldNode, plain
+
+Content = dict[tuple[int, bytes], tuple[Any, int | None]]
+
+
+def dataset(server: WorldNode) -> Content:
+    """Return the node's keys, values and expiry times in a comparable form."""
+    return {
+        (database.index, key): (plain(value) if isinstance(value, Hash | Set) else dump(value), database.expires.get(key))
+        for database in server.node.databases
+        for keys in database.slots
+        for key, value in keys.items()
+    }
+
+
+class StartupFailed(Exception):
+    """The node failed to start. The message is the error that it would log."""
+
+
+_started: list[WorldNode] = []
+
+
+def close_all_nodes() -> None:
+    """Close the files of all nodes, as the exit of their processes would."""
+    while _started:
+        _started.pop().node.aof.writer.discard()
+
+
+def start(directory: Path, world: World | None = None, port: int = 7000, **settings: str) -> WorldNode:
+    """Start a node with the AOF enabled in `directory`. Raises StartupFailed if its data cannot be loaded."""
+    world = world or World()
+    server = world.node(port)
+    for name, value in {"dir": str(directory), "appendonly": "yes", **settings}.items():
+        server.node.config.load(name.replace("_", "-"), value.split(" "))
+    ended: list[LoadError | None] = []
+    replay = AofLoader(server.node, server.node.aof.directory, ended.append)
+    if server.node.config.appendonly and replay.prepare():
+        replay.start()
+    else:
+        loading = RdbLoader(server.node, server.node.rdb_saver.path, ended.append)
+        loading.prepare()
+        loading.start()
+    world.until(lambda: bool(ended))
+    if ended[0] is not None:
+        raise StartupFailed(str(ended[0]))
+    _started.append(server)
+    if server.node.config.appendonly:
+        server.node.aof.start()
+    server.node.replication.on_loading_done()
+    return server
+
+
+def tick(server: WorldNode) -> None:
+    """Advance the clock by 100 ms and run the AOF's periodic work."""
+    server.world.advance(100)
+    server.node.aof.tick(server.world.now_ms, server.world.now_ms)
+
+
+def write(server: WorldNode, *args: object) -> bool:
+    """Run a request, and return whether its reply may be sent without waiting for the disk."""
+    server.run(*args)
+    return not must_wait(server, server.client)
+
+
+def must_wait(server: WorldNode, client: Any) -> bool:
+    """Return whether a reply to `client` would now be held."""
+    replication = server.node.replication
+    held = replication.held_replies
+    return held.get_revealed_offset(replication.offset, client.write_offset) > held.tracker.offset
+
+
+def call_when_safe(server: WorldNode, action: Callable[[], object]) -> None:
+    """Call `action` when a reply that reveals all writes so far may be sent."""
+    replication = server.node.replication
+    replication.held_replies.call_when_released(replication.offset, lambda kept: kept and action())
+
+
+def rewrite(server: WorldNode) -> None:
+    """Run BGREWRITEAOF and wait for it to finish."""
+    server.run("BGREWRITEAOF")
+    server.world.until(lambda: server.node.aof.current_rewrite is None)
+    server.world.advance(2)
+
+
+def list_aof_directory(directory: Path) -> list[str]:
+    return sorted(path.name for path in (directory / "appendonlydir").iterdir())

@@ -1,0 +1,92 @@
+"""Create valid and deliberately invalid certificates for tests."""
+
+from __future__ import annotations
+
+import subprocess
+from pathlib import Path
+
+import pytest
+from msgspec import Struct
+
+from hashslot.cli.certificates import ensure_certificates
+
+HOSTS = ("127.0.0.1", "localhost")
+
+
+class CertificateSet(Struct, frozen=True):
+    """A directory with one certificate authority and the certificates that it has signed."""
+
+    directory: Path
+
+    @property
+    def authority(self) -> str:
+        return str(self.directory / "ca.crt")
+
+    def build_server_options(self, port: int | None = None, *, auth_clients: str = "no", cluster: bool = False) -> list[str]:
+        """Return the TLS command-line options for hashslot or a real server.
+
+        `cluster` also encrypts traffic between nodes.
+        """
+        files = {"tls-cert-file": "node.crt", "tls-key-file": "node.key", "tls-ca-cert-file": "ca.crt"}
+        args = [arg for name, file in files.items() for arg in (f"--{name}", str(self.directory / file))]
+        args += ["--tls-auth-clients", auth_clients]
+        if port is not None:
+            args += ["--tls-port", str(port)]
+        if cluster:
+            args += ["--tls-replication", "yes", "--tls-cluster", "yes"]
+        return args
+
+    def build_client_options(self, own: str = "") -> dict[str, str | bool]:
+        """Return the TLS options for redis-py. `own` names the client's certificate, if it has one."""
+        options: dict[str, str | bool] = {"ssl": True, "ssl_ca_certs": self.authority}
+        if own:
+            options |= {"ssl_certfile": str(self.directory / f"{own}.crt"), "ssl_keyfile": str(self.directory / "node.key")}
+        return options
+
+    def sign(
+        self, name: str, subject: str = "/CN=node", *, days: int = 10, extensions: str = "", self_signed: bool = False
+    ) -> Path:
+        """Create another certificate for the node's key, and return its path. `days=-1` creates an expired one."""
+        request, certificate, extensions_file = (self.directory / f"{name}{end}" for end in (".csr", ".crt", ".ext"))
+        extensions_file.write_text(extensions or "subjectAltName = IP:127.0.0.1")
+        _run_openssl("req", "-new", "-key", self.directory / "node.key", "-subj", subject, "-out", request)
+        signer: tuple[str | Path, ...] = (
+            "-CA",
+            self.directory / "ca.crt",
+            "-CAkey",
+            self.directory / "ca.key",
+            "-CAcreateserial",
+        )
+        if self_signed:
+            signer = ("-signkey", self.directory / "node.key")
+        _run_openssl(
+            "x509", "-req", "-in", request, *signer, "-days", days, "-extfile", extensions_file, "-out", certificate
+        )
+        return certificate
+
+    def create_hashed_ca_directory(self, directory: Path) -> Path:
+        """Create `directory` with the CA certificate under its hashed name, for `tls-ca-cert-dir`."""
+        directory.mkdir()
+        (directory / "ca.pem").write_bytes((self.directory / "ca.crt").read_bytes())
+        _run_openssl("rehash", directory)
+        return directory
+
+    def write_encrypted_key(self, path: Path, password: str) -> None:
+        """Write the node's key to `path`, encrypted with `password`."""
+        _run_openssl("ec", "-in", self.directory / "node.key", "-aes256", "-passout", f"pass:{password}", "-out", path)
+
+
+def create_certificates(directory: Path) -> CertificateSet:
+    """Create a new authority and node certificate in `directory`."""
+    ensure_certificates(directory, HOSTS)
+    return CertificateSet(directory)
+
+
+def _run_openssl(*args: str | int | Path) -> None:
+    subprocess.run(["openssl", *map(str, args)], check=True, capture_output=True)
+
+
+@pytest.fixture(scope="session")
+def good(tmp_path_factory: pytest.TempPathFactory) -> CertificateSet:
+    """Valid certificates for a node and its clients. Tests must not modify them."""
+    return create_certificates(tmp_path_factory.mktemp("certificates"))

@@ -1,0 +1,108 @@
+"""The process whose instructions are counted: python -m tests.support.command_work DIRECTORY SIZE ...
+
+For each size, it creates a node with that many keys and one value of each type with that many elements, and sends it
+the requests from `requests.py`. It prints the cost and the reply of each as JSON.
+"""
+
+from __future__ import annotations
+
+import gc
+import json
+import sys
+from collections.abc import Iterator
+from itertools import islice
+from pathlib import Path
+
+from hashslot.node.engine import resp
+from tests.support.engines.socketless import ClientTransport, SocketlessServer
+from tests.support.instruction_counts import InstructionCounter
+from tests.support.typical_requests import build_requests
+
+_AT_A_TIME = 500
+
+
+def setup_requests(size: int) -> Iterator[list[bytes]]:
+    """Yield the requests that create the data."""
+    numbers = [b"%d" % number for number in range(size)]
+    yield [b"SET", b"number", b"1"]
+    yield [b"SET", b"fresh", b"x"]
+    for name in b"string", b"bitmap":
+        yield [b"SETRANGE", name, b"%d" % (size - 1), b"x"]
+    yield [b"BF.RESERVE", b"bf", b"0.01", b"%d" % size]
+    yield [b"CF.RESERVE", b"cf", b"%d" % size]
+    yield [b"CMS.INITBYDIM", b"cms", b"%d" % size, b"5"]
+    yield [b"TOPK.RESERVE", b"topk", b"50", b"%d" % size, b"5", b"0.9"]
+    yield [b"TDIGEST.CREATE", b"tdigest"]
+    yield [b"JSON.SET", b"json", b"$", b'[0,1,2,{"a":1},"text",5%b]' % (b",7" * size)]
+    for number in numbers[:20]:  # Adding more to the graph one by one would take too long.
+        yield [b"VADD", b"vectors", b"VALUES", b"2", number, b"50", b"m" + number]
+    for at in range(0, size, _AT_A_TIME):
+        some = numbers[at : at + _AT_A_TIME]
+        names = [b"m" + number for number in some]
+        yield from ([b"SET", b"key:" + number, b"value", b"EX", b"9999"] for number in some)
+        yield [b"RPUSH", b"list", *names]
+        yield [b"ARINSERT", b"array", *names]
+        for name in b"set", b"others":
+            yield [b"SADD", name, *names]
+        yield [b"ZADD", b"sorted-set", *(word for pair in zip(some, names, strict=True) for word in pair)]
+        yield [b"ZADD", b"flat", *(word for name in names for word in (b"0", name))]
+        yield [b"HSET", b"hash", *(word for pair in zip(names, some, strict=True) for word in pair)]
+        yield from ([b"XADD", b"stream", number + b"-1", b"f", b"v"] for number in some)
+    few = [b"m%d" % number for number in range(100)]
+    for command in b"PFADD hyperloglog", b"BF.MADD bf", b"TOPK.ADD topk", b"CF.INSERT cf ITEMS":
+        yield [*command.split(), *few]
+    yield [b"TDIGEST.ADD", b"tdigest", *numbers[:5000]]
+    yield [b"XINFO", b"STREAM", b"stream"]  # The node statistics are computed once.
+    yield [b"ZLEXCOUNT", b"flat", b"[m3", b"[m5"]  # So are the order of equal scores and the rank of each block.
+    yield [b"JSON.ARRAPPEND", b"json", b"$", b"7"]  # The first append grows the capacity.
+    yield [b"APPEND", b"string", b"x"]  # That of a string too, which copies it unless the memory after it is free.
+    yield [b"RANDOMKEY"]  # The Python engine builds a list of the keys.
+    yield [b"XGROUP", b"CREATE", b"stream", b"g", b"0"]
+    yield [b"XREADGROUP", b"GROUP", b"g", b"c", b"COUNT", b"%d" % (size // 2), b"STREAMS", b"stream", b">"]
+
+
+class PopulatedNode:
+    """A node without sockets that holds data of a given size."""
+
+    def __init__(self, size: int) -> None:
+        self._stage = SocketlessServer(None, 1_000)
+        self._client = ClientTransport(self._stage)
+        setup = setup_requests(size)
+        while chunk := b"".join(map(resp.encode_request, islice(setup, 100))):
+            self.send(chunk)
+            reply = self.take_reply()
+            assert b"-ERR" not in reply, reply[:200]
+
+    def send(self, chunk: bytes) -> None:
+        """Send a chunk. This is the measured operation."""
+        self._client.protocol.data_received(chunk)
+
+    def take_reply(self) -> bytes:
+        """Finish any pending work and return the reply."""
+        self._stage.fake_loop.run_pending()
+        return self._client.take()
+
+
+def main(directory: Path, sizes: list[int]) -> None:
+    by_name = build_requests()
+    first = PopulatedNode(100)
+    for request in by_name.values():  # One-time initialization must not be counted.
+        first.send(resp.encode_request(request))
+        first.take_reply()
+    nodes = [PopulatedNode(size) for size in sizes]
+    gc.collect()
+    gc.disable()
+    counter = InstructionCounter(directory)
+    found = {}
+    for name, request in by_name.items():
+        chunk = resp.encode_request(request)
+        costs, replies = [], []
+        for node in nodes:
+            costs.append(counter.count(lambda node=node, chunk=chunk: node.send(chunk)))  # type: ignore[misc]
+            replies.append(node.take_reply()[:200].decode("latin-1"))
+        found[name] = costs, replies
+    print(json.dumps(found))
+
+
+if __name__ == "__main__":
+    main(Path(sys.argv[1]), [int(size) for size in sys.argv[2:]])

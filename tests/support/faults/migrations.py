@@ -1,0 +1,45 @@
+"""Start a slot migration on real processes, and follow its phases."""
+
+from __future__ import annotations
+
+import time
+from typing import Any
+
+from tests.support.cluster import ProcessCluster
+
+_ORDER = (
+    "connecting",
+    "sending-establish-command",
+    "reading-establish-response",
+    "waiting-to-snapshot",
+    "snapshotting",
+    "replicating",
+    "waiting-to-pause",
+    "failover-paused",
+    "failover-granted",
+    "success",
+)
+
+
+def start_migration(nodes: ProcessCluster, source: int, target: int, slot: int) -> None:
+    """Start migrating `slot` from node `source` to node `target`."""
+    with nodes.client(target) as there, nodes.client(source) as here:
+        node_id = there.execute_command("CLUSTER", "MYID").decode()
+        here.execute_command("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", node_id)
+
+
+def list_job_states(client: Any) -> list[bytes]:
+    """Return the states of the node's migration jobs."""
+    jobs = client.execute_command("CLUSTER", "GETSLOTMIGRATIONS")
+    parsed = [job if isinstance(job, dict) else dict(zip(job[::2], job[1::2], strict=True)) for job in jobs]
+    return [job[b"state"] for job in parsed]
+
+
+def wait_for_phase(nodes: ProcessCluster, source: int, phase: str, interval_s: float = 0.0) -> str:
+    """Poll every `interval_s` until the job on `source` has reached `phase` or ended, and return its state."""
+    with nodes.client(source, 5) as client:
+        while True:
+            state = list_job_states(client)[0].decode()
+            if state not in _ORDER or _ORDER.index(state) >= _ORDER.index(phase):
+                return state
+            time.sleep(interval_s)

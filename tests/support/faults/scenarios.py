@@ -1,0 +1,255 @@
+"""The faults of the table in docs/durability.md. Each is a function that acts on a `Trial`."""
+
+from __future__ import annotations
+
+import signal
+import time
+from collections.abc import Callable
+from typing import Any
+
+from hashslot.cluster.slots import key_slot
+from tests.support.cluster import NODES, PRIMARIES, WAIT_S, tag_of
+from tests.support.faults.migrations import start_migration, wait_for_phase
+from tests.support.faults.trial import FaultScenario, Trial
+from tests.support.polling import until
+
+SCENARIOS: dict[str, FaultScenario] = {}
+
+_BULK_MEGABYTES = 20
+"""More than the socket buffers between two nodes hold."""
+_Injector = Callable[[Trial], None]
+
+
+def _scenario(description: str, **needs: Any) -> Callable[[_Injector], _Injector]:
+    """Return a decorator that adds a function to `SCENARIOS`. The arguments are those of `FaultScenario`."""
+
+    def register(inject: _Injector) -> _Injector:
+        SCENARIOS[inject.__name__.replace("_", "-")] = FaultScenario(inject, description, **needs)
+        return inject
+
+    return register
+
+
+# Kills and pauses -----------------------------------------------------------------------------------------------------
+
+
+@_scenario("The primary is killed")
+def kill_primary(trial: Trial) -> None:
+    trial.nodes.kill(trial.primary)
+    trial.workload.wait_for_writes()
+
+
+@_scenario("The replica is killed")
+def kill_replica(trial: Trial) -> None:
+    trial.nodes.kill(trial.replica)
+    trial.workload.wait_for_writes()
+
+
+@_scenario("The primary is killed and restarts at once")
+def restart_primary(trial: Trial) -> None:
+    trial.nodes.kill(trial.primary)
+
+
+@_scenario("All nodes are killed and restart at once")
+def kill_all(trial: Trial) -> None:
+    trial.nodes.kill(*trial.nodes.all)
+
+
+@_scenario("The primary is paused until it has been replaced")
+def pause_primary(trial: Trial) -> None:
+    trial.nodes.signal(trial.primary, signal.SIGSTOP)
+    paused_s = time.monotonic()
+    until(lambda: trial.workload.last_ack_s[trial.replica] > paused_s, "replaced", WAIT_S)
+    trial.nodes.signal(trial.primary, signal.SIGCONT)
+
+
+# A replica that is behind ---------------------------------------------------------------------------------------------
+
+
+def _kill_primary_of_paused_replica(trial: Trial, value: bytes, writes: int) -> None:
+    trial.nodes.signal(trial.replica, signal.SIGSTOP)
+    small, trial.workload.value = trial.workload.value, value
+    trial.workload.wait_for_writes(writes)
+    trial.nodes.kill(trial.primary)
+    trial.workload.value = small
+    trial.nodes.signal(trial.replica, signal.SIGCONT)
+    trial.allow_takeover(trial.replica)
+
+
+@_scenario("The replica is paused for 5,000 writes of 100 bytes, then the primary is killed")
+def paused_replica(trial: Trial) -> None:
+    _kill_primary_of_paused_replica(trial, bytes(100), 5000)
+
+
+@_scenario("The same with 1,000 writes of 20 kB", loses_by_default=True)
+def lagging_replica(trial: Trial) -> None:
+    _kill_primary_of_paused_replica(trial, bytes(20_000), 1000)
+
+
+def _restart_replica_empty(trial: Trial) -> None:
+    trial.nodes.kill(trial.replica)
+    trial.nodes.delete_data(trial.replica)
+    trial.nodes.start(trial.replica)
+
+
+def _resync_replica(trial: Trial) -> None:
+    """Restart the replica without data, and return as soon as it reports the end of its full sync."""
+    _restart_replica_empty(trial)
+    until(lambda: trial.nodes.info(trial.replica)["master_link_status"] == "up", "synced", WAIT_S)
+
+
+@_scenario("The primary is killed just as the replica's full sync ends", loses_by_default=True, megabytes=_BULK_MEGABYTES)
+def kill_after_sync(trial: Trial) -> None:
+    _resync_replica(trial)
+    trial.nodes.kill(trial.primary)
+    trial.allow_takeover(trial.replica)
+
+
+# Restarts with outdated files -----------------------------------------------------------------------------------------
+
+
+def _restart_stale_node_first(trial: Trial, stale: int, current: int) -> None:
+    """Let `current` accept writes while `stale` is down, then kill it and start `stale`."""
+    trial.workload.wait_for_writes(500)
+    trial.nodes.kill(current)
+    trial.nodes.start(stale)
+    trial.allow_takeover(stale)
+
+
+@_scenario("The replica is killed, later the primary; the replica restarts first")
+def stale_replica(trial: Trial) -> None:
+    trial.nodes.kill(trial.replica)
+    _restart_stale_node_first(trial, trial.replica, trial.primary)
+
+
+@_scenario("The same, but the replica was shut down cleanly")
+def stale_replica_after_shutdown(trial: Trial) -> None:
+    trial.nodes.signal(trial.replica, signal.SIGTERM)
+    _restart_stale_node_first(trial, trial.replica, trial.primary)
+
+
+@_scenario("The same, but the replica was killed during a full sync", megabytes=2, needs_hosts=True)
+def stale_replica_after_partial_load(trial: Trial) -> None:
+    trial.hosts.limit_input(trial.replica, mbit_per_s=8)
+    _restart_replica_empty(trial)
+    until(lambda: trial.nodes.info(trial.replica)["master_sync_in_progress"], "in its full sync", WAIT_S)
+    trial.nodes.kill(trial.replica)
+    trial.hosts.limit_input(trial.replica, mbit_per_s=1000)
+    _restart_stale_node_first(trial, trial.replica, trial.primary)
+
+
+@_scenario("The primary is killed, later its successor; the old primary restarts first")
+def stale_primary(trial: Trial) -> None:
+    trial.nodes.kill(trial.primary)
+    _restart_stale_node_first(trial, trial.primary, trial.replica)
+
+
+def _promote_new_replica(trial: Trial) -> None:
+    """Run CLUSTER FAILOVER on a replica whose AOF does not have the data of its full sync yet."""
+    _resync_replica(trial)
+    requested_s = 0.0
+
+    def is_promoted() -> bool:
+        nonlocal requested_s
+        if trial.nodes.info(trial.replica)["role"] == "master":
+            return True
+        if time.monotonic() > requested_s + 1:  # An attempt can fail while the primary still sees the replica as failed.
+            trial.nodes.execute(trial.replica, "CLUSTER", "FAILOVER")
+            requested_s = time.monotonic()
+        return False
+
+    until(is_promoted, "promoted", WAIT_S)
+
+
+@_scenario("A replica is promoted right after its full sync; all nodes are killed at once", megabytes=_BULK_MEGABYTES)
+def early_promotion(trial: Trial) -> None:
+    _promote_new_replica(trial)
+    trial.nodes.kill(*trial.nodes.all)
+
+
+@_scenario("The same, but they are killed after its first write", megabytes=_BULK_MEGABYTES)
+def early_promotion_and_write(trial: Trial) -> None:
+    began_s = time.monotonic()
+    _promote_new_replica(trial)
+    until(lambda: trial.workload.last_ack_s[trial.replica] > began_s, "accepting writes", WAIT_S)
+    trial.nodes.kill(*trial.nodes.all)
+
+
+# Slot migration -------------------------------------------------------------------------------------------------------
+
+
+def _migrate(trial: Trial, target: int, phase: str, interval_s: float = 0.0) -> None:
+    """Start migrating the workload's slot to `target`, and return when the migration has reached `phase` or ended."""
+    trial.workload.add_clients(trial.nodes.nodes_of(target % PRIMARIES))
+    start_migration(trial.nodes, trial.primary, target, key_slot(tag_of(0)))
+    wait_for_phase(trial.nodes, trial.primary, phase, interval_s)
+
+
+@_scenario("A slot migrates to a primary whose replica is paused; that primary is killed", megabytes=_BULK_MEGABYTES)
+def migration_to_lagging_shard(trial: Trial) -> None:
+    target = trial.nodes.primary_of(1)
+    replica = (target + PRIMARIES) % NODES
+    trial.nodes.signal(replica, signal.SIGSTOP)
+    _migrate(trial, target, "success", interval_s=0.05)
+    trial.workload.wait_for_writes()
+    trial.nodes.kill(target)
+    trial.nodes.signal(replica, signal.SIGCONT)
+    trial.allow_takeover(replica)
+
+
+@_scenario("The source of a migration is killed during the handover and restarts at once", megabytes=1)
+def restart_source(trial: Trial) -> None:
+    _migrate(trial, trial.nodes.primary_of(1), "failover-granted")
+    trial.nodes.kill(trial.primary)
+
+
+@_scenario("The same with all nodes", megabytes=1)
+def kill_all_in_handover(trial: Trial) -> None:
+    _migrate(trial, trial.nodes.primary_of(1), "failover-granted")
+    trial.nodes.kill(*trial.nodes.all)
+
+
+# Partitions and full disks --------------------------------------------------------------------------------------------
+
+
+@_scenario("The primary is partitioned from all nodes, but not from its clients", loses_by_default=True, needs_hosts=True)
+def isolated_primary(trial: Trial) -> None:
+    trial.hosts.partition([trial.primary])
+    partitioned_s = time.monotonic()
+    until(lambda: trial.workload.last_ack_s[trial.replica] > partitioned_s, "replaced", WAIT_S)
+    trial.hosts.heal()
+
+
+@_scenario("The primary is partitioned from its replica only, then killed", loses_by_default=True, needs_hosts=True)
+def separated_replica(trial: Trial) -> None:
+    trial.hosts.separate([trial.primary, trial.replica])
+    trial.workload.wait_for_writes(1500)
+    trial.nodes.kill(trial.primary)
+    trial.allow_takeover(trial.replica)
+    trial.hosts.heal()
+
+
+def _kill_primary_with_full_disk(trial: Trial, node: int) -> None:
+    """Fill the disk of `node`, kill the primary one node timeout after the AOF has failed, and free the disk later."""
+    nodes = trial.nodes
+    trial.disks[node].fill()
+
+    def has_failed() -> bool:
+        trial.disks[node].fill()  # Replacing nodes.conf can free a page.
+        return not nodes.is_running(node) or nodes.info(node, "persistence")["aof_last_write_status"] != "ok"
+
+    until(has_failed, "out of disk space")
+    time.sleep(nodes.timeout_ms / 1000)
+    nodes.kill(trial.primary)
+    trial.allow_takeover(trial.replica)
+    trial.disks[node].free()
+
+
+@_scenario("The primary's disk is full for a node timeout, then the primary is killed", needs_disks=True)
+def full_primary_disk(trial: Trial) -> None:
+    _kill_primary_with_full_disk(trial, trial.primary)
+
+
+@_scenario("The replica's disk is full, then the primary is killed", needs_disks=True)
+def full_replica_disk(trial: Trial) -> None:
+    _kill_primary_with_full_disk(trial, trial.replica)

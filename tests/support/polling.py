@@ -1,0 +1,45 @@
+"""Wait for something that happens in another process, by polling it with a deadline."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from typing import TypeVar
+
+import redis
+
+T = TypeVar("T")
+
+
+class GiveUp(Exception):
+    """Raised by a condition that can no longer become true, for example because its process has exited."""
+
+
+def until(
+    holds: Callable[[], T],
+    what: str,
+    timeout_s: float = 20.0,
+    *,
+    interval_s: float = 0.02,
+    details: Callable[[], str] = str,
+) -> T:
+    """Call `holds` until it returns a true value, and return that value.
+
+    A failed assertion or an error of a client or socket counts as false.
+
+    Raises: AssertionError with `what`, the last error and `details()`, after `timeout_s` or if `holds` raises `GiveUp`.
+    """
+    began_s, reason = time.monotonic(), ""
+    while True:
+        try:
+            if found := holds():
+                return found
+        except (redis.RedisError, OSError, AssertionError) as error:
+            reason = f": {error!r}"
+        except GiveUp as error:
+            reason = f": {error}"
+            break
+        if time.monotonic() - began_s > timeout_s:
+            break
+        time.sleep(interval_s)
+    raise AssertionError(f"not {what} after {time.monotonic() - began_s:.0f} s{reason}\n{details()}".rstrip())

@@ -1,0 +1,145 @@
+"""What an operator meets after a fault, on real processes: restarts, waiting shards, discarded files and Valkey voters."""
+
+import os
+import shutil
+import signal
+
+import pytest
+import redis
+
+from tests.support.cluster import ProcessCluster, tag_of
+from tests.support.polling import until
+from tests.support.servers import start
+from tests.support.up import UpProcess
+
+pytestmark = pytest.mark.real
+
+TIMEOUT_MS = 1000
+SYNC = {"sync-eligible": "yes", "appendonly": "yes"}
+KEY = tag_of(0)
+
+
+def write(nodes, node, value, key=KEY):
+    until(lambda: nodes.execute(node, "SET", key, value), f"accepted by node {node}")
+
+
+def read(nodes, node):
+    return until(lambda: nodes.execute(node, "GET", KEY), f"served by node {node}")
+
+
+def create_cluster(directory, settings, kinds=("hashslot",) * 6):
+    """Return a cluster in which each primary has one replica."""
+    options = {"primaries": len(kinds) // 2, "timeout_ms": TIMEOUT_MS, "settings": settings}
+    return ProcessCluster(directory, kinds, formed_by="files", **options)
+
+
+def find_roles(nodes):
+    """Return the primary and the replica of the first shard."""
+    primary = nodes.primary_of(0)
+    return primary, sum(nodes.nodes_of(0)) - primary
+
+
+@pytest.mark.parametrize("primaries", [1, 2])
+def test_cluster_too_small_for_failovers_survives_the_restart_of_either_node(tmp_path, primaries):
+    with create_cluster(tmp_path, SYNC, ["hashslot"] * 2 * primaries) as nodes:
+        primary, replica = find_roles(nodes)
+        nodes.kill(replica)
+        write(nodes, primary, "one copy")
+        nodes.start(replica)
+        nodes.until_healthy()
+        assert read(nodes, primary) == b"one copy"
+        write(nodes, primary, "two copies")
+        nodes.kill(primary)
+        nodes.start(primary)
+        nodes.until_healthy()
+        assert read(nodes, nodes.primary_of(0)) == b"two copies"
+
+
+def test_up_with_a_directory_serves_its_data_after_a_clean_stop_and_after_a_kill(tmp_path):
+    options = ("--sync", "--dir", str(tmp_path / "cluster"))
+    keys, port = [tag_of(shard) for shard in range(3)], 0
+    for run, ending in enumerate([signal.SIGINT, signal.SIGKILL, signal.SIGINT], 1):
+        with UpProcess(*options, port=port) as cluster, redis.RedisCluster("127.0.0.1", cluster.port) as client:
+            port = cluster.port
+            assert [client.incr(key) for key in keys] == [run] * 3
+            for node in client.get_primaries():
+                until(
+                    lambda node=node: node.redis_connection.info("replication")["sync_replicas"] == 1, "back at two copies"
+                )
+            if ending == signal.SIGKILL:
+                for pid in [cluster.process.pid, *cluster.node_pids]:
+                    os.kill(pid, signal.SIGKILL)
+            else:
+                assert cluster.finish(ending) == 0
+            cluster.assert_nothing_left()
+
+
+def test_primary_that_lost_its_files_is_replaced_by_its_in_sync_replica(tmp_path):
+    with create_cluster(tmp_path, SYNC) as nodes:
+        primary, replica = find_roles(nodes)
+        write(nodes, primary, "kept")
+        nodes.until_healthy()
+        nodes.kill(primary, replica)
+        nodes.delete_data(primary)
+        nodes.start(primary)
+        until(lambda: nodes.info(primary)["sync_state"] == "fenced", "fenced")
+        nodes.start(replica)
+        nodes.until_healthy()
+        assert read(nodes, replica) == b"kept"
+
+
+@pytest.mark.parametrize("chosen", ["primary", "replica"])
+def test_shard_that_lost_its_only_copy_waits_for_a_takeover(tmp_path, chosen):
+    with create_cluster(tmp_path, SYNC) as nodes:
+        primary, replica = find_roles(nodes)
+        write(nodes, primary, "two copies")
+        nodes.until_healthy()
+        nodes.kill(replica)
+        write(nodes, primary, "one copy")
+        nodes.kill(primary)
+        nodes.delete_data(primary)
+        nodes.start(primary)
+        nodes.start(replica)
+        until(lambda: nodes.info(primary)["sync_state"] == "fenced", "fenced")
+        until(lambda: not nodes.info(replica, "persistence")["loading"], "loaded")
+        assert "run CLUSTER FAILOVER TAKEOVER" in nodes.read_log(primary)
+        with pytest.raises(redis.exceptions.ClusterDownError):
+            nodes.execute(primary, "GET", KEY)
+
+        successor = primary if chosen == "primary" else replica
+        assert nodes.execute(successor, "CLUSTER", "FAILOVER", "TAKEOVER")
+        nodes.until_healthy()
+        assert nodes.execute(successor, "GET", KEY) == (None if chosen == "primary" else b"two copies")
+        write(nodes, successor, "serving again")
+
+
+def test_writes_that_a_failover_discards_can_be_read_from_the_files_set_aside(tmp_path):
+    keys = [b"{%b}:%d" % (KEY, number) for number in range(30)]
+    with create_cluster(tmp_path, {"appendonly": "yes"}) as nodes:
+        primary, replica = find_roles(nodes)
+        nodes.signal(replica, signal.SIGSTOP)
+        for key in keys:  # More than the socket buffers hold.
+            write(nodes, primary, bytes(1 << 20), key)
+        nodes.kill(primary)
+        nodes.signal(replica, signal.SIGCONT)
+        write(nodes, replica, "successor")
+        nodes.start(primary)
+        nodes.until_healthy()
+        assert nodes.execute(replica, "EXISTS", *keys) < len(keys)
+        discarded = nodes.directory_of(primary) / "discarded"
+        assert f"may have writes that its primary lacks. Its files are kept in {discarded}" in nodes.read_log(primary)
+    shutil.copytree(discarded, tmp_path / "copy")
+    with start("hashslot", tmp_path / "copy", "--appendonly", "yes", in_place=True) as standalone:
+        assert standalone.client.exists(*keys) == len(keys)
+
+
+def test_valkey_voter_is_reported_and_the_cluster_still_serves_and_fails_over(tmp_path):
+    with create_cluster(tmp_path, SYNC, ["hashslot", "hashslot", "valkey"] * 2) as nodes:
+        primary, replica = find_roles(nodes)
+        until(lambda: "Synchronous replication cannot guarantee" in nodes.read_log(primary), "warned of")
+        assert "foreign-voters" in nodes.info(primary)["sync_warnings"]
+        for shard in range(3):
+            write(nodes, nodes.primary_of(shard), "mixed", tag_of(shard))
+        nodes.until_healthy()
+        nodes.kill(primary)
+        assert read(nodes, replica) == b"mixed"

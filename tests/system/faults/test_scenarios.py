@@ -1,0 +1,30 @@
+"""Every fault scenario on real processes. `python -m tests.bench.durability` also measures them, and runs them on Valkey."""
+
+import os
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from tests.support.faults.scenarios import SCENARIOS
+from tests.support.faults.trial import MODES, run_trial
+from tests.support.namespaces import missing_requirement
+
+pytestmark = [pytest.mark.real, pytest.mark.timeout(400)]
+
+TIMEOUT_MS = 1000
+
+
+@pytest.mark.parametrize("name", SCENARIOS)
+def test_cluster_recovers_by_itself_and_keeps_the_writes_that_its_mode_promises(name, tmp_path):
+    scenario = SCENARIOS[name]
+    if (scenario.needs_hosts or scenario.needs_disks) and (reason := missing_requirement()):
+        (pytest.fail if os.environ.get("CI") else pytest.skip)(reason)
+
+    def run(mode):
+        (tmp_path / mode).mkdir()
+        return run_trial(scenario, MODES[mode], tmp_path / mode, TIMEOUT_MS)
+
+    with ThreadPoolExecutor(2) as pool:  # A trial mostly waits for timeouts.
+        default, synchronous = pool.map(run, ["default", "sync"])
+    assert synchronous.lost == 0, f"synchronous mode: {synchronous}\n{synchronous.logs}"
+    assert default.lost == 0 or scenario.loses_by_default, f"default mode: {default}\n{default.logs}"

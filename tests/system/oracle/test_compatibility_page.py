@@ -1,0 +1,10 @@
+"""Check that docs/compatibility.md reflects the current replies of the real servers and of our node."""
+
+from __future__ import annotations
+
+from tests.system.oracle import compatibility_page
+
+
+def test_the_page_is_up_to_date() -> None:
+    _, generated, _ = compatibility_page.split_page()
+    assert generated == compatibility_page.build_section(), f"run `{compatibility_page.COMMAND}`"

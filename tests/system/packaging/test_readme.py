@@ -1,0 +1,60 @@
+"""Each start command in the README brings up six nodes from a fresh clone."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.support.tools import ROOT
+
+pytestmark = [pytest.mark.real, pytest.mark.timeout(600)]
+
+README = (ROOT / "README.md").read_text(encoding="utf-8")
+COMMANDS = [
+    *re.findall(r"<!-- command: start -->\n```sh\n(.*?)\n```", README),
+    *(one.replace("URL", f"file://{ROOT}") for one in re.findall(r"`(uvx [^`]*)`", README)),
+]
+
+
+@pytest.fixture(scope="module")
+def checkout(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    directory = tmp_path_factory.mktemp("cloned") / "hashslot"
+    subprocess.run(["git", "clone", "--quiet", str(ROOT), str(directory)], check=True)
+    return directory
+
+
+def test_readme_has_three_start_commands() -> None:
+    assert [one.split()[0] for one in COMMANDS] == ["python3", "uvx", "uvx"]
+
+
+@pytest.mark.skipif(os.name != "posix", reason="is for a POSIX shell")
+@pytest.mark.parametrize("command", COMMANDS, ids=["pip", "uvx", "uvx-git"])
+def test_readme_command_starts_a_cluster(command: str, checkout: Path) -> None:
+    """Uses free ports, and the Python engine so that nothing is compiled."""
+    # pip installs uvx next to the interpreter.
+    path = os.pathsep.join([os.environ["PATH"], str(Path(sys.executable).parent)])
+    if shutil.which(command.split()[0], path=path) is None:
+        pytest.skip("uvx is missing: pip install uv")
+    environment = {**os.environ, "HASHSLOT_NATIVE": "0", "PATH": path}
+    with subprocess.Popen(
+        f"{command} --port 0", shell=True, cwd=checkout, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+        text=True, start_new_session=True,
+    ) as shell:  # fmt: skip
+        assert shell.stdout is not None
+        said = []
+        try:
+            for line in shell.stdout:
+                said.append(line)
+                if "The cluster is ready" in line:
+                    break
+        finally:
+            os.killpg(shell.pid, signal.SIGINT)
+        assert len([line for line in said if "127.0.0.1:" in line]) >= 6, "".join(said)
+        assert "All nodes have stopped." in shell.stdout.read()

@@ -1,0 +1,52 @@
+"""No command takes more instructions on more data, unless it has to traverse all of it."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.support.instruction_counts import valgrind_command
+from tests.support.tools import ROOT
+
+SIZES = [int(size) for size in os.environ.get("HASHSLOT_GROWTH_SIZES", "5000 100000").split()]
+"""The number of keys, and of elements in one value of each type: a small and a large size."""
+
+FACTOR, MORE = 2, 30_000
+"""A request may cost this many times as much, plus this many instructions, because trees get deeper and memory is moved.
+
+A cost of less than one instruction per element goes unnoticed.
+"""
+
+
+KNOWN = {"native": set[str](), "python": {"HRANDFIELD", "SPOP"}}
+"""On the Python engine, these rebuild the member list of a large hash or set after it has changed."""
+
+
+@pytest.mark.real
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("engine", ["native", "python"])
+def test_command_cost_does_not_grow_with_the_data(engine: str, tmp_path: Path) -> None:
+    if shutil.which("valgrind") is None:
+        text = "valgrind is missing: apt-get install valgrind"
+        pytest.fail(text) if os.environ.get("CI") else pytest.skip(text)
+    program = [sys.executable, "-m", "tests.support.command_work", str(tmp_path), *map(str, SIZES)]
+    environment = {**os.environ, "HASHSLOT_NATIVE": str(int(engine == "native")), "PYTHONHASHSEED": "1"}
+    output = subprocess.run(
+        valgrind_command(program, tmp_path), cwd=ROOT, env=environment, check=True, stdout=subprocess.PIPE, text=True
+    ).stdout
+    found: dict[str, tuple[list[int], list[str]]] = json.loads(output)
+    assert len(found) > 200
+    failed = {name: replies for name, (_, replies) in found.items() if replies[-1][:1] in ("", "-")}
+    assert not failed
+    grown = {
+        name: costs
+        for name, (costs, _) in found.items()
+        if costs[-1] > FACTOR * costs[0] + MORE and name not in KNOWN[engine]
+    }
+    assert not grown, f"instructions with {SIZES} elements: {grown}"

@@ -1,0 +1,60 @@
+"""Under `maxmemory`, a real node holds as many keys as Redis, and its process stays close to the limit."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+
+import pytest
+
+from hashslot.node.engine.choice import NATIVE
+from tests.support.eviction_run import Connection, run_eviction
+from tests.support.servers import start
+from tests.support.value_shapes import SHAPES
+
+pytestmark = [pytest.mark.real, pytest.mark.skipif(sys.platform != "linux", reason="measures resident memory as Linux does")]
+
+MIB = 1 << 20
+_LIMITS = {"long string": 40 * MIB} | ({} if NATIVE else dict.fromkeys(("small list", "small set"), 40 * MIB))
+"""These shapes need a few megabytes more than their keys, whatever the limit, for temporary copies."""
+
+
+@pytest.mark.parametrize("name", SHAPES)
+def test_process_stays_level_and_close_to_maxmemory_under_steady_eviction(tmp_path: Path, name: str) -> None:
+    maxmemory = _LIMITS.get(name, 8 * MIB)
+    with start("hashslot", tmp_path) as server:
+        first, last = run_eviction(server.port, server.process.pid, SHAPES[name], maxmemory, 2)
+    assert 0.5 * maxmemory < last.grown_bytes < 1.25 * maxmemory
+    assert last.grown_bytes - first.grown_bytes < 0.15 * maxmemory and abs(last.keys - first.keys) <= 0.03 * first.keys + 1
+
+
+def test_node_started_with_two_megabytes_holds_as_many_keys_as_redis(tmp_path: Path) -> None:
+    """Libraries that are loaded on first use must not count. Redis 7.0 holds 1,018 such keys."""
+    with start("hashslot", tmp_path, "--maxmemory", "2mb", "--maxmemory-policy", "allkeys-lru") as server:
+        client = Connection(server.port)
+        assert client.run("EVAL", "for i = 1, 2 do end return 1", 0) == 1
+        assert client.run("JSON.SET", "j", "$", "1e3") == b"OK"
+        for batch in range(200):
+            client.run_all([b"SET", b"key:%d:%d" % (batch, number), b"v" * 1000] for number in range(20))
+        assert 1018 < client.run("DBSIZE") < 2100
+
+
+def test_closed_connections_leave_nothing_behind_without_the_garbage_collector(tmp_path: Path) -> None:
+    """The large document makes the collector freeze the connections."""
+    with start("hashslot", tmp_path) as server:
+        client = Connection(server.port)
+
+        def open_and_close() -> int:
+            connections = [Connection(server.port) for _ in range(200)]
+            for connection in connections:
+                connection.run("CLIENT", "SETNAME", "n" * 5000)
+            client.run("JSON.SET", "j", "$", "[" + "[[]]," * 100_000 + "[]]")
+            client.run("DEL", "j")
+            for connection in connections:
+                connection.close()
+            server.until(lambda: server.info("clients")["connected_clients"] == 2, "rid of the connections")
+            server.until(lambda: not client.info("lazyfree_pending_objects"), "done freeing")
+            return client.info("used_memory")
+
+        used = open_and_close()
+        assert open_and_close() - used < 300_000

@@ -1,0 +1,18 @@
+"""Add the seed to the report of each failed simulation test, so that the failure can be reproduced."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.support.checked_world import CheckedWorld
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]):  # type: ignore[no-untyped-def]
+    """Add the seed and simulated time of each world that a failed test created to its report."""
+    outcome = yield
+    report = outcome.get_result()
+    if report.when == "call" and report.failed:
+        report.sections.append(("simulation", "\n".join(str(world) for world in CheckedWorld.instances)))
+    if report.when == "teardown":
+        CheckedWorld.instances.clear()

@@ -1,0 +1,447 @@
+"""A fault run: a cluster under random faults and continuous writes, with safety invariants checked after every step.
+
+`CheckedWorld` already checks that a slot has one owner per epoch, a voter votes once per epoch, nothing is advertised
+before it is saved, and epochs never decrease. This module adds these invariants:
+
+- The epochs and the last vote on disk never decrease.
+- An elected replica has the votes of a majority, actually sent in that epoch.
+- No replica is promoted over a better one. Precisely: within the voters' grace period after the primary was first
+  marked as failed, no other replica has had more data than the winner for a whole node timeout while it was running,
+  eligible and free of faults, and the voters were free of faults too.
+- An elected replica has data of the shard whose slots it takes over, including everything that had reached its host.
+- Only one node at a time acknowledges writes to a slot: never while another serves it with a higher epoch, and never
+  with a lower epoch than an earlier acknowledgement.
+- No epoch is ever adopted from a node that is not a member.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+
+from hashslot.cluster.failover_state import DataOrigin
+from hashslot.cluster.manual_failover import FailoverMode
+from hashslot.cluster.saved_state import SavedState
+from hashslot.cluster.settings import MachineSettings
+from hashslot.cluster.slotmap import ALL_SLOTS, slots_to_bits
+from hashslot.cluster.sync_state import is_in_sync
+from hashslot.cluster.voting import grace_period_ms
+from hashslot.gossip.detector import quorum
+from hashslot.gossip.ids import NodeId
+from hashslot.gossip.members import HANDSHAKE, NOFAILOVER
+from hashslot.gossip.messages import NodeFlag
+from hashslot.simulation.nodes import SimNode
+from hashslot.simulation.world import BUS_PORT, PORT
+from tests.support.checked_world import CheckedWorld
+from tests.system.simulation.fault_counts import FaultRunCounts
+from tests.system.simulation.fault_migrations import SLOTS
+from tests.system.simulation.fault_nodes import FaultRunNode, contents, new_random, slot_of
+from tests.system.simulation.migration_hosts import MigrationHost
+
+FORGED_EPOCH = 10_000_000
+WRITE_EVERY_MS = 25
+AGREED_WITHIN_MS = 30_000
+"""The limit for convergence after healing. The longest wait is that of a primary that restarted empty: 4
+timeouts and 5 s.
+"""
+MOVED_WITHIN_MS = 90_000
+"""The limit for migrations to end. A job whose peer has vanished silently waits for a minute."""
+CALM_MS = 3000
+
+
+class FaultRun(CheckedWorld):
+    """One fault run. `lenient` skips the checks that depend on message order, for faults that no TCP network has."""
+
+    def __init__(self, seed: int, *, timeout_ms: int = 2000, lenient: bool = False, checks_owners: bool = True) -> None:
+        super().__init__(seed, timeout_ms=timeout_ms, checks_owners=checks_owners)
+        self.network.tcp = True
+        self.lenient = lenient
+        self.counts = FaultRunCounts()
+        self.hosts: list[FaultRunNode] = []
+        self.movers: dict[str, MigrationHost] = {}
+        self.active_faults: dict[str, int] = {}
+        self.calm_since_ms: dict[str, int] = {}
+        self.pending: list[Callable[[], None]] = []
+        self.replaced: list[tuple[FaultRunNode, NodeId]] = []
+        """The hosts that lost their disks, each with its former node ID."""
+        self.acks: list[tuple[int, str, int]] = []
+        self.late: set[int] = set()
+        self.moved: set[int] = set()
+        """The slots for which a SETSLOT migration has been started."""
+        self._ack_epochs: dict[int, int] = {}
+        self._clients = new_random(seed, "clients")
+        self._written = 0
+        self.is_over = False
+
+    def new_host(self, name: str, ip: str, settings: MachineSettings) -> FaultRunNode:
+        node = FaultRunNode(self, name, ip, settings)
+        self.hosts.append(node)
+        self.calm_since_ms[node.name] = self.now_ms
+        self.active_faults[node.name] = 0
+        return node
+
+    def forget_host(self, host: FaultRunNode) -> None:
+        """Treat `host` as a new node from here on, after it has lost its disk.
+
+        The former node's votes still count, as do the epochs in which it owned slots and acknowledged writes, provided
+        that some remaining disk holds them. Higher epochs, which were still in flight, were lost with its disk. They
+        are released: a node that takes such an epoch cannot know that it was used, and no node claims slots in it any
+        more.
+        """
+        self.forget(host)
+        former = f"{host.name} until {self.age_ms} ms"
+        self.votes = {(former if name == host.name else name, at): peer for (name, at), peer in self.votes.items()}
+        known = max((peer.saved.current_epoch for peer in self.hosts if peer.saved is not None), default=0)
+        self._owned = {
+            epoch: {former if name == host.name else name: bits for name, bits in owned.items()}
+            for epoch, owned in self._owned.items()
+            if epoch <= known
+        }
+        self._ack_epochs = {slot: min(epoch, known) for slot, epoch in self._ack_epochs.items()}
+
+    # Faults -------------------------------------------------------------------------------------------------------
+
+    def register_fault(self, hosts: Iterable[FaultRunNode], duration_ms: int, undo: Callable[[], None]) -> None:
+        """Mark `hosts` as affected by a fault, and call `undo` after `duration_ms` or at the end of the run."""
+        names = [host.name for host in hosts]
+        for name in names:
+            self.active_faults[name] += 1
+
+        def end() -> None:
+            if end in self.pending:
+                self.pending.remove(end)
+                undo()
+                for name in names:
+                    self.active_faults[name] -= 1
+                    self.calm_since_ms[name] = self.now_ms
+
+        self.pending.append(end)
+        self.clock.call_later(duration_ms, end)
+
+    def is_calm(self, name: str, for_ms: int) -> bool:
+        """Return whether no fault has affected the host `name` for the last `for_ms`."""
+        return not self.active_faults[name] and self.now_ms - self.calm_since_ms[name] >= for_ms
+
+    def on_crash(self, node: FaultRunNode) -> None:
+        """Count a crash of `node` and schedule its restart."""
+        self.counts.crashes += 1
+        self.counts.torn += bool(node.disk)
+        self.register_fault([node], self.random.choice([50, 500, 2500, 9000]), lambda: self.restart(node))
+
+    def is_last_copy(self, node: FaultRunNode) -> bool:
+        """Return whether `node` must keep its data through a crash, for the run to stay within what the mode promises."""
+        return False
+
+    def restart(self, node: FaultRunNode) -> None:
+        """Start `node` if it is down."""
+        if not node.running:
+            node.start()
+
+    # Clients ------------------------------------------------------------------------------------------------------
+
+    def begin_writing(self) -> None:
+        """Send a write to whichever host accepts it, and schedule the next. Clients can always reach every host."""
+        if self.is_over:
+            return
+        self._written += 1
+        hosts = self.hosts[:]
+        self._clients.shuffle(hosts)
+        value = self._written * len(SLOTS) + self._clients.randrange(len(SLOTS))
+        self.send_write(hosts, value)
+        self.clock.call_later(WRITE_EVERY_MS, self.begin_writing)
+
+    def send_write(self, hosts: list[FaultRunNode], value: int) -> bool:
+        """Offer the write `value` to each of `hosts` in turn, and return whether one has accepted it."""
+        return any(host.handle_client_write(value) for host in hosts)
+
+    def on_write_acknowledged(self, node: FaultRunNode, value: int) -> None:
+        """Record that `node` has acknowledged the write `value`, and check that it was entitled to."""
+        slot, epoch = slot_of(value), node.cluster.myself.config_epoch
+        self.acks.append((self.now_ms, node.name, value))
+        self.counts.acknowledged += 1
+        successors = [
+            other.name
+            for other in self.hosts
+            if other is not node
+            and other.running
+            and other.cluster.served_slots[slot]
+            and other.cluster.myself.config_epoch > epoch
+        ]
+        # The target obeys SETSLOT NODE without knowing whether the source, or a partitioned successor of the source,
+        # has learned of the move. Until that node sees the claim, it serves the slot too.
+        is_late = slot not in self.moved and (successors or epoch < self._ack_epochs.get(slot, 0))
+        if is_late and not self._has_moved_with_slot(slot, epoch, value):
+            self.late.add(value)
+            assert self.lenient, (
+                f"{node.name} acknowledges a write to slot {slot} in epoch {epoch}, {successors or 'a peer'} has served "
+                f"it in a greater one, {self}"
+            )
+        self._ack_epochs[slot] = max(epoch, self._ack_epochs.get(slot, 0))
+
+    def _has_moved_with_slot(self, slot: int, epoch: int, value: int) -> bool:
+        """Return whether a shard that has owned `slot` since `epoch` holds `value`.
+
+        A withheld reply may be sent after its slot has migrated together with the write.
+        """
+        for host in self.hosts:
+            head = host.cluster.shard_primary(host.cluster.myself)
+            if head.config_epoch > epoch and host.cluster.slot_owner(slot) is head and value in host.writes:
+                return True
+        return False
+
+    def on_write_logged(self, node: FaultRunNode) -> None:
+        """Schedule the replicas of `node` to read the write that it has just added to its replication stream."""
+        for other in self.hosts:
+            if other.following[0] == node.id:
+                self.clock.call_later(self.network.draw_delay_ms(), other.on_primary_write)
+
+    # Checks -------------------------------------------------------------------------------------------------------
+
+    def check_disk(self, node: FaultRunNode, before: SavedState | None, after: SavedState) -> None:
+        """Check that a new version of nodes.conf does not move any epoch or vote backwards."""
+        if before is None:
+            return
+        assert after.current_epoch >= before.current_epoch, f"{node.name}'s epoch on disk decreased, {self}"
+        assert after.last_vote_epoch >= before.last_vote_epoch, f"{node.name}'s vote on disk decreased, {self}"
+        for peer, other in ((before, after),):
+            (then,) = [entry for entry in peer.nodes if entry.flags & NodeFlag.MYSELF]
+            (now,) = [entry for entry in other.nodes if entry.flags & NodeFlag.MYSELF]
+            went_back = now.config_epoch < then.config_epoch and now.primary is None
+            assert not went_back, f"{node.name}'s config epoch on disk decreased, {self}"
+
+    def check(self, node: SimNode) -> None:
+        super().check(node)
+        assert isinstance(node, FaultRunNode)
+        cluster = node.cluster
+        if node.lost_slots:
+            node.drop_slots()
+        if node.mover.jobs:
+            node.mover.refresh_owners()
+        assert cluster.current_epoch < FORGED_EPOCH, f"{node.name} accepted a stranger's epoch, {self}"
+        myself = cluster.myself
+        former, node.replica_of = node.replica_of, None if myself.primary is None else myself.primary.id
+        if former is not None and myself.is_primary and myself.slot_count:
+            self._check_promotion(node, former)
+            node.mover.drop_unowned_slots()
+
+    def _check_promotion(self, winner: FaultRunNode, former: NodeId) -> None:
+        """Check that `winner` was entitled to replace the primary `former`: its votes, its data, and that no rival was
+        better.
+        """
+        self.counts.promotions += 1
+        cluster, timeout_ms = winner.cluster, self.timeout_ms
+        epoch = cluster.myself.config_epoch
+        voters = [name for (name, at), candidate in self.votes.items() if at == epoch and candidate == winner.id]
+        needed = quorum(cluster.slotmap.owner_count)
+        assert len(voters) >= needed, f"{winner.name} is elected in epoch {epoch} with {voters} of {needed} votes, {self}"
+        # Its former primary may have notified it late that it belongs to another shard.
+        shards = {cluster.shard_name, *(host.cluster.shard_name for host in self.hosts if host.id == former)}
+        assert winner.data_shard in shards, f"{winner.name} takes over a shard without its data, {self}"
+        failures = [
+            self.now_ms - (host.now_ms - host.cluster.members[former].fail_since_ms)
+            for host in self.list_running_nodes()
+            if former in host.cluster.members and host.cluster.members[former].is_failed
+        ]
+        in_grace_period = failures and self.now_ms - min(failures) < grace_period_ms(timeout_ms)
+        calm = all(name in self.active_faults and self.is_calm(name, CALM_MS) for name in voters)
+        if self.lenient or not in_grace_period or not calm:
+            return
+        for rival in self.hosts:
+            if rival is winner or not self._is_eligible_rival(rival, former):
+                continue
+            self.counts.with_rivals += 1
+            past_offset = rival.get_past_offset(timeout_ms)
+            assert past_offset <= len(winner.writes), (
+                f"{winner.name} with {len(winner.writes)} is promoted over {rival.name}, "
+                f"which has had {past_offset} for a full timeout, "
+                f"{self}"
+            )
+
+    def _is_eligible_rival(self, rival: FaultRunNode, former: NodeId) -> bool:
+        """Return whether `rival` is a healthy replica of the primary `former` that could have been elected."""
+        if not rival.running or rival.paused_events is not None or not self.is_calm(rival.name, CALM_MS):
+            return False
+        myself = rival.cluster.myself
+        is_replica = myself.primary is not None and myself.primary.id == former
+        willing = not myself.flags & NOFAILOVER and rival.link_heard_ms is not None and not rival.reports_stale_data
+        willing = willing and rival.data_shard == rival.cluster.shard_name
+        willing = willing and rival.cluster.history.origin is DataOrigin.LIVE and is_in_sync(rival.cluster, myself)
+        return is_replica and willing and self.now_ms - rival.born_ms >= CALM_MS
+
+    # The end of the run -----------------------------------------------------------------------------------------------
+
+    def settle(self) -> None:
+        """End all faults, make the repairs that an operator would make, and wait until all nodes agree and every slot
+        is owned.
+        """
+        while self.pending:
+            self.pending[0]()
+        self.network.heal()
+        for host in self.hosts:
+            host.scheduled_crash = None
+            host.rate = None
+            if host.paused_events is not None:
+                host.resume()
+        for host in self.hosts:
+            self.restart(host)
+        healed_ms = self.now_ms
+        if self.replaced:
+            self.run(AGREED_WITHIN_MS // 2)
+            self._replace_members()
+        self.run_until(self._has_converged_except_open_slots, AGREED_WITHIN_MS, "agreement after healing")
+        self.counts.healed_ms = self.now_ms - healed_ms
+        self.run_until(
+            lambda: not any(host.mover.has_active_job for host in self.hosts), MOVED_WITHIN_MS, "the end of all moves"
+        )
+        self.run_until(self._open_slots_have_one_owner, AGREED_WITHIN_MS, "agreement on the owners of open slots")
+        self._close_slots()
+        self.run_until(lambda: self.has_converged(self.hosts), AGREED_WITHIN_MS, "agreement after repair")
+        self.is_over = True
+        self.run(3000)
+        # A connection attempt from before the faults ended may still make one node mark another as failed for a while.
+        self.run_until(lambda: self.has_converged(self.hosts), AGREED_WITHIN_MS, "agreement that lasts")
+        # A replica with more data than its primary resolves that by a failover, which the others then have to learn of.
+        self.run_until(
+            lambda: not self._find_out_of_sync_replicas() and self.has_converged(self.hosts),
+            AGREED_WITHIN_MS,
+            "replicas in sync",
+        )
+        self.check_end()
+
+    def _has_converged_except_open_slots(self) -> bool:
+        """Return whether all nodes agree on the owners of the slots that are not being imported.
+
+        An importing node learns a slot's owner only from SETSLOT, so its view may be stale until then.
+        """
+        opened = slots_to_bits(slot for host in self.hosts for slot in host.cluster.slotmap.importing)
+        views = {
+            tuple(
+                sorted(
+                    (node, left)
+                    for node in host.cluster.slotmap.owners()
+                    if (left := host.cluster.slotmap.bits(node) & ~opened)
+                )
+            )
+            for host in self.hosts
+        }
+        return len(views) == 1 and all(host.cluster.ok for host in self.hosts)
+
+    def _open_slots_have_one_owner(self) -> bool:
+        """Return whether each importing or migrating slot has one claimant.
+
+        It has two for a round trip after SETSLOT NODE.
+        """
+        opened = {slot for host in self.hosts for slot in (*host.cluster.slotmap.importing, *host.cluster.slotmap.migrating)}
+        return all(len(self._find_claimants(slot)) == 1 for slot in opened)
+
+    def _find_claimants(self, slot: int) -> list[FaultRunNode]:
+        return [host for host in self.hosts if host.cluster.slotmap.bits(host.id) >> slot & 1]
+
+    def _find_out_of_sync_replicas(self) -> list[str]:
+        """Return the names of the replicas whose data differs from their primary's."""
+        names = []
+        for host in self.hosts:
+            primary = next((peer for peer in self.hosts if peer.id == host.following[0]), None)
+            if primary is not None and primary.writes != host.writes:
+                names.append(host.name)
+        return names
+
+    def _replace_members(self) -> None:
+        """Add the hosts that lost their disks to the cluster as new nodes in place of the old ones, as with redis-cli."""
+        gone = {former for _, former in self.replaced}
+        newcomers = [host for host in dict.fromkeys(host for host, _ in self.replaced) if host.id not in gone]
+        old = [host for host in self.hosts if host not in newcomers] or newcomers[:1]
+        for host in self.hosts:
+            mine = host.cluster.myself.primary
+            if mine is not None and mine.id in gone:  # It has no data to take over with, or no voters are left.
+                heads = {peer.id for peer in host.cluster.members.values() if peer.is_primary and peer.slot_count} - gone
+                if heads:
+                    host.apply_effects(host.cluster.operations.replicate(min(heads), True, host.now_ms))
+                else:
+                    host.replica_of = None  # This promotion is not an election.
+                    host.apply_effects(host.cluster.operations.failover(FailoverMode.TAKEOVER, host.now_ms))
+                    self.run(1000)
+            for former in sorted(gone):
+                member = host.cluster.members.get(former)
+                if member is not None and host.cluster.myself.primary is not member:
+                    host.apply_effects(host.cluster.operations.forget(former, host.now_ms))
+        for host in newcomers:
+            if host is not old[0]:
+                host.apply_effects(host.cluster.operations.meet(old[0].ip, PORT, BUS_PORT, host.now_ms))
+        self.run_until(lambda: self._all_joined(), AGREED_WITHIN_MS, "acquaintance with newcomers")
+        for host in newcomers:
+            self._assign_role(host)
+            self.run(1000)
+
+    def _all_joined(self) -> bool:
+        ids = {host.id for host in self.hosts}
+        return all(
+            ids <= host.cluster.members.keys() and not any(peer.flags & HANDSHAKE for peer in host.cluster.members.values())
+            for host in self.hosts
+        )
+
+    def _assign_role(self, host: FaultRunNode) -> None:
+        """Assign the unowned slots to the new node `host`, or else make it a replica of the primary with the fewest
+        replicas.
+
+        A node that lost its disk during a reshard may have lost that slot and become a replica of the winner. The
+        unowned slots then go to its primary.
+        """
+        if host.cluster.myself.is_replica:
+            host = next(peer for peer in self.hosts if peer.id == host.following[0])
+        cluster = host.cluster
+        owned = 0
+        for other in self.hosts:
+            owned |= other.cluster.slotmap.bits(other.id)
+        free = ALL_SLOTS & ~owned
+        if free:
+            slots = [slot for slot in range(free.bit_length()) if free >> slot & 1 and cluster.slot_owner(slot) is None]
+            host.apply_effects(cluster.operations.add_slots(slots, host.now_ms))
+            host.apply_effects(cluster.operations.bump_epoch(host.now_ms)[2])
+        elif cluster.myself.is_primary and not cluster.myself.slot_count:
+            heads = [peer for peer in cluster.members.values() if peer.is_primary and peer.slot_count]
+            fewest = min(heads, key=lambda peer: (len(peer.replicas), peer.id))
+            host.apply_effects(cluster.operations.replicate(fewest.id, False, host.now_ms))
+
+    def _close_slots(self) -> None:
+        """Do what `redis-cli --cluster fix` does: move the keys of open slots to their owners, then close the slots."""
+        for host in self.hosts:
+            slotmap = host.cluster.slotmap
+            for slot in [*slotmap.importing, *slotmap.migrating]:
+                owner = self.owner_of(slot)
+                if host.cluster.myself.is_primary and host is not owner:
+                    self.move_keys(slot, host, owner)
+                if host.cluster.myself.is_primary:
+                    host.apply_effects(host.cluster.operations.set_slot_stable(slot, host.now_ms))
+
+    def move_keys(self, slot: int, source: FaultRunNode, target: FaultRunNode) -> None:
+        """Move all keys of `slot` from `source` to `target`, as MIGRATE does."""
+        there = contents(target.writes)[slot]
+        moved = [value for value in source.values(slot) if value not in there]
+        target.writes = target.writes + moved
+        source.lost_slots.add(slot)
+        source.drop_slots()
+
+    def owner_of(self, slot: int) -> FaultRunNode:
+        """Return the single node that claims `slot` in its own slot map."""
+        owners = self._find_claimants(slot)
+        assert len(owners) == 1, f"slot {slot} has owners {[host.name for host in owners]}, {self}"
+        return owners[0]
+
+    def check_end(self) -> None:
+        """Check that every slot is owned and served and that replicas match their primaries, and count the lost writes."""
+        assert self.has_converged(self.hosts), f"agreement did not last, {self}"
+        bits = 0
+        for host in self.hosts:
+            own = host.cluster.slotmap.bits(host.id)
+            assert not bits & own, f"slots of {host.name} are owned twice, {self}"
+            bits |= own
+            assert not own or host.cluster.ok, f"{host.name} is not ok, {self}"
+        assert bits == ALL_SLOTS, f"slots without an owner, {self}"
+        assert not self._find_out_of_sync_replicas(), (
+            f"{self._find_out_of_sync_replicas()} lack their primaries' data, {self}"
+        )
+        held = {slot: contents(self.owner_of(slot).writes)[slot] for slot in SLOTS}
+        lost = [value for _, _, value in self.acks if value not in held[slot_of(value)]]
+        self.counts.lost = len(lost)
+        self.counts.lost_late = len(self.late & set(lost))
+        self.counts.votes = len(self.votes)

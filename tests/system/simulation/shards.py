@@ -1,0 +1,79 @@
+"""Views of one shard of a simulated cluster."""
+
+from __future__ import annotations
+
+from hashslot.cluster import sync_epochs, sync_state
+from hashslot.cluster.sync_state import Membership, RoundPhase
+from hashslot.gossip.sync_status import ShardRecord, SyncStatus
+from hashslot.simulation.nodes import SimNode
+from tests.system.simulation.fault_migrations import SLOTS
+from tests.system.simulation.fault_nodes import FaultRunNode
+from tests.system.simulation.sync_run import SyncFaultRun
+
+
+def own_slot(node: SimNode) -> int:
+    return node.cluster.slotmap.ranges_of(node.id)[0][0]
+
+
+def replicas_of(nodes: list[SimNode], primary: SimNode) -> list[SimNode]:
+    return [
+        node for node in nodes if node.cluster.myself.primary is not None and node.cluster.myself.primary.id == primary.id
+    ]
+
+
+TIMEOUT_MS = 2000
+
+
+class Shard:
+    """A synchronous cluster of three shards, with the first shard's nodes at hand."""
+
+    def __init__(self, replicas: int = 1, **settings: object) -> None:
+        self.world = world = SyncFaultRun(1)
+        world.settings.update(settings)
+        world.is_last_copy = lambda node: False
+        world.start_planned_cluster(3 * (1 + replicas), replicas)
+        world.run_until(world.are_all_replicas_in_sync, 10_000)
+        self.primary = world.owner_of(SLOTS[0])
+        self.replica, *self.siblings = [host for host in world.hosts if host.following[0] == self.primary.id]
+        self.others = [host for host in world.hosts if host.cluster.shard_name != self.primary.cluster.shard_name]
+        self.voters = [host for host in self.others if host.cluster.myself.is_voter]
+        self._value = 0
+        assert self.write(self.primary)
+
+    def write(self, host: FaultRunNode, wait_ms: int = 200) -> bool:
+        """Send `host` a write, and return whether it is acknowledged within `wait_ms`."""
+        self._value += len(SLOTS)
+        self.world.send_write([host], self._value)
+        self.world.run(wait_ms)
+        return self.world.acks[-1][2] == self._value if self.world.acks else False
+
+    def isolate(self, *hosts: FaultRunNode) -> None:
+        names = {host.name for host in hosts}
+        self.world.network.partition(names, {host.name for host in self.world.hosts} - names)
+
+    def drop_replica(self) -> None:
+        """Pause the replica until the primary has acknowledged a write without it."""
+        self.replica.pause()
+        assert self.write(self.primary, TIMEOUT_MS)
+
+    def has_all_acknowledged(self, host: FaultRunNode) -> bool:
+        return {value for _, _, value in self.world.acks} <= set(host.writes)
+
+    def next_epoch(self, host: FaultRunNode, above: int = 0) -> int:
+        return sync_state.next_sync_epoch(above or self.primary.cluster.sync.won, host.id, is_synchronous=True)
+
+    def tell(self, host: FaultRunNode, sender: FaultRunNode, **fields: object) -> ShardRecord:
+        """Give `host` a status with `fields` from the primary `sender`, and return its record of the first shard."""
+        cluster, status = host.cluster, SyncStatus(sender.cluster.shard_name, is_eligible=True, **fields)
+        sync_epochs.on_status(cluster, cluster.members[sender.id], status, True, host.now_ms)
+        sync_epochs.after_event(cluster, host.now_ms)
+        return cluster.sync.get_record(self.primary.cluster.shard_name)
+
+    def open_round(self) -> ShardRecord:
+        """Make the isolated primary ask for a new sync epoch, and return the record of a node that promises it."""
+        self.isolate(self.primary)
+        sync = self.primary.cluster.sync
+        sync.counted[self.replica.id].membership = Membership.LEAVING
+        sync_epochs.after_event(self.primary.cluster, self.primary.now_ms)
+        assert sync.phase is RoundPhase.ELECTION
+        return ShardRecord(self.primary.cluster.shard_name, sync.won, sync.asked)

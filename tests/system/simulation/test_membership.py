@@ -1,0 +1,238 @@
+"""Cluster membership: nodes meet, converge, are forgotten, change address and rejoin."""
+
+from __future__ import annotations
+
+from itertools import pairwise
+
+import pytest
+from msgspec.structs import replace
+
+from hashslot.cluster.events import ClusterError
+from hashslot.gossip import cron, handshake
+from hashslot.gossip.ids import ClientAddress
+from hashslot.gossip.members import EXTENSIONS, LIGHT_HEADER, NOADDR
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.simulation.network import NetworkFaults
+from hashslot.simulation.world import BUS_PORT, PORT
+from tests.support.checked_world import CheckedWorld
+
+
+@pytest.mark.parametrize(("count", "seed"), [(3, 1), (3, 2), (6, 3), (20, 4), (50, 5)])
+def test_one_meet_per_node_forms_a_full_mesh(count: int, seed: int) -> None:
+    world = CheckedWorld(seed, on_the_wire=count <= 6)
+    nodes = world.create_cluster_by_meet(count)
+    world.run_until(lambda: world.are_fully_meshed(nodes), 8000, "everyone knows everyone")
+    world.run_until(world.has_converged, 3000, "agreement")
+    for node in nodes:
+        assert sum(member.slot_count for member in node.cluster.members.values()) == SLOT_COUNT
+        assert bytes(node.cluster.served_slots).count(1) == node.cluster.myself.slot_count
+
+
+def test_chained_and_simultaneous_meets_form_a_full_mesh() -> None:
+    world = CheckedWorld(11)
+    nodes = world.start_new_nodes(5)
+    for first, second in pairwise(nodes):
+        first.apply_effects(first.cluster.operations.meet(second.ip, PORT, BUS_PORT, world.now_ms))
+        second.apply_effects(second.cluster.operations.meet(first.ip, PORT, BUS_PORT, world.now_ms))
+    world.run_until(lambda: world.are_fully_meshed(nodes), 10_000)
+
+
+def test_unanswered_meet_times_out() -> None:
+    world = CheckedWorld(12)
+    (node,) = world.start_new_nodes(1)
+    node.apply_effects(node.cluster.operations.meet("10.9.9.9", PORT, BUS_PORT, world.now_ms))
+    assert len(node.cluster.members) == 2
+    node.apply_effects(node.cluster.operations.meet("10.9.9.9", PORT, BUS_PORT, world.now_ms))
+    assert len(node.cluster.members) == 2, "a second MEET during the handshake adds no member"
+    world.run(world.timeout_ms + 300)
+    assert list(node.cluster.members) == [node.id]
+
+
+@pytest.mark.parametrize("whose", ["both", "sender of MEET", "receiver of MEET"])
+def test_node_that_answers_meet_late_still_joins(whose: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The node is busy for longer than the node timeout.
+
+    Each side must recover alone, since the other may be Redis or Valkey.
+    """
+    if whose == "sender of MEET":
+        monkeypatch.setattr(cron, "_resend_meet_if_needed", lambda *_: None)
+    if whose == "receiver of MEET":
+        monkeypatch.setattr(handshake, "on_ping_from_unknown", lambda *_: None)
+    world = CheckedWorld(5)
+    initiator, busy = world.start_new_nodes(2)
+    world.run(500)
+    busy.pause()
+    initiator.apply_effects(initiator.cluster.operations.meet(busy.ip, PORT, BUS_PORT, world.now_ms))
+    world.run(2 * world.timeout_ms)
+    assert len(initiator.cluster.members) == 1, "the handshake was abandoned"
+    busy.resume()
+    world.run_until(lambda: world.are_fully_meshed([initiator, busy]), 3 * world.timeout_ms)
+
+
+def test_a_node_that_meets_itself_stays_alone() -> None:
+    world = CheckedWorld(13)
+    (node,) = world.start_new_nodes(1)
+    node.apply_effects(node.cluster.operations.meet(node.ip, PORT, BUS_PORT, world.now_ms))
+    world.run(5000)
+    assert list(node.cluster.members) == [node.id]
+    assert node.cluster.myself.address.ip == node.ip
+
+
+def test_one_meet_merges_two_clusters() -> None:
+    world = CheckedWorld(14, checks_owners=False)
+    left, right = world.create_cluster_by_meet(3), world.start_new_nodes(3)
+    world.meet(right)
+    world.run(3000)
+    left[2].apply_effects(left[2].cluster.operations.meet(right[1].ip, PORT, BUS_PORT, world.now_ms))
+    world.run_until(lambda: world.are_fully_meshed(left + right), 10_000)
+
+
+def test_ping_from_a_non_member_is_answered_but_changes_nothing() -> None:
+    """A forgotten node keeps pinging, which does not make it a member again."""
+    world = CheckedWorld(15)
+    nodes = world.create_cluster_by_meet(3)
+    world.run_until(lambda: world.are_fully_meshed(nodes) and world.has_converged(), 8000)
+    outcast = nodes[2]
+    for node in nodes[:2]:
+        node.apply_effects(node.cluster.operations.forget(outcast.id, world.now_ms))
+    world.run(20_000)
+    assert all(outcast.id not in node.cluster.members for node in nodes[:2])
+    assert outcast.cluster.members.keys() == {node.id for node in nodes}, "the forgotten node is not notified"
+
+
+def test_hostnames_shard_ids_and_capabilities_propagate() -> None:
+    world = CheckedWorld(16, on_the_wire=True)
+    nodes = [
+        world.add_node(
+            announce_hostname=f"h{index}.example",
+            announce_human_nodename=f"node-{index}",
+            announce_client_ipv4=f"192.0.2.{index}",
+            announce_client_port=8000 + index,
+        )
+        for index in range(3)
+    ]
+    for node in nodes:
+        node.start()
+    world.meet(nodes)
+
+    def has_propagated() -> bool:
+        return world.are_fully_meshed(nodes) and all(
+            (seen.hostname, seen.human_nodename, seen.shard_id, seen.client_address)
+            == (
+                f"h{index}.example",
+                f"node-{index}",
+                other.cluster.myself.shard_id,
+                ClientAddress(f"192.0.2.{index}", port=8000 + index),
+            )
+            and seen.flags & EXTENSIONS
+            and seen.flags & LIGHT_HEADER
+            for node in nodes
+            for index, other in enumerate(nodes)
+            if other is not node
+            for seen in [node.cluster.members[other.id]]
+        )
+
+    world.run_until(has_propagated, 10_000)
+    cluster = nodes[0].cluster
+    nodes[0].apply_effects(cluster.reconfigure(replace(cluster.settings, announce_client_port=9000), world.now_ms))
+    world.run_until(
+        lambda: all(node.cluster.members[nodes[0].id].client_address.port == 9000 for node in nodes), 100
+    )  # Peers request the new state at once, not at the next ping.
+
+
+def test_forget_propagates_and_persists() -> None:
+    world = CheckedWorld(17)
+    nodes = world.create_cluster_by_meet(4)
+    world.run_until(lambda: world.are_fully_meshed(nodes) and world.has_converged(), 8000)
+    gone, *rest = reversed(nodes)
+    gone.kill()
+    rest[0].apply_effects(rest[0].cluster.operations.forget(gone.id, world.now_ms))
+    world.run_until(
+        lambda: all(world.get_perceived_state(node, gone) == "unknown" for node in rest), 5000, "all have forgotten it"
+    )
+    world.run(10_000)
+    assert all(world.get_perceived_state(node, gone) == "unknown" for node in rest)
+    again = rest[1].cluster.operations.forget(gone.id, world.now_ms)
+    assert again == [], "FORGET of a node already forgotten by gossip succeeds, as in Redis 7.2"
+    with pytest.raises(ClusterError, match="^ERR Unknown node " + "0" * 40):
+        rest[1].cluster.operations.forget("0" * 40, world.now_ms)
+    gone.start()
+    world.run(30_000)
+    assert all(world.get_perceived_state(node, gone) == "unknown" for node in rest), "the blacklist holds for a minute"
+
+
+def test_node_that_restarts_at_a_new_address_is_found() -> None:
+    world = CheckedWorld(18)
+    nodes = world.start_planned_cluster(6, 1)
+    world.run_until(world.has_converged, 3000)
+    world.run(2000)
+    primary = nodes[0]
+    replica = next(
+        node for node in nodes if node.cluster.myself.primary is not None and node.cluster.myself.primary.id == primary.id
+    )
+    primary.kill()
+    primary.ip = "10.0.7.7"
+    world.run(500)
+    primary.start()
+    world.run_until(
+        lambda: all(node.cluster.members[primary.id].address.ip == "10.0.7.7" for node in nodes), 10_000, "the new address"
+    )
+    assert replica.following == (primary.id, "10.0.7.7"), "replication uses the new address"
+    world.run_until(lambda: world.is_seen_by_all_as(primary, "ok") and world.has_converged(), 10_000)
+
+
+def test_cluster_survives_a_rolling_change_of_all_addresses() -> None:
+    """As in a rolling update of pods, each node finds at least one peer that has not moved yet."""
+    world = CheckedWorld(19)
+    nodes = world.start_planned_cluster(5, 0)
+    world.run(3000)
+    for index, node in enumerate(nodes):
+        node.kill()
+        node.ip = f"10.0.8.{index}"
+        world.run(300)
+        node.start()
+        world.run(6000)
+    world.run_until(
+        lambda: all(node.cluster.members[other.id].address.ip == other.ip for node in nodes for other in nodes), 10_000
+    )
+
+
+def test_new_node_at_a_members_address_is_not_mistaken_for_it() -> None:
+    world = CheckedWorld(20)
+    nodes = world.create_cluster_by_meet(4)
+    world.run_until(lambda: world.are_fully_meshed(nodes) and world.has_converged(), 8000)
+    gone = nodes[3]
+    gone.kill()
+    usurper = world.add_node()
+    usurper.ip, gone.ip = gone.ip, "10.0.9.9"
+    usurper.start()
+    world.run_until(lambda: all(node.cluster.members[gone.id].flags & NOADDR for node in nodes[:3]), 5000)
+    assert all(usurper.id not in node.cluster.members for node in nodes[:3])
+    world.run(1000)
+    gone.start()
+    world.run_until(
+        lambda: (
+            world.is_seen_by_all_as(gone, "ok")
+            or all(node.cluster.members[gone.id].address.ip == "10.0.9.9" for node in nodes[:3])
+        ),
+        10_000,
+    )
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_mesh_forms_despite_loss_duplication_and_reordering(seed: int) -> None:
+    world = CheckedWorld(300 + seed, timeout_ms=5000)
+    world.set_network_faults(NetworkFaults(loss=0.1, duplication=0.1, reorder=0.3, delay_ms=(0, 80)))
+    nodes = world.create_cluster_by_meet(8)
+    world.run(20_000)
+    world.network.heal()
+    world.run_until(lambda: {len(node.cluster.members) for node in nodes} == {8} or _meets_again(world), 40_000)
+    world.run_until(world.has_converged, 20_000)
+
+
+def _meets_again(world: CheckedWorld) -> bool:
+    """Repeat CLUSTER MEET on isolated nodes, as an operator would after a handshake times out. Always return False."""
+    alone = [node for node in world.nodes if len(node.cluster.members) == 1]
+    for node in alone:
+        node.apply_effects(node.cluster.operations.meet(world.nodes[0].ip, PORT, BUS_PORT, world.now_ms))
+    return False

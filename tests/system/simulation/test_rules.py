@@ -1,0 +1,169 @@
+"""Every safety rule in docs/internals/rules.md names a test. That test must fail while the rule is disabled."""
+
+from __future__ import annotations
+
+import importlib
+import inspect
+import itertools
+import re
+from contextlib import ExitStack
+from unittest.mock import patch
+
+import pytest
+
+from hashslot.cluster import (
+    elections,
+    in_sync_set,
+    lease,
+    migration,
+    restarts,
+    sync_epochs,
+    sync_state,
+    voting,
+    write_confirmation,
+)
+from tests.support.checked_world import CheckedWorld
+from tests.support.tools import ROOT
+from tests.system.simulation.shards import Shard
+
+ROWS = re.findall(
+    r"^\| (safety|liveness|compatibility) \|.*`(test_\w+)` \|$", (ROOT / "docs/internals/rules.md").read_text(), re.M
+)
+TEST_FILES = {
+    name: path
+    for directory in ("system/simulation", "cluster", "node/replication", "node/net", "system/faults", "gossip")
+    for path in sorted((ROOT / "tests" / directory).glob("test_*.py"))
+    for name in re.findall(r"^(?:async )?def (test_\w+)", path.read_text(), re.M)
+}
+
+
+def returning(owner, name, value):
+    """Make the function `name` do nothing but return `value`."""
+    return patch.object(owner, name, lambda *_, **__: value)
+
+
+def without(owner, name, old, new):
+    """Replace the text `old` in the source of the function `name`, for a rule that is one condition in it."""
+    function = getattr(owner, name)
+    source = "if True:\n" * inspect.isclass(owner) + inspect.getsource(function)
+    assert source.count(old) == 1, f"{name} no longer contains {old!r}"
+    scope = {}
+    exec("from __future__ import annotations\n" + source.replace(old, new), function.__globals__, scope)
+    return patch.object(owner, name, scope[name])
+
+
+def granting(condition):
+    """Make voters ignore the reason for denying a vote that starts with `condition`."""
+    return without(voting, "_denial_reason", f"if {condition}", f"if False and {condition}")
+
+
+DISABLED = {
+    # Elections and leases
+    "test_only_one_vote_per_epoch_even_after_a_restart": [granting("core.last_vote_epoch >=")],
+    "test_vote_is_denied_for_a_stale_epoch_or_claim": [returning(voting, "_stale_claim_reason", "")],
+    "test_no_second_replica_of_a_primary_gets_a_vote_within_two_timeouts": [granting("last is not None")],
+    "test_vote_is_denied_if_the_request_names_a_different_primary": [granting("header.primary !=")],
+    "test_vote_is_denied_while_the_primary_may_hold_a_lease_from_this_voter": [granting("not forced and since_pong_ms")],
+    "test_a_vote_binds_across_a_restart": [returning(voting, "block_lease", None)],
+    "test_promoted_replica_inherits_the_votes_of_its_primary": [returning(voting, "inherit_votes", None)],
+    "test_possibly_replaced_primary_does_not_vote_in_other_shards": [granting("primary is not core.myself and")],
+    "test_vote_is_denied_during_grace_period_if_a_live_sibling_has_a_higher_offset": [
+        returning(voting, "_better_candidate_reason", "")
+    ],
+    "test_primary_paused_past_its_failover_acknowledges_nothing": [
+        returning(lease, "is_needed", False),
+        returning(write_confirmation, "is_needed", False),
+    ],
+    "test_partitioned_primary_loses_at_most_100_ms_of_acknowledged_writes": [
+        returning(write_confirmation, "is_needed", False)
+    ],
+    # Restarts
+    "test_unsynced_replica_is_not_elected_even_alone_or_after_a_restart": [returning(elections, "find_data_obstacle", None)],
+    "test_shard_waits_for_its_owner_instead_of_electing_a_node_with_an_outdated_file": [
+        without(elections, "find_data_obstacle", "core.history.origin is DataOrigin.FILE", "False")
+    ],
+    "test_best_replica_replaces_a_primary_that_restarts_empty": [
+        returning(restarts, "should_wait_for_replica", False),
+        returning(restarts, "_can_request_failover", False),
+        returning(restarts, "should_defer_full_sync", False),
+    ],
+    "test_shorter_full_sync_is_refused_only_from_the_synced_primary_and_for_a_limited_time": [
+        returning(restarts, "can_accept_full_sync", True)
+    ],
+    "test_primary_with_incomplete_files_waits_for_its_shard": [returning(restarts, "_should_wait_for_shard", False)],
+    "test_winner_serves_only_after_the_restarted_primary_steps_down_or_its_lease_expires": [
+        returning(restarts, "on_election_won", None)
+    ],
+    "test_restarted_primary_neither_imports_slots_nor_is_copied_before_it_passes_the_fence": [
+        returning(restarts, "refuses_imports", False)
+    ],
+    # Slot migration
+    "test_migration_fails_cleanly_while_a_replica_of_the_target_is_behind": [
+        without(migration.ImportJob, "_request_failover_if_ready", "self._replicated", "True")
+    ],
+    # Synchronous replication
+    "test_reply_waits_for_the_in_sync_set": [returning(in_sync_set, "is_synchronous", False)],
+    "test_replica_is_waited_for_until_a_majority_has_removed_it": [
+        without(in_sync_set, "_start_removal", "replica.membership is Membership.JOINING", "True")
+    ],
+    "test_replica_joins_only_with_the_committed_data": [returning(in_sync_set, "_has_committed_data", True)],
+    "test_removed_replica_is_not_elected": [returning(sync_state, "is_in_sync", True)],
+    "test_primary_that_lost_its_data_waits_without_limit": [returning(sync_epochs, "_passes_fence", True)],
+    "test_node_that_restarts_without_its_data_leaves_the_set": [
+        without(sync_epochs, "on_loading_done", "sync.storage not in sources", "False")
+    ],
+    "test_replica_does_not_copy_a_primary_of_an_earlier_epoch": [returning(in_sync_set, "may_sync_from_primary", True)],
+    "test_replica_in_a_full_sync_is_not_elected": [without(in_sync_set, "on_sync_accepted", "(is_full or ", "(")],
+    "test_membership_is_bound_to_one_link": [
+        without(in_sync_set, "on_primary_status", "(core.myself.id, sync.link) in status.members", "status.members")
+    ],
+    "test_reads_wait_while_a_migrating_slot_changes_hands": [returning(in_sync_set, "must_hold_reads", False)],
+    "test_promise_binds_the_voter": [returning(sync_epochs, "_may_confirm", True)],
+    "test_promises_survive_a_restart": [
+        without(sync_epochs, "_raise_record", "core.outbox.mark_changed(update_state=False)", "pass")
+    ],
+    "test_new_voter_takes_over_the_records_of_others": [returning(sync_epochs, "_learn_record", None)],
+    "test_answer_of_a_primary_that_is_not_established_does_not_count": [returning(sync_epochs, "_speaks_for_shard", True)],
+    "test_answer_of_a_replaced_voter_does_not_count": [returning(sync_epochs, "_find_latest_epoch", 0)],
+    "test_new_primary_waits_for_the_lease_of_one_that_may_still_serve_reads": [returning(restarts, "on_election_won", None)],
+}
+"""By the name of a rule's test, the patches that disable the rule."""
+SELF_CHECKING = {
+    "test_broken_rule_is_detected",
+    "test_simulation_detects_a_source_that_forgets_its_grant",
+    "test_simulation_detects_a_source_that_resumes_writes_too_early",
+}
+"""Tests that disable a rule themselves."""
+
+
+def run_test(name):
+    """Call the test `name` with each of its sets of parameters."""
+    module = importlib.import_module(".".join(TEST_FILES[name].relative_to(ROOT).with_suffix("").parts))
+    function, choices = getattr(module, name), []
+    for mark in getattr(function, "pytestmark", ()):
+        if mark.name == "parametrize":
+            names, values = mark.args
+            choices.append(
+                [{names: value} if isinstance(names, str) else dict(zip(names, value, strict=True)) for value in values]
+            )
+    for choice in itertools.product(*choices):
+        arguments = {key: value for part in choice for key, value in part.items()}
+        function(**arguments, **({"shard": Shard()} if "shard" in inspect.signature(function).parameters else {}))
+
+
+def test_page_names_existing_tests_and_each_simulated_safety_rule_can_be_disabled():
+    assert {name for _, name in ROWS} <= TEST_FILES.keys()
+    simulated = {
+        name for kind, name in ROWS if kind == "safety" and TEST_FILES[name].parent.name in ("simulation", "cluster")
+    }
+    assert simulated - SELF_CHECKING == DISABLED.keys()
+
+
+@pytest.mark.parametrize("name", DISABLED)
+def test_fails_without_its_rule(name):
+    with ExitStack() as stack:
+        for disabled in DISABLED[name]:
+            stack.enter_context(disabled)
+        with pytest.raises(AssertionError):
+            run_test(name)
+    CheckedWorld.instances.clear()

@@ -1,0 +1,102 @@
+"""The cluster bus in large clusters: traffic, failure detection time, and one node's CPU time with a thousand peers."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+
+from hashslot.cluster import events
+from hashslot.gossip.codec import GOSSIP_ENTRY_BYTES, HEADER_BYTES
+from hashslot.gossip.cron import MAX_VOTERS_NOTIFIED, PING_BUDGET
+from hashslot.gossip.members import PFAIL
+from hashslot.gossip.messages import MessageType, Ping
+from hashslot.gossip.pings import MAX_GOSSIP_ENTRIES
+from hashslot.simulation.scripted_cluster import TICK_MS, ScriptedCluster
+from tests.system.simulation.scale import measure
+
+T = 2000
+
+
+def test_failure_is_detected_everywhere_in_time_with_few_messages() -> None:
+    result = measure(50, timeout_ms=1000, settles_ms=0, watched_ms=500)
+    print(result)
+    assert result.messages * result.timeout_ms / 1000 <= 2 * PING_BUDGET, "each ping is counted with its pong"
+    assert result.entries <= 5
+    assert result.size <= result.messages * (HEADER_BYTES + 5 * GOSSIP_ENTRY_BYTES + 64)
+    assert result.timeout_ms <= result.killed_ms <= 2 * result.timeout_ms
+    assert result.timeout_ms <= result.silent_ms <= 2 * result.timeout_ms
+
+
+class ObservedScriptedCluster(ScriptedCluster):
+    """A scripted cluster that records its real node's `pings` in the last tick and the CPU time of each tick (`tick_ns`)."""
+
+    def __init__(self, count: int) -> None:
+        self.pings: list[Ping] = []
+        self.tick_ns: list[int] = []
+        super().__init__(count, replicas=2, timeout_ms=T, seed=7)
+
+    def tick(self, times: int = 1) -> None:
+        """Advance the simulated time by `times` ticks."""
+        for _ in range(times):
+            self.pings.clear()
+            self.run(TICK_MS)
+
+    def _step(self, event: events.Event) -> None:
+        began_ns = time.process_time_ns()
+        effects = self.cluster.step(event, self.now_ms)
+        if isinstance(event, events.Tick):
+            self.tick_ns.append(time.process_time_ns() - began_ns)
+        self._apply_effects(effects)
+
+    def _apply_effects(self, effects: Sequence[events.Effect]) -> None:
+        sent = [effect.message for effect in effects if isinstance(effect, events.SendMessage)]
+        self.pings += [message for message in sent if isinstance(message, Ping) and message.type is MessageType.PING]
+        super()._apply_effects(effects)
+
+
+def test_the_pings_of_a_large_cluster_are_few_and_spread_over_the_timeout() -> None:
+    scripted = ObservedScriptedCluster(400)
+    scripted.tick()
+    assert len(scripted.pings) >= 399, "all were connected at once"
+    scripted.tick(2 * T // 100)
+    sent = 0
+    for _ in range(T // 100):
+        scripted.tick()
+        assert len(scripted.pings) <= 400 // 4, "the pings are not all due at once"
+        assert all(len(ping.gossip) == MAX_GOSSIP_ENTRIES for ping in scripted.pings if ping.gossip)
+        sent += len(scripted.pings)
+    assert 400 <= sent <= 1.2 * 400, "gossip from others spares the remaining pings"
+    assert scripted.cluster.ok
+
+
+def test_simultaneous_failures_are_reported_once() -> None:
+    scripted = ObservedScriptedCluster(300)
+    scripted.tick(5)
+    primaries = [
+        member for member in scripted.cluster.members.values() if member.is_voter and member is not scripted.cluster.myself
+    ]
+    scripted.silent.update(member.id for member in primaries[1::2])
+    before = 0
+    while not any(member.flags & PFAIL for member in primaries):
+        scripted.tick()
+        before += 1
+        assert before * 100 <= 2 * T
+    while any(not member.flags & PFAIL for member in primaries[1::2]):
+        scripted.tick()
+        oversized = [ping for ping in scripted.pings if len(ping.gossip) > MAX_GOSSIP_ENTRIES]
+        assert len(oversized) <= 2 * 300 * 100 // T + MAX_VOTERS_NOTIFIED + 2 * len(primaries), "each voter and replica once"
+        before += 1
+        assert before * 100 <= 3 * T
+
+
+def test_tick_time_grows_linearly_with_the_number_of_members() -> None:
+    """Five times as many members may take ten times as long, but not twenty-five times."""
+    took = {}
+    for count in (200, 1000):
+        scripted = ObservedScriptedCluster(count)
+        scripted.tick(T // 100)
+        scripted.tick_ns.clear()
+        scripted.tick(T // 100)
+        took[count] = sorted(scripted.tick_ns)[T // 400]
+    print({count: f"{ns / 1e6:.2f} ms" for count, ns in took.items()})
+    assert took[1000] <= 10 * took[200]
