@@ -5,6 +5,7 @@
 
 An installation gets the native engine if a C compiler is available. Otherwise it gets the Python engine, and a file
 that records the reason. `HASHSLOT_NATIVE=0` skips the compilation, and `HASHSLOT_NATIVE=1` makes a failure an error.
+`CFLAGS` adds compiler options: with `-O0`, a build takes a fraction of the time.
 """
 
 from __future__ import annotations
@@ -81,7 +82,8 @@ def build(target: Path, objects: Path, extra: Sequence[str] = ()) -> int:
 
     Raises: NativeBuildError if there is no compiler or compilation fails.
     """
-    command = [*find_compiler(), *FLAGS, *extra, "-I", sysconfig.get_path("include"), "-I", str(SOURCES)]
+    flags = [*FLAGS, *shlex.split(os.environ.get("CFLAGS", "")), *extra]
+    command = [*find_compiler(), *flags, "-I", sysconfig.get_path("include"), "-I", str(SOURCES)]
     build_dir = objects / hashlib.sha256("\0".join([MODULE, *command]).encode()).hexdigest()[:16]
     build_dir.mkdir(parents=True, exist_ok=True)
     headers = list(SOURCES.rglob("*.h"))

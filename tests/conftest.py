@@ -1,4 +1,7 @@
-"""Shared by all test directories: the session's six-node cluster, and checks of which engine is being tested."""
+"""Shared by all test directories: common fixtures, parallel runs, and checks of which engine is being tested."""
+
+import gc
+from pathlib import Path
 
 import pytest
 
@@ -6,15 +9,36 @@ from deploy.build_native import is_outdated
 from hashslot.node.engine.choice import ENGINE, NATIVE
 from hashslot.node.types.json import OPEN_DOCUMENTS
 from tests.support.certificates import good
+from tests.support.scheduling import UnitScheduling, get_start_rank
+from tests.support.seeds import FUZZ_SEED, ORACLE_SEED
 from tests.support.six_nodes import six_nodes
 
 __all__ = ["good", "six_nodes"]
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    """Add the option with which CI runs the tests that the README's command has not."""
+    parser.addoption("--skip-quick", action="store_true", help="Leave out the tests that plain `pytest` runs.")
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """With `--skip-quick`, ignore the `testpaths` of pyproject.toml."""
+    quick = config.getini("testpaths") if config.getoption("skip_quick") else ()
+    return any(collection_path.match(str(config.rootpath / pattern)) for pattern in quick) or None
 
 
 def pytest_configure() -> None:
     """Refuse to run if the compiled native engine is older than its sources."""
     if NATIVE and is_outdated():
         raise pytest.UsageError("the native engine is older than its sources: python deploy/build_native.py")
+    gc.set_threshold(20_000, 10, 10)
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _freeze_earlier_objects() -> None:
+    """Hide what earlier test files have left alive from the garbage collector, whose passes would take longer and longer."""
+    gc.collect()
+    gc.freeze()
 
 
 def pytest_runtest_setup() -> None:
@@ -23,6 +47,18 @@ def pytest_runtest_setup() -> None:
         OPEN_DOCUMENTS.close_oldest()
 
 
+def pytest_xdist_make_scheduler(config: pytest.Config, log: object) -> UnitScheduling | None:
+    """Distribute whole files, or larger units, unless another mode was asked for."""
+    return UnitScheduling(config, log) if config.getoption("dist") == "loadfile" else None
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """In a parallel run, start with the longest units."""
+    if hasattr(config, "workerinput"):
+        items.sort(key=lambda item: get_start_rank(item.nodeid))
+
+
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """Report which engine was tested."""
-    terminalreporter.write_line(f"engine: {ENGINE}")
+    """Report which engine was tested, and with which seeds."""
+    terminalreporter.write_line(f"engine: {ENGINE}; HASHSLOT_FUZZ_SEED={FUZZ_SEED} HASHSLOT_ORACLE_SEED={ORACLE_SEED}")

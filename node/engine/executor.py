@@ -113,17 +113,14 @@ class Executor:
         served, mask, replication, ready = self._served, self._slot_mask, self._replication, self._ready_keys
         append, encode, ticks_ns = out.append, client.encode, self._ticks_ns
         batch: list[Args] = []
-        last = cast(Command, None)
-        began_ns, batch_size = 0, self._command_log.timing_batch_size
+        last, began_ns, batch_size = cast(Command, None), 0, self._command_log.timing_batch_size
         for args in requests:
             command, now_ns = lookup(args[0]), ticks_ns()
             if batch and (command is not last or len(batch) >= batch_size or not last.is_constant_time):
                 self._record_batch(client, last, batch, now_ns - began_ns)
-            if not batch:
-                began_ns = now_ns
+            began_ns = began_ns if batch else now_ns
             if now_ns >= self._time_valid_until_ns:
-                self._time_valid_until_ns = now_ns + TIME_VALID_NS
-                node.io.clock_ms()
+                self._read_clock(now_ns)
             if (
                 command is not None
                 and not client.slow_path_flags
@@ -137,8 +134,7 @@ class Executor:
                     context.client = client
                     database = context.database = client.database
                     context.expires = database.expires
-                    context.slot = slot
-                    context.keys = database.slots[slot]
+                    context.slot, context.keys = slot, database.slots[slot]
                     try:
                         reply = command.handler(context, args)
                         if context.effects is not None or (context.dirty and (replication.is_feeding or ready)):
@@ -175,6 +171,11 @@ class Executor:
         node.dirty += context.dirty  # Changes that are not propagated are added up once for the whole pipeline.
         context.dirty = 0
         return None
+
+    def _read_clock(self, now_ns: int) -> None:
+        """Give the following requests the wall clock's current time. `now_ns` is the current `NodeIO.ticks_ns`."""
+        self._time_valid_until_ns = now_ns + TIME_VALID_NS
+        self._node.io.clock_ms()
 
     def _encode_error(self, client: Client, error: CommandError) -> bytes:
         """Add `error` to the error statistics, and return it as a RESP error reply, or b"" under CLIENT REPLY OFF."""

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.support.sources import sources_in
+from tests.support.sources import sources_in, walk
 
 IMPORT_ORDER = (
     "runtime",  # process startup
@@ -49,7 +49,7 @@ def rank_of(name: str) -> int | None:
 def find_upward_imports(name: str, tree: ast.Module) -> Iterator[str]:
     """Yield each import from a higher rank, as "line: imported name"."""
     own = rank_of(name)
-    for node in ast.walk(tree):
+    for node in walk(tree):
         if isinstance(node, ast.Import | ast.ImportFrom):
             package = f"{node.module}." if isinstance(node, ast.ImportFrom) else ""
             for imported_name in (package + alias.name for alias in node.names):

@@ -9,7 +9,7 @@ from textwrap import dedent
 
 import pytest
 
-from tests.support.sources import LAYERS, says_io, sources, sources_in
+from tests.support.sources import LAYERS, says_io, sources, sources_in, walk
 
 MAY_IMPORT = {"gossip": ("gossip",), "cluster": ("gossip", "cluster"), "node": LAYERS}
 OUR_PACKAGES = {*LAYERS, "tests", "deploy", "hashslot"}
@@ -34,7 +34,7 @@ IO_MODULES = {"socket", "ssl", "select", "selectors", "subprocess", "threading",
 
 def find_imports(tree: ast.Module) -> Iterator[tuple[int, str]]:
     """Yield the line and full name of every import in a file, including those only for type checking."""
-    for node in ast.walk(tree):
+    for node in walk(tree):
         if isinstance(node, ast.Import):
             yield from ((node.lineno, alias.name) for alias in node.names)
         elif isinstance(node, ast.ImportFrom):
@@ -46,7 +46,7 @@ def find_impurities(tree: ast.Module) -> Iterator[str]:
     for line, name in find_imports(tree):
         if name.partition(".")[0] in IO_MODULES:
             yield f"{line}: import {name}"
-    for node in ast.walk(tree):
+    for node in walk(tree):
         if isinstance(node, ast.ImportFrom) and node.module in ("time", "random"):
             banned = CLOCKS if node.module == "time" else RANDOM_FUNCTIONS
             yield from (f"{node.lineno}: {node.module}.{alias.name}" for alias in node.names if alias.name in banned)
@@ -77,7 +77,7 @@ _FILE_METHODS = {"read_text", "read_bytes", "write_text", "write_bytes", "unlink
 
 def _is_module(tree: ast.Module, name: str) -> bool:
     """Whether `name` is the imported module, not an argument of that name."""
-    return any(isinstance(node, ast.Import) and any(alias.name == name for alias in node.names) for node in ast.walk(tree))
+    return any(isinstance(node, ast.Import) and any(alias.name == name for alias in node.names) for node in walk(tree))
 
 
 @pytest.mark.parametrize("name", LAYERS)
@@ -112,12 +112,13 @@ def test_node_modules_do_io_only_if_their_docstring_says_so() -> None:
 
 
 def test_no_module_edits_sys_path_or_sys_modules() -> None:
-    assert [source.name for source in sources() if re.search(r"\bsys\.(path|modules)\b", _code_of(source.tree))] == []
+    suspects = [source for source in sources() if "sys" in source.text]
+    assert [source.name for source in suspects if re.search(r"\bsys\.(path|modules)\b", _code_of(source.tree))] == []
 
 
 def _code_of(tree: ast.Module) -> str:
     """Return a module's attribute accesses as text, without its comments and docstrings."""
-    return " ".join(ast.unparse(node) for node in ast.walk(tree) if isinstance(node, ast.Attribute))
+    return " ".join(ast.unparse(node) for node in walk(tree) if isinstance(node, ast.Attribute))
 
 
 def test_hot_modules_have_no_coroutines() -> None:
@@ -130,7 +131,7 @@ def test_hot_modules_have_no_coroutines() -> None:
     wrong = [
         f"{source.path}:{node.lineno}"
         for source in hot
-        for node in ast.walk(source.tree)
+        for node in walk(source.tree)
         if isinstance(node, ast.AsyncFunctionDef | ast.Await)
     ]
     assert not wrong, wrong

@@ -10,7 +10,7 @@ from collections import Counter
 
 import pytest
 
-from tests.support.sources import Source, is_stub, sources
+from tests.support.sources import Source, is_stub, sources, walk
 
 FILE_LINES_MAX = 800
 """A backstop, not a target: split a file when it holds more than one concept."""
@@ -35,6 +35,8 @@ def count_lines(function: ast.FunctionDef | ast.AsyncFunctionDef) -> int:
 
 def find_unfinished_work(text: str) -> list[str]:
     """Return markers of unfinished work in comments and strings, and each `raise NotImplementedError`."""
+    if not UNFINISHED_MARKERS.search(text) and "NotImplemented" not in text:
+        return []
     found = [
         f"{token.start[0]}: {token.string.strip()[:80]}"
         for token in tokenize.generate_tokens(io.StringIO(text).readline)
@@ -50,7 +52,7 @@ def _find_protocol_nodes(source: Source) -> set[ast.AST]:
     """Return the AST nodes inside Protocol classes, whose methods have no bodies."""
     return {
         inner
-        for node in ast.walk(source.tree)
+        for node in walk(source.tree)
         if isinstance(node, ast.ClassDef) and any("Protocol" in ast.unparse(base) for base in node.bases)
         for inner in ast.walk(node)
     }

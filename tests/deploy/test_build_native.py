@@ -58,7 +58,7 @@ def test_an_sdist_becomes_a_native_wheel_without_git_and_cython(tmp_path: Path) 
     environment = without_tools(tmp_path / "bin")
     for tool in ("cc", "as", "ld"):
         (tmp_path / "bin" / tool).symlink_to(str(shutil.which(tool)))
-    ran = hatchling(source, "wheel", tmp_path, **environment, HASHSLOT_NATIVE="1")
+    ran = hatchling(source, "wheel", tmp_path, **environment, HASHSLOT_NATIVE="1", CFLAGS="-O0")
     assert ran.returncode == 0, ran.stderr
     (wheel,) = tmp_path.glob("*.whl")
     assert f"cp3{sys.version_info.minor}-linux" in wheel.name or sys.platform != "linux"

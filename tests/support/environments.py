@@ -56,9 +56,10 @@ def ensure_python_environment(packages: Sequence[str]) -> Path:
     """Return the interpreter of a virtual environment with `packages` installed."""
 
     def make(directory: Path) -> None:
-        venv.create(directory, with_pip=True)
+        venv.create(directory, symlinks=True)
         _run(
-            [directory / "bin" / "python", "-m", "pip", "install", "-q", "--disable-pip-version-check", *packages], directory
+            [sys.executable, "-m", "uv", "pip", "install", "-q", "--python", directory / "bin" / "python", *packages],
+            directory,
         )
 
     return _ensure_environment("python", packages, make) / "bin" / "python"
@@ -71,7 +72,7 @@ def ensure_sources(package: str, packages: Sequence[str]) -> tuple[Path, Path]:
 
     def make(directory: Path) -> None:
         directory.mkdir()
-        pip = [ensure_python_environment(packages), "-m", "pip", "download", "-q", "--disable-pip-version-check"]
+        pip = [sys.executable, "-m", "pip", "download", "-q", "--disable-pip-version-check"]
         _run([*pip, "--no-deps", "--no-binary", ":all:", "--no-build-isolation", package], directory)
         shutil.unpack_archive(next(directory.glob("*.tar.gz")), directory)
 

@@ -35,6 +35,7 @@ ME, B, C, D = (NodeId(letter * 40) for letter in "5bcd")
 STRANGER = NodeId("9" * 40)
 THIRD = SLOT_COUNT // 3
 SLOTS = {ME: range(THIRD), B: range(THIRD, 2 * THIRD), C: range(2 * THIRD, SLOT_COUNT)}
+_BITMAPS = {node: slots_to_bitmap(slots) for node, slots in SLOTS.items()}
 
 
 def address(node: NodeId) -> Address:
@@ -55,7 +56,7 @@ def primary(node: NodeId, epoch: int, flags: NodeFlag = NodeFlag.NONE) -> SavedN
         NodeFlag.PRIMARY | flags,
         config_epoch=epoch,
         shard_id=ShardId(node),
-        slots=slots_to_bitmap(SLOTS[node]) if node in SLOTS else NO_SLOTS,
+        slots=_BITMAPS.get(node, NO_SLOTS),
     )
 
 
@@ -78,7 +79,7 @@ def effects_of_type(effects: list[Effect], kind: type) -> list[Effect]:
 def header(node: NodeId, epoch: int, **fields: object) -> BusHeader:
     """Return the header that the primary `node` sends in config `epoch`, with `fields` overridden."""
     base_header = BusHeader(
-        node, 7000, 17000, NodeFlag.PRIMARY, current_epoch=3, config_epoch=epoch, slots=slots_to_bitmap(SLOTS.get(node, []))
+        node, 7000, 17000, NodeFlag.PRIMARY, current_epoch=3, config_epoch=epoch, slots=_BITMAPS.get(node, NO_SLOTS)
     )
     return replace(base_header, **fields)  # type: ignore[arg-type]
 

@@ -7,8 +7,10 @@ import random
 
 
 def seed(variable: str) -> int:
-    """Return the seed in the environment variable `variable`, or a random one if it is not set."""
-    return int(os.environ.get(variable) or random.SystemRandom().randrange(1 << 32))
+    """Return the seed in the environment variable `variable`. If it is not set, set a random one, which workers inherit."""
+    os.environ[variable] = os.environ.get(variable) or str(random.SystemRandom().randrange(1 << 32))
+    return int(os.environ[variable])
 
 
 FUZZ_SEED = seed("HASHSLOT_FUZZ_SEED")
+ORACLE_SEED = seed("HASHSLOT_ORACLE_SEED")

@@ -6,7 +6,7 @@ import ast
 import os
 import re
 from dataclasses import dataclass
-from functools import cached_property, lru_cache
+from functools import cache, cached_property
 from pathlib import Path
 
 from tests.support.tools import ROOT
@@ -49,7 +49,13 @@ class Source:
         return says_io(self.docstring)
 
     def functions(self) -> list[ast.FunctionDef | ast.AsyncFunctionDef]:
-        return [node for node in ast.walk(self.tree) if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)]
+        return [node for node in walk(self.tree) if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)]
+
+
+@cache
+def walk(tree: ast.AST) -> list[ast.AST]:
+    """Return all nodes of a module's syntax tree. Many checks visit the same trees."""
+    return list(ast.walk(tree))
 
 
 def says_io(docstring: str) -> bool:
@@ -57,7 +63,7 @@ def says_io(docstring: str) -> bool:
     return re.search(r"(?<!no )(?<!without )\bI/O\b", docstring, re.IGNORECASE) is not None
 
 
-@lru_cache(maxsize=1)
+@cache
 def sources() -> tuple[Source, ...]:
     """Return every module of the package. `os.walk` does not follow the links in `hashslot/`, so each appears once."""
     directories = [entry for top in (*LAYERS, "hashslot") for entry in os.walk(ROOT / top)]

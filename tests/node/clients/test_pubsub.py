@@ -306,8 +306,9 @@ def test_event_channels_name_the_database() -> None:
 def _find_event_names() -> set[str]:
     """Return the event names in the source code, from the calls that report a change to observers."""
     found = set()
-    for path in (ROOT / "node").rglob("*.py"):
-        for call in ast.walk(ast.parse(path.read_text())):
+    texts = [path.read_text() for path in (ROOT / "node").rglob("*.py")]
+    for text in [text for text in texts if "modified(" in text or "notify_observers(" in text]:
+        for call in ast.walk(ast.parse(text)):
             if isinstance(call, ast.Call) and isinstance(call.func, ast.Attribute):
                 at = {"modified": 0, "notify_observers": 1}.get(call.func.attr)
                 if at is not None and at < len(call.args):

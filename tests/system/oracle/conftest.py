@@ -7,13 +7,9 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.support.oracle.oracle import SEED, Oracle
+from tests.support.oracle.oracle import Oracle
 from tests.support.servers import ServerProcess, start
 from tests.system.oracle.reference_servers import ReferenceServers
-
-
-def pytest_report_header() -> str:
-    return f"oracle: HASHSLOT_ORACLE_SEED={SEED}"
 
 
 @pytest.fixture(scope="session")

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from tests.deploy.documented_commands import PAGE, page_commands
+from tests.deploy.containers.documented_commands import PAGE, page_commands
 from tests.support.nodejs import SCRIPTS_DIR, run_script
 from tests.support.polling import until
 from tests.support.tools import IN_CI

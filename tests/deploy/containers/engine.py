@@ -145,7 +145,8 @@ def ensure_bases(engine: Engine) -> str:
         except DockerException:
             pass  # No registry is reachable, so build it.
     repository, _, tag = name.partition(":")
-    changes = [f"ENV {key}={value}" for key, value in pip_environment(os.environ).items()]
+    # Optimizing would take most of the image's build time. The other tests run the optimized engine.
+    changes = [f"ENV {key}={value}" for key, value in {**pip_environment(os.environ), "CFLAGS": "-O0"}.items()]
     engine.client.api.import_image_from_file(
         str(base_archive()), repository=repository, tag=tag or "latest", changes=[*changes, 'CMD ["python3"]']
     )

@@ -21,8 +21,8 @@ from tests.support.tools import IN_CI, ROOT, skip_or_fail
 if not IN_CI:
     pytest.importorskip("testcontainers", reason="pip install testcontainers")
 
-from tests.deploy.compose import HOST, INSTALL, PORTS, ComposeCluster, six_nodes
-from tests.deploy.engine import Engine, compose_commands
+from tests.deploy.containers.compose import HOST, INSTALL, PORTS, ComposeCluster, six_nodes
+from tests.deploy.containers.engine import Engine, compose_commands
 
 pytestmark = [pytest.mark.containers, pytest.mark.timeout(600)]
 

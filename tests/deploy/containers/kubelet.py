@@ -24,8 +24,8 @@ from typing import Any
 from docker.models.containers import Container
 from docker.types import IPAMConfig, IPAMPool
 
-from tests.deploy.control_plane import CORE, NAMESPACE, ControlPlane
-from tests.deploy.engine import Engine
+from tests.deploy.containers.control_plane import CORE, NAMESPACE, ControlPlane
+from tests.deploy.containers.engine import Engine
 from tests.support.polling import until
 
 _POLL_S = 0.25

@@ -16,7 +16,7 @@ from docker.errors import ImageNotFound
 from docker.models.containers import Container
 from testcontainers.compose import DockerCompose
 
-from tests.deploy.engine import Engine
+from tests.deploy.containers.engine import Engine
 from tests.support.polling import until
 from tests.support.tools import ROOT
 

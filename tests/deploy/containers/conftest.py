@@ -7,14 +7,14 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.deploy.documented_commands import page_commands
+from tests.deploy.containers.documented_commands import page_commands
 from tests.support.tools import ROOT, skip_or_fail
 
 
 @pytest.fixture(scope="session")
 def engine() -> Iterator[object]:
     """A Docker engine, with the environment set so that Docker's own clients use it too."""
-    from tests.deploy.engine import MissingTool, running_engine
+    from tests.deploy.containers.engine import MissingTool, running_engine
 
     try:
         with running_engine() as found, pytest.MonkeyPatch.context() as environment:
@@ -32,7 +32,7 @@ def engine() -> Iterator[object]:
 @pytest.fixture(scope="session")
 def base(engine: object) -> str:
     """The name of the Dockerfile's base image, which is made available in the engine."""
-    from tests.deploy.engine import Engine, MissingTool, ensure_bases
+    from tests.deploy.containers.engine import Engine, MissingTool, ensure_bases
 
     assert isinstance(engine, Engine)
     try:

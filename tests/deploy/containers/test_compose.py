@@ -16,14 +16,14 @@ from pathlib import Path
 import pytest
 import redis
 
-from tests.deploy.compose import INSTALL
+from tests.deploy.containers.compose import INSTALL
 from tests.support.tools import IN_CI, skip_or_fail
 
 if not IN_CI:
     pytest.importorskip("testcontainers", reason="pip install testcontainers")
 
-from tests.deploy.compose import HOST, PORTS, ComposeCluster, six_nodes
-from tests.deploy.engine import Engine, compose_commands
+from tests.deploy.containers.compose import HOST, PORTS, ComposeCluster, six_nodes
+from tests.deploy.containers.engine import Engine, compose_commands
 from tests.support.polling import until
 
 pytestmark = pytest.mark.timeout(600)

@@ -1,0 +1,40 @@
+"""How a parallel run (`pytest -n`) distributes the tests.
+
+The tests of a file share fixtures, and some build on each other, so one worker runs a whole file in order.
+"""
+
+from xdist.scheduler import LoadFileScheduling
+
+WHOLE_DIRECTORIES = (
+    "tests/deploy/containers/",  # One Docker engine and its image, and the ports 7000 to 7005.
+    "tests/conventions/",  # The parsed source code.
+)
+"""Directories that one worker runs as a whole, because of what their files share."""
+
+LONGEST_FIRST = (
+    "tests/deploy/containers/",
+    "tests/system/simulation/test_fault_runs.py",
+    "tests/system/resources/test_complexity.py",
+    "tests/system/faults/",
+    "tests/system/applications/",
+    "tests/hashslot/",
+    "tests/system/interop/",
+    "tests/system/simulation/",
+    "tests/system/",
+    "tests/cluster/admin/",
+    "tests/conventions/",
+    "tests/node/types/",
+)
+"""The order in which tests start, so that no long file is left for the end. All others follow."""
+
+
+def get_start_rank(test_id: str) -> int:
+    """Return the position of a test's directory or file in `LONGEST_FIRST`."""
+    return next((rank for rank, path in enumerate(LONGEST_FIRST) if test_id.startswith(path)), len(LONGEST_FIRST))
+
+
+class UnitScheduling(LoadFileScheduling):
+    """Gives a worker one file at a time, or one of the `WHOLE_DIRECTORIES`."""
+
+    def _split_scope(self, nodeid: str) -> str:
+        return next((path for path in WHOLE_DIRECTORIES if nodeid.startswith(path)), None) or super()._split_scope(nodeid)
