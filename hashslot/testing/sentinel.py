@@ -194,7 +194,10 @@ class SentinelGroup(ManagedServers):
         demoted = [
             node for node in isolated if node in replicas and self._fetch_info(node, "replication")["role"] == "master"
         ]
-        self._execute(replicas, ["REPLICAOF", self.host, self.port])
+        # A replica refuses the command while it is loading a full sync, as a restarted one may be by now.
+        self._wait_until(
+            lambda: self._execute(replicas, ["REPLICAOF", self.host, self.port]) is not None, "a replica is still loading"
+        )
         self._announce_unreachable()
         # As Sentinel does, disconnect the clients of a former primary, so that they look up the new one.
         self._execute(demoted, ["CLIENT", "KILL", "TYPE", "normal"], ["CLIENT", "KILL", "TYPE", "pubsub"])

@@ -7,6 +7,7 @@ import redis
 from redis.sentinel import MasterNotFoundError, Sentinel
 
 from hashslot import SentinelGroup, Server
+from hashslot.testing.connections import RefusedRequest
 from tests.hashslot.testing.checks import check_no_write_is_lost
 from tests.support.nodejs import SCRIPTS_DIR
 from tests.support.polling import until
@@ -64,6 +65,20 @@ def test_redis_py_follows_each_switch(group):
         Sentinel(group.sentinels[1:]).discover_master("mymaster")
     group.heal()
     assert client.get("a") == b"2"
+
+
+def test_heal_waits_for_a_replica_that_is_loading_its_full_sync(group, monkeypatch):
+    execute, refusals = group._connections.execute, [RefusedRequest("LOADING Redis is loading the dataset in memory")]
+
+    def refuse_once(addresses, *requests):
+        if requests[0][0] == "REPLICAOF" and refusals:
+            raise refusals.pop()
+        return execute(addresses, *requests)
+
+    group.kill(group.replicas[0])
+    monkeypatch.setattr(group._connections, "execute", refuse_once)
+    group.heal()
+    assert not refusals and len(group.get_client().discover_slaves("mymaster")) == 2
 
 
 def test_partitioned_primary_loses_no_acknowledged_write(group, monkeypatch):
