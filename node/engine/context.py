@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
+from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.engine.errors import WRONG_TYPE, CommandError
 from hashslot.node.engine.keyspace import Database, Keys, Value
 from hashslot.node.engine.lazy_free import is_slow_to_free
@@ -209,7 +210,8 @@ class Context:
         On a primary, a request that `writes` to one always may. If it only ignored the old value, the replicas and the
         AOF would apply the write to that value, and lose the result when it expires.
         """
-        return (writes and not self.node.replication.is_replica) or self.node.can_expire_keys(self.slot)
+        is_primary = not self.node.slow_path_flags & SlowPathFlags.REPLICA
+        return (writes and is_primary) or self.node.can_expire_keys(self.slot)
 
     def _expire_if_needed(self, key: bytes, *, writes: bool = False) -> bool:
         """Return whether `key`, which has an expiry time, has expired for the current client. If so, delete it if allowed.

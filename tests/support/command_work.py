@@ -1,7 +1,7 @@
 """The process whose instructions are counted: python -m tests.support.command_work DIRECTORY SIZE ...
 
 For each size, it creates a node with that many keys and one value of each type with that many elements, and sends it
-the requests from `requests.py`. It prints the cost and the reply of each as JSON.
+the requests from `typical_requests.py`. It prints the cost and the reply of each as JSON.
 """
 
 from __future__ import annotations

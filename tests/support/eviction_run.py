@@ -10,6 +10,7 @@ from typing import NamedTuple
 import hiredis
 import psutil
 
+from tests.support.polling import until
 from tests.support.value_shapes import Request, ValueShape
 
 _BATCH_BYTES = 64 * 1024
@@ -80,6 +81,9 @@ def run_eviction(port: int, pid: int, shape: ValueShape, maxmemory: int, rounds:
         keys, evicted = client.run("DBSIZE"), client.info("evicted_keys")
         if evicted - evicted_before >= keys:
             evicted_before = evicted
-            results.append(EvictionRound(keys, read_private_bytes(pid) - empty))
+            grown_bytes = read_private_bytes(pid) - empty
+            # A write evicts for a limited time, so on a busy machine some eviction may be left for the background.
+            until(lambda: client.info("used_memory") <= 1.01 * maxmemory, "back at maxmemory")
+            results.append(EvictionRound(client.run("DBSIZE"), grown_bytes))
     client.close()
     return results

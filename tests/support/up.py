@@ -48,7 +48,7 @@ class UpProcess(ClosedOnExit):
 
     def __init__(self, *options: str, nodes: int = 6, port: int = 0, wait: bool = True, interpreter: bool = False) -> None:
         self.nodes = nodes
-        self.port = port or find_free_port_range(nodes)
+        self.port = port or find_free_port_range(max(nodes, 1))
         handle, name = tempfile.mkstemp(prefix="hashslot-up-", suffix=".txt")
         self._output = Path(name)
         os.close(handle)

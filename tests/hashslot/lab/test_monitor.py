@@ -13,7 +13,7 @@ from hashslot.admin.connection import ConnectOptions
 from hashslot.lab import monitor
 from hashslot.lab.load import LoadGenerator, parse_load
 from hashslot.lab.lost_writes import LostWriteCounter
-from hashslot.lab.monitor import ClusterMonitor
+from hashslot.lab.monitor import _SAMPLE_INTERVAL_S, ClusterMonitor
 from tests.hashslot.lab.samples import HEALTHY, format_cluster_nodes
 
 SPEEDUP = 20
@@ -55,7 +55,13 @@ class _FakeConnection:
 async def _check_polling(nodes: FakeNodes) -> None:
     frames: list[dict[str, Any]] = []
     client = LoadGenerator(AsyncConnectionPool(ConnectOptions()), parse_load("none"), random.Random(1))
-    monitor = ClusterMonitor(("127.0.0.1", 7000), nodes, client, LostWriteCounter(ConnectOptions()), frames.append)
+
+    class FrameTimedMonitor(ClusterMonitor):
+        """A monitor whose clock advances by a real sample interval per frame, however slow the machine is."""
+
+        now_s = property(lambda self: len(frames) * _SAMPLE_INTERVAL_S)
+
+    monitor = FrameTimedMonitor(("127.0.0.1", 7000), nodes, client, LostWriteCounter(ConnectOptions()), frames.append)
     await monitor.connect()
     task = asyncio.create_task(monitor.run())
 
@@ -73,12 +79,11 @@ async def _check_polling(nodes: FakeNodes) -> None:
     nodes.silent.add(7000)
     found = await looks(10)
     assert any("is not responding" in event["text"] for frame in frames[-10:] for event in frame["events"])
-    assert found["CLUSTER NODES"] >= 14, "now every look counts"
+    assert found["CLUSTER NODES"] >= 14, "every sample is a full one again"
     task.cancel()
     await client.close()
 
 
 def test_idle_cluster_is_polled_less_often(monkeypatch: Any) -> None:
     monkeypatch.setattr(monitor, "_SAMPLE_INTERVAL_S", monitor._SAMPLE_INTERVAL_S / SPEEDUP)
-    monkeypatch.setattr(monitor, "_IDLE_AFTER_S", monitor._IDLE_AFTER_S / SPEEDUP)
     asyncio.run(_check_polling(FakeNodes()))

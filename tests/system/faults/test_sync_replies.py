@@ -88,7 +88,7 @@ def fetch_sync_fields(nodes, node):
     with nodes.client(node, 20, protocol=3) as client:
         (shard,) = client.execute_command("CLUSTER", "SHARDS")
     fields = {entry[b"id"].decode(): entry.get(b"sync") for entry in shard[b"nodes"]}
-    return [fields[node_id] for node_id in nodes.ids]
+    return [fields[node_id] for node_id in nodes.ids.values()]
 
 
 # Waiting for the commit -----------------------------------------------------------------------------------------------
@@ -256,7 +256,7 @@ def test_config_set_turns_the_mode_off_and_on(nodes, connect, setting, off, on):
 def test_info_and_cluster_shards_show_the_in_sync_set(nodes):
     before = nodes.info(PRIMARY)
     assert (before["sync_state"], before["sync_replicas"], before["sync_warnings"]) == ("active", 2, "")
-    assert sorted(before["sync_replica_ids"].split()) == sorted(nodes.ids[1:])
+    assert sorted(before["sync_replica_ids"].split()) == sorted([nodes.ids[1], nodes.ids[2]])
     assert nodes.info(REPLICA)["sync_state"] == "in-sync"
     assert fetch_sync_fields(nodes, PRIMARY) == [b"primary", b"in-sync", b"in-sync"]
 

@@ -162,7 +162,10 @@ def test_slots_move_with_everything_in_them_under_load(
 
 def test_keys_that_are_renewed_during_a_migration_outlive_their_first_ttl(ours: ThreePrimaries) -> None:
     source, target = ours.servers[:2]
-    source.client.eval("for n = 1, 200000 do redis.call('SET', KEYS[1] .. n, string.rep('x', 100)) end", 1, TAG)
+    for batch in range(10):
+        source.client.eval(
+            "for n = 1, 15000 do redis.call('SET', KEYS[1] .. n, ARGV[1]) end", 1, TAG + b"%d:" % batch, "x" * 100
+        )
     received = target.info("stats")["total_net_input_bytes"]
     ours.migrate(0, 1)
     until(lambda: target.info("stats")["total_net_input_bytes"] > received + 100_000, "receiving keys")
@@ -176,6 +179,7 @@ def test_keys_that_are_renewed_during_a_migration_outlive_their_first_ttl(ours: 
     finally:
         target.kill(signal.SIGCONT)
     ours.until_state(0, b"success")
+    ours.until_healthy()
     assert target.client.get(TAG + b"lock") == b"v"
     assert target.client.hgetall(TAG + b"session") == {b"f": b"v", b"g": b"v"}
     assert not target.client.exists(TAG + b"short")

@@ -139,6 +139,9 @@ def test_shard_subscribers_are_notified_when_the_slot_moves(cluster: MixedCluste
     slot = key_slot(channel)
     listeners = {node: ChannelSubscriber(cluster.nodes[node], "SSUBSCRIBE", channel) for node in SHARDS[giver]}
     for here, there in ((giver, taker), (taker, giver)):
+        # Without the first two steps, a claim that crosses the last two on the bus could undo the move.
+        cluster.nodes[there].execute("CLUSTER", "SETSLOT", slot, "IMPORTING", cluster.ids[here])
+        cluster.nodes[here].execute("CLUSTER", "SETSLOT", slot, "MIGRATING", cluster.ids[there])
         for node in (there, here):
             cluster.nodes[node].client.execute_command("CLUSTER", "SETSLOT", slot, "NODE", cluster.ids[there])
         until(lambda: owner_everywhere(cluster, slot, cluster.nodes[there].port), "owned by the other in all views")  # noqa: B023
