@@ -3,16 +3,20 @@
 import ast
 import importlib
 import inspect
+import json
 import textwrap
+from pathlib import Path
 
 import click
 import pytest
 
+COMMITS = ("988fe00", "bfa17184")
+CONTAINERS_MODULE = "hashslot.containers"
 MODULES = (
     "hashslot",
     "hashslot.clients",
     "hashslot.cluster",
-    "hashslot.containers",
+    CONTAINERS_MODULE,
     "hashslot.directed",
     "hashslot.factories",
     "hashslot.links",
@@ -92,3 +96,18 @@ def _list_parameters(name, function):
     for parameter in parameters:
         if parameter.kind in (parameter.POSITIONAL_OR_KEYWORD, parameter.KEYWORD_ONLY) and parameter.name != "self":
             yield f"{name}({parameter.name})"
+
+
+def load_released(commit):
+    """Return what the functions above listed at `commit`."""
+    return json.loads((Path(__file__).with_name(f"of_{commit}") / "interface.json").read_text(encoding="utf-8"))
+
+
+def find_missing_entries(released, module_name):
+    """Return the names, members and parameters of a module that are in `released` and no longer exist."""
+    module = importlib.import_module(module_name)
+    prefix = f"{module_name}:"
+    entries = {entry for entry in released["python"] if entry.startswith(prefix)}
+    names = [name for entry in entries if (name := entry.removeprefix(prefix)).isidentifier()]
+    assert names
+    return sorted(entries - {entry for name in names for entry in describe(prefix + name, getattr(module, name))})

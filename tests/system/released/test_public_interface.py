@@ -3,10 +3,6 @@
 Each `interface.json` is what the functions of `interface.py` listed at its commit.
 """
 
-import importlib
-import json
-from pathlib import Path
-
 import pytest
 
 from hashslot.cli.main import main
@@ -15,9 +11,9 @@ from hashslot.node.settings.config import BY_NAME
 from tests.system.released import interface
 
 
-@pytest.fixture(scope="module", params=["988fe00", "bfa17184"])
+@pytest.fixture(scope="module", params=interface.COMMITS)
 def released(request):
-    return json.loads((Path(__file__).with_name(f"of_{request.param}") / "interface.json").read_text(encoding="utf-8"))
+    return interface.load_released(request.param)
 
 
 def test_command_line_flags_still_exist(released):
@@ -36,12 +32,6 @@ def test_pytest_options_still_exist(released):
     assert set(released["pytest_options"]) <= set(interface.list_pytest_options())
 
 
-@pytest.mark.parametrize("module_name", interface.MODULES)
+@pytest.mark.parametrize("module_name", [name for name in interface.MODULES if name != interface.CONTAINERS_MODULE])
 def test_python_names_members_and_parameters_still_exist(released, module_name):
-    module = importlib.import_module(module_name)
-    prefix = f"{module_name}:"
-    entries = {entry for entry in released["python"] if entry.startswith(prefix)}
-    names = [name for entry in entries if (name := entry.removeprefix(prefix)).isidentifier()]
-    current = {entry for name in names for entry in interface.describe(prefix + name, getattr(module, name))}
-    assert names
-    assert sorted(entries - current) == []
+    assert interface.find_missing_entries(released, module_name) == []

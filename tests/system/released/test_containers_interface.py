@@ -1,0 +1,12 @@
+"""The released names of `hashslot.containers` still exist. It needs Testcontainers, so this is no quick test."""
+
+import pytest
+
+from tests.support.tools import require_library
+from tests.system.released import interface
+
+
+@pytest.mark.parametrize("commit", interface.COMMITS)
+def test_python_names_members_and_parameters_still_exist(commit):
+    require_library("testcontainers", "testcontainers")
+    assert interface.find_missing_entries(interface.load_released(commit), interface.CONTAINERS_MODULE) == []
