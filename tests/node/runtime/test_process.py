@@ -307,8 +307,8 @@ def running(kind: str, tmp_path: Path) -> Iterator[tuple[ServerRun, int]]:
         yield run, port
 
 
-def test_unix_socket(kind: str, tmp_path: Path) -> None:
-    path = tmp_path / "node.sock"
+def test_unix_socket(kind: str, tmp_path: Path, tmp_path_factory: pytest.TempPathFactory) -> None:
+    path = tmp_path_factory.mktemp("s") / "node.sock"  # Redis 7.0 truncates a long path in CLIENT INFO.
     path.write_text("left behind by a crash")
     options = ["--port", "0", "--unixsocket", str(path), "--unixsocketperm", "700", "--save", ""]
     with ServerRun(kind, tmp_path, *options) as run:
