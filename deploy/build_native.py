@@ -39,7 +39,8 @@ WHEEL_DIRECTORY = "hashslot/node/engine/native"
 MODULE = f"core{sysconfig.get_config_var('EXT_SUFFIX')}"
 NOT_BUILT = "not_built.txt"
 """Written instead of the module if it cannot be built. It holds the reason, which node/engine/choice.py reports."""
-CYTHON = "cython>=3.1"
+CYTHON = "cython>=3.1,<3.3"
+"""In code from Cython 3.3.2, a list comprehension that runs out of memory frees its last element twice."""
 
 FLAGS = (
     *("-O2", "-DNDEBUG", "-fPIC", "-fvisibility=hidden", "-fno-strict-aliasing", "-fwrapv"),
