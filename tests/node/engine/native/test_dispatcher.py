@@ -225,13 +225,13 @@ def test_closed_connection_is_freed_without_the_cyclic_collector() -> None:
     served = ServedNode(native=True)
     wire = served.connect()
     wire.execute("WATCH k", "BLPOP q 0")
-    client = wire.connection.client
+    client, unshared = wire.connection.client, object()
     gc.disable()
     try:
         wire.close()
         served.run_pending()
         del wire
-        assert sys.getrefcount(client) == 2 + (served.node.context.client is client)
+        assert sys.getrefcount(client) == sys.getrefcount(unshared) + (served.node.context.client is client)
     finally:
         gc.enable()
 
