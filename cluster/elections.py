@@ -93,7 +93,10 @@ def find_data_obstacle(core: ClusterCore, now_ms: int) -> FailoverObstacle | Non
     its primary recently. `cluster-replica-validity-factor` defines "recently", and 0 waives the last two conditions.
     """
     if sync_state.get_required_epoch(core, core.myself):
-        return None if sync_state.is_in_sync(core, core.myself) else FailoverObstacle.NOT_IN_SYNC_SET
+        if sync_state.is_in_sync(core, core.myself):
+            return None
+        is_agreed = core.manual_failover.primary_offset is not None
+        return FailoverObstacle.JOINING_SYNC_SET if is_agreed else FailoverObstacle.NOT_IN_SYNC_SET
     if core.manual_failover.can_start or (core.challenge.is_open and core.history.synced_with is None):
         return None
     settings, last_io_ms = core.settings, core.replication_link.last_io_ms

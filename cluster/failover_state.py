@@ -36,6 +36,7 @@ class FailoverObstacle(Enum):
         "This replica is not in the in-sync set of its primary {primary}, so it may lack acknowledged writes. "
         "Restart that primary, or run CLUSTER FAILOVER TAKEOVER on this node to give up those writes."
     )
+    JOINING_SYNC_SET = "Waiting for the primary to add this replica to its in-sync set."
     WAITING_DELAY = "Waiting the delay before I can start a new failover."
     EXPIRED = "Failover attempt expired."
     WAITING_VOTES = "Waiting for votes, but majority still not reached."

@@ -54,8 +54,9 @@ def has_leaving_replica(core: ClusterCore) -> bool:
 
 
 def has_too_few_replicas(core: ClusterCore) -> bool:
-    """Return whether this primary must refuse writes because of `min-sync-replicas`."""
-    return core.sync.stage is SyncStage.ACTIVE and len(list_members(core)) < core.settings.min_sync_replicas
+    """Return whether this primary must refuse writes because of `min-sync-replicas`, also while the mode is not on yet."""
+    is_serving = core.sync.stage is SyncStage.ACTIVE or (core.sync.stage is SyncStage.OFF and core.myself.is_voter)
+    return is_serving and len(list_members(core)) < core.settings.min_sync_replicas
 
 
 def get_committed_offset(core: ClusterCore) -> int:
@@ -115,8 +116,11 @@ def tick(core: ClusterCore) -> None:
 
 
 def update_members(core: ClusterCore) -> None:
-    """Start adding or removing replicas of this primary. `core.stream_end` must be up to date."""
-    sync = core.sync
+    """Start adding or removing replicas of this primary. `core.stream_end` must be up to date.
+
+    The replica of a manual failover needs no free place, because it can be elected only as a member.
+    """
+    sync, successor = core.sync, core.manual_failover.replica
     if sync.stage is not SyncStage.ACTIVE:
         return
     target = core.settings.target_sync_replicas
@@ -126,13 +130,15 @@ def update_members(core: ClusterCore) -> None:
             continue
         member = core.members.get(node)
         is_stalled = replica.stalled_ms * STALL_DIVISOR >= core.settings.node_timeout_ms
-        if member is None or _get_usable_link(core, member) != replica.link or is_stalled or not free_places:
+        has_place = free_places > 0 or node == successor
+        if member is None or _get_usable_link(core, member) != replica.link or is_stalled or not has_place:
             _start_removal(core, node, replica)
         else:
             free_places -= 1
     for member in core.myself.replicas:
         link = _get_usable_link(core, member)
-        if free_places and link and member.id not in sync.counted and sync.acks[link] >= sync.ticked_offset:
+        has_place = free_places > 0 or member.id == successor
+        if has_place and link and member.id not in sync.counted and sync.acks[link] >= sync.ticked_offset:
             free_places -= 1
             if not sync.counted:
                 sync.committed = core.stream_end  # Includes what this primary inherited, and what it committed alone.

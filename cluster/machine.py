@@ -22,6 +22,7 @@ from hashslot.cluster import (
     roles,
     sync_epochs,
     sync_state,
+    sync_waits,
     unowned_slots,
     voting,
     write_confirmation,
@@ -167,10 +168,11 @@ class ClusterMachine(ClusterCore):
         self.recovery.lacks_data = saved.storage == INCOMPLETE_STORAGE and self.myself.is_voter
         if saved.sync is not None:
             sync.held, sync.won, sync.is_established = saved.sync.held, saved.sync.won, saved.sync.is_established
+            sync.heir = saved.sync.heir
             sync.records = {record.shard: record for record in saved.sync.records}
             sync.is_in_use = sync.is_in_use or any(is_synchronous_epoch(record.accepted) for record in saved.sync.records)
             sync.is_loaded = False
-            if self.myself.is_primary and sync_state.is_wanted(self):
+            if self.myself.is_primary and sync_state.needs_confirmation(self):
                 sync.stage = SyncStage.PENDING  # No replica may copy from it before it has passed the fence.
 
     def _restore_node(self, node: SavedNode, now_ms: int) -> None:
@@ -231,6 +233,7 @@ class ClusterMachine(ClusterCore):
         unowned_slots.claim_unowned_slots(self, now_ms)
         if self.sync.is_in_use:
             sync_epochs.tick(self, now_ms)
+            sync_waits.tick(self)
             in_sync_set.tick(self)
         if self.myself.is_replica:
             replica_migration.migrate_if_needed(self, now_ms)
@@ -482,7 +485,7 @@ class ClusterMachine(ClusterCore):
         """Return this node's sync status for a ping to `receiver`, or None if either has no use for it."""
         if not self.sync.is_in_use or not receiver.is_hashslot:
             return None
-        return sync_epochs.build_status(self, with_records=receiver.sync is not None and receiver.sync.wants_records)
+        return sync_epochs.build_status(self, with_records=sync_epochs.needs_records(self, receiver))
 
     def on_verified_sync_status(self, sender: Member, header: BusHeader, status: SyncStatus, now_ms: int) -> None:
         """Answer the request in the trusted sync `status` of `sender`, and count its answer to this node's request."""
@@ -621,6 +624,7 @@ class ClusterMachine(ClusterCore):
     def saved_state(self) -> SavedState:
         """Return the state that nodes.conf must currently hold."""
         sync = self.sync
+        saved_sync = SavedSync(sync.held, sync.won, sync.is_established, tuple(sync.records.values()), sync.heir)
         return SavedState(
             nodes=tuple([self._build_saved_node(entry) for entry in self.members.values() if not entry.flags & HANDSHAKE]),
             current_epoch=self.current_epoch,
@@ -635,7 +639,7 @@ class ClusterMachine(ClusterCore):
             accepted_grants=tuple(self.slotmap.accepted_grants.values()),
             unclaimed=self.slotmap.unclaimed.to_bytes(SLOT_BITMAP_BYTES, "little"),
             votes=voting.votes_to_save(self),
-            sync=SavedSync(sync.held, sync.won, sync.is_established, tuple(sync.records.values())) if sync.records else None,
+            sync=saved_sync if sync.records else None,
             storage=self._get_storage_to_save(),
         )
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from enum import Enum
 
-from hashslot.cluster import elections, epochs, restarts, sync_epochs
+from hashslot.cluster import elections, epochs, restarts, sync_epochs, sync_state, sync_waits
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import ClusterError, Level, PauseWrites
 from hashslot.cluster.failover_state import ManualFailover
@@ -40,15 +40,20 @@ def start_failover(core: ClusterCore, mode: FailoverMode, now_ms: int) -> None:
 
     By default, ask the primary to pause writes first. With `mode` FORCE, request votes without asking it. With
     TAKEOVER, become the primary at once, without votes. TAKEOVER also makes a primary that is waiting for a node with more
-    data serve what it has.
+    data serve what it has, and one that has waited for a majority of the shards answer for its shard alone.
 
     Raises: ClusterError with Redis's message if this node is not a replica, or if `mode` needs a primary that is down.
+        Also if the rules of synchronous replication would keep this replica from winning or from serving.
     """
     primary = core.myself.primary
     if mode is FailoverMode.TAKEOVER and (core.sync.stage is SyncStage.FENCED or core.recovery.lacks_data):
         core.outbox.log(Level.WARNING, "Serving this node's data, which may lack acknowledged writes (user request).")
         restarts.stop_waiting(core, now_ms)
         sync_epochs.force(core)
+        return
+    if mode is FailoverMode.TAKEOVER and core.myself.is_voter and sync_waits.is_round_overdue(core):
+        core.outbox.log(Level.WARNING, "Answering for this shard without its unreachable nodes (user request).")
+        sync_epochs.establish(core, core.sync.get_record(core.shard_name).accepted)
         return
     if core.myself.is_primary:
         raise ClusterError("ERR You should send CLUSTER FAILOVER to a replica")
@@ -57,6 +62,8 @@ def start_failover(core: ClusterCore, mode: FailoverMode, now_ms: int) -> None:
     link = primary.link
     if mode is FailoverMode.DEFAULT and (primary.is_failed or link is None or not link.opened):
         raise ClusterError("ERR Master is down or failed, please use CLUSTER FAILOVER FORCE")
+    if refusal := _find_sync_refusal(core, mode):
+        raise ClusterError(f"ERR {refusal}")
     elections.reset_election(core)
     core.manual_failover = ManualFailover(deadline_ms=now_ms + core.settings.manual_failover_timeout_ms)
     if mode is FailoverMode.TAKEOVER:
@@ -75,17 +82,41 @@ def start_failover(core: ClusterCore, mode: FailoverMode, now_ms: int) -> None:
             core.outbox.send(primary.inbound_link.id, MfStart(core.build_header()))
 
 
+def _find_sync_refusal(core: ClusterCore, mode: FailoverMode) -> str:
+    """Return why synchronous replication rules out a failover of this replica in `mode`, or "" if it does not.
+
+    An eligible replica outside the in-sync set may ask its primary, which adds it to the set while writes are paused.
+    """
+    may_join = mode is FailoverMode.DEFAULT and core.settings.sync_eligible
+    if mode is not FailoverMode.TAKEOVER and not may_join and not sync_state.is_in_sync(core, core.myself):
+        return (
+            "This replica is not in the in-sync set of its shard. Use CLUSTER FAILOVER with sync-eligible yes while its "
+            "primary is running, or CLUSTER FAILOVER TAKEOVER to give up the writes that it may lack"
+        )
+    if mode is FailoverMode.DEFAULT and (failed := sync_epochs.list_nodes_blocking_promotion(core)):
+        names = ", ".join(member.id for member in failed)
+        return f"The new primary would wait for the failed nodes {names}. Start them, or remove them with CLUSTER FORGET"
+    return ""
+
+
 def on_mfstart(core: ClusterCore, replica: Member, now_ms: int) -> None:
     """Pause writes on this primary because `replica` has requested a manual failover (an MFSTART message).
 
-    Does nothing if `replica` does not replicate this node, or while a slot migration is being finalized. Once writes
-    are paused, `on_writes_paused` sends the replica the offset that it must reach.
+    Does nothing if `replica` does not replicate this node, cannot join its in-sync set, or while a slot migration is being
+    finalized. Once writes are paused, `on_writes_paused` sends the replica the offset that it must reach.
     """
     if replica.primary is not core.myself or core.myself.is_replica:
         return
     if core.slotmap.grants:  # A successor would not know of the grants, and would claim slots that another node is taking.
         core.outbox.log(
             Level.WARNING, f"Manual failover to {replica.display_name} refused: a slot migration is being finalized."
+        )
+        return
+    if core.sync.stage is SyncStage.ACTIVE and (replica.sync is None or not replica.sync.is_eligible):
+        core.outbox.log(
+            Level.WARNING,
+            f"Manual failover to {replica.display_name} refused: it cannot join the in-sync set. It needs a version with "
+            "synchronous replication, sync-eligible yes, and files that hold its data.",
         )
         return
     core.end_manual_failover()

@@ -34,6 +34,7 @@ _TAKEN = "taken"
 _UNCLAIMED = "unclaimed"
 _VOTES = "votes"
 _SYNC = "sync"
+_HEIR = "heir"
 _STORAGE = "storage"
 _SYNC_EPOCH_MAX = 2**63 - 1
 _EPOCH_MAX = 2**64 - 1
@@ -86,6 +87,7 @@ def _format_extra_vars(state: SavedState) -> str:
         _UNCLAIMED: [_format_ranges(unclaimed)] if unclaimed else [],
         _VOTES: [f"{primary}:{vote.candidate}:{vote.epoch}" for primary, vote in state.votes.items()],
         _SYNC: [] if state.sync is None else _format_sync(state.sync),
+        _HEIR: [] if state.sync is None else [state.sync.heir],
         _STORAGE: [state.storage],
     }
     return "".join(f" {name} {text}" for name, texts in variables.items() if (text := ";".join(texts)))
@@ -270,7 +272,7 @@ def _parse_vars(parsed: _ParsedNodesConf, fields: list[str]) -> None:
             raise _LineError(f"the vars line lacks {name}")
         epochs.append(_parse_number(values[name], name, _EPOCH_MAX))
     parsed.vars = epochs[0], epochs[1]
-    parsed.sync = _parse_sync(values[_SYNC]) if _SYNC in values else None
+    parsed.sync = _parse_sync(values[_SYNC], values.get(_HEIR, "")) if _SYNC in values else None
     parsed.storage = values.get(_STORAGE, "")
     if _GRANTS in values:
         parsed.grants = tuple(map(_parse_grant, values[_GRANTS].split(";")))
@@ -291,8 +293,8 @@ def _parse_vars(parsed: _ParsedNodesConf, fields: list[str]) -> None:
         parsed.votes[primary] = SavedVote(candidate, _parse_number(parts[2], "the epoch of a vote", _EPOCH_MAX))
 
 
-def _parse_sync(text: str) -> SavedSync:
-    """Parse the texts of `_format_sync`, joined by semicolons.
+def _parse_sync(text: str, heir: str) -> SavedSync:
+    """Parse the texts of `_format_sync`, joined by semicolons, and the node ID `heir`, which may be "".
 
     Raises: _LineError if they are malformed.
     """
@@ -306,7 +308,7 @@ def _parse_sync(text: str) -> SavedSync:
         )
         for shard, *epochs in others
     ]
-    return SavedSync(held, won, bool(is_established), tuple(records))
+    return SavedSync(held, won, bool(is_established), tuple(records), heir and _parse_id(heir, "the heir"))
 
 
 def _parse_grant(text: str) -> SlotGrant:

@@ -52,6 +52,7 @@ class SavedSync(Struct, frozen=True):
     won: int
     is_established: bool
     records: tuple[ShardRecord, ...]
+    heir: str = ""
 
 
 class SavedState(Struct, frozen=True):

@@ -18,13 +18,16 @@ shard's answer counts in two cases:
   who confirmed it. The answer is void if another one shows that the shard has a later primary.
 - It comes from all nodes of the shard, and its last primary. This starts a new cluster, and resolves simultaneous failovers.
 
+An established primary that steps down passes its *standing* to its successor, together with its records. The two then act
+as one voter that has moved, so a planned failover needs no answer from the shard's other nodes.
+
 Requests and answers are not messages but parts of each node's `SyncStatus`, which every ping carries. No timeout ever
 completes a round.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 
 from hashslot.cluster import in_sync_set, sync_state
 from hashslot.cluster.core import ClusterCore
@@ -32,7 +35,8 @@ from hashslot.cluster.events import Level
 from hashslot.cluster.failover_state import RecoveryStage
 from hashslot.cluster.sync_state import RoundPhase, get_epoch_number, is_foreign, is_synchronous_epoch
 from hashslot.gossip.detector import quorum
-from hashslot.gossip.members import Member
+from hashslot.gossip.ids import NodeId
+from hashslot.gossip.members import FAIL, PFAIL, Member
 from hashslot.gossip.sync_status import ShardRecord, SyncStage, SyncStatus
 
 RETRY_MS = 200
@@ -51,13 +55,30 @@ def build_status(core: ClusterCore, *, with_records: bool) -> SyncStatus:
         held=sync.held,
         won=sync.won,
         asked=sync.asked if sync.phase is RoundPhase.ELECTION else 0,
-        wants_records=sync.phase is not RoundPhase.IDLE,
+        wants_records=sync.phase is not RoundPhase.IDLE or _has_lost_primary(core),
         link=sync.link,
         members=in_sync_set.list_members(core),
         links=tuple(sync.acks),
         committed=min(in_sync_set.get_committed_offset(core), core.stream_end),
         records=tuple(sync.records.values()) if with_records else (),
+        heir=sync.heir,
     )
+
+
+def _has_lost_primary(core: ClusterCore) -> bool:
+    """Return whether this replica cannot reach its primary. Only other nodes' records can then show that it was removed."""
+    return core.myself.primary is not None and _is_down(core.myself.primary)
+
+
+def _is_down(member: Member) -> bool:
+    """Return whether `member` is suspected or known to have failed."""
+    return bool(member.flags & (PFAIL | FAIL))
+
+
+def needs_records(core: ClusterCore, receiver: Member) -> bool:
+    """Return whether a status for `receiver` must have this node's records: it asks for them, or has yet to inherit them."""
+    status = receiver.sync
+    return status is not None and (status.wants_records or (receiver.id == core.sync.heir and not status.is_established))
 
 
 def on_status(core: ClusterCore, sender: Member, status: SyncStatus, is_from_primary: bool, now_ms: int) -> None:
@@ -73,8 +94,12 @@ def on_status(core: ClusterCore, sender: Member, status: SyncStatus, is_from_pri
         _answer_request(core, sender, status)
         if status.wants_records and (is_news or sync.get_record(status.shard) != record):
             core.gossip.push_state(sender, now_ms)
+    if _may_inherit(core, status):
+        _inherit_standing(core, status)
     if sync.phase is not RoundPhase.IDLE and status.records:
         _count_answer(core, sender, status)
+    elif status.records and _has_lost_primary(core):
+        _raise_record(core, _find_record(status, core.shard_name))
     if sender is core.myself.primary:
         in_sync_set.on_primary_status(core, status)
 
@@ -159,10 +184,10 @@ def tick(core: ClusterCore, now_ms: int) -> None:
 
 
 def _may_ignore_fence(core: ClusterCore) -> bool:
-    """Return whether this primary may take a sync epoch without holding the last: it is forced, or promises nothing."""
+    """Return whether this primary may take a sync epoch without holding the last: it is forced, or has no keys."""
     slotmap = core.slotmap
     has_keys_to_lose = core.myself.slot_count or slotmap.importing or slotmap.accepted_grants
-    return core.sync.is_forced or not sync_state.is_wanted(core) or not has_keys_to_lose
+    return core.sync.is_forced or not has_keys_to_lose
 
 
 def _update_stage(core: ClusterCore) -> None:
@@ -178,7 +203,8 @@ def _update_stage(core: ClusterCore) -> None:
     if sync.is_loaded and not _passes_fence(record, sync.held) and not _may_ignore_fence(core):
         stage = SyncStage.FENCED
     elif not sync.confirmed and (stage is not SyncStage.OFF or not core.ok):
-        stage = SyncStage.PENDING if sync_state.is_wanted(core) else SyncStage.OFF
+        must_wait = sync_state.needs_confirmation(core) and not _is_first_round_blocked(core)
+        stage = SyncStage.PENDING if must_wait else SyncStage.OFF
     if stage is sync.stage:
         return
     sync.enter_stage(stage)
@@ -192,6 +218,25 @@ def _update_stage(core: ClusterCore) -> None:
             "serves no client until a member of that in-sync set takes over. If none has its data any more, run CLUSTER "
             "FAILOVER TAKEOVER on the node with the best data.",
         )
+
+
+def _is_first_round_blocked(core: ClusterCore) -> bool:
+    """Return whether only failed nodes keep the mode from being turned on, in a cluster where it has never been on.
+
+    The first round that a cluster completes needs all nodes of a majority of the shards. If a node from each shard of
+    another majority knows of no sync epoch, there has been no such round, and no promise that waiting would keep.
+    """
+    sync = core.sync
+    if sync.phase is not RoundPhase.ELECTION or _knows_of_epoch(core):
+        return False
+    silent = [member for member in core.gossip.members.others() if member.id not in sync.answers and _can_answer(member)]
+    answered = {core.shard_name, *(answer.shard for answer in sync.answers.values())}
+    return bool(silent) and all(map(_is_down, silent)) and _is_majority(core, answered)
+
+
+def _knows_of_epoch(core: ClusterCore) -> bool:
+    """Return whether this node knows that any shard has won a sync epoch."""
+    return any(record.accepted for record in core.sync.records.values())
 
 
 def _needs_round(core: ClusterCore) -> bool:
@@ -267,27 +312,71 @@ def _advance_round(core: ClusterCore, now_ms: int) -> bool:
 
 def _has_majority(core: ClusterCore) -> bool:
     """Return whether a majority of the shards that own slots has agreed with the current phase of the open round."""
-    answers = {**core.sync.answers, core.myself.id: build_status(core, with_records=True)}
+    return _is_majority(core, _list_agreeing_shards(core))
+
+
+def _group_by_shard(core: ClusterCore) -> dict[str, list[Member]]:
+    """Return the nodes that can answer a round, for each shard that owns slots and follows these rules."""
     owners = [core.members[node] for node in core.slotmap.owners()]
-    shards = {core.get_shard_name(owner) for owner in owners if not is_foreign(owner)}
-    agreeing = 0
-    for shard in shards:
-        nodes = [
-            member.id
-            for member in core.gossip.members
-            if not member.in_handshake and core.get_shard_name(member) == shard and not is_foreign(member)
-        ]
-        own_answers = [answers[node] for node in nodes if node in answers and answers[node].shard == shard]
-        latest = _find_latest_epoch(shard, answers.values())
-        if len(own_answers) == len(nodes):
-            # The shard's last primary may have moved to another shard, and its records with it.
-            has_last_primary = any(sync_state.was_taken_by(latest, node) for node in answers)
-            agreeing += has_last_primary or any(answer.won >= latest for answer in own_answers)
-        else:
-            agreeing += any(_speaks_for_shard(answer) and answer.won >= latest for answer in own_answers)
+    shards: dict[str, list[Member]] = {core.get_shard_name(owner): [] for owner in owners if not is_foreign(owner)}
+    for member in core.gossip.members:
+        if _can_answer(member) and core.get_shard_name(member) in shards:
+            shards[core.get_shard_name(member)].append(member)
+    return shards
+
+
+def _can_answer(member: Member) -> bool:
+    """Return whether `member` takes part in rounds."""
+    return not member.in_handshake and not is_foreign(member)
+
+
+def _is_majority(core: ClusterCore, agreeing: Collection[str]) -> bool:
+    """Return whether the shards named in `agreeing` are a majority of those that own slots."""
+    shards = _group_by_shard(core)
     # Foreign voters void the promise, and count as agreeing so that they do not also prevent a failover.
-    foreign_count = sum(is_foreign(owner) for owner in owners)
-    return not shards or agreeing + foreign_count >= quorum(len(shards) + foreign_count)
+    foreign_count = len(sync_state.list_foreign_voters(core))
+    return not shards or sum(shard in agreeing for shard in shards) + foreign_count >= quorum(len(shards) + foreign_count)
+
+
+def _list_agreeing_shards(core: ClusterCore) -> list[str]:
+    """Return the shards that have agreed with the current phase of the open round."""
+    answers = {**core.sync.answers, core.myself.id: build_status(core, with_records=True)}
+    return [shard for shard, nodes in _group_by_shard(core).items() if _has_shard_agreed(shard, nodes, answers)]
+
+
+def _has_shard_agreed(shard: str, nodes: list[Member], answers: Mapping[NodeId, SyncStatus]) -> bool:
+    """Return whether `answers` count as the answer of `shard`, which consists of `nodes`."""
+    own_answers = [answers[node.id] for node in nodes if node.id in answers and answers[node.id].shard == shard]
+    latest = _find_latest_epoch(shard, answers.values())
+    if len(own_answers) < len(nodes):
+        return any(_speaks_for_shard(answer) and answer.won >= latest for answer in own_answers)
+    # The shard's last primary may have moved to another shard, and its records with it.
+    has_last_primary = any(sync_state.was_taken_by(latest, node) for node in answers)
+    return has_last_primary or any(answer.won >= latest for answer in own_answers)
+
+
+def list_missing_answers(core: ClusterCore) -> list[Member]:
+    """Return the nodes whose answers this primary's open round lacks, in the shards that have not agreed."""
+    agreeing = _list_agreeing_shards(core)
+    nodes = [node for shard, nodes in _group_by_shard(core).items() if shard not in agreeing for node in nodes]
+    return [node for node in nodes if node is not core.myself and node.id not in core.sync.answers]
+
+
+def list_nodes_blocking_promotion(core: ClusterCore) -> list[Member]:
+    """Return the failed nodes that this replica would wait for if its running primary stepped down for it."""
+    if not _knows_of_epoch(core) or not sync_state.needs_confirmation(core):
+        return []
+    available: list[str] = []
+    failed: list[Member] = []
+    for shard, nodes in _group_by_shard(core).items():
+        statuses = [node.sync for node in nodes if node.sync is not None and not _is_down(node)]
+        # An older version does not pass its standing on.
+        statuses = [status for status in statuses if shard != core.shard_name or status.heir is not None]
+        if any(map(_speaks_for_shard, statuses)) or not any(map(_is_down, nodes)):
+            available.append(shard)
+        else:
+            failed += filter(_is_down, nodes)
+    return [] if _is_majority(core, available) else failed
 
 
 def _speaks_for_shard(answer: SyncStatus) -> bool:
@@ -303,6 +392,7 @@ def _find_latest_epoch(shard: str, answers: Collection[SyncStatus]) -> int:
 def _win_election(core: ClusterCore) -> None:
     """Take the sync epoch that a majority has promised, name the replicas that stay in the set, and seek confirmation."""
     sync = core.sync
+    sync.preceding = sync.get_record(core.shard_name).accepted
     sync.held = sync.won = sync.asked
     sync.phase, sync.must_announce = RoundPhase.CONFIRMATION, True
     sync.answers.clear()
@@ -318,9 +408,15 @@ def _complete_round(core: ClusterCore, now_ms: int) -> None:
     sync.confirmed, sync.is_established, sync.is_forced = sync.won, core.myself.is_voter, False
     sync.close_round()
     stage = SyncStage.ACTIVE if is_synchronous_epoch(sync.won) else SyncStage.OFF
-    if stage is not sync.stage:
-        text = "Synchronous replication is " + ("on" if stage is SyncStage.ACTIVE else "off")
-        core.outbox.log(Level.NOTICE, f"{text} from sync epoch {get_epoch_number(sync.won)}.")
+    since = f"from sync epoch {get_epoch_number(sync.won)}"
+    if stage is SyncStage.ACTIVE and sync.stage is not stage:
+        core.outbox.log(Level.NOTICE, f"Synchronous replication is on {since}.")
+    elif stage is SyncStage.OFF and is_synchronous_epoch(sync.preceding):
+        core.outbox.log(
+            Level.WARNING,
+            f"Synchronous replication is off {since}, because this primary has sync-eligible no or target-sync-replicas 0. "
+            "A failover can now lose acknowledged writes.",
+        )
     sync.enter_stage(stage)
     in_sync_set.on_epoch_confirmed(core)
     if is_first and stage is SyncStage.ACTIVE and core.succession.former_primary is not None:
@@ -339,22 +435,55 @@ def on_role_changed(core: ClusterCore, *, changes_shard: bool) -> None:
     sync.enter_stage(SyncStage.OFF)
     sync.counted.clear()
     sync.acks.clear()
-    sync.confirmed = sync.committed = sync.link = 0
+    sync.confirmed = sync.preceding = sync.committed = sync.link = 0
+    successor = core.myself.primary
+    sync.heir = successor.id if sync.is_established and successor is not None and not changes_shard else ""
     sync.is_established = sync.is_forced = sync.has_stream = False
     if changes_shard:
         sync.held = sync.won = 0
-    if core.myself.is_primary and sync_state.is_wanted(core):
+    if core.myself.is_primary and sync_state.needs_confirmation(core):
         sync.enter_stage(SyncStage.PENDING)
     sync.must_announce = sync.is_in_use
 
 
+def _may_inherit(core: ClusterCore, status: SyncStatus) -> bool:
+    """Return whether `status` passes its sender's standing to this primary, and no other primary came between the two."""
+    sync = core.sync
+    is_offered = status.heir == core.myself.id and status.shard == core.shard_name and bool(status.records)
+    return is_offered and core.myself.is_voter and not sync.is_established and _is_direct_successor(core, status.won)
+
+
+def _is_direct_successor(core: ClusterCore, epoch: int) -> bool:
+    """Return whether this primary knows of no sync epoch of its shard after `epoch`, apart from one that it has just won.
+
+    A node that has inherited in `epoch` before, and may have passed that standing on, is not a successor again.
+    """
+    sync, accepted = core.sync, core.sync.get_record(core.shard_name).accepted
+    if sync.preceding and accepted == sync.won:
+        return epoch == sync.preceding
+    return epoch > sync.won and epoch >= accepted
+
+
+def _inherit_standing(core: ClusterCore, status: SyncStatus) -> None:
+    """Take over the records in `status`, which is from this primary's predecessor, and answer for the shard in its place."""
+    for record in status.records:
+        _learn_record(core, record)
+    establish(core, status.won)
+
+
+def establish(core: ClusterCore, epoch: int) -> None:
+    """Let this primary answer for its shard alone, until a sync epoch after `epoch` and after its own last one is won."""
+    sync = core.sync
+    sync.is_established = sync.must_announce = True
+    sync.won = max(sync.won, epoch)
+    core.outbox.mark_changed()
+
+
 def force(core: ClusterCore) -> None:
     """Let this primary lead its shard and vote for it whatever it lacks, as an operator has ordered."""
-    sync = core.sync
-    if sync.is_in_use:
-        sync.is_forced = sync.is_established = sync.must_announce = True
-        sync.won = max(sync.won, sync.get_record(core.shard_name).accepted)
-        core.outbox.mark_changed()
+    if core.sync.is_in_use:
+        core.sync.is_forced = True
+        establish(core, core.sync.get_record(core.shard_name).accepted)
 
 
 def on_loading_done(core: ClusterCore, sources: Collection[str]) -> None:

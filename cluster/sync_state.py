@@ -99,6 +99,8 @@ class SyncState(Struct):
     """The last sync epoch that this node won."""
     is_established: bool = False
     """This node is a voter, and `records` has all that its predecessors answered, so it answers for its shard alone."""
+    heir: str = ""
+    """The primary to which this replica passed its standing when it stepped down. Invariant: "" if `is_established`."""
     storage: str = NO_STORAGE
     """Where the data is stored. After a restart, `held` stays valid only if the data is loaded from there."""
     is_in_use: bool = False
@@ -110,6 +112,8 @@ class SyncState(Struct):
     """An operator has made this node the primary, whatever its data."""
     confirmed: int = 0
     """The last sync epoch that a majority confirmed since this node became a primary. Invariant: at most `won`."""
+    preceding: int = 0
+    """If this primary has won an election: the sync epoch before `won`, as far as the majority that elected it knew."""
     phase: RoundPhase = RoundPhase.IDLE
     asked: int = 0
     """The sync epoch of the open round. Invariant: 0 exactly if `phase` is IDLE."""
@@ -132,6 +136,10 @@ class SyncState(Struct):
     must_announce: bool = False
     """The status has changed in this step, so the other nodes must be sent it."""
     warned_of_foreign_voters: bool = False
+    waited_ms: int = 0
+    """For how long this primary has been fenced or has had a round open."""
+    logged_wait: str = ""
+    """The last log line about that wait."""
 
     def enter_stage(self, stage: SyncStage) -> None:
         """Change to `stage`, and have that announced."""
@@ -152,6 +160,11 @@ class SyncState(Struct):
 def is_wanted(core: ClusterCore) -> bool:
     """Return whether this node's settings make it replicate synchronously when it is a primary."""
     return core.settings.sync_eligible and core.settings.target_sync_replicas != 0
+
+
+def needs_confirmation(core: ClusterCore) -> bool:
+    """Return whether this node, as a primary, must pass the fence before it serves: it or its shard is synchronous."""
+    return is_wanted(core) or is_synchronous_epoch(core.sync.get_record(core.shard_name).accepted)
 
 
 def is_foreign(member: Member) -> bool:

@@ -61,6 +61,8 @@ class SyncStatus(Struct, frozen=True, array_like=True):
     """On a primary: the links of all its replicas, to which `committed` applies."""
     committed: _Number = 0
     records: tuple[ShardRecord, ...] = ()
+    heir: str | None = None
+    """The node to which it has passed its standing, or "". None if its version cannot do that."""
 
     def differs_from(self, other: SyncStatus | None) -> bool:
         """Return whether this status has news that the receiver must act on, compared with the `other` one."""
@@ -69,7 +71,7 @@ class SyncStatus(Struct, frozen=True, array_like=True):
     def _summarize(self) -> tuple[object, ...]:
         """Return the fields that change only with the sender's role in the protocol, and not with each write."""
         flags = self.is_eligible, self.is_established, self.is_forced, self.wants_records
-        return self.shard, self.stage, flags, self.held, self.won, self.asked, self.link, self.members
+        return self.shard, self.stage, flags, self.held, self.won, self.asked, self.link, self.members, self.heir
 
 
 def encode_sync_status(status: SyncStatus) -> bytes:

@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from hashslot.cluster import in_sync_set, sync_state
+from hashslot.cluster import in_sync_set, sync_state, sync_waits
 from hashslot.cluster.events import Effect
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.gossip.cron import TICK_MS
@@ -51,7 +51,7 @@ class SynchronousReplication:
             return
         is_synchronous, too_few = in_sync_set.is_synchronous(cluster), in_sync_set.has_too_few_replicas(cluster)
         can_commit = not is_synchronous or in_sync_set.can_commit(cluster, self._node.io.monotonic_ms())
-        if not can_commit or (too_few and not self.has_too_few_replicas):
+        if not can_commit or (is_synchronous and too_few and not self.has_too_few_replicas):
             held.drop_all()
         if too_few != self.has_too_few_replicas:
             self.has_too_few_replicas = too_few
@@ -152,16 +152,13 @@ class SynchronousReplication:
         if not cluster.settings.sync_eligible and not in_sync_set.is_synchronous(cluster):
             return {}
         members = in_sync_set.list_in_sync_replicas(cluster, cluster.shard_primary(cluster.myself))
-        if cluster.myself.is_primary:
-            state = cluster.sync.stage.name.lower()
-        else:
-            state = "off" if members is None else "in-sync" if cluster.myself.id in members else "catching-up"
         warnings = ["foreign-voters"] if sync_state.list_foreign_voters(cluster) else []
         return {
-            "sync_state": state,
+            "sync_state": sync_waits.get_state_name(cluster),
             "sync_epoch": sync_state.get_epoch_number(cluster.sync.held),
             "sync_committed_offset": min(in_sync_set.get_committed_offset(cluster), self._replication.offset),
             "sync_replicas": len(members or ()),
             "sync_replica_ids": " ".join(members or ()),
             "sync_warnings": " ".join(warnings + ["one-copy"] * (members == ())),
+            "sync_waiting_for": " ".join(member.id for member in sync_waits.list_awaited_nodes(cluster)),
         }

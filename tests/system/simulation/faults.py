@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
 from random import Random
 
 from hashslot.cluster.events import ClusterError, LinkAccepted, LinkClosed, MessageReceived
@@ -353,11 +355,28 @@ def failover(fault_run: FaultRun, random: Random) -> None:
     """Run CLUSTER FAILOVER on a random replica."""
     replicas = [host for host in _list_running_hosts(fault_run) if host.cluster.myself.is_replica]
     if replicas:
-        host = random.choice(replicas)
-        try:
+        _fail_over(random.choice(replicas))
+
+
+def _fail_over(host: FaultRunNode) -> None:
+    """Run CLUSTER FAILOVER on `host` if it is running. It may refuse."""
+    if host.running and host.paused_events is None:
+        with suppress(ClusterError):
             host.apply_effects(host.cluster.operations.failover(FailoverMode.DEFAULT, host.now_ms))
-        except ClusterError:
-            return
+
+
+def zone(fault_run: FaultRun, random: Random) -> None:
+    """Kill a replica of each shard that has two, and then run CLUSTER FAILOVER in all shards at nearly the same time."""
+    shards: dict[str, list[FaultRunNode]] = {}
+    for host in _list_running_hosts(fault_run):
+        if host.cluster.myself.is_replica:
+            shards.setdefault(host.cluster.shard_name, []).append(host)
+    for replicas in shards.values():
+        successor, *others = random.sample(replicas, len(replicas))
+        for host in others[:1]:
+            host.kill()
+            fault_run.on_crash(host)
+        fault_run.register_fault([], random.choice((1, 1, 5, 200)), partial(_fail_over, successor))
 
 
 def reshard(fault_run: FaultRun, random: Random) -> None:
@@ -451,10 +470,11 @@ KINDS: dict[str, Fault] = {
         busy,
         join,
         unread,
+        zone,
     )
 }
 UNREALISTIC_KINDS = frozenset(("lossy",))
 """Faults beyond what the protocol is designed to tolerate. They run only on request, and with fewer checks."""
-DEFAULT_KINDS = tuple(kind for kind in KINDS if kind not in UNREALISTIC_KINDS)
-SYNC_KINDS = tuple(kind for kind in DEFAULT_KINDS if kind not in ("blank", "reshard"))
+DEFAULT_KINDS = tuple(kind for kind in KINDS if kind not in UNREALISTIC_KINDS and kind != "zone")
+SYNC_KINDS = (*(kind for kind in DEFAULT_KINDS if kind not in ("blank", "reshard")), "zone")
 """The faults of synchronous runs. The promise does not cover a lost nodes.conf, or an interrupted key-by-key migration."""

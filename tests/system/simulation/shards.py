@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from hashslot.cluster import sync_epochs, sync_state
+from hashslot.cluster.manual_failover import FailoverMode
 from hashslot.cluster.sync_state import Membership, RoundPhase
 from hashslot.gossip.sync_status import ShardRecord, SyncStatus
 from hashslot.simulation.nodes import SimNode
@@ -25,14 +28,15 @@ TIMEOUT_MS = 2000
 
 
 class Shard:
-    """A synchronous cluster of three shards, with the first shard's nodes at hand."""
+    """A synchronous cluster, with the first shard's nodes at hand."""
 
-    def __init__(self, replicas: int = 1, **settings: object) -> None:
+    def __init__(self, replicas: int = 1, shards: int = 3, **settings: object) -> None:
         self.world = world = SyncFaultRun(1)
         world.settings.update(settings)
         world.is_last_copy = lambda node: False
-        world.start_planned_cluster(3 * (1 + replicas), replicas)
-        world.run_until(world.are_all_replicas_in_sync, 10_000)
+        world.start_planned_cluster(shards * (1 + replicas), replicas)
+        world.run_until(world.are_all_replicas_in_sync if world.settings["sync_eligible"] else world.has_converged, 10_000)
+        world.run(0 if world.settings["sync_eligible"] else 500)
         self.primary = world.owner_of(SLOTS[0])
         self.replica, *self.siblings = [host for host in world.hosts if host.following[0] == self.primary.id]
         self.others = [host for host in world.hosts if host.cluster.shard_name != self.primary.cluster.shard_name]
@@ -77,3 +81,16 @@ class Shard:
         sync_epochs.after_event(self.primary.cluster, self.primary.now_ms)
         assert sync.phase is RoundPhase.ELECTION
         return ShardRecord(self.primary.cluster.shard_name, sync.won, sync.asked)
+
+    def list_replicas(self) -> list[list[FaultRunNode]]:
+        """Return the running replicas of each shard, those of the first shard first."""
+        running = [host for host in self.world.hosts if host.running]
+        return [replicas_of(running, primary) for primary in (self.primary, *self.voters)]
+
+    def fail_over(self, host: FaultRunNode, mode: FailoverMode = FailoverMode.DEFAULT) -> None:
+        host.apply_effects(host.cluster.operations.failover(mode, host.now_ms))
+
+    def configure(self, *hosts: FaultRunNode, **settings: object) -> None:
+        """Change `settings` on `hosts`, or on all running nodes, until they restart."""
+        for host in hosts or self.world.list_running_nodes():
+            host.apply_effects(host.cluster.reconfigure(replace(host.cluster.settings, **settings), host.now_ms))

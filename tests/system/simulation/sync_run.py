@@ -7,6 +7,7 @@ promise depends on that.
 from __future__ import annotations
 
 from hashslot.cluster import in_sync_set
+from hashslot.cluster.saved_state import SavedState
 from hashslot.gossip.sync_status import SyncStage
 from hashslot.verify.checker import check_history, find_unverified_keys
 from hashslot.verify.history import Action, Operation, Outcome
@@ -46,6 +47,16 @@ class SyncFaultRun(FaultRun):
         saved = host.synced
         is_saved = saved is not None and saved.sync is not None and saved.sync.held >= epoch
         return is_saved and not host.has_lost_data and (host.durable or host.running)
+
+    def check_disk(self, node: FaultRunNode, before: SavedState | None, after: SavedState) -> None:
+        """Also check that no two nodes have the standing to answer for a shard in the same sync epoch."""
+        super().check_disk(node, before, after)
+        if after.sync is not None and after.sync.is_established and after.sync.won and not node.cluster.sync.is_forced:
+            for host in self.hosts:
+                other = None if host is node or host.synced is None else host.synced.sync
+                is_rival = other is not None and other.is_established and other.won == after.sync.won
+                is_same_shard = host.cluster.shard_name == node.cluster.shard_name
+                assert not (is_rival and is_same_shard), f"{node.name} and {host.name} answer for one shard, {self}"
 
     # The history ------------------------------------------------------------------------------------------------------
 

@@ -125,6 +125,14 @@ DISABLED = {
     "test_new_voter_takes_over_the_records_of_others": [returning(sync_epochs, "_learn_record", None)],
     "test_answer_of_a_primary_that_is_not_established_does_not_count": [returning(sync_epochs, "_speaks_for_shard", True)],
     "test_answer_of_a_replaced_voter_does_not_count": [returning(sync_epochs, "_find_latest_epoch", 0)],
+    "test_heir_keeps_the_promises_of_its_predecessor": [
+        without(sync_epochs, "_inherit_standing", "_learn_record(core, record)", "pass")
+    ],
+    "test_standing_is_inherited_only_once_and_only_by_the_heir": [returning(sync_epochs, "_is_direct_successor", True)],
+    "test_primary_that_restarts_with_the_mode_off_passes_the_fence_first": [
+        patch.object(sync_state, "needs_confirmation", sync_state.is_wanted),
+        without(sync_epochs, "_may_ignore_fence", "core.sync.is_forced", "not sync_state.is_wanted(core)"),
+    ],
     "test_new_primary_waits_for_the_lease_of_one_that_may_still_serve_reads": [returning(restarts, "on_election_won", None)],
 }
 """By the name of a rule's test, the patches that disable the rule."""

@@ -18,6 +18,8 @@ from tests.system.simulation.shards import TIMEOUT_MS, Shard
 
 LONG_MS = 30_000
 """Longer than every bounded wait of the default mode."""
+PINNED_KINDS = tuple(kind for kind in SYNC_KINDS if kind != "zone")
+"""The kinds of fault with which the seeds that are pinned here were found."""
 
 
 def serves(host: FaultRunNode) -> bool:
@@ -199,7 +201,7 @@ def test_files_of_a_replica_that_changes_shard_name_the_old_shard_until_it_has_s
 def test_reads_wait_while_a_migrating_slot_changes_hands() -> None:
     """In these runs, one side of a migration accepts writes before the other has learned who owns the slot."""
     for seed, shape in ((1554, "sync-3x2"), (1150, "sync-3x3")):
-        outcome = run(seed, shape, SYNC_KINDS)
+        outcome = run(seed, shape, PINNED_KINDS)
         assert not outcome.error, f"{outcome.error}: {outcome.rerun_command}"
 
 
@@ -268,6 +270,11 @@ def test_spare_replica_fills_the_target() -> None:
     ],
 )
 def test_histories_are_linearizable_under_random_faults(seed: int) -> None:
-    outcome = run(seed, default_shape(seed, sync=True), SYNC_KINDS)
+    outcome = run(seed, default_shape(seed, sync=True), PINNED_KINDS)
     assert not outcome.error, f"{outcome.error}: {outcome.rerun_command}"
     assert outcome.counts.acknowledged
+
+
+def test_history_is_linearizable_while_all_shards_fail_over_without_a_zone() -> None:
+    outcome = run(1, "sync-3x3", ("zone",))
+    assert not outcome.error and outcome.counts.promotions, f"{outcome.error}: {outcome.rerun_command}"

@@ -1,0 +1,204 @@
+"""Routine operations do not make a synchronous shard wait, and a shard that waits says why. On simulated time."""
+
+from __future__ import annotations
+
+from unittest.mock import patch
+
+import pytest
+from msgspec.structs import replace
+
+from hashslot.cluster import in_sync_set, sync_epochs, sync_waits
+from hashslot.cluster.events import ClusterError
+from hashslot.cluster.manual_failover import FailoverMode
+from hashslot.gossip.sync_status import ShardRecord, SyncStage
+from tests.system.simulation.fault_nodes import FaultRunNode
+from tests.system.simulation.shards import TIMEOUT_MS, Shard
+
+
+@pytest.fixture
+def shard() -> Shard:
+    return Shard()
+
+
+def is_active(host: FaultRunNode) -> bool:
+    return host.cluster.ok and host.cluster.sync.stage is SyncStage.ACTIVE
+
+
+def has_logged(host: FaultRunNode, *texts: str) -> bool:
+    return any(all(text in line for text in texts) for line in host.logs)
+
+
+def list_awaited(host: FaultRunNode) -> set[str]:
+    return {member.id for member in sync_waits.list_awaited_nodes(host.cluster)}
+
+
+def lose_zone(shard: Shard) -> list[FaultRunNode]:
+    """Kill the last replica of each shard, wait until that is known, and return them."""
+    dead = [replicas[-1] for replicas in shard.list_replicas()]
+    for host in dead:
+        host.kill()
+    shard.world.run(2 * TIMEOUT_MS)
+    return dead
+
+
+# Planned failovers ----------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("shards", [1, 2, 3])
+def test_planned_failovers_need_no_answer_from_failed_replicas(shards: int) -> None:
+    shard = Shard(replicas=2, shards=shards)
+    lose_zone(shard)
+    for successors in ([replicas[0] for replicas in shard.list_replicas()], [shard.primary, *shard.voters]):
+        for host in successors:
+            shard.fail_over(host)
+        shard.world.run_until(lambda hosts=successors: all(map(is_active, hosts)), 3 * TIMEOUT_MS)
+        assert shard.write(successors[0]) and shard.has_all_acknowledged(successors[0])
+        shard.world.run(3 * TIMEOUT_MS)
+
+
+def test_standing_is_passed_on_after_the_old_primary_has_restarted() -> None:
+    shard = Shard(replicas=2, shards=1)
+    lose_zone(shard)
+    with patch.object(sync_epochs, "_may_inherit", return_value=False):
+        shard.fail_over(shard.replica)
+        shard.world.run_until(lambda: shard.primary.cluster.myself.is_replica, TIMEOUT_MS)
+        shard.primary.kill()
+        shard.world.run(100)
+    shard.primary.start()
+    shard.world.run_until(lambda: is_active(shard.replica), 3 * TIMEOUT_MS)
+
+
+def promote_unconfirmed(shard: Shard) -> None:
+    """Kill the primary, and let its replica win the election but no sync epoch."""
+    shard.primary.kill()
+    with patch.object(sync_epochs, "_may_open_round", return_value=False):
+        shard.world.run_until(lambda: shard.replica.cluster.myself.is_primary, 3 * TIMEOUT_MS)
+    shard.isolate(shard.replica)
+
+
+def test_heir_keeps_the_promises_of_its_predecessor(shard: Shard) -> None:
+    promote_unconfirmed(shard)
+    other = shard.voters[0].cluster
+    promise = ShardRecord(other.shard_name, other.sync.won, shard.next_epoch(shard.voters[0], other.sync.won))
+    shard.tell(shard.replica, shard.primary, heir=shard.replica.id, won=shard.primary.cluster.sync.won, records=(promise,))
+    sync = shard.replica.cluster.sync
+    assert sync.is_established and sync.get_record(other.shard_name) == promise
+
+
+def test_standing_is_inherited_only_once_and_only_by_the_heir(shard: Shard) -> None:
+    promote_unconfirmed(shard)
+    old, sync = shard.primary.cluster.sync, shard.replica.cluster.sync
+    offer = {"won": old.won, "records": tuple(old.records.values())}
+    for heir, inherits in ((shard.voters[0].id, False), (shard.replica.id, True), (shard.replica.id, False)):
+        shard.tell(shard.replica, shard.primary, heir=heir, **offer)
+        assert sync.is_established == inherits
+        sync.is_established = False  # As if it had passed its standing on, and had been promoted again.
+
+
+def test_failover_from_an_older_version_is_refused_if_the_successor_would_wait() -> None:
+    shard = Shard(replicas=2, shards=1)
+    (dead,) = lose_zone(shard)
+    primary = shard.replica.cluster.myself.primary
+    primary.sync = replace(primary.sync, heir=None)
+    with pytest.raises(ClusterError, match=f"would wait for the failed nodes {dead.id}"):
+        shard.fail_over(shard.replica)
+    assert shard.write(shard.primary)
+
+
+def test_replica_outside_a_full_set_joins_it_for_a_planned_failover() -> None:
+    shard = Shard(replicas=2)
+    shard.configure(target_sync_replicas=1)
+    shard.world.run(1000)
+    ((member, _),) = in_sync_set.list_members(shard.primary.cluster)
+    (spare,) = [host for host in shard.list_replicas()[0] if host.id != member]
+    shard.fail_over(spare)
+    shard.world.run_until(lambda: is_active(spare), TIMEOUT_MS)
+    assert shard.write(spare) and shard.has_all_acknowledged(spare) and not has_logged(spare, "TAKEOVER")
+
+
+def test_failover_to_a_replica_that_is_not_eligible_pauses_no_write(shard: Shard) -> None:
+    shard.configure(shard.replica, sync_eligible=False)
+    shard.fail_over(shard.replica)  # It has not been removed yet, so its primary must refuse.
+    shard.world.run(500)
+    assert shard.write(shard.primary) and has_logged(shard.primary, "cannot join the in-sync set")
+    with pytest.raises(ClusterError, match="not in the in-sync set"):
+        shard.fail_over(shard.replica)
+
+
+# Turning the mode on and off ------------------------------------------------------------------------------------------
+
+
+def test_mode_that_cannot_be_turned_on_yet_says_so_and_stops_no_shard() -> None:
+    shard = Shard(sync_eligible=False)
+    dead = [replicas[0] for replicas in shard.list_replicas()[1:]]
+    for host in dead:
+        host.kill()
+    shard.configure(sync_eligible=True)
+    shard.world.run(2 * TIMEOUT_MS)
+    assert list_awaited(shard.primary) == {host.id for host in dead}
+    assert has_logged(shard.primary, "still replicates asynchronously", dead[0].id, "CLUSTER FORGET")
+    shard.primary.kill()
+    primaries = [shard.replica, *shard.voters]
+    shard.world.run_until(lambda: all(host.cluster.myself.is_voter and host.cluster.ok for host in primaries), 10_000)
+    assert shard.write(shard.replica)
+    for host in dead:
+        host.start()
+    shard.world.run_until(lambda: all(map(is_active, primaries)), 10_000)
+
+
+def test_min_sync_replicas_refuses_writes_until_the_mode_is_on() -> None:
+    shard = Shard(sync_eligible=False)
+    lose_zone(shard)
+    shard.configure(sync_eligible=True, min_sync_replicas=1)
+    assert not shard.write(shard.primary)
+
+
+def test_primary_that_restarts_with_the_mode_off_passes_the_fence_first(shard: Shard) -> None:
+    shard.replica.pause()
+    shard.primary.kill()
+    shard.primary.settings = replace(shard.primary.settings, sync_eligible=False)
+    shard.primary.start()
+    shard.world.run(10 * TIMEOUT_MS)
+    assert not shard.write(shard.primary) and has_logged(shard.primary, f"its shard waits for {shard.replica.id}")
+    shard.replica.resume()
+    shard.world.run_until(lambda: is_active(shard.replica), 20_000)
+    assert shard.has_all_acknowledged(shard.replica)
+
+
+def test_primary_that_restarts_with_its_data_warns_that_it_turns_the_mode_off(shard: Shard) -> None:
+    shard.primary.durable = True
+    shard.primary.kill()
+    shard.primary.settings = replace(shard.primary.settings, sync_eligible=False)
+    shard.primary.start()
+    shard.world.run_until(lambda: shard.primary.cluster.ok, 10_000)
+    assert shard.write(shard.primary) and has_logged(shard.primary, "Synchronous replication is off", "sync-eligible no")
+
+
+# Shards that wait -----------------------------------------------------------------------------------------------------
+
+
+def test_pending_primary_names_the_nodes_that_it_waits_for_and_takeover_ends_the_wait() -> None:
+    shard = Shard(replicas=2, shards=1)
+    (dead,) = lose_zone(shard)
+    with patch.object(sync_epochs, "_may_inherit", return_value=False):
+        shard.fail_over(shard.replica)
+        shard.world.run(2 * TIMEOUT_MS)
+        assert list_awaited(shard.replica) == {dead.id}
+        assert has_logged(shard.replica, "serves no client", dead.id, "CLUSTER FAILOVER TAKEOVER")
+        shard.fail_over(shard.replica, FailoverMode.TAKEOVER)
+        shard.world.run_until(lambda: is_active(shard.replica), TIMEOUT_MS)
+    assert shard.write(shard.replica) and not list_awaited(shard.replica)
+
+
+def test_replica_that_was_removed_while_it_was_down_learns_that_from_other_nodes(shard: Shard) -> None:
+    shard.replica.durable = True
+    shard.replica.kill()
+    assert shard.write(shard.primary, TIMEOUT_MS)
+    shard.primary.kill()
+    shard.replica.start()
+    shard.world.run(4 * TIMEOUT_MS)
+    assert has_logged(shard.replica, "This replica is not in the in-sync set")
+    assert sync_waits.get_state_name(shard.replica.cluster) == "catching-up"
+    assert list_awaited(shard.replica) == {shard.primary.id}
+    with pytest.raises(ClusterError, match="not in the in-sync set"):
+        shard.fail_over(shard.replica, FailoverMode.FORCE)
