@@ -172,6 +172,16 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         if tls.ended or tls.error is not None:
             self.close()
 
+    def pause_writing(self) -> None:
+        """Notify the plaintext protocol that the socket's write buffer is full."""
+        if self._inner is not None:
+            self._inner.pause_writing()
+
+    def resume_writing(self) -> None:
+        """Notify the plaintext protocol that the socket's write buffer has drained."""
+        if self._inner is not None:
+            self._inner.resume_writing()
+
     def _start_protocol(self) -> asyncio.Protocol:
         """Create, connect and return the plaintext protocol after a successful handshake."""
         self._handshakes.remove(self)

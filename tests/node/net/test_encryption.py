@@ -1,0 +1,43 @@
+"""The TLS layer between the event loop's transport and a plaintext protocol."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import ssl
+
+from hashslot.node.net.encryption import TlsTransport
+from hashslot.node.net.handshakes import HandshakeTracker
+from tests.support.certificates import CertificateSet
+
+SIZE = 8 << 20
+
+
+def test_protocol_is_told_when_the_write_buffer_fills_and_drains(good: CertificateSet) -> None:
+    """Output limits and the flow control of MIGRATE depend on these calls."""
+    calls: list[str] = []
+
+    class Sender(asyncio.Protocol):
+        def connection_made(self, transport) -> None:
+            transport.write(bytes(SIZE))
+
+        def pause_writing(self) -> None:
+            calls.append("pause")
+
+        def resume_writing(self) -> None:
+            calls.append("resume")
+
+    async def transfer() -> None:
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.load_cert_chain(good.directory / "node.crt", good.directory / "node.key")
+        near, far = socket.socketpair()
+        layer = TlsTransport(context, Sender, HandshakeTracker(lambda: 10))
+        await asyncio.get_running_loop().connect_accepted_socket(lambda: layer, far)
+        trusting = ssl.create_default_context(cafile=good.authority)
+        reader, writer = await asyncio.open_connection(sock=near, ssl=trusting, server_hostname="localhost")
+        await reader.readexactly(SIZE)
+        writer.transport.abort()
+        layer.abort()
+
+    asyncio.run(transfer())
+    assert calls == ["pause", "resume"]
