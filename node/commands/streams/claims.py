@@ -17,6 +17,7 @@ from hashslot.node.commands.streams.common import (
     parse_stream_id,
     propagate_delivery,
     propagate_group_position,
+    propagate_new_consumer,
 )
 from hashslot.node.engine.errors import SYNTAX, CommandError
 from hashslot.node.engine.registry import KEY_UPDATE, Args, CommandGroup, Flag, KeySpec
@@ -166,7 +167,7 @@ def xclaim(ctx: Context, args: Args) -> Reply:
             )
             ctx.dirty += 1
         return []
-    consumer, _ = get_or_create_consumer(ctx, args[1], consumer_group, args[3])
+    consumer, is_new = get_or_create_consumer(ctx, args[1], consumer_group, args[3])
     for entry_id, id_text in zip(entry_ids, args[5:], strict=False):
         if entry_id not in stream:
             if _release_deleted_entry(ctx, key_and_group, consumer_group, entry_id, id_text):
@@ -176,6 +177,8 @@ def xclaim(ctx: Context, args: Args) -> Reply:
             ctx.dirty += 1
             must_propagate_last_id = False
             claimed.append(_encode_claimed_entry(stream, entry_id, options.just_id))
+    if is_new and not claimed:
+        propagate_new_consumer(ctx, key_and_group, consumer)
     if must_propagate_last_id:
         propagate_group_position(ctx, key_and_group, consumer_group)
         ctx.dirty += 1
@@ -251,7 +254,7 @@ def xautoclaim(ctx: Context, args: Args) -> Reply:
     if stream_and_group is None:
         raise no_group_error(args[1], args[2])
     stream, consumer_group = stream_and_group
-    consumer, _ = get_or_create_consumer(ctx, args[1], consumer_group, args[3])
+    consumer, is_new = get_or_create_consumer(ctx, args[1], consumer_group, args[3])
     options = _ClaimOptions(just_id=just_id)
     key_and_group = args[1:3]
     claimed: list[bytes] = []
@@ -272,6 +275,8 @@ def xautoclaim(ctx: Context, args: Args) -> Reply:
             propagate_delivery(ctx, key_and_group, consumer_group, id_text, consumer_group.get_delivery(entry_id))
             ctx.dirty += 1
             claimed.append(_encode_claimed_entry(stream, entry_id, just_id))
+    if is_new and not claimed:
+        propagate_new_consumer(ctx, key_and_group, consumer)
     return [format_id(next_cursor), join_encoded_array(claimed), deleted_ids]
 
 

@@ -115,6 +115,11 @@ def get_or_create_consumer(ctx: Context, key: bytes, group: ConsumerGroup, name:
     return consumer, is_new
 
 
+def propagate_new_consumer(ctx: Context, key_and_group: Args, consumer: Consumer) -> None:
+    """Propagate the creation of a `consumer` that has received no entry. A propagated delivery would create it too."""
+    ctx.propagate(b"XGROUP", b"CREATECONSUMER", *key_and_group, consumer.name)
+
+
 def release_from_all_groups(stream: Stream, entry_ids: list[int]) -> dict[bytes, list[int]]:
     """Remove `entry_ids` from every group's pending entries list. Return the IDs that were pending, by group name."""
     released = {

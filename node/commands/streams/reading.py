@@ -15,6 +15,7 @@ from hashslot.node.commands.streams.common import (
     parse_stream_id,
     propagate_delivery,
     propagate_group_position,
+    propagate_new_consumer,
 )
 from hashslot.node.engine.errors import SYNTAX, WRONG_TYPE, CommandError
 from hashslot.node.engine.registry import Args, CommandGroup, Flag, KeySpec
@@ -213,8 +214,8 @@ def _read_for_group(
     consumer, is_new = get_or_create_consumer(ctx, key, group, request.consumer)
     key_and_group = [key, request.group]
     has_new_entries = stream.length and stream.last_valid_id() > group.last_id
-    if is_new and (request.no_ack or after_id != UNDELIVERED_ID or not has_new_entries):  # Otherwise an XCLAIM creates it.
-        ctx.propagate(b"XGROUP", b"CREATECONSUMER", *key_and_group, consumer.name)
+    if is_new and (request.no_ack or after_id != UNDELIVERED_ID or not has_new_entries):
+        propagate_new_consumer(ctx, key_and_group, consumer)
     if after_id != UNDELIVERED_ID:
         ctx.dirty += 1
         return _read_consumer_history(ctx, stream, group, consumer, after_id, request.count)

@@ -121,3 +121,13 @@ def test_approximate_trim_within_a_node_leaves_a_replica_the_same_entries(line: 
             replica.run(*command)
     assert primary.run("XLEN", "s") < 3
     assert replica.run("XRANGE", "s", "-", "+") == primary.run("XRANGE", "s", "-", "+")
+
+
+@pytest.mark.parametrize("claim", ["XCLAIM s g new 0 1", "XAUTOCLAIM s g new 0 0"])
+def test_consumer_that_claims_nothing_exists_on_a_replica_too(claim: str) -> None:
+    primary, replica = Harness(), Harness()
+    recorder = PropagationRecorder(primary)
+    for request in ("XGROUP CREATE s g 0 MKSTREAM", claim):
+        for command in recorder.capture(*request.encode().split()):
+            replica.run(*command)
+    assert [server.run("XGROUP", "CREATECONSUMER", "s", "g", "new") for server in (primary, replica)] == [0, 0]
