@@ -141,7 +141,7 @@ class AofLoader:
             return
         client = self._client = self._node.new_client()
         client.mark_as_primary()
-        self._node.io.call_later(0, self._load_slice)
+        self._node.io.continue_loading(self._load_slice)
 
     def info(self, now_ms: int) -> dict[str, object]:
         """Return the fields of INFO persistence that exist only while loading."""
@@ -219,7 +219,7 @@ class AofLoader:
             self._clean_up_and_report(self._make_load_error(error))
             return
         self._progress_logger.log_progress(self.bytes_read, self.size)
-        self._node.io.call_later(0, self._load_slice)
+        self._node.io.continue_loading(self._load_slice)
 
     def _load_next(self) -> bool:
         """Do one small step of loading the AOF, and return whether there is more to load.

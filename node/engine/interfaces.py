@@ -505,6 +505,9 @@ class NodeIO(Protocol):
         If a long script is running, wait until it ends (`node/scripts/busy.py`).
         """
 
+    def continue_loading(self, step: Callable[[], None]) -> None:
+        """Run `step`, a short part of loading a dataset, on the event loop. Such steps get most of the node's time."""
+
     def run_in_thread(self, work: Callable[[], None], then: Callable[[], None]) -> None:
         """Run `work` in a thread, then `then` on the event loop. `work` may block on the disk and must not raise."""
 

@@ -232,6 +232,16 @@ class _PrimaryConnection(asyncio.Protocol):
             self._transport.pause_reading()
         if not self._applying:
             self._applying = True
+            self._schedule_next_slice()
+
+    def _schedule_next_slice(self) -> None:
+        """Arrange for the next call of `_apply_next_slice`. The payload of a full sync takes precedence over clients."""
+        replica_side = self._link.replica_side
+        if replica_side.is_paused:
+            self._link.loop.call_later(_PAUSED_RETRY_S, self._apply_next_slice)
+        elif replica_side.state == "sync" and not replica_side.is_loading:
+            self._link.node.io.continue_loading(self._apply_next_slice)
+        else:
             self._link.loop.call_soon(self._apply_next_slice)
 
     def _apply_next_slice(self) -> None:
@@ -243,10 +253,7 @@ class _PrimaryConnection(asyncio.Protocol):
             return
         self._refresh_time()
         if self._link.replica_side.process_slice():
-            if self._link.replica_side.is_paused:
-                self._link.loop.call_later(_PAUSED_RETRY_S, self._apply_next_slice)
-            else:
-                self._link.loop.call_soon(self._apply_next_slice)
+            self._schedule_next_slice()
             return
         self._applying = False
         if self._ended:

@@ -37,6 +37,7 @@ from hashslot.node.net.cron_timer import CronTimer
 from hashslot.node.net.debug_sessions import DebugSessions
 from hashslot.node.net.housekeeping import Housekeeping
 from hashslot.node.net.listeners import ClientListeners
+from hashslot.node.net.load_pacer import LoadPacer
 from hashslot.node.net.migrate_pool import MigrateConnectionPool
 from hashslot.node.net.migration_link import MigrationLinks
 from hashslot.node.net.native_clients import PROTECTED_MODE_ERROR, NativeClients
@@ -108,6 +109,7 @@ class NodeServer:
         self._expire_cycle_scheduled = False
         """Whether another active expiry slice is already scheduled."""
         self._is_loaded_from_aof = False
+        self._load_pacer = LoadPacer(lambda turn: self.call_later(0, turn), ticks_ns)
         self._housekeeping = Housekeeping(self.node, self.connections)
         self._cron = CronTimer(loop, self._run_cron)
         if self.bus is not None:
@@ -403,6 +405,10 @@ class NodeServer:
             self.node.script_runner.busy.call_after_script(action)
         else:
             action()
+
+    def continue_loading(self, step: Callable[[], None]) -> None:
+        """Run `step`, a short part of loading a dataset, on the event loop. Such steps get most of the node's time."""
+        self._load_pacer.submit(step)
 
     def run_in_thread(self, work: Callable[[], None], then: Callable[[], None]) -> None:
         """Call `work` in a background thread for disk operations. When it has returned, call `then` on the event loop."""

@@ -169,7 +169,7 @@ class RdbLoader:
         if self._error is not None or self._file is None:
             self._clean_up_and_report(self._error)
         else:
-            self._node.io.call_later(0, self._load_slice)
+            self._node.io.continue_loading(self._load_slice)
 
     def info(self, now_ms: int) -> dict[str, object]:
         """Return the fields of INFO persistence that exist only while loading."""
@@ -195,7 +195,7 @@ class RdbLoader:
             self._clean_up_and_report(self._make_load_error(error))
             return
         self._progress_logger.log_progress(self.bytes_read, self.size)
-        self._node.io.call_later(0, self._load_slice)
+        self._node.io.continue_loading(self._load_slice)
 
     def _read_chunk(self, size: int = CHUNK_BYTES) -> bool:
         """Read up to `size` more bytes of the RDB file, and store the keys that they complete in the node.

@@ -67,7 +67,7 @@ class DiskLoad:
         self._replication.discard_data()
         self._reader.bulk_loader = make_native_key_loader(node.databases)
         node.set_slow_path_flag(SlowPathFlags.LOADING, True)
-        node.io.call_later(0, self._load_slice)
+        node.io.continue_loading(self._load_slice)
 
     def abort(self) -> None:
         """Delete the temporary file. If loading has started, also drop the partly loaded data."""
@@ -95,7 +95,7 @@ class DiskLoad:
             self._position += len(data)
             if data:
                 self._load_chunk(data)
-                self._node.io.call_later(0, self._load_slice)
+                self._node.io.continue_loading(self._load_slice)
                 return
             self._reader.close()
             self._node.libraries.replace_all(self._node.libraries.compile_all(self._library_sources))

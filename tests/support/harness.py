@@ -96,6 +96,9 @@ class RecordingIO:
     def call_later(self, delay_ms: int, action: Callable[[], None]) -> None:
         self.calls.append(("call_later", delay_ms))
 
+    def continue_loading(self, step: Callable[[], None]) -> None:
+        self.call_later(0, step)
+
     def run_in_thread(self, work: Callable[[], None], then: Callable[[], None]) -> None:
         work()
         self.pending_callbacks.append(then)

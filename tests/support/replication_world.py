@@ -221,6 +221,9 @@ class WorldNode:
     def call_later(self, delay_ms: int, action: Callable[[], None]) -> None:
         self.world.later(delay_ms, action)
 
+    def continue_loading(self, step: Callable[[], None]) -> None:
+        self.call_later(0, step)
+
     def run_in_thread(self, work: Callable[[], None], then: Callable[[], None]) -> None:
         work()
         self.world.later(1, then)

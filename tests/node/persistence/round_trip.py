@@ -71,6 +71,9 @@ class DiskServer(SocketlessServer):
     def call_later(self, delay_ms: int, action: Callable[[], None]) -> None:
         super().call_later(delay_ms or 1, action)
 
+    def continue_loading(self, step: Callable[[], None]) -> None:
+        self.call_later(0, step)  # A step takes no simulated time, so the pacer would run all of them at once.
+
     def run_in_thread(self, work: Callable[[], None], then: Callable[[], None]) -> None:
         work()
         self.fake_loop.call_later(0.001, then)
