@@ -15,6 +15,7 @@ The opcode boundaries depend on the order of updates, so `SparseWriter` follows 
 from __future__ import annotations
 
 import math
+import re
 from binascii import a2b_base64, b2a_base64
 
 from hashslot.node.text.numbers import LLONG_MAX
@@ -36,6 +37,8 @@ _HASH_BITS = 50
 _ALPHA = 0.721347520444481703680
 
 _SEED = 0xADC83B19
+_HIGH_BITS = int.from_bytes(b"\x80" * REGISTERS)
+_NONZERO = re.compile(rb"[^\0]")
 
 # Base64 reads 6 bits at a time, high bits first. On the reversed bytes, that yields the registers from last to first.
 _LETTERS = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"
@@ -191,17 +194,30 @@ def merge_registers(buffer: bytearray, values: bytes, sparse_max: int) -> None:
 
     Registers are updated in ascending order, as PFMERGE does. A sparse buffer becomes dense if it would exceed
     `sparse_max` bytes.
+
+    Raises: CorruptedError if its sparse opcodes are invalid.
     """
-    if not is_sparse(buffer):
-        set_dense(buffer, bytes(map(max, decode_registers(buffer), values)))
-        return
-    writer = SparseWriter(buffer, sparse_max)
-    for index in range(REGISTERS):
-        if values[index]:
+    current = decode_registers(buffer)
+    merged = max_registers(current, values)
+    if is_sparse(buffer):
+        writer = SparseWriter(buffer, sparse_max)
+        changes = (int.from_bytes(current) ^ int.from_bytes(merged)).to_bytes(REGISTERS)
+        for change in _NONZERO.finditer(changes):
+            index = change.start()
+            writer.raise_register(index, merged[index])
             if not is_sparse(buffer):
-                set_dense(buffer, bytes(map(max, decode_registers(buffer), values)))
-                return
-            writer.raise_register(index, values[index])
+                break
+        else:
+            return
+    set_dense(buffer, merged)
+
+
+def max_registers(first: bytes, second: bytes) -> bytes:
+    """Return the maximum of each register of `first` and `second`, which have one byte per register."""
+    # All registers at once: with its high bit set, a byte keeps that bit unless a larger register is subtracted.
+    left, right = int.from_bytes(first), int.from_bytes(second)
+    keeps_left = (((left | _HIGH_BITS) - right & _HIGH_BITS) >> 7) * 0xFF
+    return (right ^ (left ^ right) & keeps_left).to_bytes(REGISTERS)
 
 
 def _encode_zero_run(length: int) -> bytes:

@@ -128,7 +128,7 @@ def _merge_registers(ctx: Context, keys: Args) -> tuple[bytes, bool]:
         text = _check_hyperloglog(ctx.read(key))
         if text is not None:
             dense = dense or not hll.is_sparse(text)
-            highest = bytes(map(max, highest, hll.decode_registers(text)))
+            highest = hll.max_registers(highest, hll.decode_registers(text))
     return highest, dense
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import random
+
 import pytest
 
 from hashslot.node.types import hyperloglog as hll
@@ -69,3 +71,34 @@ def test_corrupted_value_is_rejected_and_left_unchanged(redis: Harness) -> None:
         assert redis.error(*request) == corrupted
     assert redis.run("GET", "k") == text
     assert redis.run("EXISTS", "x") == 0
+
+
+@pytest.mark.parametrize("sparse_max", [100, 3000, 16_000])
+def test_merge_gives_the_bytes_of_raising_every_register_in_order(sparse_max: int) -> None:
+    rng = random.Random(sparse_max)
+    for _ in range(20):
+        # Few registers and values, so that runs are split and joined.
+        first, top = rng.choice((0, 9000, hll.REGISTERS - 300)), rng.choice((1, 2, 3, 51))
+        buffer, values = hll.create_empty(), bytearray(hll.REGISTERS)
+        for _ in range(rng.randrange(200)):
+            hll.SparseWriter(buffer, 16_000).raise_register(first + rng.randrange(300), rng.randint(1, 2))
+        for _ in range(rng.randrange(400)):
+            values[first + rng.randrange(300)] = rng.randint(1, top)
+        expected, highest = buffer[:], bytes(map(max, hll.decode_registers(buffer), values))
+        assert hll.max_registers(hll.decode_registers(buffer), bytes(values)) == highest
+        for index in range(first, first + 300):
+            if values[index] and hll.is_sparse(expected):
+                hll.SparseWriter(expected, sparse_max).raise_register(index, values[index])
+        if not hll.is_sparse(expected):
+            hll.set_dense(expected, highest)
+        hll.merge_registers(buffer, bytes(values), sparse_max)
+        assert buffer == expected
+
+
+def test_merge_searches_the_opcodes_only_for_registers_that_change(redis: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
+    redis.run("PFADD", "k", *range(700))
+    redis.run("PFADD", "other", *range(699), "new")
+    raised: list[int] = []
+    monkeypatch.setattr(hll.SparseWriter, "raise_register", lambda self, index, value: raised.append(index))
+    redis.run("PFMERGE", "k", "other")
+    assert raised == [hll.hash_element(b"new")[0]]
