@@ -190,7 +190,12 @@ def bitcount(ctx: Context, args: Args) -> Reply:
     """Run BITCOUNT: reply with the number of 1 bits in a range. As in Valkey, the range's end is optional."""
     if len(args) > 5:
         raise CommandError(SYNTAX)
-    start = parse_integer(args[2]) if len(args) > 2 else 0
+    try:
+        start = parse_integer(args[2]) if len(args) > 2 else 0
+    except CommandError:
+        if len(args) == 3:  # Not Valkey's form either, so the error is Redis's.
+            raise CommandError(SYNTAX) from None
+        raise
     stop = parse_integer(args[3]) if len(args) > 3 else -1
     in_bits = _is_bit_unit(args, 4)
     text = lookup_bitmap(ctx, args[1])

@@ -305,6 +305,7 @@ def test_arguments_are_validated_before_the_key_is_looked_up(oracle: Oracle) -> 
     oracle.check("SET", "k", "foobar")
     oracle.check("BITCOUNT", "k", "0", known_difference=KnownDifference("redis", _VALKEY_END, b":26\r\n"))
     oracle.check("BITCOUNT", "k", "-2", known_difference=KnownDifference("redis", _VALKEY_END, b":7\r\n"))
+    oracle.check("BITCOUNT", "k", "3 ", known_difference=KnownDifference("valkey", _VALKEY_END, b"-ERR syntax error\r\n"))
 
 
 def test_bitop_operations_of_redis_8_follow_their_definitions(oracle: Oracle) -> None:

@@ -29,6 +29,7 @@ STEPS = 250
 STATE_EVERY = 40
 _TOLERANCE_MS = 1500
 _LATEST = str((1 << 63) - 1)
+_IGNORE_FIELDS_KEYWORD = ("HPERSIST", "HTTL", "HPTTL", "HEXPIRETIME", "HPEXPIRETIME", "HGETDEL")
 
 ORDERS: dict[str, Callable[[ReplyTree], ReplyTree]] = {
     **SET_ORDERS,
@@ -171,8 +172,11 @@ class SequenceRunner:
         """Return whether the reply to `request` cannot be compared.
 
         A lexicographic range over differing scores depends on the encoding. redis-server 7.0 lets XSETID set a stream's
-        last ID below a deleted one, and Valkey has no upper limit on the expiry time of hash fields.
+        last ID below a deleted one. Valkey has no upper limit on the expiry time of hash fields, and some of its commands
+        take any argument in place of FIELDS.
         """
+        if self._oracle.kind == "valkey" and request[0] in _IGNORE_FIELDS_KEYWORD and len(request) > 4:
+            return encode_argument(request[2]).upper() != b"FIELDS"
         if str(request[0]) in ("HEXPIREAT", "HPEXPIREAT", "HSETEX", "HGETEX") and _LATEST in request:
             return True
         if request[0] == "XSETID":
@@ -285,6 +289,7 @@ KNOWN_DIFFERENCES: dict[str, list[DifferenceMatcher]] = {
         _match_reply_texts(
             "GEOSEARCH GEOSEARCHSTORE GEORADIUSBYMEMBER GEORADIUSBYMEMBER_RO", "does not exist", "could not decode"
         ),
+        _match_reply_texts("BITCOUNT", "not an integer", "syntax error"),  # an invalid start without an end, as in Redis
         _match_reply_texts("MULTI", "not allowed inside", "can not be nested"),
         _match_reply_texts("MSETEX", "or out of range", "invalid numkeys value"),
         _match_reply_texts("MSETEX", "syntax error", "wrong number of key-value pairs"),
@@ -298,6 +303,8 @@ KNOWN_DIFFERENCES: dict[str, list[DifferenceMatcher]] = {
         _match_reply_texts("ZSCAN SSCAN HSCAN", "invalid cursor", "'0'"),
     ],
     "redis8": [
+        # Like Valkey, we accept a start without an end.
+        lambda request, theirs, ours: request[0] == "BITCOUNT" and len(request) == 3 and "not an integer" not in repr(ours),
         _match_reply_texts("XREAD XREADGROUP", "an ID, '+', or '$'", "an ID or '$'"),
         _match_reply_texts("SORT SORT_RO", "can't be converted", "*["),
         _match_reply_texts("SORT SORT_RO", "x00", ""),
