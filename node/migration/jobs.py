@@ -252,12 +252,15 @@ class SlotMigrations:
         def discard_reply(value: resp.Reply) -> bytes:
             """Encode every reply to a slot import's source as b"", so that the source receives no replies.
 
-            If the reply `value` is an error, also log it and fail the import job.
+            Also fail the import job if the reply `value` is an error, or if the node is above `maxmemory` with imported
+            keys and can evict nothing. The source is trusted like a primary, so its commands are not refused.
             """
             if isinstance(value, CommandError):
                 log.warning("Slot migration %s: a command failed: %s", job.display_name, value.text)
                 reason = "Failed to process command during slot migration. Check logs for more information"
                 self.step(job, migration.JobFailure(reason))
+            elif not self._node.memory.evict_if_needed() and any(self._node.databases[0].slots[slot] for slot in job.slots):
+                self.step(job, migration.JobFailure("Ran out of memory (OOM) during slot import"))
             return b""
 
         client.encode = discard_reply
