@@ -91,9 +91,8 @@ class AsyncConnection:
             context = SSLConnection(**access.tls).ssl_context.get()  # Let redis-py interpret its own TLS options.
         self._parser = hiredis.Reader()
         self._streams = await asyncio.open_connection(*self.address, ssl=context)
-        if access.password:
-            user_args = (access.user,) if access.user else ()
-            (reply,) = await self._exchange([("AUTH", *user_args, access.password)])
+        if access.credentials:
+            (reply,) = await self._exchange([("AUTH", *access.credentials)])
             if isinstance(reply, NodeReplyError):
                 raise OSError(str(reply))
 

@@ -18,6 +18,7 @@ from hashslot.admin.connection import AdminError, ConnectOptions, NodeUnreachabl
 from hashslot.admin.hot_slots import METRIC_NOUNS, explain_hot_slot
 from hashslot.admin.interrupt import Interrupted, InterruptHandler
 from hashslot.admin.load_sampler import RATE_COUNTERS, LoadSampler
+from hashslot.admin.memory_usage import describe_overflows, predict_overflows, require_room
 from hashslot.admin.options import to_command_line_args
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.admin.slot_mover import MoveOptions, SlotMover
@@ -137,7 +138,7 @@ class Balancer:
                         has_sampled = True
                         if self._by == "memory":
                             wait_s = max(wait_s, (time.monotonic() - began_s) / _MEMORY_DUTY_CYCLE)
-                        if not self._state or self._state.startswith("Paused"):
+                        if not self._state or (self._state.startswith("Paused") and costs is not None):
                             self._report(BalanceEvent("sampling", f"Sampling the {METRIC_NOUNS[self._by]} of each slot."))
                         if costs is not None and not self.interrupt.stop_requested:
                             decision = self._policy.on_sample(cluster.observed.slots, costs, time.monotonic())
@@ -212,7 +213,7 @@ class Balancer:
     def _move(self, cluster: RemoteCluster, plan: LoadPlan) -> None:
         """Perform the moves of `plan`, checking before each that no node has begun to fail.
 
-        Raises: AdminError if one has or a move fails, or Interrupted if the balancer is stopped.
+        Raises: AdminError if one has, the keys will not fit or a move fails; Interrupted if the balancer is stopped.
         """
         slots = plan.slots
         busiest = max(plan.before, key=lambda node: plan.before[node] / plan.weights[node])
@@ -222,7 +223,11 @@ class Balancer:
             f"{'Would move' if self._dry_run else 'Moving'} {format_slots(slots)}, "
             f"which leaves the busiest node {after:.1%}."
         )
-        event = BalanceEvent("moving", text, tuple(slots), before=before, after=after)
+        overflows = predict_overflows(cluster, plan.moves)
+        require_room(cluster, overflows)
+        event = BalanceEvent(
+            "moving", text, tuple(slots), advice=describe_overflows(cluster, overflows), before=before, after=after
+        )
         if self._dry_run:
             self._report_state(event)
             return

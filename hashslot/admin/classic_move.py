@@ -3,6 +3,9 @@
 This works between any servers. Several batches of slots are moved at once, each over its own connections, so that a
 node can work on one while another waits for the disk, a replica or the peer. However a move ends, only those batches
 can be left open, and `fix` completes them.
+
+A slot whose keys are split between two nodes cannot be rolled back while clients use it. So if the target is close to
+its `maxmemory`, the batches go one at a time, and each is opened only if its keys fit.
 """
 
 from __future__ import annotations
@@ -16,6 +19,7 @@ from typing import Protocol
 from hashslot.admin.connection import AdminConnection, AdminError, CommandArg, ErrorReply, raise_first_error
 from hashslot.admin.interrupt import InterruptHandler
 from hashslot.admin.key_mover import KeyMover, MigrateOptions
+from hashslot.admin.memory_usage import MAKE_ROOM, estimate_total_bytes, predict_overflows, query_memory
 from hashslot.admin.remote_cluster import RemoteCluster, reply_to_text
 from hashslot.cluster.admin.checks import format_slots
 from hashslot.cluster.admin.moves import Move
@@ -28,6 +32,11 @@ MAX_WORKERS = 8
 """The number of batches in progress at once."""
 
 _POLL_S = 0.2
+_TIGHT_MARGIN = 2.0
+"""Memory is tight if the target has no room for this many times the estimated size of the keys."""
+_BATCH_SAMPLE_KEYS = 1000
+_BUFFER_BYTES = 1 << 20
+"""The most memory that is set aside for the target's input buffer, which holds the same keys once more."""
 
 
 class ProgressReporter(Protocol):
@@ -60,6 +69,7 @@ class ClassicMove:
         self.move = move
         self.transfer = migrate_options
         self.errors: list[AdminError] = []
+        self.is_memory_tight = False
         self._progress = progress
         self._interrupt = interrupt
         self._lock = threading.Lock()
@@ -73,7 +83,10 @@ class ClassicMove:
 
         Raises: AdminError if the move fails or is aborted by a second Ctrl-C.
         """
-        workers = [_BatchWorker(self) for _ in range(min(MAX_WORKERS, len(self._pending_batches)))]
+        overflows = predict_overflows(self.cluster, [self.move], _TIGHT_MARGIN)
+        self.is_memory_tight = any(overflow.memory.refuses_writes_when_full for overflow in overflows)
+        worker_count = 1 if self.is_memory_tight else MAX_WORKERS
+        workers = [_BatchWorker(self) for _ in range(min(worker_count, len(self._pending_batches)))]
         failure = ""
         with ThreadPoolExecutor(MAX_WORKERS) as pool:
             futures = [pool.submit(worker.run) for worker in workers]
@@ -158,6 +171,8 @@ class _BatchWorker:
         move = self._parent.move
         try:
             while batch := self._parent.next_batch():
+                if self._parent.is_memory_tight:
+                    self._require_room(move, batch)
                 self.batch = batch
                 self._open_slots(move, batch)
                 self._key_mover.move_keys(move.source, move.target, batch)
@@ -176,6 +191,16 @@ class _BatchWorker:
         """Close this worker's connections, so that it stops waiting for replies."""
         self._aborted = True
         self._key_mover.close()
+
+    def _require_room(self, move: Move, slots: Sequence[int]) -> None:
+        """Check that the keys of `slots` fit on the move's target now.
+
+        Raises: AdminError if they do not.
+        """
+        size = estimate_total_bytes(self._key_mover.connection_to(move.source), slots, _BATCH_SAMPLE_KEYS)
+        if size and not query_memory(self._key_mover.connection_to(move.target)).has_room(size + min(size, _BUFFER_BYTES)):
+            name = self._parent.cluster.observed.display_name(move.target)
+            raise AdminError(f"the keys of {format_slots(slots)} will not fit on {name}. {MAKE_ROOM}")
 
     def _open_slots(self, move: Move, slots: Sequence[int]) -> None:
         """Mark `slots` as importing on the move's target and as migrating on its source."""

@@ -100,6 +100,13 @@ class ConnectOptions:
     tls: dict[str, Any] | None = None
     """redis-py's `ssl_*` keyword arguments. None for plain TCP."""
 
+    @property
+    def credentials(self) -> tuple[str, ...]:
+        """The arguments of AUTH, or none for the default user without a password. A `nopass` user accepts an empty one."""
+        if self.user:
+            return self.user, self.password
+        return (self.password,) if self.password else ()
+
 
 class AdminConnection:
     """A connection to the node at `host`. It connects on the first request, and reconnects on the next

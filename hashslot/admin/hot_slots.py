@@ -8,7 +8,8 @@ from contextlib import suppress
 from msgspec import Struct
 
 from hashslot.admin.connection import AdminError
-from hashslot.admin.load_sampler import RATE_COUNTERS, measure_keys
+from hashslot.admin.load_sampler import RATE_COUNTERS
+from hashslot.admin.memory_usage import measure_keys
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.cluster.slots import hash_tag
 from hashslot.gossip.ids import NodeId
@@ -68,7 +69,7 @@ def _find_dominant_key(cluster: RemoteCluster, owner: NodeId, slot: int, keys: l
     """
     loads: dict[bytes, int] = {}
     if by == "memory" and len(keys) < _MAX_KEYS:
-        loads = dict(zip(keys, measure_keys(cluster, owner, keys), strict=True))
+        loads = dict(zip(keys, measure_keys(cluster.connection_to(owner), keys), strict=True))
     elif by in RATE_COUNTERS:
         with suppress(AdminError):  # Valkey has no HOTKEYS.
             loads = _track_keys(cluster, owner, slot, by)

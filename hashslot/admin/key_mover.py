@@ -111,12 +111,8 @@ class KeyMover:
         command: list[CommandArg] = ["MIGRATE", member.entry.host or member.host.name, member.entry.port, "", 0, timeout_ms]
         if self._options.on_conflict is OnConflict.SOURCE:
             command.append("REPLACE")
-        if connect_options.password:
-            command += (
-                ["AUTH2", connect_options.user, connect_options.password]
-                if connect_options.user
-                else ["AUTH", connect_options.password]
-            )
+        if credentials := connect_options.credentials:
+            command += ["AUTH2" if connect_options.user else "AUTH", *credentials]
         return [*command, "KEYS", *keys]
 
     # MIGRATE errors ---------------------------------------------------------------------------------------------------
@@ -169,7 +165,9 @@ class KeyMover:
             server = self._cluster.observed.members[target].server
             return f"{prefix}: {server} cannot read the source's DUMP format; use a target at least as new as the source"
         if "NOAUTH" in text or "WRONGPASS" in text:
-            return f"{prefix}: the target rejects the given password"
+            return f"{prefix}: the target rejects the given user or password"
+        if "OOM" in text:
+            return f"{prefix}: the target has reached its maxmemory. Raise that, or delete keys"
         if "CLUSTERDOWN" in text:
             return f"{prefix} while the cluster is down: first repair the slots that have no live owner"
         if "IOERR" in text:

@@ -12,6 +12,7 @@ No server reports everything, so two of the metrics are estimates:
 
 from __future__ import annotations
 
+import re
 import time
 from collections.abc import Sequence
 from typing import Any
@@ -19,7 +20,9 @@ from typing import Any
 from msgspec import Struct
 
 from hashslot.admin.connection import AdminError, CommandArg, ErrorReply
-from hashslot.admin.remote_cluster import RemoteCluster, parse_info_fields, reply_to_text
+from hashslot.admin.memory_usage import choose_keys_per_slot, count_slot_keys, estimate_slot_bytes
+from hashslot.admin.remote_cluster import RemoteCluster, reply_to_text
+from hashslot.cluster.admin.load_coverage import CommandTimes, find_unmeasured_node
 from hashslot.cluster.admin.load_history import cap_spikes
 from hashslot.cluster.admin.moves import SlotsByNode
 from hashslot.gossip.ids import NodeId
@@ -32,9 +35,8 @@ RATE_COUNTERS = {"cpu": CPU_USEC, "requests": BYTES_IN}
 SlotMetrics = dict[str, list[int]]
 """A metric of CLUSTER SLOT-STATS -> its value for each slot."""
 
-_MEMORY_SAMPLE_KEYS = 50_000
-"""How many keys are measured to estimate memory, unless that leaves a slot with fewer than `_MIN_KEYS_PER_SLOT`."""
-_MIN_KEYS_PER_SLOT = 3
+_SLOT_STATS = ("CLUSTER", "SLOT-STATS", "SLOTSRANGE", 0, SLOT_COUNT - 1)
+_SCRIPT_COMMANDS = ("eval", "evalsha", "fcall", "eval_ro", "evalsha_ro", "fcall_ro")
 
 
 def query_slot_metrics(cluster: RemoteCluster) -> dict[NodeId, SlotMetrics]:
@@ -42,21 +44,29 @@ def query_slot_metrics(cluster: RemoteCluster) -> dict[NodeId, SlotMetrics]:
 
     Raises: AdminError if a primary does not answer or refuses the command.
     """
-    owners = [node for node, owned in cluster.observed.slots.items() if owned]
-    result: dict[NodeId, SlotMetrics] = {}
-    for node, (reply,) in cluster.execute_on_each(
-        owners, [("CLUSTER", "SLOT-STATS", "SLOTSRANGE", 0, SLOT_COUNT - 1)]
-    ).items():
-        result[node] = {}
-        if isinstance(reply, ErrorReply) and "unknown subcommand" in reply.text.lower():
-            continue
-        if isinstance(reply, AdminError):
-            raise reply
-        for index, name in enumerate(reply[0][1][::2] if reply else ()):
-            values = result[node][reply_to_text(name)] = [0] * SLOT_COUNT
-            for slot, fields in reply:
-                values[slot] = fields[2 * index + 1]
-    return result
+    return {node: _parse_slot_metrics(reply) for node, (reply,) in _query_owners(cluster, [_SLOT_STATS]).items()}
+
+
+def _query_owners(cluster: RemoteCluster, requests: Sequence[Sequence[CommandArg]]) -> dict[NodeId, list[Any]]:
+    """Run `requests` in one pipeline on each primary that owns slots, and return the replies, errors included."""
+    return cluster.execute_on_each([node for node, owned in cluster.observed.slots.items() if owned], requests)
+
+
+def _parse_slot_metrics(reply: Any) -> SlotMetrics:
+    """Return the metrics in a `reply` to CLUSTER SLOT-STATS; none if the server lacks that command.
+
+    Raises: AdminError if `reply` is any other error.
+    """
+    metrics: SlotMetrics = {}
+    if isinstance(reply, ErrorReply) and "unknown subcommand" in reply.text.lower():
+        return metrics
+    if isinstance(reply, AdminError):
+        raise reply
+    for index, name in enumerate(reply[0][1][::2] if reply else ()):
+        values = metrics[reply_to_text(name)] = [0] * SLOT_COUNT
+        for slot, fields in reply:
+            values[slot] = fields[2 * index + 1]
+    return metrics
 
 
 def merge_slot_metrics(cluster: RemoteCluster, by_node: dict[NodeId, SlotMetrics]) -> SlotMetrics:
@@ -73,8 +83,7 @@ def merge_slot_metrics(cluster: RemoteCluster, by_node: dict[NodeId, SlotMetrics
         counts = merged[KEY_COUNT] = [0] * SLOT_COUNT
         for node in by_node:
             owned = cluster.observed.slots[node]
-            replies = _execute_all(cluster, node, [("CLUSTER", "COUNTKEYSINSLOT", slot) for slot in owned])
-            for slot, count in zip(owned, replies, strict=True):
+            for slot, count in zip(owned, count_slot_keys(cluster.connection_to(node), owned), strict=True):
                 counts[slot] = count
     return merged
 
@@ -84,24 +93,19 @@ def _sum_metric(by_node: dict[NodeId, SlotMetrics], name: str) -> list[int]:
     return list(map(sum, zip(*(metrics[name] for metrics in by_node.values()), strict=True)))
 
 
-def _execute_all(cluster: RemoteCluster, node: NodeId, requests: Sequence[Sequence[CommandArg]]) -> list[Any]:
-    """Run `requests` on `node` and return the replies.
+def choose_statistics_setting(server: str, metrics: SlotMetrics) -> str:
+    """Return the value, quoted for a shell, that turns on `cluster-slot-stats-enabled` on a running `server`.
 
-    Raises: AdminError if the node does not answer or refuses one.
+    `server` is its name and version, and `metrics` are those that it reports now.
     """
-    replies = cluster.execute_on_each([node], requests)[node]
-    for reply in replies:
-        if isinstance(reply, AdminError):
-            raise reply
-    return replies
+    name, _, version = server.partition(" ")
+    # From 8.6 on, Redis takes a list. Its "yes" includes memory, which it can only track from the start.
+    takes_list = name == "redis" and [int(number) for number in re.findall(r"\d+", version)] >= [8, 6]
+    return "'cpu net'" if takes_list and MEMORY_BYTES not in metrics else "yes"
 
 
-def measure_keys(cluster: RemoteCluster, node: NodeId, keys: Sequence[bytes]) -> list[int]:
-    """Return the MEMORY USAGE of each of `keys` on `node`; 0 for a key that is gone.
-
-    Raises: AdminError if the node does not answer or refuses the command.
-    """
-    return [size or 0 for size in _execute_all(cluster, node, [("MEMORY", "USAGE", key) for key in keys])]
+class UnmeasuredLoad(AdminError):
+    """The slot statistics miss so much of a node's load that no plan can rest on them."""
 
 
 class _Reading(Struct, frozen=True):
@@ -111,6 +115,7 @@ class _Reading(Struct, frozen=True):
     slots: SlotsByNode
     counters: list[int]
     requests: dict[NodeId, int]
+    times: dict[NodeId, CommandTimes]
 
 
 class LoadSampler:
@@ -134,69 +139,112 @@ class LoadSampler:
 
         Returns None for a rate at the first call, and if slots have changed owners or counters were reset meanwhile.
 
-        Raises: AdminError if a node does not answer, or does not report the metric.
+        Raises: AdminError if a node does not answer or does not report the metric, or UnmeasuredLoad.
         """
         cluster = self._cluster
-        by_node = query_slot_metrics(cluster)
         if self._by not in RATE_COUNTERS:
-            metrics = merge_slot_metrics(cluster, by_node)
+            metrics = merge_slot_metrics(cluster, query_slot_metrics(cluster))
             if self._by == "keys":
                 return metrics[KEY_COUNT]
             return metrics[MEMORY_BYTES] if any(metrics.get(MEMORY_BYTES, ())) else self._estimate_memory(metrics[KEY_COUNT])
-        counter = RATE_COUNTERS[self._by]
-        for node, metrics in by_node.items():
-            if counter not in metrics:
-                raise AdminError(self._explain_missing_metric(node, metrics))
-        requests = {node: self._count_requests(node) for node in by_node} if self._by == "requests" else {}
-        previous = self._previous
-        self._previous = _Reading(time.monotonic(), cluster.observed.slots, _sum_metric(by_node, counter), requests)
-        rates = None if previous is None else _compute_rates(previous, self._previous)
-        if rates is None or self._by != "cpu":
+        previous, current = self._previous, self._take_reading()
+        self._previous = current
+        if previous is None or (rates := _compute_rates(previous, current)) is None:
+            return None
+        self._check_coverage(previous, current)
+        if self._by != "cpu":
             return rates
         earlier, self._previous_rates = self._previous_rates, rates
-        return rates if earlier is None else cap_spikes(rates, earlier, len(by_node))
+        return rates if earlier is None else cap_spikes(rates, earlier, sum(map(bool, current.slots.values())))
 
-    def _explain_missing_metric(self, node: NodeId, metrics: SlotMetrics) -> str:
-        """Return the error message for a `node` whose `metrics` lack the chosen one."""
-        member = self._cluster.observed.members[node]
-        if not metrics:
+    def _take_reading(self) -> _Reading:
+        """Read the counters of all primaries.
+
+        Raises: AdminError if a node does not answer, or does not report the metric.
+        """
+        cluster, counter = self._cluster, RATE_COUNTERS[self._by]
+        # One pipeline, so that both replies describe the same moment.
+        replies = _query_owners(cluster, [("INFO", "commandstats"), _SLOT_STATS])
+        at_s = time.monotonic()
+        by_node = {node: _parse_slot_metrics(slot_stats) for node, (_, slot_stats) in replies.items()}
+        requests, times = {}, {}
+        for node, metrics in by_node.items():
+            if counter not in metrics:
+                raise AdminError(self._explain_missing_metric(node, by_node))
+            commands = self._parse_commands_with_keys(node, replies[node][0])
+            if self._by == "requests":
+                requests[node] = sum(calls for calls, _ in commands.values())
+            if CPU_USEC in metrics:
+                scripts_us = sum(usec for name, (_, usec) in commands.items() if name in _SCRIPT_COMMANDS)
+                commands_us = sum(usec for _, usec in commands.values()) - scripts_us
+                charges_scripts = cluster.observed.members[node].server.startswith("hashslot")
+                times[node] = CommandTimes(sum(metrics[CPU_USEC]), scripts_us, commands_us, charges_scripts)
+        return _Reading(at_s, cluster.observed.slots, _sum_metric(by_node, counter), requests, times)
+
+    def _check_coverage(self, previous: _Reading, current: _Reading) -> None:
+        """Check that the slot statistics account for each node's load between two readings.
+
+        Raises: UnmeasuredLoad if they miss much of it.
+        """
+        spent = {node: times - previous.times[node] for node, times in current.times.items() if node in previous.times}
+        node = find_unmeasured_node(spent)
+        if node is not None:
+            member = self._cluster.observed.members[node]
+            raise UnmeasuredLoad(
+                f"the slot statistics of {member.name} ({member.server}) miss much of its time in commands, so no slots "
+                "are moved. Redis and Valkey charge no slot for EVAL and EVALSHA, and no server does for a script without "
+                "keys. Use --by keys or --by memory, or choose the slots with `hashslot cluster reshard`"
+            )
+
+    def _explain_missing_metric(self, node: NodeId, by_node: dict[NodeId, SlotMetrics]) -> str:
+        """Return the error message for a `node` whose metrics in `by_node` lack the chosen one."""
+        members = self._cluster.observed.members
+        member = members[node]
+        if not by_node[node]:
             return (
                 f"{member.name} ({member.server}) has no CLUSTER SLOT-STATS, which --by {self._by} needs. "
                 "Use --by keys or --by memory, or upgrade to Redis 8.2, Valkey 8.0 or later"
             )
-        # Redis refuses "yes" at run time, because that includes memory, which it can only track from the start.
-        value = "'cpu net'" if member.server.startswith("redis") and MEMORY_BYTES not in metrics else "yes"
+        names_by_value: dict[str, list[str]] = {}
+        for other in self._cluster.observed.reachable_nodes:
+            value = choose_statistics_setting(other.server, by_node[node])
+            names_by_value.setdefault(value, []).append(other.name)
+        command = "CONFIG SET cluster-slot-stats-enabled"
+        remedy = ", and ".join(f"`{command} {value}` on {', '.join(names)}" for value, names in names_by_value.items())
+        if len(names_by_value) == 1:
+            remedy = f"hashslot cluster call {self._cluster.seed} {command} {next(iter(names_by_value))}"
         return (
-            f"slot statistics are off on {member.name} ({member.server}), and --by {self._by} needs them. Turn them on: "
-            f"hashslot cluster call {self._cluster.seed} CONFIG SET cluster-slot-stats-enabled {value}"
+            f"slot statistics are off on {member.name} ({member.server}), and --by {self._by} needs them. "
+            f"Turn them on: {remedy}"
         )
 
-    def _count_requests(self, node: NodeId) -> int:
-        """Return how many commands with keys `node` has executed. Monitoring and this tool's own queries have none."""
-        fields = parse_info_fields(self._cluster.execute(node, "INFO", "commandstats"))
-        calls = {
-            name.removeprefix("cmdstat_"): int(value.removeprefix("calls=").partition(",")[0])
-            for name, value in fields.items()
-            if name.startswith("cmdstat_")
+    def _parse_commands_with_keys(self, node: NodeId, commandstats: Any) -> dict[str, tuple[int, int]]:
+        """Return the calls and microseconds of each command with keys, from the INFO `commandstats` reply of `node`.
+
+        Monitoring and this tool's own queries have no keys.
+
+        Raises: AdminError if the reply is an error, or the node does not answer.
+        """
+        if isinstance(commandstats, AdminError):
+            raise commandstats
+        commands = {
+            name: (int(calls), int(usec))
+            for name, calls, usec in re.findall(r"cmdstat_(\S+):calls=(\d+),usec=(\d+)", reply_to_text(commandstats))
         }
-        if unknown := [name for name in calls if name not in self._has_keys]:
+        if unknown := [name for name in commands if name not in self._has_keys]:
             for name, info in zip(unknown, self._cluster.execute(node, "COMMAND", "INFO", *unknown), strict=True):
                 self._has_keys[name] = bool(info) and (info[3] > 0 or b"movablekeys" in info[2])
-        return sum(count for name, count in calls.items() if self._has_keys[name])
+        return {name: counters for name, counters in commands.items() if self._has_keys[name]}
 
     def _estimate_memory(self, key_counts: Sequence[int]) -> list[float]:
         """Return each slot's number of keys times the mean MEMORY USAGE of some of them, or all in a small cluster."""
-        per_slot = max(key_counts)
-        while per_slot > _MIN_KEYS_PER_SLOT and sum(min(count, per_slot) for count in key_counts) > _MEMORY_SAMPLE_KEYS:
-            per_slot = max(_MIN_KEYS_PER_SLOT, per_slot // 2)
-        sizes = [0.0] * SLOT_COUNT
+        per_slot = choose_keys_per_slot(key_counts)
+        sizes: dict[int, float] = {}
         for node, owned in self._cluster.observed.slots.items():
-            filled = [slot for slot in owned if key_counts[slot]]
-            keys = _execute_all(self._cluster, node, [("CLUSTER", "GETKEYSINSLOT", slot, per_slot) for slot in filled])
-            measured = iter(measure_keys(self._cluster, node, [key for names in keys for key in names]))
-            for slot, names in zip(filled, keys, strict=True):
-                sizes[slot] = key_counts[slot] * sum(next(measured) for _ in names) / max(1, len(names))
-        return sizes
+            sizes |= estimate_slot_bytes(
+                self._cluster.connection_to(node), {slot: key_counts[slot] for slot in owned}, per_slot
+            )
+        return [sizes.get(slot, 0.0) for slot in range(SLOT_COUNT)]
 
 
 def _compute_rates(previous: _Reading, current: _Reading) -> list[float] | None:

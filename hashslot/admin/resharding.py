@@ -9,6 +9,7 @@ from hashslot.admin import display
 from hashslot.admin.connection import AdminError
 from hashslot.admin.interrupt import InterruptHandler
 from hashslot.admin.key_mover import MigrateOptions, OnConflict
+from hashslot.admin.memory_usage import describe_overflows, predict_overflows, require_room
 from hashslot.admin.options import confirm_plan
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.admin.slot_mover import MoveOptions, SlotMover, choose_protocol
@@ -61,7 +62,7 @@ def confirm_and_move(
     `yes` skips the question; if the user declines, the process exits with status 1. Returns True if the moves were run,
     or False if `dry_run` only printed them.
 
-    Raises: AdminError if a move fails, or Interrupted on Ctrl-C.
+    Raises: AdminError if the keys will not fit on a `noeviction` target or a move fails, or Interrupted on Ctrl-C.
     """
     keys = cluster.count_keys([slot for move in moves for slot in move.slots])
     count = sum(keys.get(move.source, {}).get(slot, 0) for move in moves for slot in move.slots)
@@ -69,6 +70,11 @@ def confirm_and_move(
     protocols = [choose_protocol(cluster, move, options.method) for move in moves]
     display.print_moves(cluster.observed, moves, protocols, keys)
     display.print_slot_counts(cluster.observed, moves)
+    overflows = predict_overflows(cluster, moves)
+    for line in describe_overflows(cluster, overflows):
+        display.print_line(line)
+    if not dry_run:
+        require_room(cluster, overflows)
     if not confirm_plan(yes, dry_run, f"Move {slots:,} slots with {count:,} keys?"):
         return False
     with InterruptHandler(display.print_line) as interrupt, display.ProgressBars(slots, count) as bars:

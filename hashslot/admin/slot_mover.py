@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 
 from hashslot.admin.classic_move import ClassicMove, ProgressReporter
 from hashslot.admin.connection import AdminError, CommandArg, ErrorReply
 from hashslot.admin.interrupt import Interrupted, InterruptHandler
 from hashslot.admin.key_mover import MigrateOptions
+from hashslot.admin.memory_usage import MAKE_ROOM
 from hashslot.admin.remote_cluster import RemoteCluster, reply_to_dict, reply_to_text
 from hashslot.cluster.admin.checks import format_slots
 from hashslot.cluster.admin.moves import Move
@@ -97,7 +99,7 @@ class SlotMover:
     def run(self, moves: Sequence[Move]) -> None:
         """Migrate the slots of each of `moves`, in order, from its source node to its target node.
 
-        With `--method auto`, an atomic migration that fails is retried key by key with MIGRATE.
+        With `--method auto`, an atomic migration that fails is retried key by key with MIGRATE, unless its target is full.
 
         Raises: AdminError if a move fails, or Interrupted on Ctrl-C.
         """
@@ -110,6 +112,8 @@ class SlotMover:
             try:
                 (self._move_with_migrateslots if protocol == BY_SOURCE else self._move_with_migration_import)(move)
             except _AtomicMoveFailed as error:
+                if "OOM" in str(error):
+                    raise AdminError(f"{error}; no slots were moved by it. {MAKE_ROOM}") from None
                 if self._options.method == "atomic":
                     raise AdminError(
                         f"{error}; no slots were moved by it. Use `--method classic` to move key by key"
@@ -154,7 +158,7 @@ class SlotMover:
             ]
             state = new_jobs[0].get("state", "") if new_jobs else ""
             if state in ("failed", "cancelled", "canceled"):
-                raise _AtomicMoveFailed(self._describe_failure(move, state, new_jobs[0].get("message", "")))
+                raise _AtomicMoveFailed(self._describe_failure(move, state, self._find_cause(move, new_jobs[0])))
             if state == "success":
                 break
             if stall_detector.is_stalled(new_jobs):
@@ -163,6 +167,15 @@ class SlotMover:
                     self._describe_failure(move, f"stalled for {_STALL_S:g} s in state {state or 'unknown'!r}", "")
                 )
         self._wait_for_new_owner(move)
+
+    def _find_cause(self, move: Move, export: dict[str, str]) -> str:
+        """Return why the job `export` has failed. If its target ended it, the source knows only of a lost connection."""
+        cause = export.get("message", "")
+        with suppress(AdminError):
+            for job in self._list_migrations(move.target) if "Connection lost" in cause else ():
+                if job["name"] == export["name"]:
+                    return job.get("message") or cause
+        return cause
 
     def _list_migrations(self, node: NodeId) -> list[dict[str, str]]:
         """Return the jobs that CLUSTER GETSLOTMIGRATIONS reports on `node`."""

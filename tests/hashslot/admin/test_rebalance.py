@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 import signal
 from collections import Counter
 from contextlib import contextmanager
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 
+from hashslot.admin import rebalance_by_load, resharding
 from hashslot.admin.balancer import Balancer
 from hashslot.admin.connection import AdminConnection, ConnectOptions, parse_host_port
+from hashslot.admin.load_sampler import choose_statistics_setting
 from hashslot.cluster.admin.watch_policy import WatchSettings
 from tests.support.admin_tool import run
 from tests.support.cluster import ProcessCluster
@@ -177,3 +181,113 @@ def test_hung_replica_pauses_the_balancer_and_delays_no_command(tmp_path, monkey
                 balancer.stop()
         assert count_per_node(first, slots) == [2, 2, 2] and not traffic.errors
         assert [event.kind for event in events if event.kind != "paused"][:3] == ["sampling", "moving", "moved"]
+
+
+def test_load_of_scripts_is_balanced_only_where_the_statistics_cover_it(nodes):
+    first, slots = nodes[0], find_slots(nodes[0], 6)
+    script = "local sum = 0 for i = 1, 20000 do sum = sum + i end return redis.call('incr', KEYS[1])"
+    others = [(node, KEYS[find_slots(node, 1)[0]]) for node in nodes]
+
+    def send_load(_seconds):
+        for slot in slots * 5:
+            first.client.eval(script, 1, KEYS[slot])
+        for node, key in others * 5:
+            node.client.get(key)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(rebalance_by_load, "time", SimpleNamespace(sleep=send_load))
+        if first.kind == "hashslot":
+            output = run("rebalance", first.address, "--by", "cpu", "--dry-run").output
+            assert "above the best possible placement" in output
+            return
+        for by in ("cpu", "requests"):
+            error = run("rebalance", first.address, "--by", by, "--yes", status=1).stderr
+            assert f"the slot statistics of {first.address}" in error and "EVAL" in error
+    events = []
+    balancer = Balancer(parse_host_port(first.address), ConnectOptions(), events.append, "cpu", FAST)
+    samples_left = iter(range(5, -1, -1))
+
+    def pass_interval(seconds):
+        send_load(seconds)
+        balancer.interrupt.stop_requested = not next(samples_left)
+
+    balancer._sleep = pass_interval
+    balancer.run()
+    assert [event.kind for event in events] == ["sampling", "paused"] and "EVAL" in events[1].text
+    assert count_per_node(first, slots) == [6]
+
+
+@contextmanager
+def fill_beyond_the_room_of(target, source):
+    """Write 6 MB to 48 slots of `source`, and leave `target` room for half. Yield those slots and their `--ranges`."""
+    slots = find_slots(source, 48)
+    for slot in slots:
+        source.client.set(KEYS[slot], Random(slot).randbytes(125_000))
+    target.client.config_set("maxmemory", target.info("memory")["used_memory"] + 3_000_000)
+    try:
+        yield slots, ",".join(map(str, slots))
+    finally:
+        target.client.config_set("maxmemory", 0, "maxmemory-policy", "noeviction")
+
+
+def test_plan_says_that_the_keys_will_not_fit(nodes):
+    source, target = nodes[:2]
+    with fill_beyond_the_room_of(target, source) as (slots, ranges):
+        entry, warning = source.address, f"Warning: the keys will not fit on {target.address}"
+        assert warning in run("reshard", entry, "--to", target.address, "--ranges", ranges, "--dry-run").output
+        result = run("reshard", entry, "--to", target.address, "--ranges", ranges, "--yes", status=1)
+        assert warning in result.output and "no slots are moved" in result.stderr
+        assert count_per_node(source, slots) == [48]
+        assert "Warning" not in run("reshard", entry, "--to", target.address, "--ranges", slots[0], "--dry-run").output
+        target.client.config_set("maxmemory-policy", "allkeys-lru")
+        by_load = ("rebalance", entry, "--by", "memory", "--weight", f"{target.address}=10", "--dry-run")
+        assert "evict keys (allkeys-lru)" in run(*by_load).output
+
+
+def test_target_that_fills_up_after_the_plan_stops_the_move_with_no_slot_open(nodes, monkeypatch):
+    source, target = nodes[:2]
+    monkeypatch.setattr(resharding, "predict_overflows", lambda cluster, moves: [])
+    with fill_beyond_the_room_of(target, source) as (slots, ranges):
+        command = ("reshard", source.address, "--to", target.address, "--ranges", ranges, "--yes")
+        if target.kind != "redis8":  # It accepts any atomic migration.
+            error = run(*command, status=1).stderr
+            assert "OOM" in error and "no slots were moved" in error
+            assert count_per_node(source, slots) == [48]
+            until(
+                lambda: not sum(target.client.execute_command("CLUSTER", "COUNTKEYSINSLOT", slot) for slot in slots), "empty"
+            )
+        error = run(*command, "--method", "classic", status=1).stderr
+        assert "will not fit" in error and "No slot is left open" in error
+        run("check", source.address, "--wait", 10)
+        assert source.client.dbsize() + target.client.dbsize() == 48
+        assert target.client.set(KEYS[find_slots(target, 1)[0]], "still writable")
+
+
+def test_user_without_a_password_moves_keys(nodes):
+    source, target, (slot,) = *nodes[:2], find_slots(nodes[0], 1)
+    source.client.set(KEYS[slot], "x")
+    run("call", source.address, "ACL", "SETUSER", "ops", "on", "nopass", "+@all", "~*", "&*")
+    run("call", "--user", "ops", source.address, "ACL", "SETUSER", "default", "off")
+    try:
+        run("reshard", source.address, "--user", "ops", "--to", target.address, "--ranges", slot, "--yes")
+    finally:
+        run("call", "--user", "ops", source.address, "ACL", "SETUSER", "default", "on")
+    assert target.client.get(KEYS[slot]) == b"x"
+
+
+@pytest.mark.parametrize(
+    ("server", "value"),
+    [("redis 8.2.1", "yes"), ("redis 8.4.0", "yes"), ("redis 8.10.0", "'cpu net'"), ("valkey 9.1.0", "yes")],
+)
+def test_statistics_are_turned_on_with_a_value_that_the_server_knows(server, value):
+    assert choose_statistics_setting(server, {}) == value
+
+
+def test_remedy_for_a_mixed_cluster_gives_each_node_its_own_value(tmp_path):
+    with ProcessCluster(tmp_path, ["hashslot", "redis8", "valkey"]) as cluster:
+        error = run("rebalance", cluster.servers[0].address, "--by", "cpu", status=1).stderr
+        for command, names in re.findall(r"`(.*?)` on ([^`]*)", error):
+            for node in cluster.servers:
+                if node.address in names:
+                    node.client.execute_command(*shlex.split(command))
+        run("rebalance", cluster.servers[0].address, "--by", "cpu", "--sample", 0.1)
