@@ -18,6 +18,11 @@ def main() -> None:
     """Run the `hashslot` command line. Exit with status 130 on Ctrl-C during startup."""
     enter()
     try:
+        from hashslot.node.runtime.hidden_passwords import restore_hidden_arguments
+        from hashslot.node.runtime.subprocesses import restart_if_passwords_are_visible
+
+        if not restore_hidden_arguments():
+            restart_if_passwords_are_visible()
         from hashslot.cli.main import main as run
 
         run()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import shlex
 import subprocess
 import sys
@@ -12,10 +11,9 @@ from pathlib import Path
 from hashslot.cli.readiness import format_address
 from hashslot.cli.supervisor import SupervisedProcess
 from hashslot.gossip.ids import Address
+from hashslot.node.runtime.hidden_passwords import mask_passwords
 
 LOG_FILE = "node.log"
-_PASSWORD_RULE = re.compile(r"(?<!\S)>\S+")
-"""Matches an ACL rule that sets a password."""
 
 
 class ChildNode(SupervisedProcess):
@@ -57,8 +55,4 @@ class ChildNode(SupervisedProcess):
 
 def format_node_command(arguments: Sequence[str]) -> str:
     """Return the shell command that starts a node with `arguments`, with passwords masked."""
-    command = ["hashslot", "node", *arguments]
-    for index, argument in enumerate(command[:-1]):
-        if argument in ("--requirepass", "--masterauth", "--tls-key-file-pass"):
-            command[index + 1] = "PASSWORD"
-    return shlex.join(_PASSWORD_RULE.sub(">PASSWORD", argument) for argument in command)
+    return shlex.join(["hashslot", "node", *mask_passwords(arguments)])

@@ -37,6 +37,7 @@ from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, NodeId
 from hashslot.node.engine.choice import NATIVE
 from hashslot.node.engine.rehearse_dir import DIRECTORY_NAME as REHEARSE_DIR
 from hashslot.node.persistence.files import LockHeldError, acquire_lock, fsync_directory, write_atomically
+from hashslot.node.runtime.hidden_passwords import mask_passwords
 from hashslot.node.runtime.process import EXIT_ON_STDIN_EOF_VARIABLE, read_config, run_node
 from hashslot.node.runtime.subprocesses import (
     build_hashslot_command,
@@ -572,7 +573,7 @@ class Launcher(NodeSupervisor):
         starts_nodes = self._requested.restart or self.serve_control_port is not None
         if can_fork_without_exec() and not starts_nodes and self._lock is not None:
             port_descriptors = [] if self._free_ports is None else self._free_ports.file_descriptors
-            command, environment = build_python_command([*MINIMAL_PYTHON_ARGS, *sys.argv])
+            command, environment = build_python_command([*MINIMAL_PYTHON_ARGS, *mask_passwords(sys.argv)])
             self.exec_minimal_supervisor(command, environment, [self._alive_writer, self._lock.fileno(), *port_descriptors])
         super().supervise()
 

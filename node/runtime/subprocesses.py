@@ -8,6 +8,8 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
+from hashslot.node.runtime.hidden_passwords import hide_passwords
+
 IMPORT_ROOT = str(Path(__file__).absolute().parents[3])
 """The directory that contains the `hashslot` package. In a checkout, resolving links would give the wrong one."""
 
@@ -19,7 +21,9 @@ def build_node_command(arguments: Sequence[str]) -> tuple[list[str], dict[str, s
 
 def build_hashslot_command(args: Sequence[str]) -> tuple[list[str], dict[str, str]]:
     """Return the command line and environment that run `hashslot` with `args` in a new process."""
-    return build_python_command(["-m", "hashslot", *args])
+    masked, variables = hide_passwords(args)
+    command, environment = build_python_command(["-m", "hashslot", *masked])
+    return command, environment | variables
 
 
 def build_python_command(args: Sequence[str]) -> tuple[list[str], dict[str, str]]:
@@ -42,3 +46,19 @@ def can_fork_without_exec() -> bool:
     Windows has no fork. On macOS, system libraries, including the one that looks up host names, can crash in the copy.
     """
     return hasattr(os, "fork") and sys.platform != "darwin"
+
+
+def restart_if_passwords_are_visible() -> None:
+    """If the command line shows a password, replace this process with one that has the same arguments, but hidden.
+
+    Call this before the process has done anything that must not happen twice.
+    """
+    masked, variables = hide_passwords(sys.argv[1:])
+    # On Windows, exec starts another process. A program that has set `sys.argv` itself must not be run again.
+    if not variables or os.name != "posix" or sys.orig_argv[-len(masked) :] != sys.argv[1:]:
+        return
+    script, interpreter_args = sys.argv[0], sys.orig_argv[1 : -len(masked)]
+    # The installed script is run as such, so that the process keeps its name.
+    is_installed_script = interpreter_args == [script] and script.endswith("/bin/hashslot") and os.access(script, os.X_OK)
+    program = [script] if is_installed_script else [sys.executable, *interpreter_args]
+    os.execve(program[0], [*program, *masked], os.environ | variables)

@@ -1,0 +1,49 @@
+"""Keep passwords out of the process list. Performs I/O: the environment.
+
+Every user of a machine can read a process's command line, but only its owner can read its environment. Redis overwrites
+its arguments in memory, which Python cannot do portably. So a `hashslot` process whose arguments contain a password is
+started with masked ones, and finds the real ones in a variable.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import sys
+from collections.abc import Sequence
+
+_VARIABLE = "HASHSLOT_HIDDEN_ARGUMENTS"
+_MASK = "PASSWORD"
+_OPTION = r"(?:--(?:requirepass|masterauth|primaryauth|tls-(?:client-)?key-file-pass|password)|-a)"
+_WITH_VALUE = rf"(?is)\A({_OPTION}[ =]).+"
+_ACL_RULE = r"(?<!\S)>\S+"
+
+
+def mask_passwords(arguments: Sequence[str]) -> list[str]:
+    """Return the command-line `arguments` with the values of password options and of ACL `>password` rules replaced."""
+    return [
+        _MASK
+        if re.fullmatch(_OPTION, previous, re.IGNORECASE)
+        else re.sub(_ACL_RULE, f">{_MASK}", re.sub(_WITH_VALUE, rf"\1{_MASK}", argument))
+        for previous, argument in zip(["", *arguments], arguments, strict=False)
+    ]
+
+
+def hide_passwords(arguments: Sequence[str]) -> tuple[list[str], dict[str, str]]:
+    """Return the arguments and the additional variables with which to start `hashslot` instead of with `arguments`."""
+    masked = mask_passwords(arguments)
+    if masked == list(arguments):
+        return masked, {}
+    import json
+
+    return masked, {_VARIABLE: json.dumps(list(arguments))}
+
+
+def restore_hidden_arguments() -> bool:
+    """Put the arguments that `hide_passwords` has hidden back into `sys.argv`. Return whether there were any."""
+    hidden = os.environ.pop(_VARIABLE, "")
+    if hidden:
+        import json
+
+        sys.argv[1:] = json.loads(hidden)
+    return bool(hidden)
