@@ -38,6 +38,7 @@ from hashslot.cluster.topology import PlannedNode, TopologyError, build_saved_st
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, ClientAddress
 from hashslot.gossip.messages import NodeFlag
 from hashslot.node.persistence.files import write_atomically
+from hashslot.node.runtime.hidden_passwords import hide_passwords
 
 FIRST_START_WAIT_S = 60.0
 """The initial nodes.conf needs every member's address, so the first start waits for the slowest container."""
@@ -221,6 +222,18 @@ def find_internal_networks(routes: str) -> list[str]:
     return [*LOOPBACK, *map(str, networks), *(f"!{gateway}" for gateway in sorted(gateways))]
 
 
+def exclude_podman_forwarder(options: Mapping[str, str], environ: Mapping[str, str]) -> dict[str, str]:
+    """Return `options` such that, under Podman, connections from the container's own address count as external.
+
+    Rootless Podman forwards a published port from inside the container's network namespace, not from the gateway. Under
+    other engines, such a connection comes from a client in this container.
+    """
+    networks = options.get("cluster-internal-networks")
+    if not networks or environ.get("container") != "podman":
+        return dict(options)
+    return {**options, "cluster-internal-networks": f"{networks} !{options['cluster-announce-ip']}"}
+
+
 def lookup_ipv4(host: str) -> str | None:
     """Return the IPv4 address of `host`, or None if it does not resolve yet."""
     try:
@@ -375,6 +388,7 @@ def build_command(arguments: Sequence[str], environ: Mapping[str, str]) -> list[
         subcommand = "up"
         options |= build_launcher_options(lookup_ipv4(socket.gethostname()), read_client_ip(environ), routes)
         flags = ["--tls"] * (environ.get("HASHSLOT_TLS") == "yes")
+    options = exclude_podman_forwarder(options, environ)
     option_arguments = (argument for name, value in options.items() for argument in (f"--{name}", value))
     return ["hashslot", subcommand, *flags, *option_arguments, *arguments]
 
@@ -388,7 +402,9 @@ def main(arguments: Sequence[str], environ: Mapping[str, str]) -> None:
     except (ContainerConfigError, OSError) as error:
         print(f"hashslot: {error}", file=sys.stderr)
         raise SystemExit(2) from None
-    os.execvp(command[0], command)
+    masked, variables = hide_passwords(command[1:])
+    os.environ.update(variables)
+    os.execvp(command[0], [command[0], *masked])
 
 
 if __name__ == "__main__":

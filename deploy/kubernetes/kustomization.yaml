@@ -10,4 +10,4 @@ resources:
 images:
   - name: hashslot
     newName: hashslot  # The name in your registry, such as registry.example.com/hashslot.
-    newTag: latest
+    newTag: latest  # Use a new tag for each build: a machine never pulls a tag that it already has.

@@ -93,7 +93,8 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 6
           resources:
-            requests: {cpu: 100m, memory: 256Mi}
+            # Under memory pressure, a pod above its request is evicted first, without a handover.
+            requests: {cpu: 100m, memory: 1Gi}
             limits: {memory: 1Gi}
           securityContext:
             allowPrivilegeEscalation: false

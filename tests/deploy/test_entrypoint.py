@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import re
 import socket
 import subprocess
 import sys
@@ -19,6 +20,7 @@ from deploy.entrypoint import ContainerConfigError
 from hashslot.admin.options import get_default_address
 from hashslot.cluster.nodes_conf import parse_nodes_conf
 from hashslot.gossip.messages import NodeFlag
+from hashslot.node.runtime.hidden_passwords import restore_hidden_arguments
 from tests.support.servers import program
 from tests.support.tools import ROOT
 
@@ -262,3 +264,35 @@ def test_health_check_uses_the_port_of_its_own_member() -> None:
     assert healthcheck.find_own_port({"HASHSLOT_MEMBERS": SIX}, "node-4") == 7004
     assert healthcheck.find_own_port({"HASHSLOT_MEMBERS": SIX, "HASHSLOT_PORT": "1"}, "node-4") == 1
     assert healthcheck.find_own_port({}, "3f2a") == 7000
+
+
+@pytest.mark.parametrize("environ", [{}, {"HASHSLOT_MEMBERS": SIX}])
+def test_password_reaches_hashslot_but_not_its_command_line(
+    monkeypatch: pytest.MonkeyPatch, environ: dict[str, str]
+) -> None:
+    ran: list[list[str]] = []
+    monkeypatch.setattr("os.environ", {})
+    monkeypatch.setattr("os.execvp", lambda program, command: ran.append(command))
+    monkeypatch.setattr("socket.gethostname", lambda: "node-0")
+    monkeypatch.setattr(entrypoint, "lookup_ipv4", ADDRESSES.get)
+    monkeypatch.setattr(entrypoint, "prepare_nodes_conf", lambda config, directory: ADDRESSES["node-0"])
+    entrypoint.main(["--user", "app on >secret2"], {**environ, "HASHSLOT_PASSWORD": "secret"})
+    assert "secret" not in " ".join(ran[0])
+    monkeypatch.setattr("sys.argv", ran[0])
+    restore_hidden_arguments()
+    assert "--requirepass secret --masterauth secret" in " ".join(sys.argv) and sys.argv[-1] == "app on >secret2"
+
+
+@pytest.mark.parametrize(("environ", "is_excluded"), [({}, False), ({"container": "podman"}, True)])
+def test_own_address_is_external_only_under_podman(
+    monkeypatch: pytest.MonkeyPatch, environ: dict[str, str], is_excluded: bool
+) -> None:
+    monkeypatch.setattr(entrypoint, "lookup_ipv4", lambda host: "10.89.0.7")
+    command = entrypoint.build_command([], environ)
+    assert ("!10.89.0.7" in command[command.index("--cluster-internal-networks") + 1].split()) == is_excluded
+
+
+def test_pod_requests_all_the_memory_that_it_may_use() -> None:
+    manifest = (ROOT / "deploy/kubernetes/statefulset.yaml").read_text()
+    request, limit = re.findall(r"(?:requests|limits): {.*memory: (\w+)}", manifest)
+    assert request == limit

@@ -152,7 +152,7 @@ def _create_resources(api: ControlPlane) -> None:
     api.create("/api/v1/namespaces", {"metadata": {"name": NAMESPACE, "labels": labels}})
     for index in range(MACHINES):
         # Without anti-affinity, the scheduler would put several pods on the first machine, which is much larger.
-        capacity = {"cpu": "1" if index else "64", "memory": "1Gi" if index else "256Gi", "pods": "100"}
+        capacity = {"cpu": "1" if index else "64", "memory": "4Gi" if index else "256Gi", "pods": "100"}
         name = f"machine-{index}"
         metadata = {"name": name, "labels": {"kubernetes.io/hostname": name}}
         api.create("/api/v1/nodes", {"metadata": metadata, "status": {"capacity": capacity, "allocatable": capacity}})
