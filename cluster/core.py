@@ -15,6 +15,7 @@ from hashslot.cluster.failover_state import (
     DataOrigin,
     Election,
     ManualFailover,
+    PrimaryHealth,
     RecoveryStage,
     ReplicationLinkState,
     RestartRecovery,
@@ -74,6 +75,7 @@ class ClusterCore:
         """When this node last found itself without a majority. None if never, or if no rejoin delay is needed."""
         self.replication_link: ReplicationLinkState = NO_LINK
         """On a replica, the state of its replication connection."""
+        self.primary_health = PrimaryHealth()
         self.loading = False
         """The dataset is still being loaded from disk."""
         self.offset_is_comparable = True
@@ -217,6 +219,7 @@ class ClusterCore:
 
     def start_replicating(self, primary: Member) -> None:
         """Emit the effect that makes the replication layer connect to `primary`."""
+        self.primary_health = PrimaryHealth()
         self.outbox.put(RoleChanged(primary.id, primary.address))
 
     def end_manual_failover(self) -> None:

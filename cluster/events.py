@@ -81,6 +81,12 @@ class RequestReplicaAcks(Struct, frozen=True):
     """
 
 
+class DropSilentLink(Struct, frozen=True):
+    """Close this replica's connection to its primary and reconnect, unless data has arrived on it since `since_ms`."""
+
+    since_ms: int
+
+
 Effect = (
     GossipEffect
     | RoleChanged
@@ -91,6 +97,7 @@ Effect = (
     | PauseWrites
     | ResumeWrites
     | RequestReplicaAcks
+    | DropSilentLink
 )
 
 
@@ -105,6 +112,7 @@ __all__ = [
     "Connect",
     "DataDropped",
     "DeliverPublish",
+    "DropSilentLink",
     "Effect",
     "Event",
     "GossipEffect",

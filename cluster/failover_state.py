@@ -55,6 +55,15 @@ class ReplicationLinkState(Struct, frozen=True):
 NO_LINK = ReplicationLinkState(connected=False, last_io_ms=None)
 
 
+class PrimaryHealth(Struct):
+    """What a replica knew of its primary after the previous event. See `primary_link.py`."""
+
+    down_since_ms: int = 0
+    """Since when it has been flagged PFAIL or FAIL, or 0."""
+    is_failed: bool = False
+    has_restarted: bool = False
+
+
 class DataOrigin(Enum):
     """Where a node's data comes from, which decides whether it may be elected."""
 

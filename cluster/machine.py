@@ -17,6 +17,7 @@ from hashslot.cluster import (
     in_sync_set,
     lease,
     manual_failover,
+    primary_link,
     replica_migration,
     restarts,
     roles,
@@ -251,6 +252,7 @@ class ClusterMachine(ClusterCore):
             health.update_cluster_state(self, now_ms)
         if self.myself.is_replica:
             self.gossip.unmute(now_ms)
+            primary_link.after_event(self, now_ms)
             manual_failover.allow_start_if_caught_up(self)
             elections.advance_election(self, now_ms)
         elif self.ok and self.history.origin is not DataOrigin.LIVE and self.myself.is_voter:

@@ -434,6 +434,9 @@ class SimNode:
                 self._pause_writes()
             case events.RequestReplicaAcks():
                 self._request_replica_acks()
+            case events.DropSilentLink():
+                if self.link_heard_ms is not None and self.link_heard_ms < effect.since_ms:
+                    self._close_sync_connection()
             case events.ResumeWrites():
                 self.paused_writes = False
             case events.SlotsLost():

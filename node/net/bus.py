@@ -43,6 +43,8 @@ _UNKNOWN_PEER_FRAME_MAX = 64 * 1024
 """The maximum frame size on a link that is not yet known to belong to a member. Even a large cluster's pings are smaller."""
 _SYNC_AFTER_MS = 1000
 """How long nodes.conf may stay without fsync. Only importing and migrating marks are written that way."""
+_SILENT_LINK_GRACE_S = 0.1
+"""A replica that was stalled may see its primary's failure before it has read the rest of that primary's stream."""
 _LEVELS = {
     events.Level.DEBUG: logging.DEBUG,
     events.Level.VERBOSE: logging.INFO,
@@ -203,6 +205,7 @@ class ClusterBus:
             events.PauseWrites: self._pause_writes,
             events.ResumeWrites: lambda effect: node.pause_for_failover(0),
             events.RequestReplicaAcks: self._request_replica_acks,
+            events.DropSilentLink: self._drop_silent_link,
         }
         node.replication.accepts_history = self._can_accept_full_sync
         node.replication.on_replica_ack = self._on_replica_ack
@@ -490,6 +493,11 @@ class ClusterBus:
         elif effect.address is not None and effect.address.ip:
             replication.follow(effect.address.ip, get_replication_port(self._node.config, effect.address))
         self._node.blocking.recheck_routing()
+
+    def _drop_silent_link(self, effect: events.DropSilentLink) -> None:
+        """Have this replica reconnect if its link to the primary is silent, after time to read what is on its way."""
+        if (replica_side := self._node.replication.replica_side) is not None:
+            self._loop.call_later(_SILENT_LINK_GRACE_S, replica_side.disconnect_if_silent, effect.since_ms)
 
     def _on_slots_lost(self, effect: events.SlotsLost) -> None:
         """Delete the keys of slots that this node has lost, and redirect the clients blocked on them."""

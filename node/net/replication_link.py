@@ -81,12 +81,16 @@ class ReplicaLink:
         if self.node.fault_injection.is_partitioned_from(self._host, self._port):
             self.on_disconnected()
             return
+        config = self.node.config
+        timeout_s: float = config.repl_timeout
+        if config.cluster_enabled:  # TCP's retries grow so far apart that the end of a partition would be noticed late.
+            timeout_s = min(timeout_s, max(1.0, config.cluster_node_timeout / 1000))
         try:
             await asyncio.wait_for(
                 self._transports.connect(
                     lambda: _PrimaryConnection(self), self._host, self._port, encrypted=self.node.config.tls_replication
                 ),
-                self.node.config.repl_timeout,
+                timeout_s,
             )
         except (TimeoutError, OSError, UnicodeError) as error:  # UnicodeError: an invalid host name, such as `a..b`.
             log.info("Error condition on socket for SYNC: %s", str(error) or "timeout")

@@ -587,13 +587,24 @@ class ReplicaSide:
         Called once a second.
         """
         self.send_ack()
-        if self._unprocessed or self.is_paused or self.is_loading:
-            self._last_io_ms = now_ms  # The primary is not silent: its data is waiting to be processed.
+        if self._has_waiting_input:
+            self._last_io_ms = now_ms
         silent_ms = now_ms - self._last_io_ms
         if self._session is not None and silent_ms > self._node.config.repl_timeout * 1000:
             step = self._session.step
             reason = "MASTER timeout: no data nor PING received..." if step is SyncStep.STREAM else f"Timeout ({step.value})"
             self._disconnect(reason)
+
+    def disconnect_if_silent(self, since_ms: int) -> None:
+        """Close the connection, so that a new one is opened, if nothing has arrived on it since the time `since_ms`."""
+        if self._session is not None and self._last_io_ms < since_ms and not self._has_waiting_input:
+            self.drain_before_promotion()
+            self._disconnect("it is silent, and the primary has been unreachable or has restarted")
+
+    @property
+    def _has_waiting_input(self) -> bool:
+        """Whether the primary only seems silent, because this replica is not processing its data."""
+        return bool(self._unprocessed) or self.is_paused or self.is_loading
 
     def info(self, now_ms: int) -> dict[str, str | int]:
         """Return the fields of INFO replication that only a replica has, in Redis 7.2's order."""

@@ -367,3 +367,17 @@ def test_replica_switching_primaries_takes_the_new_data() -> None:
     follow(replica, 7005)
     world.settle()
     assert replica.content() == other.content()
+
+
+def test_only_a_silent_link_is_replaced_and_no_full_sync_follows() -> None:
+    world = World()
+    primary, replica = pair(world)
+    follow(replica, 7000)
+    world.settle()
+    replica_side, stats = replica.node.replication.replica_side, primary.node.stats
+    replica_side.disconnect_if_silent(replica_side.last_contact_ms)
+    assert replica_side.is_connected
+    replica_side.disconnect_if_silent(replica_side.last_contact_ms + 1)
+    assert not replica_side.is_connected
+    world.settle()
+    assert replica_side.is_connected and (stats.sync_full, stats.sync_partial_ok) == (1, 1)

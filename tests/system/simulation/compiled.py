@@ -27,7 +27,7 @@ COPIED = (
 COMPILED = {
     "hashslot/gossip": "cron detector events gossip_section ids machine members messages outbox pings verification",
     "hashslot/cluster": "claims core elections epochs events failover_state health lease machine manual_failover "
-    "replica_migration restarts roles saved_state settings slotmap unowned_slots voting "
+    "primary_link replica_migration restarts roles saved_state settings slotmap unowned_slots voting "
     "write_confirmation idle in_sync_set sync_epochs sync_state sync_waits transitions",
     "hashslot/node/engine": "gate held_replies reply_tracker",
     "hashslot/simulation": "network nodes serving world",

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from hashslot.cluster import in_sync_set, sync_epochs, sync_waits
-from hashslot.cluster.events import ClusterError
+from hashslot.cluster.events import ClusterError, DropSilentLink
 from hashslot.cluster.manual_failover import FailoverMode
 from hashslot.gossip.sync_status import ShardRecord, SyncStage
 from tests.system.simulation.fault_nodes import FaultRunNode
@@ -202,3 +202,42 @@ def test_replica_that_was_removed_while_it_was_down_learns_that_from_other_nodes
     assert list_awaited(shard.replica) == {shard.primary.id}
     with pytest.raises(ClusterError, match="not in the in-sync set"):
         shard.fail_over(shard.replica, FailoverMode.FORCE)
+
+
+# Dead replication links -----------------------------------------------------------------------------------------------
+
+
+def record_link_checks(host: FaultRunNode) -> list[int]:
+    """Return a list that gets the time in each `DropSilentLink` effect of `host`."""
+    times, apply = [], host._apply_effect
+
+    def record(effect: object) -> None:
+        if isinstance(effect, DropSilentLink):
+            times.append(effect.since_ms)
+        apply(effect)
+
+    host._apply_effect = record
+    return times
+
+
+@pytest.mark.parametrize("is_synchronous", [True, False])
+def test_replica_checks_its_link_when_its_primary_fails_and_when_it_returns(is_synchronous: bool) -> None:
+    shard = Shard(sync_eligible=is_synchronous, replica_no_failover=True)
+    checks = record_link_checks(shard.replica)
+    shard.world.run(2 * TIMEOUT_MS)
+    assert not checks
+    shard.primary.pause()
+    shard.world.run(3 * TIMEOUT_MS)
+    assert len(checks) == 1
+    shard.primary.resume()
+    shard.world.run(4 * TIMEOUT_MS)
+    assert len(checks) == 2 and checks[1] <= checks[0]
+
+
+def test_replica_checks_its_link_when_its_primary_restarts_without_being_flagged(shard: Shard) -> None:
+    checks = record_link_checks(shard.replica)
+    shard.primary.durable = True
+    shard.primary.kill()
+    shard.primary.start()
+    shard.world.run_until(lambda: is_active(shard.primary), 3 * TIMEOUT_MS)
+    assert len(checks) == 1

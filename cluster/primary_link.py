@@ -1,0 +1,36 @@
+"""Decide when a replica must check whether its replication link is dead.
+
+If a primary's host vanishes, or its process restarts during a partition, the replica's connection stays open. Redis notices
+that after `repl-timeout`, a minute by default. The cluster bus knows sooner, so here a link that stays silent is replaced
+when the primary is flagged as failed, answers again after it was unreachable, or says that it has restarted.
+"""
+
+from __future__ import annotations
+
+from hashslot.cluster.core import ClusterCore
+from hashslot.cluster.events import DropSilentLink
+from hashslot.gossip.members import FAIL, PFAIL, Member
+from hashslot.gossip.messages import MessageFlag
+from hashslot.gossip.sync_status import SyncStage
+
+
+def after_event(core: ClusterCore, now_ms: int) -> None:
+    """Have this replica's link checked if the last event has brought such news of its primary."""
+    primary, seen = core.myself.primary, core.primary_health
+    if primary is None:
+        return
+    is_down, is_failed, has_restarted = bool(primary.flags & (PFAIL | FAIL)), primary.is_failed, _has_restarted(primary)
+    if (is_failed and not seen.is_failed) or (has_restarted and not seen.has_restarted):
+        core.outbox.put(DropSilentLink(now_ms))
+    elif seen.down_since_ms and not is_down:
+        core.outbox.put(DropSilentLink(seen.down_since_ms))
+    seen.is_failed, seen.has_restarted = is_failed, has_restarted
+    seen.down_since_ms = (seen.down_since_ms or now_ms) if is_down else 0
+
+
+def _has_restarted(primary: Member) -> bool:
+    """Return whether `primary` says that it is waiting to serve, as it does after a restart."""
+    header, status = primary.verified_header, primary.sync
+    if status is not None and status.stage in (SyncStage.PENDING, SyncStage.FENCED):
+        return True
+    return header is not None and bool(header.message_flags & MessageFlag.RECOVERING)
