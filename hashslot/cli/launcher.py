@@ -206,7 +206,8 @@ class Launcher(NodeSupervisor):
             reason = "the nodes cannot share this setting"
             raise LaunchError(f"--{rejected[0]} is not supported by `hashslot up`: {reason}. Remove the option.")
         try:
-            return read_config([*_format_options(self._get_tls_options()), *options])
+            mode = {"cluster-enabled": "yes"} if self.is_clustered else {}
+            return read_config([*_format_options(self._get_tls_options() | mode), *options])
         except ConfigFileError as error:
             raise LaunchError(str(error).strip().splitlines()[-1] + f" (in {' '.join(options)})") from error
 

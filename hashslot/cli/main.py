@@ -142,6 +142,8 @@ def up(ctx: click.Context, /, options: tuple[str, ...], detach: bool, as_json: b
         _fail("up", problem)
     if given["standalone"] and (given["directory"] or given["replicas"] or given["nodes"] not in (None, 1)):
         _fail("up", "--standalone starts one temporary server. For one that keeps its data, use `hashslot node`.")
+    if given["standalone"] and given["sync"]:
+        _fail("up", "--sync needs a cluster with replicas. Remove --standalone or --sync.")
     if given["with_parent"] and not CAN_WATCH_PARENT:
         _fail("up", "--with-parent is not available on Windows. End this process instead: its nodes then shut down.")
     if not detach:

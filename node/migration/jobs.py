@@ -533,10 +533,13 @@ class SlotMigrations:
     def _have_candidates_reached(self, offset: int) -> bool:
         """Return whether as many replicas have acknowledged `offset` as could replace this node, and none lags behind it.
 
-        In a synchronous shard only the in-sync set could, and the committed offset accounts for that.
+        In a synchronous shard only the in-sync set could, and the committed offset accounts for that. Never true while
+        this node refuses writes for lack of replicas.
         """
         node, cluster = self._node, self._node.cluster
         assert cluster is not None
+        if node.slow_path_flags & SlowPathFlags.TOO_FEW_REPLICAS:
+            return False
         if node.replication.held_replies.is_synchronous:
             return cluster.sync.stage is SyncStage.ACTIVE
         candidates = write_confirmation.failover_candidates(cluster, node.io.monotonic_ms())

@@ -250,10 +250,22 @@ def _create_server(config: Config, arguments: Sequence[str]) -> tuple[NodeServer
         raise StartError("Redis port number too high for cluster mode: port + 10000 must be below 65536. Set cluster-port.")
     if problem := validate_bus_protection(config):
         raise StartError(problem)
+    _warn_about_sync_without_aof(config)
+    for name in ("sync-eligible", "appendonly"):
+        config.on_change(name, lambda _: _warn_about_sync_without_aof(config))
     path = Path(config.cluster_config_file)
     lock_file = _lock_nodes_conf(path)
     cluster = _load_cluster(config, path, seeded)
     return NodeServer(config, loop, seeded, cluster=cluster, identity=identity, nodes_conf=path), lock_file
+
+
+def _warn_about_sync_without_aof(config: Config) -> None:
+    """Log a warning if this node may join an in-sync set, but would lose its place there in a crash."""
+    if config.sync_eligible and not config.appendonly:
+        log.warning(
+            "sync-eligible is yes but appendonly is no: if all nodes of a shard crash, the shard waits for an operator. "
+            "Set appendonly yes."
+        )
 
 
 def _warn_about_unused_aof(config: Config) -> None:

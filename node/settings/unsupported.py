@@ -1,6 +1,7 @@
 """Reject configurations that rely on features that hashslot lacks, both at startup and in CONFIG SET.
 
-This covers the settings in `descriptions.UNSUPPORTED` and the `loadmodule` directive.
+This covers the settings in `descriptions.UNSUPPORTED` and the `loadmodule` directive. It also covers settings of synchronous
+replication where they would promise copies that nothing keeps.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ log = logging.getLogger("hashslot")
 
 _BUILT_IN_MODULES = ("json", "bloom")
 """`loadmodule` is accepted if the module's file name contains one of these, because its commands are built in."""
+_SYNC_SETTINGS = ("sync-eligible", "target-sync-replicas", "min-sync-replicas")
 
 
 def watch_unsupported_settings(config: Config) -> None:
@@ -26,6 +28,8 @@ def watch_unsupported_settings(config: Config) -> None:
         config.on_change(name, partial(_check_unsupported_value, name))
     for name in NO_EFFECT:
         config.on_change(name, partial(_log_no_effect, name))
+    for name in _SYNC_SETTINGS:
+        config.on_change(name, lambda _: _check_sync_settings(config))
 
 
 def _log_no_effect(name: str, _value: object) -> None:
@@ -48,11 +52,22 @@ def check_line_supported(config: Config, tokens: Sequence[str]) -> str | None:
             else "Loadable modules are not supported; JSON and the probabilistic types are built in. Remove this line."
         )
     setting = BY_NAME.get(name)
+    if setting is not None and name in _SYNC_SETTINGS and config.get(name) != setting.default:
+        return _check_sync_settings(config)
     return (
         None
         if setting is None or setting.name not in UNSUPPORTED
         else _check_unsupported_value(setting.name, config.get(setting.name))
     )
+
+
+def _check_sync_settings(config: Config) -> str | None:
+    """Return an error message if `config` asks for synchronous copies that this node would not keep, else None."""
+    if not config.cluster_enabled and (config.sync_eligible or config.min_sync_replicas):
+        return "Synchronous replication needs cluster-enabled yes. Outside a cluster, use WAIT or min-replicas-to-write."
+    if config.min_sync_replicas and not (config.sync_eligible and config.target_sync_replicas):
+        return "min-sync-replicas must be 0 while sync-eligible is no or target-sync-replicas is 0."
+    return None
 
 
 def _check_unsupported_value(name: str, value: object) -> str | None:

@@ -111,3 +111,25 @@ def test_directives_are_accepted_or_rejected_with_a_reason(line: str, reason: st
         return
     with pytest.raises(ConfigFileError, match=re.escape(reason)):
         read_config(options)
+
+
+@pytest.mark.parametrize(
+    ("options", "reason"),
+    [
+        ("--sync-eligible yes", "needs cluster-enabled yes"),
+        ("--min-sync-replicas 1", "needs cluster-enabled yes"),
+        ("--cluster-enabled yes --min-sync-replicas 1", "min-sync-replicas must be 0"),
+        ("--cluster-enabled yes --sync-eligible yes --min-sync-replicas 1 --target-sync-replicas 0", "must be 0"),
+    ],
+)
+def test_copies_that_would_not_be_kept_stop_startup(options: str, reason: str) -> None:
+    with pytest.raises(ConfigFileError, match=reason):
+        read_config(options.split())
+
+
+def test_config_set_cannot_turn_synchronous_replication_off_under_a_minimum() -> None:
+    config = read_config(["--min-sync-replicas", "1", "--sync-eligible", "yes", "--cluster-enabled", "yes"])
+    watch_unsupported_settings(config)
+    with pytest.raises(ConfigError, match="min-sync-replicas must be 0"):
+        config.set_many({"sync-eligible": "no"})
+    config.set_many({"sync-eligible": "no", "min-sync-replicas": "0"})

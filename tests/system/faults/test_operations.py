@@ -143,3 +143,15 @@ def test_valkey_voter_is_reported_and_the_cluster_still_serves_and_fails_over(tm
         nodes.until_healthy()
         nodes.kill(primary)
         assert read(nodes, replica) == b"mixed"
+
+
+def test_slots_do_not_migrate_to_a_primary_below_min_sync_replicas(tmp_path):
+    with create_cluster(tmp_path, SYNC | {"min-sync-replicas": "1"}, ["hashslot"] * 4) as nodes:
+        source, target = nodes.primary_of(0), nodes.primary_of(1)
+        write(nodes, source, "two copies")
+        nodes.kill(sum(nodes.nodes_of(1)) - target)
+        until(lambda: nodes.info(target)["sync_replicas"] == 0, "down to one copy")
+        slot, target_id = nodes.execute(source, "CLUSTER", "KEYSLOT", KEY), nodes.execute(target, "CLUSTER", "MYID")
+        nodes.execute(source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", target_id)
+        until(lambda: "too few replicas" in str(nodes.execute(source, "CLUSTER", "GETSLOTMIGRATIONS")), "refused")
+        assert read(nodes, source) == b"two copies"
