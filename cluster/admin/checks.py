@@ -13,6 +13,7 @@ from msgspec import Struct
 
 from hashslot.cluster.admin.observed import ObservedCluster, ObservedNode
 from hashslot.cluster.slots import SlotRange, format_range, slots_to_ranges
+from hashslot.cluster.wait_advice import explain_wait
 from hashslot.gossip.ids import NodeId
 
 KeyCounts = Mapping[NodeId, Mapping[int, int]]
@@ -68,6 +69,7 @@ def find_problems(observed: ObservedCluster, keys: KeyCounts | None = None) -> l
         *_check_cluster_state(observed),
         *_check_epochs(observed),
         *_check_replicas(observed),
+        *_check_waiting_shards(observed),
         *_check_in_sync_sets(observed),
         *(_check_stray_keys(observed, keys) if keys is not None else ()),
     ]
@@ -214,15 +216,20 @@ def _check_replicas(observed: ObservedCluster) -> Iterator[Problem]:
             yield Problem("link", text, advice, nodes=(member.id,))
 
 
+def _check_waiting_shards(observed: ObservedCluster) -> Iterator[Problem]:
+    """Yield a problem for each node that waits for others under the rules of synchronous replication."""
+    for member in observed.reachable_nodes:
+        names = [observed.display_name(node) for node in member.sync_waiting_for]
+        if explanation := explain_wait(member.sync_state or "off", names):
+            kind = "fenced" if member.sync_state == "fenced" else "waiting"
+            yield Problem(kind, f"{member.name} {explanation[0]}", explanation[1], nodes=(member.id,))
+
+
 def _check_in_sync_sets(observed: ObservedCluster) -> Iterator[Problem]:
-    """Yield the problems of synchronous shards: a fenced primary, a single copy, and voters that void the guarantee."""
+    """Yield the problems of synchronous shards: a single copy, and voters that void the guarantee."""
     primaries = [member for member in observed.members.values() if member.is_primary and member.sync_state]
     for primary in primaries:
-        if primary.sync_state == "fenced":
-            text = f"{primary.name} may lack acknowledged writes, and waits for a member of its in-sync set"
-            advice = "start that node; if its data is gone, run CLUSTER FAILOVER TAKEOVER on the node with the best data"
-            yield Problem("fenced", text, advice, nodes=(primary.id,))
-        elif "one-copy" in primary.sync_warnings and primary.entry.slots:
+        if primary.sync_state != "fenced" and "one-copy" in primary.sync_warnings and primary.entry.slots:
             text = f"{primary.name} has no replica in sync, so its latest writes have one copy"
             advice = "start its replica, or add one with `sync-eligible yes`"
             yield Problem("one-copy", text, advice, Severity.WARNING, nodes=(primary.id,))

@@ -175,6 +175,8 @@ class ObservedNode(Struct, frozen=True):
     """Its `sync_state` in INFO replication, such as "active" or "in-sync". "" unless it replicates synchronously."""
     sync_warnings: tuple[str, ...] = ()
     """Its `sync_warnings` in INFO replication."""
+    sync_waiting_for: tuple[NodeId, ...] = ()
+    """The nodes that it waits for, from INFO replication."""
 
     @property
     def id(self) -> NodeId:

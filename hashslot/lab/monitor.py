@@ -32,7 +32,7 @@ from hashslot.lab.samples import (
     parse_node_stats,
     parse_slot_migrations,
 )
-from hashslot.lab.timeline import LabEvent, RedirectTracker, detect_events
+from hashslot.lab.timeline import LabEvent, RedirectTracker, WaitTracker, detect_events
 
 _SAMPLE_INTERVAL_S = 0.2
 _SAMPLES_PER_STATS_POLL = 5
@@ -79,6 +79,7 @@ class ClusterMonitor:
         self._on_frame = on_frame
         self._started_at = time.monotonic()
         self._metrics = LabMetrics()
+        self._waits = WaitTracker()
         self._has_new_slot_stats = False
         """True if the slot statistics have been refreshed since the last frame."""
         self._new_events: list[LabEvent] = []
@@ -271,6 +272,7 @@ class ClusterMonitor:
         if not isinstance(info, NodeReplyError):
             stats = parse_node_stats(parse_info_fields(info), size if isinstance(size, int) else 0)
             self._metrics.on_node_stats(self.now_s, node, stats, self.sample.nodes[node].cluster_info.bus_bytes)
+            self._record_events(self._waits.on_node_stats(self.now_s, self.sample, node, stats))
 
     async def _watch_clients(self) -> None:
         """Collect the results of the lab's clients once per second, however long the nodes take to reply."""

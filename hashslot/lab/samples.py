@@ -39,7 +39,7 @@ class NodeStats(Struct, frozen=True):
 
     `requests` and `cpu_s` are totals since the node started. `memory` is in bytes, `offset` is the replication offset,
     and `link` is a replica's link status. `sync_state` is "" unless the node uses synchronous replication, and
-    `sync_replica_ids` is the in-sync set.
+    `sync_replica_ids` is the in-sync set. `sync_waiting_for` has the IDs of the nodes that it waits for.
     """
 
     requests: int = 0
@@ -52,6 +52,7 @@ class NodeStats(Struct, frozen=True):
     server: str = ""
     sync_state: str = ""
     sync_replica_ids: tuple[str, ...] = ()
+    sync_waiting_for: tuple[str, ...] = ()
 
 
 class NodeSample(Struct, frozen=True):
@@ -259,6 +260,7 @@ def parse_node_stats(fields: Mapping[str, str], keys: int) -> NodeStats:
         server=f"{server_name} {version}",
         offset=_get_int(fields, "slave_repl_offset" if is_replica else "master_repl_offset"),
         link="syncing" if fields.get("master_sync_in_progress") == "1" else link,
+        sync_waiting_for=tuple(fields.get("sync_waiting_for", "").split()),
         sync_state=fields.get("sync_state", ""),
         sync_replica_ids=tuple(fields.get("sync_replica_ids", "").split()),
     )

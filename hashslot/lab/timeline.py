@@ -8,7 +8,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hashslot.cluster.slots import format_range, slots_to_ranges
-from hashslot.lab.samples import ClusterSample, NodeSample
+from hashslot.cluster.wait_advice import explain_wait
+from hashslot.lab.samples import ClusterSample, NodeSample, NodeStats
 
 _MAX_RANGES_SHOWN = 4
 _MAX_REDIRECT_WINDOW_S = 10
@@ -207,6 +208,22 @@ class OutageTracker:
             )
         self._since = {slot: self._since.get(slot, previous_s) for slot in unavailable}
         return events
+
+
+class WaitTracker:
+    """Reports each node of a synchronous shard that starts to wait for other nodes."""
+
+    def __init__(self) -> None:
+        """Start with no node waiting."""
+        self._explanations: dict[str, tuple[str, str] | None] = {}
+
+    def on_node_stats(self, at_s: float, sample: ClusterSample, node: str, stats: NodeStats) -> list[LabEvent]:
+        """Return an event with the reason and the remedy if `stats` show a new wait of `node`, and otherwise none."""
+        explanation = explain_wait(stats.sync_state, [_format_node(sample, other) for other in stats.sync_waiting_for])
+        previous, self._explanations[node] = self._explanations.get(node), explanation
+        if explanation is None or explanation == previous:
+            return []
+        return [LabEvent(round(at_s, 2), "failed", f"{_format_node(sample, node)} {explanation[0]}: {explanation[1]}")]
 
 
 class RedirectTracker:

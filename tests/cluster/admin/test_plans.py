@@ -351,6 +351,16 @@ def test_problems_of_a_synchronous_shard_are_reported(state: str, warnings: tupl
     assert {(item.kind, item.severity) for item in find_problems(ObservedCluster(members))} == expected
 
 
+@pytest.mark.parametrize(
+    ("state", "remedy"), [("pending", "TAKEOVER"), ("fenced", "TAKEOVER"), ("catching-up", "TAKEOVER"), ("", "FORGET")]
+)
+def test_waiting_node_is_reported_with_the_nodes_that_it_waits_for(state: str, remedy: str) -> None:
+    members = dict(healthy_cluster().observe().members)
+    members[A] = replace(members[A], sync_state=state, sync_waiting_for=(C,))
+    (problem,) = find_problems(ObservedCluster(members))
+    assert members[C].name in problem.text and remedy in problem.advice and problem.severity is Severity.ERROR
+
+
 def test_keys_outside_their_owner_are_found() -> None:
     found = find_problems(healthy_cluster().observe(), {A: {0: 5, 16000: 2}, C: {16000: 3}})
     assert [(item.kind, item.nodes, item.slots) for item in found] == [("stray-keys", (A,), ((16000, 16000),))]

@@ -19,7 +19,7 @@ from hashslot.lab.samples import (
     parse_slot_migrations,
 )
 from hashslot.lab.terminal import TerminalView
-from hashslot.lab.timeline import LabEvent, RedirectTracker, detect_events, find_owner_changes
+from hashslot.lab.timeline import LabEvent, RedirectTracker, WaitTracker, detect_events, find_owner_changes
 from tests.hashslot.lab.samples import FIRST, HEALTHY, OK, A, B, C, format_cluster_nodes, make_sample
 
 
@@ -242,3 +242,10 @@ def test_info_fields_are_parsed() -> None:
     )
     assert parse_cluster_info({"cluster_state": "ok"}) == OK
     assert parse_cluster_info({"cluster_stats_bytes_sent": "9"}).bus_bytes == 9
+
+
+def test_waiting_shard_is_reported_once_with_its_remedy() -> None:
+    waits, stats = WaitTracker(), parse_node_stats({"sync_state": "catching-up", "sync_waiting_for": A}, 0)
+    (event,) = waits.on_node_stats(1.0, FIRST, C, stats)
+    assert event.text.startswith("127.0.0.1:7002 may lack") and "start 127.0.0.1:7000" in event.text
+    assert waits.on_node_stats(2.0, FIRST, C, stats) == waits.on_node_stats(3.0, FIRST, C, NodeStats()) == []
