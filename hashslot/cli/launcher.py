@@ -29,7 +29,7 @@ from hashslot.cli import cluster_dir, ports, tls_setup
 from hashslot.cli.certificates import CertificateError
 from hashslot.cli.children import LOG_FILE, ChildNode, format_node_command
 from hashslot.cli.cluster_dir import ClusterManifest, StoredMember
-from hashslot.cli.readiness import ReadinessCheck, StatusFields
+from hashslot.cli.readiness import ReadinessCheck, StatusFields, explain_waiting_shard, find_stranded_shards
 from hashslot.cli.supervisor import CAN_WATCH_PARENT, MINIMAL_PYTHON_ARGS, NodeSupervisor, SupervisedProcess
 from hashslot.cluster.nodes_conf import format_nodes_conf
 from hashslot.cluster.topology import PlannedNode, TopologyError, build_saved_state, plan_topology
@@ -56,6 +56,8 @@ _EXTRA_NODE_TIMEOUTS = 3
 """Node timeouts added to the startup timeout. A node flagged FAIL is cleared only after two node timeouts."""
 _REPORT_WAIT_AFTER_S = 2.0
 """Shorter waits are not reported to the user."""
+_SURVEY_PERIOD_S = 1.0
+"""How often all nodes are asked whether their shard waits, once the start has become slow."""
 _RESTART_PAUSE_S = 1.0
 _PER_NODE_OPTIONS = {"cluster-enabled", "cluster-config-file", "cluster-port", "daemonize", "pidfile", "unixsocket"}
 _PER_NODE_OPTIONS |= {"replicaof", "slaveof", "tls-port"}
@@ -85,6 +87,8 @@ class LaunchOptions(Struct):
     restart: bool = False
     with_parent: bool = False
     """Stop when the process that started the launcher exits."""
+    accept_data_loss: bool = False
+    """Make a synchronous shard serve the data that it has, if none of its nodes is known to have all."""
     clustered: bool = True
     """If False, each node is a standalone server."""
     options: list[str] = field(default_factory=list)
@@ -158,6 +162,11 @@ class Launcher(NodeSupervisor):
         else:
             self._manifest = self._merge_manifest(stored)
         self.settings = self._parse_node_options()
+        is_durable_and_new = stored is None and not self._temporary and self.settings.sync_eligible
+        if is_durable_and_new and "appendfsync" not in _list_option_names(requested.options):
+            # All nodes are on this machine and lose power together. Only an fsynced AOF then keeps a node in its set.
+            self._manifest = replace(self._manifest, options=(*requested.options, "--appendfsync", "always"))
+            self.settings = self._parse_node_options()
         notices = self._plan_new_cluster() if stored is None else self._load_existing_cluster()
         self._check_ports()
         for child in self.children:
@@ -186,7 +195,7 @@ class Launcher(NodeSupervisor):
                 f"{self.directory} holds a cluster with different options. "
                 f"Start it with {stored_flags}, or choose another --dir.{shrink_hint}"
             )
-        overridden = {argument[2:].partition(" ")[0].lower() for argument in requested.options if argument.startswith("--")}
+        overridden = _list_option_names(requested.options)
         tls = stored.tls if requested.tls is None else requested.tls
         return replace(
             stored, options=(*cluster_dir.remove_options(stored.options, overridden), *requested.options), tls=tls
@@ -198,7 +207,7 @@ class Launcher(NodeSupervisor):
         Raises: LaunchError if an option is invalid or cannot be shared by all nodes.
         """
         options = self._manifest.options
-        names = {argument.removeprefix("--").partition(" ")[0].lower() for argument in options if argument[:2] == "--"}
+        names = _list_option_names(options)
         allowed = _SINGLE_NODE_OPTIONS if max(self._manifest.nodes, self._requested.nodes or 0) == 1 else set()
         if rejected := sorted(names & _PER_NODE_OPTIONS - allowed):
             if rejected[0] == "daemonize":
@@ -483,7 +492,8 @@ class Launcher(NodeSupervisor):
         After a few seconds, `report` is called with a message about what is still missing. The timeout is suspended
         while waiting for a member that runs outside this launcher, which only the user can start.
 
-        Raises: LaunchError if a node exits or the timeout passes; StartInterrupted if a stop is requested.
+        Raises: LaunchError if a node exits, a shard needs an operator's decision or the timeout passes; StartInterrupted
+            if a stop is requested.
         """
         started_at = time.monotonic()
         timeout_s = READY_TIMEOUT_S + _EXTRA_NODE_TIMEOUTS * self.settings.cluster_node_timeout / 1000
@@ -495,12 +505,24 @@ class Launcher(NodeSupervisor):
             self._tls_context,
             self.settings.target_sync_replicas,
         )
-        last_reported = ""
+        last_reported = shard_wait = ""
+        survey_at = started_at + _REPORT_WAIT_AFTER_S
+        stranded: dict[str, str] = {}
         while blocker := readiness.find_blocker():
             if self.should_stop:
                 raise StartInterrupted
             if exit_message := next(filter(None, (child.check_exited() for child in self.children)), ""):
                 raise LaunchError(exit_message)
+            if time.monotonic() >= survey_at:
+                statuses = readiness.fetch_unready_statuses()
+                before, stranded = stranded, find_stranded_shards(statuses)
+                if stranded and stranded == before:  # One survey may catch a node that has yet to get its replica's news.
+                    self._resolve_stranded_shards(readiness, stranded, report)
+                    stranded = {}
+                shard_wait = explain_waiting_shard(statuses)
+                survey_at = time.monotonic() + _SURVEY_PERIOD_S
+            if not readiness.is_waiting_for_external_node:
+                blocker = shard_wait or blocker
             waited_s = time.monotonic() - started_at
             if readiness.is_waiting_for_external_node:
                 started_at = time.monotonic() - min(waited_s, _REPORT_WAIT_AFTER_S)
@@ -517,6 +539,23 @@ class Launcher(NodeSupervisor):
             if not child.id and child.name in readiness.statuses:  # A node that has joined chose its own ID.
                 child.id = readiness.statuses[child.name]["id"]
         return readiness.statuses
+
+    def _resolve_stranded_shards(
+        self, readiness: ReadinessCheck, stranded: dict[str, str], report: Callable[[str], None]
+    ) -> None:
+        """Make the best node of each shard in `stranded`, a result of `find_stranded_shards`, serve what it has.
+
+        Raises: LaunchError unless the user has accepted that this may lose acknowledged writes.
+        """
+        if not self._requested.accept_data_loss:
+            raise LaunchError(
+                f"The synchronous shards of {', '.join(stranded)} wait, because none of their nodes is known to have all "
+                "acknowledged writes. That follows a power loss without `appendfsync always`, or a start without the "
+                "nodes' latest files. To serve the data as it is, start again with --accept-data-loss."
+            )
+        for best in stranded.values():
+            report(f"{best} serves its shard with the data that it has, which may lack acknowledged writes.")
+            readiness.take_over(best)
 
     @property
     def has_joining_nodes(self) -> bool:
@@ -610,6 +649,11 @@ class Launcher(NodeSupervisor):
         super().shut_down()
         if self._free_ports is not None:
             self._free_ports.close()
+
+
+def _list_option_names(arguments: Sequence[str]) -> set[str]:
+    """Return the names of the settings in the command-line `arguments`, in lower case."""
+    return {argument[2:].partition(" ")[0].lower() for argument in arguments if argument.startswith("--")}
 
 
 def _format_options(options: dict[str, str]) -> list[str]:

@@ -113,6 +113,7 @@ def main() -> None:
 @click.option("--restart", is_flag=True, help="Restart nodes that exit.")
 @click.option("--with-parent", is_flag=True, help="Stop when the parent process exits.")
 @click.option("--sync", is_flag=True, help="Use synchronous replication. Short for --sync-eligible yes.")
+@click.option("--accept-data-loss", is_flag=True, help="Let synchronous shards that may lack writes serve what they have.")
 @click.option("--standalone", is_flag=True, help="Start one temporary server that is not in cluster mode.")
 @click.option("--rehearse", is_flag=True, help="For tests: open a control port for faults, the clock and the reset.")
 @click.option(

@@ -53,6 +53,13 @@ class StatusProbe:
         own_line = next((line.split() for line in nodes.splitlines() if "myself" in line), [])
         return {**fields, "id": "".join(own_line[:1]), "slots": " ".join(own_line[8:]), "nodes": nodes}
 
+    def take_over(self) -> None:
+        """Send CLUSTER FAILOVER TAKEOVER on the connection of the last query. The next status shows the outcome."""
+        try:
+            self._execute([b"CLUSTER", b"FAILOVER", b"TAKEOVER"])
+        except (OSError, hiredis.ProtocolError):
+            self.close()
+
     def _connect(self) -> None:
         """Open the connection to the node, with TLS if configured and a timeout of one second.
 

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import socket
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from hashslot.cli.cluster_dir import StoredMember
 from hashslot.cli.probe import StatusProbe
+from hashslot.cluster.wait_advice import explain_wait
 from hashslot.gossip.ids import Address
 from hashslot.gossip.messages import SLOT_COUNT
 
@@ -74,6 +75,15 @@ class ReadinessCheck:
             del self._waiting[name]
         return ""
 
+    def fetch_unready_statuses(self) -> dict[str, StatusFields]:
+        """Return, by name, the status of each node that responds and is not known to be ready."""
+        statuses = {name: probe.fetch_status() for name, probe in self._waiting.items()}
+        return {name: status for name, status in statuses.items() if "nodes" in status}
+
+    def take_over(self, name: str) -> None:
+        """Make the node `name`, which `fetch_unready_statuses` has just returned, serve its shard with the data it has."""
+        self._waiting[name].take_over()
+
     def _still_owns_slots(self, owner: StoredMember) -> bool:
         """Return whether the cluster member `owner` still owns slots, according to a local node's CLUSTER NODES.
 
@@ -114,6 +124,8 @@ def _explain_not_ready(name: str, status: StatusFields) -> str:
         missing = SLOT_COUNT - int(status.get("cluster_slots_assigned", SLOT_COUNT))
         if missing:
             return f"{missing:,} slots have no owner. Assign them with `hashslot cluster fix {name}`"
+        if status.get("sync_state") in ("pending", "fenced"):
+            return explain_sync_pending(name, status, -1)
         return f"{name} has not reached the other nodes yet"
     if status.get("role") == "slave" and status.get("master_link_status") != "up":
         return f"{name} is syncing from {status.get('master_host')}:{status.get('master_port')}"
@@ -132,6 +144,27 @@ def explain_sync_pending(name: str, status: StatusFields, target: int) -> str:
     if state in ("off", "catching-up") and (target < 0 or int(status["sync_replicas"]) < target):
         return f"{name} has not joined the in-sync set of its shard"
     return ""
+
+
+def explain_waiting_shard(statuses: Mapping[str, StatusFields]) -> str:
+    """Return for which nodes the first synchronous shard in `statuses` that waits does so, and the remedy. Or ""."""
+    for name, status in statuses.items():
+        addresses = {fields[0]: fields[1].partition("@")[0] for fields in map(str.split, status["nodes"].splitlines())}
+        awaited = [addresses.get(node, node) for node in status.get("sync_waiting_for", "").split()]
+        if awaited and (explanation := explain_wait(status["sync_state"], awaited)):
+            return f"{name} {explanation[0]}: {explanation[1]}"
+    return ""
+
+
+def find_stranded_shards(statuses: Mapping[str, StatusFields]) -> dict[str, str]:
+    """Return the fenced primaries in `statuses` that no node can replace, each with its shard's node with the most data."""
+    stranded = {}
+    for name, status in statuses.items():
+        if status.get("sync_state") == "fenced" and status.get("sync_waiting_for") == "":
+            replicas = {fields[0] for fields in map(str.split, status["nodes"].splitlines()) if fields[3] == status["id"]}
+            shard = [name, *(other for other in statuses if statuses[other]["id"] in replicas)]
+            stranded[name] = max(shard, key=lambda node: int(statuses[node].get("master_repl_offset", 0)))
+    return stranded
 
 
 def _find_failing_owners(nodes: str) -> Iterator[tuple[str, int]]:

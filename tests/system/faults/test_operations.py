@@ -7,6 +7,7 @@ import signal
 import pytest
 import redis
 
+from hashslot.node.persistence.storage import get_written_aof_storage
 from tests.support.cluster import ProcessCluster, tag_of
 from tests.support.polling import until
 from tests.support.servers import start
@@ -72,6 +73,36 @@ def test_up_with_a_directory_serves_its_data_after_a_clean_stop_and_after_a_kill
             else:
                 assert cluster.finish(ending) == 0
             cluster.assert_nothing_left()
+
+
+def cut_power(cluster, directory):
+    """Kill all processes of `cluster`, and make its nodes.conf files look as they would after a reboot."""
+    for pid in [cluster.process.pid, *cluster.node_pids]:
+        os.kill(pid, signal.SIGKILL)
+    cluster.assert_nothing_left()
+    for path in directory.glob("*/nodes.conf"):
+        path.write_text(path.read_text().replace(get_written_aof_storage(), "aof-of-another-boot"))
+
+
+def test_up_serves_after_a_power_loss_or_else_says_how_to_accept_the_data(tmp_path):
+    options = ("--dir", str(tmp_path / "cluster"), "--replicas", "1")
+    with UpProcess(*options, "--sync", nodes=2) as cluster, cluster.connect() as client:
+        assert client.incr(KEY) == 1
+        cut_power(cluster, tmp_path / "cluster")
+    again = {"nodes": 2, "port": cluster.port}
+    with UpProcess(*options, "--appendfsync", "everysec", **again) as cluster, cluster.connect() as client:
+        assert client.incr(KEY) == 2
+        cut_power(cluster, tmp_path / "cluster")
+    with UpProcess(*options, wait=False, **again) as cluster:
+        assert cluster.process.wait(60) == 2 and "--accept-data-loss" in cluster.text()
+    with UpProcess(*options, "--accept-data-loss", **again) as cluster:
+        with redis.RedisCluster("127.0.0.1", cluster.port) as client:
+            assert client.incr(KEY) == 3
+        assert cluster.finish() == 0
+    with UpProcess(*options, "--appendonly", "no", **again) as cluster:  # A clean stop has also saved a snapshot.
+        with redis.RedisCluster("127.0.0.1", cluster.port) as client:
+            assert client.incr(KEY) == 4
+        assert "appendonly is no" in (tmp_path / "cluster" / str(cluster.port) / "node.log").read_text()
 
 
 def test_primary_that_lost_its_files_is_replaced_by_its_in_sync_replica(tmp_path):
