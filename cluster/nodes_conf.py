@@ -36,6 +36,7 @@ _VOTES = "votes"
 _SYNC = "sync"
 _HEIR = "heir"
 _STORAGE = "storage"
+_OTHER_STORAGE = "otherStorage"
 _SYNC_EPOCH_MAX = 2**63 - 1
 _EPOCH_MAX = 2**64 - 1
 _TIME_MS_MAX = 2**63 - 1
@@ -88,7 +89,8 @@ def _format_extra_vars(state: SavedState) -> str:
         _VOTES: [f"{primary}:{vote.candidate}:{vote.epoch}" for primary, vote in state.votes.items()],
         _SYNC: [] if state.sync is None else _format_sync(state.sync),
         _HEIR: [] if state.sync is None else [state.sync.heir],
-        _STORAGE: [state.storage],
+        _STORAGE: state.storage.split()[:1],
+        _OTHER_STORAGE: state.storage.split()[1:],
     }
     return "".join(f" {name} {text}" for name, texts in variables.items() if (text := ";".join(texts)))
 
@@ -273,7 +275,7 @@ def _parse_vars(parsed: _ParsedNodesConf, fields: list[str]) -> None:
         epochs.append(_parse_number(values[name], name, _EPOCH_MAX))
     parsed.vars = epochs[0], epochs[1]
     parsed.sync = _parse_sync(values[_SYNC], values.get(_HEIR, "")) if _SYNC in values else None
-    parsed.storage = values.get(_STORAGE, "")
+    parsed.storage = " ".join(values[name] for name in (_STORAGE, _OTHER_STORAGE) if name in values)
     if _GRANTS in values:
         parsed.grants = tuple(map(_parse_grant, values[_GRANTS].split(";")))
     if _ACCEPTED in values:

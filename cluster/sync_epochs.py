@@ -489,7 +489,7 @@ def force(core: ClusterCore) -> None:
 def on_loading_done(core: ClusterCore, sources: Collection[str]) -> None:
     """Give up the sync epoch that this node held before it restarted, unless its storage is among the data's `sources`."""
     sync = core.sync
-    if sync.held and sync.storage not in sources:
+    if sync.held and set(sync.storage.split()).isdisjoint(sources):
         sync.held = 0
         sync.must_announce = True
         core.outbox.mark_changed()

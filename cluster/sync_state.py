@@ -102,7 +102,7 @@ class SyncState(Struct):
     heir: str = ""
     """The primary to which this replica passed its standing when it stepped down. Invariant: "" if `is_established`."""
     storage: str = NO_STORAGE
-    """Where the data is stored. After a restart, `held` stays valid only if the data is loaded from there."""
+    """Where the data is stored: one name, or two separated by a space. `held` survives a restart that loads from either."""
     is_in_use: bool = False
     """Some node of the cluster uses synchronous replication. Until then, this node sends no sync status."""
     is_loaded: bool = True

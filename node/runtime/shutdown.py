@@ -172,12 +172,12 @@ class ShutdownController:
                 raise CommandError(SHUTDOWN_FAILED)
         saver = node.rdb_saver
         is_loading = bool(node.slow_path_flags & SlowPathFlags.LOADING)
-        storage = FSYNCED_AOF if node.aof.is_enabled and saver.can_save else ""
+        storage = [FSYNCED_AOF] if node.aof.is_enabled and saver.can_save else []
         if saver.can_save and not is_loading and ("save" in flags or (saver.has_save_points and "nosave" not in flags)):
             log.warning("Saving the final RDB snapshot before exiting.")
             try:
                 saver.save_blocking()
-                storage = storage or get_rdb_storage(node.replication.offset)
+                storage.append(get_rdb_storage(node.replication.offset))
             except (OSError, TypeError) as error:
                 log.warning("Error trying to save the DB, can't exit: %s", error)
                 if "force" not in flags:
@@ -188,7 +188,7 @@ class ShutdownController:
         is_flushed = self._flush_aof()
         self.is_exiting = True
         if storage and is_flushed and not is_loading and node.replication.synchronous is not None:
-            node.replication.synchronous.set_storage(storage)
+            node.replication.synchronous.set_storage(" ".join(storage))
         node.pause_clients(LLONG_MAX, only_writes=True)
         node.io.shut_down(restart=restart)
         for deferred in self._pending_replies:
