@@ -6,7 +6,7 @@
 # container on this file's network. Nodes announce HASHSLOT_ADDRESS to clients that connect through a published port, and
 # their own address to other containers (see deploy/README.md). To serve other machines too, set this host's external
 # address, and consider setting HASHSLOT_PASSWORD: HASHSLOT_ADDRESS=192.0.2.7 docker compose up
-# HASHSLOT_SYNC=yes turns on synchronous replication (docs/durability.md).
+# HASHSLOT_SYNC=yes turns on synchronous replication and `appendfsync always` (docs/durability.md).
 # The data and the topology are stored in volumes; `docker compose down -v` deletes them. See also docs/containers.md.
 
 x-build: &build
@@ -16,6 +16,7 @@ x-build: &build
 x-environment: &environment
   HASHSLOT_MEMBERS: node-0:7000 node-1:7001 node-2:7002 node-3:7003 node-4:7004 node-5:7005
   HASHSLOT_REPLICAS: "1"
+  HASHSLOT_SYNC: ${HASHSLOT_SYNC:-no}
   HASHSLOT_ADDRESS: ${HASHSLOT_ADDRESS:-127.0.0.1}
   HASHSLOT_PASSWORD: ${HASHSLOT_PASSWORD:-}
   HASHSLOT_AUTH: ${HASHSLOT_PASSWORD:-}  # For `docker compose exec ... hashslot cluster`.
@@ -23,7 +24,7 @@ x-environment: &environment
 x-node: &node
   image: hashslot
   pull_policy: never  # The image is in no registry. node-0 builds it.
-  command: ["--cluster-node-timeout", "5000", "--sync-eligible", "${HASHSLOT_SYNC:-no}", "--appendonly", "yes"]
+  command: ["--cluster-node-timeout", "5000", "--appendonly", "yes"]
 
 services:
   node-0:

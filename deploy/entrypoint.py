@@ -375,6 +375,9 @@ def build_command(arguments: Sequence[str], environ: Mapping[str, str]) -> list[
     flags = []
     if password := environ.get("HASHSLOT_PASSWORD"):
         options |= {"requirepass": password, "masterauth": password}
+    if environ.get("HASHSLOT_SYNC", "").lower() == "yes":
+        # The containers of one machine lose power together. Only an fsynced AOF then keeps a node in its in-sync set.
+        options |= {"sync-eligible": "yes", "appendfsync": "always"}
     if environ.get("HASHSLOT_MEMBERS"):
         config = read_container_config(environ, socket.gethostname())
         directory = Path(environ.get("HASHSLOT_DIR") or "/data")

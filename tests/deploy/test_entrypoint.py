@@ -296,3 +296,11 @@ def test_pod_requests_all_the_memory_that_it_may_use() -> None:
     manifest = (ROOT / "deploy/kubernetes/statefulset.yaml").read_text()
     request, limit = re.findall(r"(?:requests|limits): {.*memory: (\w+)}", manifest)
     assert request == limit
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="the entry point reads /proc/net/route")
+@pytest.mark.parametrize("value", ["yes", "no"])
+def test_synchronous_mode_also_fsyncs_every_write(value: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(entrypoint, "lookup_ipv4", lambda _: None)
+    command = " ".join(entrypoint.build_command([], {"HASHSLOT_SYNC": value}))
+    assert ("--sync-eligible yes --appendfsync always" in command) == (value == "yes")
