@@ -177,7 +177,7 @@ SUPPORTED = {
     "min-replicas-max-lag": "A replica counts for `min-replicas-to-write` if it has responded within this many seconds.",
     "sync-eligible": "In a cluster, replicate synchronously: a reply waits until the in-sync replicas have its data.",
     "target-sync-replicas": "How many replicas a primary keeps in its in-sync set. -1: all eligible ones. 0: off.",
-    "min-sync-replicas": "Refuse writes with NOREPLICAS while the in-sync set has fewer replicas than this.",
+    "min-sync-replicas": "Refuse writes with NOREPLICAS while the in-sync set has fewer replicas. Needs sync-eligible.",
     "min-replicas-to-write": "Reject writes while fewer replicas than this are healthy. 0: disabled.",
     "no-appendfsync-on-rewrite": "Behave as with `appendfsync no` during an RDB save or an AOF rewrite.",
     "notify-keyspace-events": (
