@@ -83,7 +83,7 @@ def query_node(connection: AdminConnection) -> ObservedNode:
         nodename=reply_to_text(nodename_reply[1]),
         server=_server_name_and_version(version),
         sync_state=replication_info.get("sync_state", "").replace("off", ""),
-        sync_waiting_for=tuple(replication_info.get("sync_waiting_for", "").split()),
+        sync_waiting_for=tuple(map(NodeId, replication_info.get("sync_waiting_for", "").split())),
         sync_warnings=tuple(replication_info.get("sync_warnings", "").split()),
         offset=int(replication_info.get("slave_repl_offset") or replication_info.get("master_repl_offset") or 0),
     )
