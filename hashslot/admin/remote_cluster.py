@@ -59,9 +59,8 @@ def query_node(connection: AdminConnection) -> ObservedNode:
 
     Raises: NodeUnreachable if it does not answer or is not a cluster node.
     """
-    commands = [("CLUSTER", "NODES"), ("CLUSTER", "INFO"), ("INFO", "replication"), ("INFO", "server"), ("DBSIZE",)]
-    commands.append(("CONFIG", "GET", "cluster-announce-human-nodename"))
-    nodes, info, replication, server, size, nodename = connection.execute_many(commands)
+    commands = [("CLUSTER", "NODES"), ("CLUSTER", "INFO"), ("INFO", "replication"), ("INFO", "server")]
+    nodes, info, replication, server = connection.execute_many(commands)
     if isinstance(nodes, ErrorReply):
         raise NodeUnreachable(connection.host, _CLUSTER_DISABLED if "support disabled" in nodes.text else nodes.text)
     try:
@@ -71,6 +70,9 @@ def query_node(connection: AdminConnection) -> ObservedNode:
     state, replication_info, version = (
         {} if isinstance(reply, ErrorReply) else parse_info_fields(reply) for reply in (info, replication, server)
     )
+    # A synchronous node that waits for others may hold these replies.
+    details = [("DBSIZE",), ("CONFIG", "GET", "cluster-announce-human-nodename")]
+    size, nodename = (None, None) if replication_info.get("sync_waiting_for") else connection.execute_many(details)
     nodename_reply = nodename if isinstance(nodename, list) and len(nodename) == 2 else [b"", b""]
     return ObservedNode(
         entry=view.nodes[view.myself],

@@ -264,13 +264,15 @@ class ClusterMonitor:
     async def _poll_node_stats(self, node: str) -> None:
         """Poll INFO and DBSIZE on the node with ID `node` and update the metrics. Failures are ignored."""
         try:
-            info, size = await self._connections.get_connection(self.get_address(node)).execute_all(
-                [("INFO",), ("DBSIZE",)], _REQUEST_TIMEOUT_S
-            )
+            connection = self._connections.get_connection(self.get_address(node))
+            (info,) = await connection.execute_all([("INFO",)], _REQUEST_TIMEOUT_S)
+            fields = {} if isinstance(info, NodeReplyError) else parse_info_fields(info)
+            is_waiting = bool(fields.get("sync_waiting_for"))  # Such a node may hold the reply to DBSIZE.
+            (size,) = [0] if is_waiting else await connection.execute_all([("DBSIZE",)], _REQUEST_TIMEOUT_S)
         except NoReplyError:
             return
-        if not isinstance(info, NodeReplyError):
-            stats = parse_node_stats(parse_info_fields(info), size if isinstance(size, int) else 0)
+        if fields:
+            stats = parse_node_stats(fields, size if isinstance(size, int) else 0)
             self._metrics.on_node_stats(self.now_s, node, stats, self.sample.nodes[node].cluster_info.bus_bytes)
             self._record_events(self._waits.on_node_stats(self.now_s, self.sample, node, stats))
 

@@ -6,7 +6,9 @@ import signal
 
 import pytest
 import redis
+from click.testing import CliRunner
 
+from hashslot.cli.main import main
 from hashslot.node.persistence.storage import get_written_aof_storage
 from tests.support.cluster import ProcessCluster, tag_of
 from tests.support.polling import until
@@ -129,8 +131,11 @@ def test_shard_that_lost_its_only_copy_waits_for_a_takeover(tmp_path, chosen):
         write(nodes, primary, "one copy")
         nodes.kill(primary)
         nodes.delete_data(primary)
-        nodes.start(primary)
         nodes.start(replica)
+        until(lambda: nodes.info(replica)["sync_waiting_for"], "waiting for its primary")
+        report = CliRunner().invoke(main, ["cluster", "check", "{}:{}".format(*nodes.addresses[replica]), "--json"])
+        assert "its shard waits for {}:{}".format(*nodes.addresses[primary]) in report.output
+        nodes.start(primary)
         until(lambda: nodes.info(primary)["sync_state"] == "fenced", "fenced")
         until(lambda: not nodes.info(replica, "persistence")["loading"], "loaded")
         assert "run CLUSTER FAILOVER TAKEOVER" in nodes.read_log(primary)
