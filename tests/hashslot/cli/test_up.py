@@ -563,3 +563,8 @@ def _working_directory_stays_clean() -> Iterator[None]:
 def test_commonly_guessed_subcommands_get_a_hint(word: str, instead: str) -> None:
     result = CliRunner().invoke(main, [word], prog_name="hashslot")
     assert result.exit_code == 2 and instead in result.output
+
+
+def test_standalone_server_cannot_be_synchronous() -> None:
+    result = CliRunner().invoke(main, ["up", "--standalone", "--sync"])
+    assert result.exit_code == 2 and "--sync needs a cluster" in result.output
