@@ -179,6 +179,11 @@ def test_cluster_forms_by_itself_with_one_pod_per_machine(api: ControlPlane, kub
     assert len({pod.manifest["spec"]["nodeName"] for pod in kubelet.running.values()}) == MACHINES
 
 
+def test_password_is_not_in_the_process_list(kubelet: Kubelet) -> None:
+    status, command = kubelet.running["hashslot-0"].container.exec_run(["cat", "/proc/1/cmdline"])
+    assert status == 0 and b"--requirepass" in command and PASSWORD.encode() not in command
+
+
 def test_rolling_restart_under_load_loses_no_write(api: ControlPlane, kubelet: Kubelet, image: str) -> None:
     old_pods = list(kubelet.running.values())
     args = ["verify", f"hashslot:{PORT}", "--json", "--duration", "900", "--rate", "400", "--clients", "4"]
