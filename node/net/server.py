@@ -108,8 +108,9 @@ class NodeServer:
         self._threads = ThreadPoolExecutor(_THREADS, "disk")
         self._expire_cycle_scheduled = False
         """Whether another active expiry slice is already scheduled."""
-        self._is_loaded_from_aof = False
         self._load_pacer = LoadPacer(lambda turn: self.call_later(0, turn), ticks_ns)
+        self._loader: RdbLoader | AofLoader | None = None
+        """Set while the data is being loaded at startup."""
         self._housekeeping = Housekeeping(self.node, self.connections)
         self._cron = CronTimer(loop, self._run_cron)
         if self.bus is not None:
@@ -133,7 +134,7 @@ class NodeServer:
             self.node.replication.follow(*config.replicaof)
         remove_stale_temp_files(Path(config.dir))
         self.node.rdb_saver.can_save = False
-        loader = self._create_loader()
+        loader = self._loader = self._create_loader()
         if self.bus is not None:
             await self.bus.start()
         self._cron.start()
@@ -145,7 +146,6 @@ class NodeServer:
         if self.config.appendonly:
             replay = AofLoader(node, node.aof.directory, self._on_data_loaded)
             if replay.prepare():
-                self._is_loaded_from_aof = True
                 return replay
         loading = RdbLoader(node, node.rdb_saver.path, self._on_data_loaded)
         loading.prepare()
@@ -169,6 +169,7 @@ class NodeServer:
         self.node.rdb_saver.can_save = True
         if self.node.replication.synchronous is not None:
             self.node.replication.synchronous.on_loading_done(self._list_data_sources(), self.node.aof.storage)
+        self._loader = None
         self._drop_foreign_slots()
         self.node.replication.on_loading_done()
         gc.freeze()  # Loaded data is not garbage, so the collector need not scan it.
@@ -180,10 +181,9 @@ class NodeServer:
 
     def _list_data_sources(self) -> list[str]:
         """Return the names of the storage (`persistence/storage.py`) that the data just loaded has all writes of."""
-        node = self.node
-        if self._is_loaded_from_aof:
+        if not isinstance(self._loader, RdbLoader):
             return [FSYNCED_AOF, get_written_aof_storage()]
-        return [get_rdb_storage(node.replication.offset)] if node.rdb_saver.path.exists() else []
+        return [get_rdb_storage(self._loader.saved_offset)] if self.node.rdb_saver.path.exists() else []
 
     def _drop_foreign_slots(self) -> None:
         """On a primary, delete the keys just loaded from disk whose slots other nodes own, as Valkey does.

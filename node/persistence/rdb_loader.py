@@ -134,6 +134,8 @@ class RdbLoader:
         self.bytes_read = 0
         self.keys = 0
         self.expired = 0
+        self.saved_offset = 0
+        """The replication offset in the file. The node's is higher once it has propagated the DELs of expired keys."""
 
     def prepare(self) -> None:
         """Open the RDB file, put the node in the loading state, and read the file's metadata, up to its first key.
@@ -267,6 +269,7 @@ class RdbLoader:
                 node.cluster.on_data_loaded(self._aux_fields[SHARD_AUX_FIELD].decode("latin-1"), int(offset))
         elif offset.isdigit():
             replication.offset = int(offset)
+        self.saved_offset = replication.offset
 
     def _load_functions(self) -> None:
         """Install the file's function libraries together, since they may conflict. Raises LoadError if one fails."""
