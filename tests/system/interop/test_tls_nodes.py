@@ -7,7 +7,7 @@ import random
 import socket
 import ssl
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -64,6 +64,21 @@ def test_slow_reader_gets_all_data_and_a_clean_tls_shutdown(tmp_path: Path, good
             got += piece
         assert bytes(got) == (b"$%d\r\n%b\r\n" % (len(value), value)) * 40 + b"+OK\r\n+OK\r\n"
         assert node.client.strlen("long") == 40_000
+
+
+def test_client_that_stops_reading_is_closed_at_its_output_limit(tmp_path: Path, good: CertificateSet) -> None:
+    port, context = free_port(), ssl.create_default_context(cafile=good.authority)
+    with start("hashslot", tmp_path, *good.build_server_options(port)) as node, socket.socket() as plain:
+        node.client.config_set("client-output-buffer-limit", "normal 1mb 0 0")
+        node.client.set("k", b"x" * 50_000)  # Below the high-water mark, so that the socket fills up without passing it.
+        plain.connect(("127.0.0.1", port))
+        with context.wrap_socket(plain, server_hostname="127.0.0.1") as client:
+            for _ in range(1000):
+                if node.client.info("stats")["client_output_buffer_limit_disconnections"]:
+                    return
+                with suppress(OSError):
+                    client.sendall(b"GET k\r\n")
+        pytest.fail("the client is still connected with 50 MB of replies")
 
 
 @pytest.mark.parametrize("kind", ["hashslot", "redis"])

@@ -104,6 +104,7 @@ cdef class TlsTransport(SocketTransport):
             if size < 0:
                 if errno != EAGAIN and errno != EINTR:
                     return self.disconnect(OSError(errno, "send"))
+                self.check_water_marks()
                 break
             self.unsent -= size
         if self.ended:
