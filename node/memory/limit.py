@@ -65,6 +65,9 @@ class NativeEviction(Protocol):
         numbered `sole_database` (-1 for none).
         """
 
+    def release_large_buffers(self) -> None:
+        """Free the buffers that a large request has grown. No request may be running."""
+
     def evict(self, database: Database, ns: int, all: bool) -> bool:
         """Make the native engine evict keys from `database` for at most `ns` nanoseconds.
 
@@ -209,6 +212,8 @@ class MemoryLimiter:
     def tick(self) -> None:
         """Measure memory, release what is unused, and start or stop eviction. Called ten times per second."""
         self.measure(with_buffers=self.limit != NO_LIMIT)
+        if self.native is not None:
+            self.native.release_large_buffers()
         self._releaser.tick(self.used)
         self.schedule_next_check()
         if self._compute_excess() > 0 or self._check_exhausted():

@@ -249,7 +249,7 @@ class ScriptRunner:
             with node.propagate_atomically():
                 outcome = self.interpreter.run(script.index, client.resp, count, request)
         finally:
-            context.may_block = may_block
+            context.may_block, self.busy.request = may_block, []
             self.calls.end()
         self._release_garbage()
         if node.blocking.ready_keys and may_block:
@@ -304,6 +304,7 @@ class ScriptRunner:
 
     def finish_suspended(self, script: Runnable, outcome: Outcome | None) -> tuple[Reply, CommandError | None]:
         """Clean up after a script that `suspend_native` has taken over, and return its reply or its error."""
+        self.busy.request = []
         self.calls.end()
         self._release_garbage()
         return (

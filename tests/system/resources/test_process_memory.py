@@ -80,3 +80,13 @@ def test_clients_sending_large_requests_stay_within_the_memory_limit(tmp_path: P
         assert all(client.result() is None for client in clients)
     # The clients send 180 MB in total. The Python engine buffers more of it at a time.
     assert grown < (60 if NATIVE else 150) * MIB, grown
+
+
+@pytest.mark.skipif(not Path("/proc/self/statm").exists(), reason="needs /proc")
+def test_buffers_of_one_large_write_are_given_back(tmp_path: Path) -> None:
+    with start("hashslot", tmp_path, "--appendonly", "yes") as node:
+        node.client.eval("return 1", 0)
+        before = read_resident_bytes(node.process.pid)
+        node.client.set("k", b"x" * 20 * MIB, ex=100)
+        node.client.eval("redis.call('set', 'k', ARGV[1]) redis.call('del', 'k')", 0, b"x" * 20 * MIB)
+        node.until(lambda: read_resident_bytes(node.process.pid) < before + 12 * MIB, "back at its former size")

@@ -200,7 +200,7 @@ static const char *scan_container(JsonScan *scan, const char *ptr, int depth) {
 }
 
 int json_compact(const Slice *text, Slice *compact) {
-    static Buffer output;
+    static Buffer output = SCRATCH_BUFFER;
     static JsonScan scan;
     if (!buffer_reserve(&output, text->size + NUMBER_TEXT_MAX)) return 0;
     scan.copied = text->data;

@@ -86,6 +86,9 @@ cdef extern from "commands/handler.h":
         char *data
         size_t size
         size_t capacity
+        bint is_scratch
+    void buffer_release_if_large(Buffer *buffer)
+    void release_scratch_buffers()
     char *buffer_reserve(Buffer *buffer, size_t size)
     int buffer_append(Buffer *buffer, const char *text, size_t size)
     ctypedef struct Limits:

@@ -3,8 +3,7 @@
 #include "commands/geo_cells.h"
 #include "commands/sorted_set_value.h"
 
-#define LENGTH_MAX 1e15        /* a larger radius, width or height is left to Python */
-#define RETAINED_MAX (1 << 20) /* a larger buffer of search results is freed after use */
+#define LENGTH_MAX 1e15 /* a larger radius, width or height is left to Python */
 
 /* Arguments and replies ------------------------------------------------------------------------------------------------- */
 
@@ -226,10 +225,7 @@ static int run_search(Call *call, Request *r, int index, GeoSearch *search) {
     if (search->order && count > 1) sort_results(results, count, wanted);
     int ok = count >= 0 && reply_array(call, wanted);
     for (int64_t i = 0; ok && i < wanted; i++) ok = reply_result(call, search, results + i);
-    if (found.capacity > RETAINED_MAX) {
-        free(found.data);
-        found = (Buffer){0};
-    }
+    buffer_release_if_large(&found);
     return ok;
 }
 

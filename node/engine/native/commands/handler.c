@@ -8,12 +8,30 @@
 ReplyBound reply_bound;
 size_t transaction_reply_size;
 
+enum { RETAINED_BYTES_MAX = 1 << 20, SCRATCH_BUFFERS_MAX = 64 };
+
+static Buffer *large_scratch[SCRATCH_BUFFERS_MAX]; /* those that have outgrown RETAINED_BYTES_MAX */
+static int large_scratch_count;
+
+void buffer_release_if_large(Buffer *buffer) {
+    if (buffer->capacity <= RETAINED_BYTES_MAX) return;
+    free(buffer->data);
+    *buffer = (Buffer){.is_scratch = buffer->is_scratch};
+}
+
+void release_scratch_buffers(void) {
+    while (large_scratch_count) buffer_release_if_large(large_scratch[--large_scratch_count]);
+}
+
 char *buffer_grow(Buffer *buffer, size_t size) {
     if (buffer == reply_bound.out && buffer->size - reply_bound.start > NATIVE_REPLY_MAX) return NULL;
     size_t capacity = buffer->capacity ? buffer->capacity : 1024;
     while (capacity - buffer->size < size) capacity *= 2;
     char *ptr = realloc(buffer->data, capacity);
     if (!ptr) return NULL;
+    int becomes_large = buffer->capacity <= RETAINED_BYTES_MAX && capacity > RETAINED_BYTES_MAX;
+    if (buffer->is_scratch && becomes_large && large_scratch_count < SCRATCH_BUFFERS_MAX)
+        large_scratch[large_scratch_count++] = buffer;
     buffer->data = ptr;
     buffer->capacity = capacity;
     return ptr + buffer->size;
@@ -227,7 +245,7 @@ int reply_deferred_begin(Call *call, size_t *mark) {
 
 int reply_deferred_end(Call *call, size_t mark, int (*header)(Call *, int64_t), int64_t count) {
     char text[24];
-    Buffer *out = call->out, line = {text, 0, sizeof text};
+    Buffer *out = call->out, line = {.data = text, .capacity = sizeof text};
     call->out = &line;
     header(call, count);
     call->out = out;

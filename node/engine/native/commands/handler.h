@@ -45,7 +45,17 @@ typedef struct {
 typedef struct {
     char *data;
     size_t size, capacity;
+    int is_scratch;
 } Buffer;
+
+/* The initializer of a static buffer whose contents are not needed between requests. */
+#define SCRATCH_BUFFER {.is_scratch = 1}
+
+/* Free a buffer, and leave it empty, if it is too large to keep for reuse. */
+void buffer_release_if_large(Buffer *buffer);
+
+/* Call buffer_release_if_large for every scratch buffer. No request may be running. */
+void release_scratch_buffers(void);
 
 /* The slow part of buffer_reserve: reallocate the buffer. */
 char *buffer_grow(Buffer *buffer, size_t size);

@@ -49,7 +49,7 @@ static int escape(const Slice *plain, Buffer *scratch, Slice *escaped) {
 
 /* Undo `escape` on *text. The result may point to a static buffer that the next call overwrites. */
 static int unescape(Slice *text) {
-    static Buffer scratch;
+    static Buffer scratch = SCRATCH_BUFFER;
     if (!memchr(text->data, ESCAPE, text->size)) return DONE;
     scratch.size = 0;
     char *to = buffer_reserve(&scratch, text->size);
@@ -134,7 +134,7 @@ static Slice find_packed_value(const Slice *packed, const Slice *field) {
 }
 
 int hash_get(const HashRef *hash, const Slice *field, Slice *value) {
-    static Buffer scratch;
+    static Buffer scratch = SCRATCH_BUFFER;
     *value = (Slice){NULL, 0};
     if (hash->fields) {
         const Entry *found = field_find(hash->fields, field);
@@ -307,7 +307,7 @@ static int store_draft(HashRef *hash) {
 
 /* Copy the fields of a packed hash to a table. */
 static int copy_to_table(const HashRef *hash, SlotTables *fields) {
-    static Buffer name_copy;
+    static Buffer name_copy = SCRATCH_BUFFER;
     HashIterator it = hash_iterate(hash);
     for (const char *ptr; (ptr = (const char *)hash_next(&it));) {
         Slice name = packed_item(&hash->packed, ptr, VALUE_MARK), value = {ptr + name.size + 1, 0};
@@ -348,7 +348,7 @@ static int has_too_many_fields(const Limits *limits, const Slice *packed) {
 
 /* Implement hash_set for a packed hash. Return NEEDS_TABLE, without changing it, if it must be converted first. */
 static int set_in_packed(const Limits *limits, HashRef *hash, const Slice *pairs, int count, int64_t *created) {
-    static Buffer name_scratch, value_scratch;
+    static Buffer name_scratch = SCRATCH_BUFFER, value_scratch = SCRATCH_BUFFER;
     Slice packed = hash->packed, name, value;
     if (count > limits->hash_entries) return NEEDS_TABLE;
     for (int i = 0; i < 2 * count; i++)
@@ -400,7 +400,7 @@ int hash_set(const Limits *limits, HashRef *hash, const Slice *pairs, int count,
 
 /* Remove `count` fields from the hash in the draft. Return how many existed, or -1 if out of memory. */
 static int64_t remove_from_draft(const Slice *fields, int count) {
-    static Buffer scratch;
+    static Buffer scratch = SCRATCH_BUFFER;
     int64_t removed = 0;
     for (int i = 0; i < count; i++) {
         Slice name, packed = {draft.data, draft.size};

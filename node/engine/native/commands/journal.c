@@ -1,8 +1,6 @@
 /* The undo log of handlers. commands/journal.h documents the public functions. */
 #include "commands/journal.h"
 
-#define RETAINED_MAX (1 << 20) /* a larger journal is freed after use */
-
 Buffer journal;
 
 int journal_end(int result) {
@@ -13,10 +11,7 @@ int journal_end(int result) {
         change->finish(change, result != DECLINED);
     }
     journal.size = 0;
-    if (journal.capacity > RETAINED_MAX) {
-        free(journal.data);
-        journal = (Buffer){0};
-    }
+    buffer_release_if_large(&journal);
     if (result == DECLINED) PyErr_Clear();
     return result;
 }

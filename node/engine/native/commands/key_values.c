@@ -58,7 +58,7 @@ int is_replicated(const Call *call) { return call->client && !((const Engine *)c
 
 /* Compares only the hashes, in an open-addressed set. Returns true if out of memory. */
 int has_repeats(const Slice *args, int count) {
-    static Buffer storage;
+    static Buffer storage = SCRATCH_BUFFER;
     size_t capacity = (size_t)4 << (31 - __builtin_clz((unsigned)count | 1));
     uint64_t *seen = (uint64_t *)buffer_reserve(&storage, capacity * sizeof *seen);
     if (!seen) return 1;

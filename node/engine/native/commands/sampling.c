@@ -8,7 +8,7 @@ int parse_sample_count(const Request *r, int index, int64_t *count) {
 }
 
 int begin_sample(Sample *sample, int64_t size, int64_t count) {
-    static Buffer storage;
+    static Buffer storage = SCRATCH_BUFFER;
     sample->count = size;
     sample->handles = (uintptr_t *)buffer_reserve(&storage, (size_t)(size + (count < 0 ? -count : 1)) * sizeof(uintptr_t));
     return sample->handles != NULL;

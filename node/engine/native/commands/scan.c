@@ -24,7 +24,7 @@ int parse_scan_options(const Request *r, const char *names_only, ScanOptions *op
 }
 
 const Entry **scan_table(SlotTables *slots, ScanOptions *options, size_t *count) {
-    static Buffer page;
+    static Buffer page = SCRATCH_BUFFER;
     uint32_t slot = options->cursor & ((1 << SLOT_BITS) - 1);
     TableIterator it = iterator_at(slots, slot, slots->count, options->cursor >> SLOT_BITS << CURSOR_SHIFT);
     uint64_t *bucket, last = 0;

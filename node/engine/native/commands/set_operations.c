@@ -6,7 +6,7 @@
 #include "store/packed_sequence.h"
 #include <stdlib.h>
 
-enum { RETAINED_BYTES_MAX = 1 << 20, INDEX_MEMBERS_MIN = 16, INDEX_SLOTS_MAX = 1024 };
+enum { INDEX_MEMBERS_MIN = 16, INDEX_SLOTS_MAX = 1024 };
 
 static Buffer result; /* each member's size as a size_t, followed by its bytes */
 static int64_t result_count;
@@ -19,7 +19,7 @@ typedef struct {
 
 /* Look up the sets from argv[first] up to argv[end], and empty the result. Return false if the handler must decline. */
 static int open_operands(Call *call, Request *r, int first, int end, Operands *operands) {
-    static Buffer storage;
+    static Buffer storage = SCRATCH_BUFFER;
     if (repeats_many_keys(r, first, end)) return 0;
     result.size = result_count = 0;
     operands->count = end - first;
@@ -50,10 +50,7 @@ static inline int read_result(size_t *offset, Slice *member) {
 
 /* End a handler that returns `status`, freeing the result if it is large. */
 static int end_operation(int status) {
-    if (result.capacity > RETAINED_BYTES_MAX) {
-        free(result.data);
-        result = (Buffer){0};
-    }
+    buffer_release_if_large(&result);
     return journal_end(status);
 }
 

@@ -214,7 +214,7 @@ static int convert_to_object(SetRef *set, enum SetForm form) {
 
 /* Convert an intset to a packed set in the draft. */
 static int convert_to_packed(SetRef *set) {
-    static Buffer text;
+    static Buffer text = SCRATCH_BUFFER;
     SetIterator it = {.set = set};
     text.size = 0;
     for (Slice member; set_next(&it, &member);)
@@ -237,7 +237,7 @@ static int move_to_draft(SetRef *set) {
 
 /* Convert the intset to the wider type `code`. */
 static int widen_intset(char code) {
-    static Buffer old;
+    static Buffer old = SCRATCH_BUFFER;
     old.size = 0;
     if (buffer_append(&old, draft.data, draft.size)) return -1;
     Slice packed = {old.data, old.size};

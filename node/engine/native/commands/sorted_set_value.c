@@ -210,7 +210,7 @@ int parse_zadd_options(const Request *r, ZaddOptions *options) {
 }
 
 ScoredMember *reserve_scored_members(int count) {
-    static Buffer scratch;
+    static Buffer scratch = SCRATCH_BUFFER;
     return (ScoredMember *)(void *)buffer_reserve(&scratch, (size_t)count * sizeof(ScoredMember));
 }
 

@@ -108,7 +108,7 @@ static int report_outcomes(Call *call, const Request *r, int first, const char *
 /* Fast path for XDELEX and, if it `acknowledges`, XACKDEL. Declines if DELREF affects another group, or if the policy
  * follows the IDs. */
 static int xdelex_generic(Call *call, Request *r, int acknowledges) {
-    static Buffer scratch;
+    static Buffer scratch = SCRATCH_BUFFER;
     Stream stream;
     StreamGroup group;
     enum Policy policy;
@@ -237,7 +237,7 @@ static int insert_reply_id(Call *call, size_t mark, StreamId id) {
 }
 
 static int run_xautoclaim(Call *call, Request *r) {
-    static Buffer deleted; /* an array of StreamId */
+    static Buffer deleted = SCRATCH_BUFFER; /* an array of StreamId */
     Claim claim;
     StreamId id;
     int64_t count = 100;

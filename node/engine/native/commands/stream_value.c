@@ -336,7 +336,7 @@ typedef struct {
 } NewEntry;
 
 /* Holds the encoded head and, after it, the encoded entry. One instance suffices: handlers run one at a time. */
-static Buffer scratch;
+static Buffer scratch = SCRATCH_BUFFER;
 
 /* Set entry->head, and reserve the space for encode_entry. Return false if out of memory. */
 static int encode_head(NewEntry *entry) {

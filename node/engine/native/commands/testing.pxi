@@ -17,7 +17,7 @@ def run_handler(Keyspace keyspace, list args, int64_t now_ms=0, int resp=2, dict
     cdef Engine *engine = <Engine *>calloc(1, sizeof(Engine))
     cdef Call *call = &engine.call
     cdef Request *request = &engine.batch.requests[0]
-    cdef Buffer out = Buffer(NULL, 0, 0)
+    cdef Buffer out = Buffer(NULL, 0, 0, False)
     cdef Limits call_limits = dict(DEFAULT_LIMITS, **(limits or {}))
     if engine == NULL:
         raise MemoryError

@@ -5,7 +5,7 @@
 /* From `ScriptFlag` in node/scripts/source.py. */
 enum { FLAG_NO_WRITES = 1, FLAG_NO_CLUSTER = 8 };
 
-enum { FIRST_SCRIPT_ARG = 3, RETAINED_BUFFER_MAX = 1 << 20 };
+enum { FIRST_SCRIPT_ARG = 3 };
 
 /* In Lua ---------------------------------------------------------------------------------------------------------------- */
 
@@ -53,12 +53,6 @@ static PyObject *make_failure(lua_State *L, Sandbox *sandbox) {
     return Py_BuildValue("(yyii)", text, source, (int)lua.tonumber(L, top + 3), is_last_command_error(L, sandbox, top + 4));
 }
 
-static void release_large_buffer(Buffer *buffer) {
-    if (buffer->capacity <= RETAINED_BUFFER_MAX) return;
-    free(buffer->data);
-    *buffer = (Buffer){0};
-}
-
 /* Run the script that `running` describes. Afterwards its reply is in `output`, unless `running.error` is set. */
 static void run_script(Sandbox *sandbox) {
     lua_State *L = sandbox->memory.main;
@@ -80,7 +74,8 @@ static void run_script(Sandbox *sandbox) {
         PyErr_Clear();
     }
     lua.settop(L, top);
-    release_large_buffer(&sandbox->command_reply);
+    buffer_release_if_large(&sandbox->command);
+    buffer_release_if_large(&sandbox->command_reply);
 }
 
 /* Return the `Outcome` of the script that has ended, or NULL with an exception set. */
@@ -96,7 +91,7 @@ static void forget_script(Sandbox *sandbox) {
     Py_CLEAR(running->error);
     running->call = NULL;
     running->is_direct = 0;
-    release_large_buffer(&sandbox->output);
+    buffer_release_if_large(&sandbox->output);
 }
 
 /* Scripts that Python starts -------------------------------------------------------------------------------------------- */

@@ -42,6 +42,7 @@ cdef class ReplicationApplier:
         heap_max, engine.heap_max = engine.heap_max, NO_LIMIT  # a replica never refuses or evicts for its primary's writes
         offset = self.apply_batches(engine, PyBytes_AS_STRING(data), PyBytes_GET_SIZE(data), start)
         engine.served, engine.heap_max = served, heap_max
+        buffer_release_if_large(&self.discarded_replies)
         service.flush_to_python()
         if engine.has_ready_keys:
             engine.has_ready_keys = False

@@ -95,7 +95,7 @@ cdef class NativePubSub:
             self.registry.send_encoded(client, message.data[: message.size])
         if message.capacity > HIGH_WATER:
             free(message.data)
-            message[0] = Buffer(NULL, 0, 0)
+            message[0] = Buffer(NULL, 0, 0, False)
         return len(subscribers)
 
     cdef int on_key_changed(self, const KeyEvent *event) except -1:

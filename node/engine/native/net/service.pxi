@@ -321,6 +321,18 @@ cdef class NativeService:
         engine.evict_ticks = <uint64_t>(ns / self.counters.ns_per_tick)
         self.evict_policy, self.only_database, self.database = policy, only_database, None
 
+    def release_large_buffers(self):
+        """Free the buffers that a large request has grown. No request may be running."""
+        cdef Engine *engine = self.engine
+        self.flush_to_python()
+        buffer_release_if_large(&engine.stream)
+        buffer_release_if_large(&engine.atomic)
+        buffer_release_if_large(&engine.tracking.changed)
+        buffer_release_if_large(&engine.call.rewritten)
+        buffer_release_if_large(&engine.call.events)
+        buffer_release_if_large(&self.dispatcher.pubsub.channel)
+        release_scratch_buffers()
+
     def evict(self, database, int64_t ns, bint to_limit):
         """Evict keys from `database`, the only one with keys, for at most `ns`.
 

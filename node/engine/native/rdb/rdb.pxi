@@ -31,6 +31,7 @@ def crc64(bytes data not None, uint64_t crc=0):
 
 
 cdef Buffer rdb_scratch  # holds compressed or encoded bytes until they are copied to a bytes object
+rdb_scratch.is_scratch = True
 
 
 def lzf_compress(bytes text not None, Py_ssize_t limit):

@@ -39,7 +39,7 @@ static int are_hashes_unique(size_t count) {
 
 /* Collections: each loader builds the packed form (store/packed.h) in `value`, or returns false ------------------------- */
 
-static Buffer value;
+static Buffer value = SCRATCH_BUFFER;
 
 /* Append a delimiter and a string to `value`, reserving one more byte for the final delimiter. Return false if out of
  * memory. */
@@ -138,7 +138,7 @@ static int is_member_less(const char *first, size_t first_size, const char *seco
 /* Convert the listpack of a sorted set, checking that it is in order. */
 static int load_zset(const Slice *packed, const Limits *limits) {
     static double scores[ZSET_MEMBERS_MAX];
-    static Buffer members;
+    static Buffer members = SCRATCH_BUFFER;
     ListpackReader reader;
     Slice member;
     const char *previous = NULL; /* the previous member */
@@ -193,7 +193,7 @@ static int load_zset(const Slice *packed, const Limits *limits) {
 /* Read a value of RDB type `tag` and set *data to the bytes for its entry. Return the entry kind, or -1 if Python must
  * read it. */
 static int load_value(unsigned tag, RdbInput *in, const Limits *limits, Slice *data) {
-    static Buffer scratch;
+    static Buffer scratch = SCRATCH_BUFFER;
     static int64_t number;
     value.size = 0;
     if (tag == RDB_STRING) {
@@ -247,7 +247,7 @@ static int read_key_metadata(RdbInput *in, const SlotTables *slots, int64_t *exp
 
 const char *rdb_load_keys(SlotTables *slots, const Limits *limits, const char *ptr, const char *end, int64_t now_ms,
                           int64_t *key_count) {
-    static Buffer scratch;
+    static Buffer scratch = SCRATCH_BUFFER;
     RdbInput in = {(const uint8_t *)ptr, (const uint8_t *)end};
     for (;; ++*key_count) {
         const char *start = (const char *)in.pos;

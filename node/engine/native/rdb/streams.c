@@ -18,7 +18,7 @@ static void encode_node_key(char *to, const uint64_t id[2]) {
 }
 
 int rdb_write_stream(Buffer *out, const char *packed, const RdbOptions *options) {
-    static Buffer node;
+    static Buffer node = SCRATCH_BUFFER;
     PackedStream p;
     memcpy(&p, packed, sizeof p);
     node.size = 0;
@@ -118,7 +118,7 @@ static int read_node(const Slice *listpack, PackedStream *p, const uint8_t **hea
 }
 
 int rdb_read_stream(RdbInput *in, Buffer *packed) {
-    static Buffer scratch, key_scratch;
+    static Buffer scratch = SCRATCH_BUFFER, key_scratch = SCRATCH_BUFFER;
     static uint32_t offsets[PACKED_MAX / 4];
     uint64_t nodes, length, groups, last_stored[2] = {0, 0};
     PackedStream p = {.head = 0};

@@ -10,7 +10,7 @@
 
 enum { LISTPACK_HEAD = 6, LISTPACK_COUNT_UNKNOWN = 0xffff };
 
-static Buffer listpack; /* the listpack that is being built; its memory is reused */
+static Buffer listpack = SCRATCH_BUFFER; /* the listpack that is being built; its memory is reused */
 
 /* Start a new listpack. Return -1 if out of memory. */
 static int begin_listpack(void) {
@@ -56,7 +56,7 @@ static int write_status(int failed) { return failed ? -1 : 1; }
 
 /* Append a field or value of a packed hash to the listpack, undoing its escaping. Return -1 if out of memory. */
 static int add_unescaped(const char *text, size_t size) {
-    static Buffer plain;
+    static Buffer plain = SCRATCH_BUFFER;
     if (!memchr(text, 0xff, size)) return add_element(text, size);
     plain.size = 0;
     char *to = buffer_reserve(&plain, size), *from = to;

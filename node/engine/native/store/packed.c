@@ -63,7 +63,7 @@ size_t count_byte(const char *ptr, size_t size, char byte) {
 
 /* Modifying ------------------------------------------------------------------------------------------------------------- */
 
-Buffer draft;
+Buffer draft = SCRATCH_BUFFER;
 
 int draft_begin(const char *from, size_t size) {
     draft.size = 0;
