@@ -33,6 +33,10 @@ class ClockState(Struct, frozen=True):
         """Return the clock's Unix time in ms when the system's is `system_ms`."""
         return self.frozen_ms or system_ms + self.offset_ms
 
+    def read_us(self, system_us: int) -> int:
+        """Return the clock's Unix time in microseconds when the system's is `system_us`."""
+        return self.frozen_ms * 1000 or system_us + self.offset_ms * 1000
+
     def move_to(self, time_ms: int, system_ms: int, *, frozen: bool) -> ClockState:
         """Return the state of a clock that shows `time_ms` when the system's shows `system_ms`.
 

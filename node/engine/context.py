@@ -55,10 +55,11 @@ class KeyspaceObserver(Protocol):
 class Context:
     """The state of the running request.
 
-    `now_ms` is Unix time, read at most a millisecond before the request began. It stands still in a transaction or script.
+    `now_ms` is Unix time, the millisecond in which the request began. It stands still in a transaction or script.
     """
 
     __slots__ = (
+        "atomic_time_us",
         "client",
         "database",
         "dirty",
@@ -90,6 +91,8 @@ class Context:
         """All keys of the request's slot. In a cluster, every key that the request may name is in this mapping."""
         self.expires = database.expires
         self.now_ms = 0
+        self.atomic_time_us = 0
+        """What TIME has returned in the running transaction or script, or 0."""
         self.dirty = 0
         """The number of changes that this request has made so far."""
         self.effects: list[list[bytes]] | None = None

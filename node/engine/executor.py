@@ -37,9 +37,6 @@ log = logging.getLogger("hashslot")
 
 _ALLOCATION_REFUSED = "OOM out of memory: the operating system refused an allocation. Free memory or set maxmemory"
 
-TIME_VALID_NS = 1_000_000
-"""How long requests may share one reading of the wall clock. A later request reads it again, on either engine."""
-
 _SLOT_MASK = SLOT_COUNT - 1
 _BRACE = ord("{")  # Searching for an int is five times faster than searching for a one-byte string.
 
@@ -173,8 +170,8 @@ class Executor:
         return None
 
     def _read_clock(self, now_ns: int) -> None:
-        """Give the following requests the wall clock's current time. `now_ns` is the current `NodeIO.ticks_ns`."""
-        self._time_valid_until_ns = now_ns + TIME_VALID_NS
+        """Give the following requests the wall clock's time, until its next millisecond. `now_ns` is `NodeIO.ticks_ns`."""
+        self._time_valid_until_ns = now_ns + (1000 - self._node.io.system_us() % 1000) * 1000
         self._node.io.clock_ms()
 
     def _encode_error(self, client: Client, error: CommandError) -> bytes:
@@ -311,7 +308,7 @@ class Executor:
         replies: list[Reply] = []
         budget, call = ReplyBudget(node, client), self._call_returning_error
         context = self._context
-        context.may_block = False
+        context.may_block, context.atomic_time_us = False, 0
         start_offset = self._replication.offset
         try:
             with node.propagate_atomically():

@@ -490,6 +490,9 @@ class NodeIO(Protocol):
     def clock_ms(self) -> int:
         """Read the wall clock, update the node's cached time, and return it as Unix time in ms."""
 
+    def system_us(self) -> int:
+        """Return the system's Unix time in microseconds, whatever a test has done to the node's clock."""
+
     def monotonic_ms(self) -> int:
         """Return monotonic time in ms, offset to resemble Unix time. Cluster and replication timeouts use this clock."""
 

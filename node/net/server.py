@@ -385,6 +385,10 @@ class NodeServer:
         self.node.set_time(_now_ms())
         return self.node.now_ms
 
+    def system_us(self) -> int:
+        """Return the system's Unix time in microseconds."""
+        return time.time_ns() // 1000
+
     def monotonic_ms(self) -> int:
         """Return monotonic time in ms, offset to equal Unix time at process start."""
         return monotonic_ms()

@@ -245,6 +245,8 @@ class ScriptRunner:
         slot = -1 if node.clustered and not count else context.slot
         self.calls.begin(client, request[0], slot, script.flags, read_only=read_only)
         may_block, context.may_block = context.may_block, False
+        if may_block:
+            context.atomic_time_us = 0
         try:
             with node.propagate_atomically():
                 outcome = self.interpreter.run(script.index, client.resp, count, request)
@@ -286,6 +288,7 @@ class ScriptRunner:
         """Take note of a script that a native handler has been running for `elapsed_ns`, before it first calls Python."""
         self.calls.begin(client, command_name, slot, script.flags, read_only=bool(read_only))
         self.busy.begin_native(elapsed_ns)
+        self._node.context.atomic_time_us = 0
 
     def finish_native(self, script: Runnable, failure: Failure | bool | None) -> bytes | None:
         """Undo `enter_from_native`. Unless `failure` is False, return the text of the script's error, on one line."""

@@ -83,6 +83,9 @@ class RecordingIO:
     def clock_ms(self) -> int:
         return 0
 
+    def system_us(self) -> int:
+        return 0
+
     def monotonic_ms(self) -> int:
         return self.clock()
 

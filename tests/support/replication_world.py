@@ -206,6 +206,9 @@ class WorldNode:
     def clock_ms(self) -> int:
         return self.world.now_ms
 
+    def system_us(self) -> int:
+        return self.world.now_ms * 1000
+
     def monotonic_ms(self) -> int:
         return self.world.now_ms
 

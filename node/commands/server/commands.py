@@ -185,9 +185,14 @@ def info_command(ctx: Context, args: Args) -> Reply:
     hints=("nondeterministic_output",),
 )
 def time_command(ctx: Context, args: Args) -> Reply:
-    """Handle TIME: reply with the Unix time as [seconds, microseconds], to a precision of one millisecond."""
-    seconds, ms = divmod(ctx.now_ms, 1000)
-    return [b"%d" % seconds, b"%d" % (ms * 1000)]
+    """Handle TIME: reply with the Unix time as [seconds, microseconds]. It stands still in a transaction or script."""
+    time_us = 0 if ctx.may_block else ctx.atomic_time_us
+    if time_us // 1000 != ctx.now_ms:
+        elapsed_us = ctx.node.fault_injection.clock.state.read_us(ctx.node.io.system_us()) - ctx.now_ms * 1000
+        time_us = ctx.now_ms * 1000 + min(max(elapsed_us, 0), 999)  # It must agree with the request's other commands.
+    if not ctx.may_block:
+        ctx.atomic_time_us = time_us
+    return [b"%d" % part for part in divmod(time_us, 1_000_000)]
 
 
 @group.command(

@@ -81,3 +81,13 @@ def test_blocked_client_does_not_get_a_key_that_expired_during_the_script_that_w
         client.eval(push + BUSY_LOOP, 1, "queue", 5_000_000)
         client.rpush("queue", "fresh")
         assert read_popped() == [[b"queue", b"fresh"]]
+
+
+def test_time_differs_between_scripts_and_stands_still_within_one(client):
+    script = "local first = redis.call('time') for i = 1, 1000 do end return {first, redis.call('time')}"
+    replies = send(client, *[("EVAL", script, 0)] * 200)()
+    assert all(first == last for first, last in replies)
+    times = [(int(seconds), int(microseconds)) for (seconds, microseconds), _ in replies]
+    assert times == sorted(set(times))
+    first, _, last = send(client, ("MULTI",), ("TIME",), ("EVAL", BUSY_LOOP, 0, 1000), ("TIME",), ("EXEC",))()[-1]
+    assert first == last

@@ -85,6 +85,7 @@ cdef extern from "net/engine.h":
         const unsigned char *migrating
         bint reads_allowed, writes_allowed, may_expire
         uint64_t time_valid_until_ticks
+        int64_t fixed_time_ms, time_offset_ms
         void *link
         const AclRules *acl
         int64_t database_index

@@ -11,10 +11,23 @@ static int ping_command(Call *call, Request *r) {
 /* Fast path for ECHO. */
 static int echo_command(Call *call, Request *r) { return reply_slice(call, &r->argv[1]); }
 
+/* Return the Unix time in microseconds, within the millisecond of the running request. */
+static int64_t read_time_us(const Engine *engine) {
+    int64_t start_us = engine->call.now_ms * 1000;
+    if (engine->fixed_time_ms) return start_us;
+    struct timespec now;
+    clock_gettime(CLOCK_REALTIME, &now);
+    int64_t elapsed_us = (int64_t)now.tv_sec * 1000000 + now.tv_nsec / 1000 + engine->time_offset_ms * 1000 - start_us;
+    return start_us + (elapsed_us < 0 ? 0 : elapsed_us > 999 ? 999 : elapsed_us);
+}
+
 /* Fast path for TIME. */
 static int time_command(Call *call, Request *r) {
-    return reply_array(call, 2) && reply_bulk_integer(call, call->now_ms / 1000)
-           && reply_bulk_integer(call, call->now_ms % 1000 * 1000);
+    Engine *engine = (Engine *)call;
+    int64_t time_us = engine->atomic_depth && engine->atomic_time_us ? engine->atomic_time_us : read_time_us(engine);
+    if (engine->atomic_depth) engine->atomic_time_us = time_us;
+    return reply_array(call, 2) && reply_bulk_integer(call, time_us / 1000000)
+           && reply_bulk_integer(call, time_us % 1000000);
 }
 
 /* Fast path for SELECT. Declines unless the database is selected already. */

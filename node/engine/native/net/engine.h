@@ -67,6 +67,9 @@ struct Engine {
     int reads_allowed, writes_allowed; /* whether read and write commands may take the fast path now */
     int may_expire;                    /* whether an expired key may be deleted on access */
     uint64_t time_valid_until_ticks;   /* a client's request that begins later needs a new `call.now_ms` */
+    int64_t fixed_time_ms;             /* the wall-clock time that a test has set; 0 uses the system's clock */
+    int64_t time_offset_ms;            /* what a test has added to the system's clock */
+    int64_t atomic_time_us;            /* what TIME has returned in the running transaction or script, or 0 */
 
     /* The current client */
     void *link;          /* its NativeTransport; NULL while the primary's stream is applied */

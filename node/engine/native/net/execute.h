@@ -41,7 +41,9 @@ void count_calls(Engine *engine, Command *command, int calls, uint64_t ticks);
 void propagate_request(Engine *engine, const Request *request, const char *chunk);
 
 /* Collect all propagated commands until the matching end_atomic, which wraps them in MULTI and EXEC if there are several. */
-static inline void begin_atomic(Engine *engine) { engine->atomic_depth++; }
+static inline void begin_atomic(Engine *engine) {
+    if (!engine->atomic_depth++) engine->atomic_time_us = 0;
+}
 
 void end_atomic(Engine *engine);
 

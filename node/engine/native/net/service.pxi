@@ -29,12 +29,9 @@ cdef class NativeService:
     cdef object node, context, observers, loop, guard, send_stream
     cdef object database  # the database that `engine` points to; None if it must be selected again
     cdef object database_index  # the index of `database`, as a Python int
-    cdef uint64_t time_valid_ticks  # TIME_VALID_NS of node/engine/executor.py
     cdef object served, readable, migrating  # memoryviews that keep the per-slot tables from being reallocated
     cdef public size_t client_bytes_max  # maxmemory-clients, which Python enforces on a longer request
     cdef public int64_t check_after_bytes  # bytes that clients may send and receive before memory usage is checked again
-    cdef public int64_t fixed_time_ms  # wall-clock time set by a test; 0 uses the system clock
-    cdef int64_t time_offset_ms  # what a test has added to the system clock
     cdef public int64_t time_slice_factor  # multiplies each client's time slice: 1, except in tests (0 gives the minimum)
     cdef public int64_t counters_lag_ms  # how long statistics may stay unflushed between iterations
     cdef int64_t counters_flushed_ms
@@ -87,8 +84,8 @@ cdef class NativeService:
         self.dispatcher = Dispatcher(self, node)
         self.scripting = ScriptFastPath(self, node)
         from hashslot.node.engine.client import SlowPathFlags
-        from hashslot.node.engine.executor import TIME_VALID_NS
-        self.time_valid_ticks = <uint64_t>(TIME_VALID_NS / self.counters.ns_per_tick)
+        from hashslot.node.engine.output_labels import add_label
+        self.add_label = add_label
         self.readonly_flag, self.queueing_flag = int(SlowPathFlags.READONLY), int(SlowPathFlags.QUEUEING)
         self.subscribed_flag, self.tracked_flag = int(SlowPathFlags.SUBSCRIBED), int(SlowPathFlags.TRACKED)
         self.ignored_flags = int(SlowPathFlags.RECORDING_ACCESS)
@@ -122,7 +119,16 @@ cdef class NativeService:
 
     def set_wall_clock(self, int64_t frozen_ms, int64_t offset_ms):
         """Use the time `frozen_ms` from now on or, if that is 0, the system's time plus `offset_ms` (REHEARSE CLOCK)."""
-        self.fixed_time_ms, self.time_offset_ms = frozen_ms, offset_ms
+        self.engine.fixed_time_ms, self.engine.time_offset_ms = frozen_ms, offset_ms
+
+    @property
+    def fixed_time_ms(self):
+        """The wall-clock time that a test has set, or 0."""
+        return self.engine.fixed_time_ms
+
+    @fixed_time_ms.setter
+    def fixed_time_ms(self, int64_t time_ms):
+        self.engine.fixed_time_ms = time_ms
 
     def call_after_next_write(self, callback):
         """Call `callback` once, after the next native change of the data. It must not use the node."""
@@ -146,9 +152,13 @@ cdef class NativeService:
         return self.read_clock(now, False) if now >= self.engine.time_valid_until_ticks else 0
 
     cdef int read_clock(self, uint64_t now, bint must_refresh) except -1:
-        """Set the time of the following requests from the wall clock, and expire the hash fields that are due."""
-        cdef int64_t now_ms = self.fixed_time_ms or clock_ns(CLOCK_REALTIME) // 1000000 + self.time_offset_ms
-        self.engine.time_valid_until_ticks = now + self.time_valid_ticks
+        """Set the time of the following requests from the wall clock, and expire the hash fields that are due.
+
+        The reading is valid until the clock's next millisecond begins.
+        """
+        cdef int64_t system_ns = 0 if self.engine.fixed_time_ms else clock_ns(CLOCK_REALTIME)
+        cdef int64_t now_ms = self.engine.fixed_time_ms or system_ns // 1000000 + self.engine.time_offset_ms
+        self.engine.time_valid_until_ticks = now + <uint64_t>((1000000 - system_ns % 1000000) / self.counters.ns_per_tick)
         if now_ms == self.engine.call.now_ms and not must_refresh:
             return 0
         self.engine.call.now_ms = now_ms
