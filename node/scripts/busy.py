@@ -12,9 +12,9 @@ import logging
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from enum import Enum
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
-from hashslot.node.engine.client import SlowPathFlags
+from hashslot.node.engine.client import Client, SlowPathFlags
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.gate import Deferred
 from hashslot.node.engine.registry import Args
@@ -50,6 +50,16 @@ class ScriptKind(Enum):
     FUNCTION = "FUNCTION"
 
 
+class NativeScripts(Protocol):
+    """The native engine's `ScriptFastPath`."""
+
+    def begin_slice(self, client: Client) -> None:
+        """Let the suspended script of `client` call native handlers until `end_slice`, if a native handler started it."""
+
+    def end_slice(self) -> None:
+        """Undo `begin_slice`."""
+
+
 class BusyScript:
     """Tracks the running time of the current script, suspends it when it is slow, and lets it be killed."""
 
@@ -65,6 +75,7 @@ class BusyScript:
         self.is_suspended = False
         """Whether a script has exceeded `busy-reply-threshold`, so that other clients get a BUSY error."""
         self.has_written = False
+        self.native: NativeScripts | None = None
         self._started_ns = 0
         self._in_worker = False
         self._worker: greenlet | None = None
@@ -186,7 +197,11 @@ class BusyScript:
             setattr(context, name, value)
         node.set_slow_path_flag(SlowPathFlags.BUSY, False)
         self._slice_ends_ns = node.io.ticks_ns() + SLICE_NS
+        if self.native is not None:
+            self.native.begin_slice(context.client)
         result = worker.switch()
+        if self.native is not None:
+            self.native.end_slice()
         if result is _SUSPENDED:
             self._suspend()
             context.now_ms = now_ms

@@ -99,6 +99,17 @@ def test_slow_script_that_has_written_finishes_inside_its_transaction(served):
     assert served.finish_script(served.client) == b"*3\r\n+OK\r\n*2\r\n:3\r\n$1\r\nx\r\n:4\r\n$1\r\n4\r\n"
 
 
+def test_suspended_script_stays_on_the_fast_path_and_is_propagated_as_one_transaction(served):
+    replication = served.node.replication
+    replication.open_backlog()
+    name = served.load(f"redis.call('incr', 'a') {SLOW} redis.call('incr', 'b') {SLOW} return redis.call('incr', 'c')")
+    assert served.client.execute("CONFIG RESETSTAT", f"EVALSHA {name} 0") == b"+OK\r\n"
+    assert served.finish_script(served.client) == b":1\r\n"
+    assert b"slowpath_incr" not in served.other.execute("INFO slowpath")
+    stream = [line for line in replication.backlog.read_from(1).split() if line[:1] not in b"*$"]
+    assert b" ".join(stream) == b"SELECT 0 MULTI incr a incr b incr c EXEC"
+
+
 def test_script_that_hides_slow_work_is_stopped(served):
     name = served.load("return string['fi' .. 'nd'](('a'):rep(60), ('a*'):rep(30) .. 'b')")
     assert b"may compute for at most 5 s" in served.client.execute(f"EVALSHA {name} 0")

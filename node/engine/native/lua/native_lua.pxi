@@ -10,6 +10,8 @@ cdef extern from "lua/runner.h":
 
     ctypedef struct RunningScript:
         ScriptState state
+        Call *call
+        bint is_suspended
 
     ctypedef struct Sandbox:
         LuaMemory memory
@@ -102,6 +104,7 @@ cdef class ScriptFastPath:
     cdef NativeLua lua
     cdef object cache, load_script
     cdef tuple dicts
+    cdef NativeTransport slice_link  # the client of a suspended script, while a time slice of it runs on the fast path
     cdef ScriptTables tables
 
     def __cinit__(self, NativeService service, node):
@@ -111,11 +114,36 @@ cdef class ScriptFastPath:
         self.tables.functions, self.tables.load_script = <PyObject *>functions, <PyObject *>self.load_script
         service.engine.call.scripting = &self.tables
         node.script_runner.attach_fast_path(self.set_lua)
+        node.script_runner.busy.native = self
 
     def set_lua(self, NativeLua lua):
         """Run scripts in `lua`, or leave them to Python if it is None."""
         self.lua = lua
         self.tables.sandbox = NULL if lua is None else lua.sandbox
+
+    def begin_slice(self, client):
+        """Let the suspended script of `client` call native handlers until `end_slice`, if a native handler started it."""
+        cdef NativeService service = self.service
+        cdef Engine *engine = service.engine
+        if self.lua is None or not self.lua.sandbox.running.is_suspended or client.native_transport is None:
+            return
+        service.refresh()
+        if service.feed.propagates and service.node._atomic_batch is None:
+            return  # the node has been promoted since the script began
+        self.slice_link = client.native_transport
+        service.select_client(self.slice_link)
+        engine.atomic_depth, engine.is_atomic_in_python, engine.call.may_block = 1, True, False
+        self.lua.sandbox.running.call = &engine.call
+
+    def end_slice(self):
+        """Undo `begin_slice`. The script has passed all its effects to Python before it yielded or ended."""
+        cdef Engine *engine = self.service.engine
+        if self.slice_link is None:
+            return
+        self.lua.sandbox.running.call = NULL
+        engine.atomic_depth, engine.is_atomic_in_python, engine.has_ready_keys = 0, False, False
+        self.service.release_empty_output(self.slice_link)
+        self.slice_link = None
 
     def _load_script(self, bytes text):
         """Compile and cache the source of an EVAL. This reads no counters or data, so nothing needs to be flushed."""

@@ -152,6 +152,7 @@ void end_python_call(Sandbox *sandbox) {
 
 /* Return what `BusyScript` expects from the greenlet of a suspended script that has ended, or NULL with an exception set. */
 static PyObject *finish_suspended_script(Sandbox *sandbox) {
+    if (sandbox->running.call) enter_python(sandbox->running.call);
     PyObject *outcome = make_outcome(sandbox);
     PyErr_Clear();
     PyObject *result =
