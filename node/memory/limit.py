@@ -106,6 +106,8 @@ class MemoryLimiter:
         Evicting keys for them would only make them grow.
         """
         self._buffer_bytes = self._pending_free_bytes = self._peak = self.peak_ms = 0
+        self._overhead_bytes = 0
+        """What `_count_all_but_backlog` returned when the node last had no keys. A flush does not free that."""
         self._readers_of_flushed: list[tuple[Database, Walker]] = []
         self._sampler = EvictionSampler(node)
         self._first_database = 0
@@ -147,8 +149,20 @@ class MemoryLimiter:
             self.uncounted_bytes = max(0, waiting - node.config.repl_backlog_size) + node.aof.writer.queued
         if self._pending_free_bytes and not node.io.is_freeing() and not self._is_flushed_data_in_use():
             self._pending_free_bytes = 0
+        self._measure_overhead()
         if (used := self.used) > self._peak:
             self._peak, self.peak_ms = used, node.now_ms
+
+    def _count_all_but_backlog(self) -> int:
+        """Return the part of `used` that is neither in a buffer nor in the replication backlog."""
+        backlog = self._node.replication.backlog
+        return self.used - self._buffer_bytes - (0 if backlog is None else backlog.length)
+
+    def _measure_overhead(self) -> None:
+        """Record the memory that the node uses without any data, if it has none now."""
+        is_freeing = self.lazy_free or self._pending_free_bytes
+        if NATIVE and not is_freeing and not any(len(database.data) for database in self._node.databases):
+            self._overhead_bytes = self._count_all_but_backlog()
 
     def _on_data_changed(self) -> None:
         """On the Python engine, make the next request check the limit, if there is one."""
@@ -170,8 +184,7 @@ class MemoryLimiter:
             self._node.io.free_later(dropped)
             self._node.stats.lazyfreed_objects += count
             if NATIVE and self._node.io.is_freeing():
-                backlog = self._node.replication.backlog
-                data = self.used - self._buffer_bytes - (0 if backlog is None else backlog.length)
+                data = self._count_all_but_backlog() - self._overhead_bytes
                 self._pending_free_bytes += max(0, data) * count // (count + others)
                 self._sync_native_limit()
 
@@ -192,6 +205,7 @@ class MemoryLimiter:
         queue.free(budget)
         freed = before - self._accounting.count_data()
         self._pending_free_bytes = max(0, self._pending_free_bytes - freed) if queue or self._is_flushed_data_in_use() else 0
+        self._measure_overhead()
         self._sync_native_limit()
 
     # The limit ----------------------------------------------------------------------------------------------------
@@ -267,11 +281,16 @@ class MemoryLimiter:
         """Handle memory use above `maxmemory`: evict keys now if the native engine can do so.
 
         Otherwise set the node's OUT_OF_MEMORY flag. Each request then evicts keys first, and a command that needs
-        memory fails with OOM if none can be evicted.
+        memory fails with OOM if none can be evicted. Nothing is evicted in the middle of a transaction.
         """
-        natively = self.native is not None and self._sole_database is not None and not self.is_full
+        natively = self._sole_database is not None and not self.is_full and self._node.context.may_block
         if self._check_exhausted() or (self.limit != NO_LIMIT and not (natively and self.evict_if_needed())):
             self._node.set_slow_path_flag(SlowPathFlags.OUT_OF_MEMORY, True)
+
+    @property
+    def is_eviction_due(self) -> bool:
+        """While the node is out of memory: whether the next request, even a read, is the first to try eviction."""
+        return not self.is_full and not self._tolerated_excess
 
     def _compute_excess(self) -> int:
         """Return by how many bytes memory use exceeds `maxmemory`; zero or negative if it does not."""

@@ -160,6 +160,17 @@ def test_keys_that_were_flushed_during_a_snapshot_leave_room_at_once() -> None:
     snapshot.close()
 
 
+@pytest.mark.skipif(not NATIVE, reason="only the allocator counts more than the data")
+def test_flush_leaves_the_memory_of_an_empty_node_counted() -> None:
+    redis = Harness()
+    overhead, dropped = bytes(1 << 20), []
+    redis.node.memory.measure()
+    redis.run("SET", "k", "v")
+    redis.io.free_later, redis.io.is_freeing = dropped.extend, lambda: bool(dropped)
+    redis.run("FLUSHALL")
+    assert redis.node.memory.used > len(overhead) / 2
+
+
 def test_few_volatile_keys_among_many_are_found_before_a_write_is_refused() -> None:
     redis = Harness(clustered=True, settings={"maxmemory-policy": "volatile-lru", "enable-debug-command": "yes"})
     redis.run("DEBUG", "POPULATE", 30_000)

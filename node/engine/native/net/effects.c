@@ -1,6 +1,7 @@
 /* What follows a change of the data: propagation and keyspace events. Also the changes that no client asks for, expiry and
  * eviction. net/execute.h documents the public functions. */
 #include "commands/key_values.h"
+#include "net/borrowed_values.h"
 #include "net/execute.h"
 #include "rdb/rdb.h"
 #include "store/eviction.h"
@@ -97,6 +98,7 @@ int delete_expired_key(Engine *engine, const Request *r) {
 
 int evict_keys(Engine *engine) {
     if (engine->migrating) return 0; /* Python must forward evictions to the migration target */
+    copy_borrowed_values();
     SlotTables *slots = engine->call.slots;
     const unsigned char *served = slots->count > 1 ? engine->served : NULL;
     uint64_t start_ticks = ticks_now();
@@ -112,8 +114,4 @@ int evict_keys(Engine *engine) {
     }
     engine->evict_reached = heap_live;
     return 1;
-}
-
-int make_room_for_write(Engine *engine) {
-    return heap_live <= engine->heap_max || (!engine->is_tracked && evict_keys(engine));
 }

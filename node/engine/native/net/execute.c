@@ -4,7 +4,6 @@
 #include "net/borrowed_values.h"
 #include "net/dispatch.h"
 #include "net/execute.h"
-#include "store/heap.h"
 
 /* Statistics ------------------------------------------------------------------------------------------------------------ */
 
@@ -139,9 +138,8 @@ void relocate_keys(const Engine *engine, const Table **tables, Request *requests
 
 /* Execute a client's request, evicting first if needed. Return the handler's result. */
 static inline int execute_top_level(Engine *engine, Request *r, const char *chunk) {
-    if (!r->command->handler || !check_admission(engine, r)) return DECLINED;
+    if (!r->command->handler || !check_admission(engine, r) || !make_room(engine)) return DECLINED;
     if (r->command->flags & CMD_WRITE) {
-        if (heap_live > engine->heap_max && !make_room_for_write(engine)) return DECLINED;
         /* If the memory for a large request is refused, Python can still report that. */
         if (engine->call.propagates && !buffer_reserve(&engine->stream, r->end - r->start + 64)) return DECLINED;
     }

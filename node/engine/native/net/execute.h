@@ -6,6 +6,7 @@
 #ifndef HASHSLOT_NET_EXECUTE_H
 #define HASHSLOT_NET_EXECUTE_H
 #include "net/engine.h"
+#include "store/heap.h"
 
 /* Batches (net/execute.c) ----------------------------------------------------------------------------------------------- */
 
@@ -56,15 +57,18 @@ int delete_expired_key(Engine *engine, const Request *request);
 /* Evict keys until the heap is within its limit or the time budget is used up. Return false if Python must evict instead. */
 int evict_keys(Engine *engine);
 
-/* Evict before a write if necessary. Return false if Python must do that. */
-int make_room_for_write(Engine *engine);
+/* Evict before a request if necessary. Return false if Python must do that. While writes are not allowed, Python is in
+ * charge of the limit, and reads do not evict. */
+static inline int make_room(Engine *engine) {
+    return heap_live <= engine->heap_max || !engine->writes_allowed || (!engine->is_tracked && evict_keys(engine));
+}
 
 /* Transactions (net/transactions.c) ------------------------------------------------------------------------------------- */
 
 /* Return whether a request may be queued for EXEC natively. */
 int can_queue(const Engine *engine, const Request *request);
 
-/* Check that EXEC may run `count` queued requests natively, and evict if they write. */
+/* Check that EXEC may run `count` queued requests natively, and evict if necessary. */
 int prepare_transaction(Engine *engine, const Request *requests, int count);
 
 /* Run EXEC, after prepare_transaction: end the client's transaction state, and execute the requests unless a watched key

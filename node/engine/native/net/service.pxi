@@ -41,6 +41,7 @@ cdef class NativeService:
     cdef int64_t ignored_flags  # SlowPathFlags.RECORDING_ACCESS: native handlers record key accesses themselves
     cdef bint writes_allowed  # whether write commands may take the fast path
     cdef int64_t read_only_flags  # SlowPathFlags.REPLICA and OUT_OF_MEMORY: reads still take the fast path
+    cdef int64_t out_of_memory_flag  # SlowPathFlags.OUT_OF_MEMORY
     cdef int64_t measured_flag  # SlowPathFlags.MEASURED
     cdef int64_t exporting_flag  # SlowPathFlags.EXPORTING
     cdef object slot_counters  # the CLUSTER SLOT-STATS arrays that the engine adds to
@@ -90,6 +91,7 @@ cdef class NativeService:
         self.subscribed_flag, self.tracked_flag = int(SlowPathFlags.SUBSCRIBED), int(SlowPathFlags.TRACKED)
         self.ignored_flags = int(SlowPathFlags.RECORDING_ACCESS)
         self.read_only_flags = int(SlowPathFlags.REPLICA | SlowPathFlags.OUT_OF_MEMORY)
+        self.out_of_memory_flag = int(SlowPathFlags.OUT_OF_MEMORY)
         self.measured_flag, self.exporting_flag = int(SlowPathFlags.MEASURED), int(SlowPathFlags.EXPORTING)
         self.migrating = memoryview(node.migrations.slow_path_slots)
         self.engine.heap_max = self.check_after_bytes = self.client_bytes_max = NO_LIMIT
@@ -199,6 +201,8 @@ cdef class NativeService:
         self.feed.refresh()
         self.engine.call.propagates = self.feed.propagates
         self.engine.reads_allowed = self.fast_path_allowed and not self.context.notifies_misses
+        if flags & self.out_of_memory_flag and self.node.memory.is_eviction_due:
+            self.engine.reads_allowed = False
         self.engine.call.is_observed = len(self.observers) > 0
         self.writes_allowed = not flags and (not self.observers or self.dispatcher.can_notify_observers())
         self.engine.may_expire = self.writes_allowed and self.engine.migrating == NULL and not self.settings.import_mode

@@ -19,13 +19,18 @@ int can_queue(const Engine *engine, const Request *r) {
 
 int prepare_transaction(Engine *engine, const Request *requests, int count) {
     const Table *table = NULL;
-    int flags = 0;
     for (const Request *r = requests; r < requests + count; r++) {
         if (!can_queue(engine, r) || (table && r->table && r->table != table)) return 0;
         if (r->table) table = r->table;
-        flags |= r->command->flags;
     }
-    return !(flags & CMD_WRITE) || make_room_for_write(engine);
+    return make_room(engine);
+}
+
+/* Return what the reply to an EXEC of `count` requests may reveal, like `get_transaction_label` in Python. */
+static int get_transaction_label(const Request *requests, int count) {
+    for (const Request *r = requests; r < requests + count; r++)
+        if (r->command->reveals == REVEALS_WRITE || r->command->traits & MAY_REPLICATE) return REVEALS_WRITE;
+    return REVEALS_READ;
 }
 
 int run_transaction(Engine *engine, Request *requests, int count, const char *chunk) {

@@ -123,6 +123,17 @@ def test_evicting_a_watched_key_fails_exec() -> None:
     assert other.execute("MULTI", "GET k", "EXEC").endswith(b"*-1\r\n")
 
 
+def test_read_evicts_first() -> None:
+    _, wire, _ = start_nearly_full_node("volatile-random")
+    assert wire.execute("SET k v EX 1000", "SETBIT big 16000000 0", "GET k") == b"+OK\r\n:0\r\n$-1\r\n"
+
+
+def test_lowering_maxmemory_evicts_nothing_in_the_middle_of_a_transaction() -> None:
+    _, wire, _ = start_nearly_full_node("allkeys-lru")
+    replies = wire.execute("MULTI", "INCR x", "CONFIG SET maxmemory 1", "INCR x", "EXEC", "GET x")
+    assert replies.endswith(b"*3\r\n:1\r\n+OK\r\n:2\r\n$-1\r\n")
+
+
 def test_full_node_rejects_writes_and_serves_reads() -> None:
     _, wire, _ = start_nearly_full_node("noeviction")
     for number in range(2000):
