@@ -20,10 +20,11 @@ from msgspec import Struct
 from hashslot.cluster.routing import DOWN
 from hashslot.node.engine.client import Client, SlowPathFlags
 from hashslot.node.engine.context import STILL_BLOCKED
-from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.errors import CommandError, make_refusal
 from hashslot.node.engine.gate import Deferred
 from hashslot.node.engine.keyspace import Database
-from hashslot.node.engine.registry import Args, Command, Flag
+from hashslot.node.engine.output_labels import Reveals
+from hashslot.node.engine.registry import Args, Command
 from hashslot.node.engine.resp import EncodedReply, Reply, append_messages
 from hashslot.node.text.numbers import LLONG_MAX
 from hashslot.node.types.list import List
@@ -175,10 +176,14 @@ class BlockedClients:
         The command is not run again, but counts as one call in the command statistics.
         """
         self._node.executor.record_unblocked(waiter.client, waiter.command, waiter.args, reply)
-        self._send_reply(waiter, reply, [])
+        self._send_reply(waiter, reply, [], Reveals.READ)
 
-    def _send_reply(self, waiter: BlockedRequest, reply: Reply, messages: list[EncodedReply]) -> None:
-        """Unblock the client that sent the request `waiter`, and send it `reply` followed by the push `messages`."""
+    def _send_reply(self, waiter: BlockedRequest, reply: Reply, messages: list[EncodedReply], reveals: Reveals) -> None:
+        """Unblock the client that sent the request `waiter`, and send it `reply` followed by the push `messages`.
+
+        `reveals` is the most that the reply tells about the data.
+        """
+        waiter.deferred.reveals = min(reveals, reply.reveals) if isinstance(reply, CommandError) else reveals
         if isinstance(reply, CommandError):
             self._node.stats.record_error(reply.code)
         self.remove_client(waiter.client)
@@ -256,7 +261,7 @@ class BlockedClients:
             self._node.executor.bind_context(waiter.client, waiter.command, waiter.args, flags)
         except CommandError as error:
             if error.code in codes:
-                self._finish_without_retry(waiter, error)
+                self._finish_without_retry(waiter, make_refusal(error.text))
 
     # KeyspaceObserver -------------------------------------------------------------------------------------------------
 
@@ -324,6 +329,6 @@ class BlockedClients:
             except CommandError as error:
                 reply = error
         if reply is not STILL_BLOCKED:
-            self._send_reply(waiter, reply, messages)
+            self._send_reply(waiter, reply, messages, waiter.command.reveals)
         elif messages:
             waiter.client.send(b"".join(messages))

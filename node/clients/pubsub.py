@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 
 from hashslot.cluster.slots import key_slot
 from hashslot.node.engine.client import Client, SlowPathFlags, SubscriptionKind, Subscriptions
+from hashslot.node.engine.output_labels import Reveals, add_label
 from hashslot.node.engine.resp import EncodedReply, MultiReply, Push, encode2, encode3
 from hashslot.node.text.glob import Matcher, compile_glob
 
@@ -142,41 +143,44 @@ class PubSub:
 
     # Messages -----------------------------------------------------------------------------------------------------
 
-    def publish(self, channel: bytes, message: bytes, sharded: bool = False) -> int:
+    def publish(self, channel: bytes, message: bytes, sharded: bool = False, reveals: Reveals = Reveals.WRITE) -> int:
         """Deliver `message` to this node's subscribers of `channel` and of matching patterns.
 
         Return the number of deliveries.
 
-        With `sharded` (SPUBLISH), it goes only to the SSUBSCRIBE subscribers of `channel`.
+        With `sharded` (SPUBLISH), it goes only to the SSUBSCRIBE subscribers of `channel`. `reveals` is what the
+        message tells about this shard's data.
         """
         if sharded:
             subscribers = self.shard_channels.get(channel)
             push = Push([b"smessage", channel, message])
             if subscribers and self._node.slow_path_flags & SlowPathFlags.MEASURED:
                 self._node.slot_stats.add_traffic(key_slot(channel), len(encode2(push)) * len(subscribers))
-            return self.send(subscribers, push) if subscribers else 0
+            return self.send(subscribers, push, reveals) if subscribers else 0
         count = 0
         subscribers = self.channels.get(channel)
         if subscribers:
-            count = self.send(subscribers, Push([b"message", channel, message]))
+            count = self.send(subscribers, Push([b"message", channel, message]), reveals)
         if self._matchers:
             for pattern in [pattern for pattern, matches in self._matchers.items() if matches(channel)]:
-                count += self.send(self.patterns.get(pattern, ()), Push([b"pmessage", pattern, channel, message]))
+                count += self.send(self.patterns.get(pattern, ()), Push([b"pmessage", pattern, channel, message]), reveals)
         return count
 
-    def send(self, clients: Iterable[Client], message: Push) -> int:
-        """Send `message` to each client in its protocol version, and return the number of clients.
+    def send(self, clients: Iterable[Client], message: Push, reveals: Reveals = Reveals.NOTHING) -> int:
+        """Send `message`, with the label `reveals`, to each client in its protocol version, and return their number.
 
         For the client whose request is running, the message is buffered until after the reply.
         """
         resp2 = resp3 = b""
         count = 0
+        if not self._node.replication.held_replies.is_synchronous:
+            reveals = Reveals.WRITE  # This label needs no copy of the message.
         for client in tuple(clients):
             count += 1
             if client.protocol == 3:
-                self.send_encoded(client, resp3 := resp3 or encode3(message))
+                self.send_encoded(client, resp3 := resp3 or add_label(encode3(message), reveals))
             else:
-                self.send_encoded(client, resp2 := resp2 or encode2(message))
+                self.send_encoded(client, resp2 := resp2 or add_label(encode2(message), reveals))
         return count
 
     def send_encoded(self, client: Client, data: bytes) -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from hashslot.node.engine.output_labels import Reveals
+
 WRONG_TYPE = "WRONGTYPE Operation against a key holding the wrong kind of value"
 SYNTAX = "ERR syntax error"
 NOT_AN_INTEGER = "ERR value is not an integer or out of range"
@@ -42,6 +44,9 @@ class CommandError(Exception):
     when it is encoded, because an error reply is a single line.
     """
 
+    reveals = Reveals.WRITE
+    """The most that the error tells about the data. Only `make_refusal` lowers it."""
+
     def __init__(self, text: str) -> None:
         """Create an error reply. `text` is the reply without the leading "-", such as "ERR syntax error"."""
         super().__init__(text)
@@ -75,6 +80,13 @@ class UnexpectedTlsError(ProtocolError):
     def __init__(self) -> None:
         """Create the protocol error for a client that started a TLS handshake on a plain-text port."""
         super().__init__("TLS handshake on a plain-text port; connect to tls-port instead")
+
+
+def make_refusal(text: str) -> CommandError:
+    """Return the error for a request that has not run. Of these, only ASK and TRYAGAIN depend on the data."""
+    error = CommandError(text)
+    error.reveals = Reveals.READ if error.code in ("ASK", "TRYAGAIN") else Reveals.NOTHING
+    return error
 
 
 def arity_error(name: str) -> CommandError:

@@ -18,12 +18,13 @@ from hashslot.cluster.slots import key_slot
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.engine import errors
 from hashslot.node.engine.admission import SCRIPT_COMMANDS, check_client, check_retry, find_rejection, get_request_flags
-from hashslot.node.engine.client import NOT_QUEUED_IN_MULTI, Client, SlowPathFlags
+from hashslot.node.engine.client import NOT_QUEUED_IN_MULTI, Client, SlowPathFlags, Transaction
 from hashslot.node.engine.context import STILL_BLOCKED
 from hashslot.node.engine.cross_protocol import HTTP_COMMANDS, CrossProtocolGuard
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.gate import Deferred
 from hashslot.node.engine.metering import RequestMetering
+from hashslot.node.engine.output_labels import Reveals, add_label
 from hashslot.node.engine.redirection import check_routing
 from hashslot.node.engine.registry import Args, Command, Flag
 from hashslot.node.engine.rehearse_dir import uses_original_names
@@ -56,6 +57,7 @@ _TRACKED = int(SlowPathFlags.TRACKED)
 _DEBUGGED = int(SlowPathFlags.DEBUGGED)
 _RECEIVES_PUSHES = _TRACKED | int(SlowPathFlags.SUBSCRIBED)
 _NO_REPLIES = _FROM_PRIMARY | _REPLY_OFF
+_MAY_REPLICATE = int(Flag.MAY_REPLICATE)
 _NOT_MONITORED = int(Flag.SKIP_MONITOR | Flag.ADMIN)
 
 
@@ -101,8 +103,7 @@ class Executor:
     def run(self, client: Client, requests: Iterator[Args], out: list[bytes]) -> Deferred | None:
         """Run `requests` in order for `client`, and append their encoded replies to `out`.
 
-        If a reply is not ready yet (BLPOP, WAIT), stop and return its `Deferred`; otherwise return None. Also stop if
-        the client must be closed. Requests that did not run stay in the iterator.
+        Stop at a `Deferred` reply (BLPOP, WAIT) and return it, or if the client must close. The rest stay in `requests`.
 
         Raises: Postponed if a request has to wait, as during CLIENT PAUSE. The exception carries that request.
         """
@@ -128,9 +129,8 @@ class Executor:
                 key = args[command.key_index]
                 slot = (key_slot(key) if _BRACE in key else crc_hqx(key, 0)) & mask
                 if served[slot]:
-                    context.client = client
                     database = context.database = client.database
-                    context.expires = database.expires
+                    context.client, context.expires = client, database.expires
                     context.slot, context.keys = slot, database.slots[slot]
                     try:
                         reply = command.handler(context, args)
@@ -147,6 +147,7 @@ class Executor:
                     continue
             if batch:
                 self._record_batch(client, last, batch, now_ns - began_ns)
+            transaction = client.transaction if client.slow_path_flags & _QUEUEING else None
             try:
                 node.dirty += context.dirty
                 context.dirty = 0
@@ -154,7 +155,7 @@ class Executor:
                 if reply.__class__ is Deferred:
                     return reply
                 encode = client.encode
-                append(encode(reply))
+                append(encode(reply) if transaction is None else self._label_in_multi(client, transaction, encode(reply)))
             except CommandError as error:
                 append(self._encode_error(client, error))
             except Postponed:
@@ -177,7 +178,15 @@ class Executor:
     def _encode_error(self, client: Client, error: CommandError) -> bytes:
         """Add `error` to the error statistics, and return it as a RESP error reply, or b"" under CLIENT REPLY OFF."""
         self._node.stats.record_error(error.code)
-        return b"" if client.slow_path_flags & _REPLY_OFF else client.encode(error)
+        data = b"" if client.slow_path_flags & _REPLY_OFF else client.encode(error)
+        return add_label(data, error.reveals) if self._replication.held_replies.is_synchronous else data
+
+    def _label_in_multi(self, client: Client, transaction: Transaction, reply: bytes) -> bytes:
+        """Label the encoded `reply` to a request that `client` has sent while it was queueing commands in `transaction`."""
+        if not self._replication.held_replies.is_synchronous or type(reply) is not bytes:
+            return reply
+        has_run = client.transaction is not transaction
+        return add_label(reply, get_transaction_label(transaction.queued or ()) if has_run else Reveals.NOTHING)
 
     def _encode_internal_error(self, client: Client, args: Args) -> bytes:
         """Log an unexpected exception from a handler and return a generic error reply. The node keeps running."""
@@ -260,7 +269,7 @@ class Executor:
         if client.tracking is not None:
             node.tracking.end_request(client, command)
         _end_asking(client)
-        return CommandError(error.text)  # The encoders know no subclasses.
+        return errors.make_refusal(error.text)
 
     def bind_context(self, client: Client, command: Command, args: Args, slow_path_flags: int) -> None:
         """Point the shared handler `Context` at the client, its database and the hash slot of the request's keys.
@@ -432,10 +441,10 @@ class Executor:
             check_retry(self._node, client, command, args)
             # A client blocked on an importing slot was admitted with ASKING.
             self.bind_context(client, command, args, client.slow_path_flags | self._node.slow_path_flags | _ASKING)
-        except CommandError:
+        except CommandError as error:
             command.rejected += 1
             client.spent_ns = 0
-            raise
+            raise errors.make_refusal(error.text) from None
         context.is_retry, measured = True, self._node.slow_path_flags & _MEASURED
         try:
             with self._node.propagate_atomically():
@@ -607,6 +616,12 @@ class Executor:
         asking = bool(slow_path_flags & _ASKING) or bool(command.flags & Flag.ASKING)
         writes = bool(get_request_flags(self._node, client, command, args) & Flag.WRITE)
         check_routing(self._node, client, command, command.get_keys(args), slot, writes=writes, asking=asking)
+
+
+def get_transaction_label(queued: Sequence[tuple[Command, Args]]) -> Reveals:
+    """Return what the reply to an EXEC of the `queued` commands may reveal. Publishing counts as a write here."""
+    writes = any(command.reveals is Reveals.WRITE or command.flags & _MAY_REPLICATE for command, _ in queued)
+    return Reveals.WRITE if writes else Reveals.READ
 
 
 def _end_asking(client: Client) -> None:

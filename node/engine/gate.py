@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import TYPE_CHECKING, Protocol
 
+from hashslot.node.engine.output_labels import Reveals
 from hashslot.node.engine.resp import Reply
 
 if TYPE_CHECKING:
@@ -25,7 +26,7 @@ if TYPE_CHECKING:
 class Deferred:
     """A reply that becomes available later. With `blocks_client`, the client's further requests wait for it too."""
 
-    __slots__ = ("_listener", "blocks_client", "ready", "value")
+    __slots__ = ("_listener", "blocks_client", "ready", "reveals", "value")
 
     def __init__(self, blocks_client: bool = False) -> None:
         """Create a placeholder for a reply that `resolve` supplies later.
@@ -35,6 +36,8 @@ class Deferred:
         self.blocks_client = blocks_client
         self.ready = False
         self.value: Reply = None
+        self.reveals = Reveals.WRITE
+        """The most that the reply tells about the data."""
         self._listener: Callable[[], None] | None = None
 
     def resolve(self, value: Reply) -> None:

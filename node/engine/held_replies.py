@@ -7,7 +7,6 @@ primary. A connection that waits is not read from, so it holds at most one itera
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable
 from enum import Enum
 
@@ -16,14 +15,6 @@ from hashslot.node.engine.reply_tracker import UNLIMITED, ReplyPolicy, ReplyTrac
 
 UNSENT_STREAM_WAIT_MAX_NS = 500_000_000
 """The longest time that replies wait for a replica that is not reading the replication stream."""
-UNCOMMITTED = (
-    b"-UNCOMMITTED The in-sync replicas did not confirm the data in time. "
-    b"A write may or may not have taken effect: check before you repeat it.\r\n"
-)
-"""The reply to a request whose outcome is unknown. Clients do not retry it, as they would CLUSTERDOWN or a disconnect."""
-
-_INVALIDATION = b"\r\n$10\r\ninvalidate\r\n"
-_MAINT_NOTIFICATION = re.compile(rb">\d\r\n\$\d+\r\n(?:S?MIGRAT(?:ING|ED)|FAIL(?:ING|ED)_OVER|MOVING)\r\n")
 
 
 class _HoldReason(Enum):
@@ -38,7 +29,7 @@ class HeldReplies:
 
     Attributes:
         guard: The lease guard of a cluster node, or None on a standalone server.
-        is_synchronous: The shard replicates synchronously, so even reads and push messages wait for the commit.
+        is_synchronous: The shard replicates synchronously, so all output that reveals data waits for the commit.
         on_wait: Called when output starts to wait, if that is what makes the node ask for progress.
         unsent_since_ns: Since when part of the replication stream has not left this host, or 0 if all of it has.
     """
@@ -83,7 +74,7 @@ class HeldReplies:
                 self.on_wait()
         return verdict
 
-    def call_when_released(self, offset: int, action: Callable[[bool], None]) -> None:
+    def call_when_released(self, offset: int, action: Callable[[bool], object]) -> None:
         """Call `action(True)` once the data at `offset` may be revealed, which may be now, or `action(False)` if never."""
         verdict = self.decide(_HeldAction(action), offset)
         if verdict is not GuardVerdict.WAIT:
@@ -162,48 +153,10 @@ class HeldReplies:
 class _HeldAction:
     """A callback that waits in the queue like a connection."""
 
-    def __init__(self, action: Callable[[bool], None]) -> None:
+    def __init__(self, action: Callable[[bool], object]) -> None:
         """Wrap `action`, which takes the argument of `on_released`."""
         self._action = action
 
     def on_released(self, kept: bool) -> None:
         """Call the action."""
         self._action(kept)
-
-
-def is_maint_notification(output: bytes) -> bool:
-    """Return whether `output` is exactly one push of CLIENT MAINT_NOTIFICATIONS, which reveals no data."""
-    return _MAINT_NOTIFICATION.match(output) is not None and _find_frame_end(output, 0) == len(output)
-
-
-def replace_with_uncommitted(output: bytes) -> bytes:
-    """Return `output`, a sequence of complete RESP frames, with each reply replaced by the UNCOMMITTED error.
-
-    Push messages are dropped, except for invalidations, which are harmless. QUEUED reveals nothing, and stays.
-    """
-    frames, start = [], 0
-    while start < len(output):
-        end = _find_frame_end(output, start)
-        is_push = output[start] == ord(">")
-        if output.startswith(_INVALIDATION, start + 2) if is_push else output.startswith(b"+QUEUED\r\n", start):
-            frames.append(output[start:end])
-        elif not is_push:
-            frames.append(UNCOMMITTED)
-        start = end
-    return b"".join(frames)
-
-
-def _find_frame_end(output: bytes, position: int) -> int:
-    """Return the index after the RESP frame that starts at `position`, including any attributes before it."""
-    remaining = 1
-    while remaining:
-        line_end = output.index(b"\r\n", position)
-        kind, text = output[position : position + 1], output[position + 1 : line_end]
-        position, remaining = line_end + 2, remaining - 1
-        if kind in b"$=!":
-            position += int(text) + 2 if text != b"-1" else 0
-        elif kind in b"*~>":
-            remaining += max(0, int(text))
-        elif kind in b"%|":
-            remaining += 2 * int(text) + (kind == b"|")
-    return position

@@ -19,6 +19,7 @@ from hashslot.node.engine.client import Client, SlowPathFlags
 from hashslot.node.engine.context import Context, KeyspaceObserver
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.gate import Deferred, ReplyGate
+from hashslot.node.engine.held_replies import HeldReplies
 from hashslot.node.engine.keyspace import Database, Value
 from hashslot.node.engine.pause import PauseState
 from hashslot.node.engine.registry import Args, Command, CommandTable
@@ -287,6 +288,7 @@ class TrackingHooks(Protocol):
 class ReplicationHooks(Protocol):
     """The replication stream. Implemented in `node/replication/state.py`."""
 
+    held_replies: HeldReplies
     is_feeding: bool
     id: str
     offset: int

@@ -23,6 +23,7 @@ from msgspec import Struct
 
 from hashslot.node.engine.errors import CommandError, arity_error
 from hashslot.node.engine.histogram import LatencyHistogram
+from hashslot.node.engine.output_labels import Reveals
 from hashslot.node.engine.resp import Reply
 
 _CALLS = attrgetter("calls")
@@ -64,7 +65,10 @@ class Flag(IntFlag):
     PROTECTED = 1 << 20
 
 
-_DATA_FLAGS = Flag.WRITE | Flag.READONLY | Flag.MAY_REPLICATE
+_UNFLAGGED_READS = frozenset(
+    ("function|list", "function|dump", "function|stats", "cluster|countkeysinslot", "cluster|getkeysinslot")
+)
+"""The commands that read the data, but have neither keys nor the `readonly` flag."""
 
 
 class KeySpec(Struct, frozen=True):
@@ -182,6 +186,8 @@ class Command:
 
     is_constant_time: bool = False
     """The command is fast for any data size, so consecutive calls may be timed together."""
+    reveals: Reveals = Reveals.WRITE
+    """The most that its reply tells about the data. Those of PING, PUBLISH, INFO and CLUSTER NODES tell nothing."""
 
     calls: int = 0
     native_calls: int = 0
@@ -195,6 +201,7 @@ class Command:
     def __post_init__(self) -> None:
         """Precompute what the executor needs for each request: the allowed argument counts, and where the keys are."""
         self.is_constant_time = bool(self.flags & Flag.FAST) or self.name == "set"
+        self.reveals = self._choose_label()
         self.min_args = abs(self.arity)
         self.max_args = self.arity if self.arity > 0 else 1 << 62
         if not self.keys and self.find_keys is None:
@@ -210,10 +217,15 @@ class Command:
                 end = spec.begin + spec.last + 1 if spec.last > 0 else spec.last + 1
                 self.key_slice = slice(spec.begin, end or None, spec.step)
 
-    @property
-    def uses_data(self) -> bool:
-        """Whether the reply may depend on the keyspace. Those of PING, HELLO, INFO and CLUSTER NODES do not."""
-        return bool(self.key_index or self.flags & _DATA_FLAGS or self.name == "exec")
+    def _choose_label(self) -> Reveals:
+        """Return the value of `reveals`."""
+        if self.flags & Flag.PUBSUB:
+            return Reveals.NOTHING
+        if self.flags & Flag.READONLY or self.name in _UNFLAGGED_READS:
+            return Reveals.READ
+        if self.flags & (Flag.WRITE | Flag.MAY_REPLICATE) or self.name == "exec":
+            return Reveals.WRITE
+        return Reveals.READ if self.keys or self.find_keys is not None else Reveals.NOTHING
 
     @property
     def full_name(self) -> str:
@@ -461,6 +473,13 @@ class CommandTable:
             command.calls = command.native_calls = command.nsec = command.rejected = command.failed = 0
             if command.histogram is not None:
                 command.histogram.clear()
+
+    def get_label(self, args: Args) -> Reveals:
+        """Return the most that the reply to the request `args` may reveal."""
+        command = self.spellings.get(args[0]) or self.by_name.get(args[0].lower())
+        if command is not None and command.subcommands and len(args) > 1:
+            command = command.subcommands.get(args[1].lower())
+        return Reveals.WRITE if command is None else command.reveals
 
     def find(self, name: bytes) -> Command | None:
         """Return the top-level command called `name` (case-insensitive, ignoring `rename-command`), or None.

@@ -10,8 +10,8 @@ import asyncio
 import logging
 from collections import deque
 from collections.abc import Callable
-from itertools import islice
-from operator import length_hint
+from itertools import groupby, islice
+from operator import itemgetter, length_hint
 from time import time_ns
 from typing import TYPE_CHECKING, Any, cast
 
@@ -19,7 +19,7 @@ from hashslot.node.engine.client import Client, SlowPathFlags
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.executor import Postponed
 from hashslot.node.engine.gate import Deferred, GuardVerdict
-from hashslot.node.engine.held_replies import is_maint_notification, replace_with_uncommitted
+from hashslot.node.engine.output_labels import Reveals, add_label, get_label, replace_uncommitted
 from hashslot.node.engine.protocol import RequestParser
 from hashslot.node.engine.registry import Args
 from hashslot.node.memory.clients import CLIENT_LIMIT_MIN, evict_if_request_too_large
@@ -33,9 +33,6 @@ if TYPE_CHECKING:
 log = logging.getLogger("hashslot")
 
 _SUBSCRIBED = int(SlowPathFlags.SUBSCRIBED)
-_READONLY = int(SlowPathFlags.READONLY)
-_REFUSALS = (b"-MOVED ", b"-CLUSTERDOWN ", b"-LOADING ", b"-NOREPLICAS ", b"-MISCONF ", b"-READONLY ")
-"""Replies that say that a request did not run, and reveal nothing about its keys."""
 _CONGESTED_BYTES = 64 * 1024
 _REQUESTS_PER_ITERATION = 256
 """The most requests of one client that run in one event-loop iteration: about a millisecond of work."""
@@ -85,7 +82,7 @@ class Connection(asyncio.Protocol):
         self._blocked_on: Deferred | None = None
         self._guard = server.guard
         self._held_replies = node.replication.held_replies
-        self._held_output: bytes | None = None
+        self._held_output: list[bytes] | None = None
         """The output with which this connection waits in `_held_replies`. None if it does not wait."""
         self._reveals_writes = False
         """Whether `_delayed_output` may depend on writes that are not safe yet."""
@@ -216,16 +213,17 @@ class Connection(asyncio.Protocol):
         self._serve(requests, ticks_ns())
         return self.can_use_fast_path
 
-    def replace_dropped_output(self, output: bytes) -> bytes:
-        """Return what to send instead of the held `output`, which reveals writes that may be lost.
+    def replace_dropped_output(self, output: list[bytes]) -> bytes:
+        """Return what to send instead of the held `output`, a list of labelled parts, which reveals writes that may be lost.
 
-        In synchronous mode, each reply becomes an UNCOMMITTED error. Otherwise the connection is closed, as is that of a
-        client whose output does not consist of replies.
+        In synchronous mode, each reply that reveals data becomes an error. Otherwise the connection is closed, as it is if
+        a push message must be dropped.
         """
         client = self.client
-        is_listener = client.is_monitor or (client.slow_path_flags & _SUBSCRIBED and client.resp == 2)
-        if self._held_replies.is_synchronous and not is_listener:
-            return replace_with_uncommitted(output)
+        if self._held_replies.is_synchronous:
+            is_listener = client.is_monitor or bool(client.slow_path_flags & _SUBSCRIBED and client.resp == 2)
+            if (replacement := replace_uncommitted(output, has_untyped_pushes=is_listener)) is not None:
+                return replacement
         log.warning("Closing client %s without replying: its writes may have been lost in a failover", client.address)
         self.abort()
         return b""
@@ -248,12 +246,16 @@ class Connection(asyncio.Protocol):
             self._pending_requests.extend(requests[_REQUESTS_PER_ITERATION:])
             requests = requests[:_REQUESTS_PER_ITERATION]
         out: list[bytes] = []
-        remaining = iter(requests)
+        remaining, first = iter(requests), 0  # `out` has the replies to the requests from index `first` on.
         try:
             while True:
                 deferred = self._run(client, islice(remaining, _BATCH_SIZE), out)
                 if deferred is not None:
-                    self._defer(deferred, out)
+                    end = len(requests) - length_hint(remaining)
+                    if self._held_replies.is_synchronous:
+                        deferred.reveals = self._node.commands.get_label(requests[end - 1])
+                    self._defer(deferred, self._join_replies(requests[first : end - 1], out))
+                    first, out = end, []
                 if client.closing or not length_hint(remaining):
                     break
                 is_large = (
@@ -272,7 +274,7 @@ class Connection(asyncio.Protocol):
         if requests or client.postponed:
             client.last_request = (self._pending_requests[0] if client.postponed else requests[-1])[:2]
             client.commands += len(requests)
-        self._send_replies(requests, out)
+        self._send_replies(requests[first:] if first else requests, out)
         if client.closing:
             self._close_after_replies()
 
@@ -282,25 +284,30 @@ class Connection(asyncio.Protocol):
         data = replies[0] if len(replies) == 1 else b"".join(replies)
         if len(data) >= node.command_log.reply_bytes:
             node.command_log.record_large_replies(self.client, requests, replies)
-        is_first_output = self._delayed_output is None and not self._ordered_replies
-        if data and self._held_replies.is_synchronous and is_first_output and not self._may_reveal_data(requests, replies):
-            self._write(data, reveals_data=False)
+        if data and self._held_replies.is_synchronous:
+            for part in self._join_replies(requests, replies):
+                self._write_in_order(part)
         else:
             self._delay_output_if_needed()
             self._write_in_order(data)
 
-    def _may_reveal_data(self, requests: list[Args], replies: list[bytes]) -> bool:
-        """Return whether any of the `replies` to `requests` may depend on the keyspace."""
-        return any(map(self._may_use_data, requests)) and not all(reply.startswith(_REFUSALS) for reply in replies)
+    def _join_replies(self, requests: list[Args], replies: list[bytes]) -> list[bytes]:
+        """Join the encoded `replies` to `requests` into as few parts as their labels allow.
 
-    def _may_use_data(self, request: Args) -> bool:
-        """Return whether the reply to `request` may depend on the keyspace. INFO, CLUSTER NODES and the like do not."""
-        command = self._node.commands.by_name.get(request[0].lower()) if request else None
-        if command is None:
-            return False
-        if command.subcommands and len(request) > 1:
-            command = command.subcommands.get(request[1].lower(), command)
-        return command.uses_data
+        A reply has the label of its command, unless the executor has given it a lower one.
+        """
+        if not self._held_replies.is_synchronous:
+            return [b"".join(replies)] if replies else []
+        labels = list(map(self._node.commands.get_label, requests[: len(replies)]))
+        if Reveals.WRITE in labels and self._node.replication.is_replica:  # A script has only read; EXEC may have published.
+            labels = [
+                label if request[0].lower() == b"exec" else min(label, Reveals.READ)
+                for request, label in zip(requests, labels, strict=False)
+            ]
+        if len(set(labels)) == 1 and set(map(type, replies)) == {bytes}:
+            return [add_label(b"".join(replies), labels[0])]
+        labelled = zip(map(min, labels, map(get_label, replies)), replies, strict=True)
+        return [add_label(b"".join(map(itemgetter(1), run)), label) for label, run in groupby(labelled, itemgetter(0))]
 
     def _serve_slow_path(self, requests: list[Args]) -> None:
         """Run `requests`, or queue them if an earlier request of this client is still waiting.
@@ -348,7 +355,7 @@ class Connection(asyncio.Protocol):
         """
         output, self._held_output = self._held_output, None
         if output is not None:
-            self._write(output if kept else self.replace_dropped_output(output))
+            self._write(b"".join(output) if kept else self.replace_dropped_output(output))
             if self._delayed_output:
                 self._server.flush_after_stream(self)
             else:
@@ -422,28 +429,22 @@ class Connection(asyncio.Protocol):
         If it may depend on writes that are not safe yet, `data` is buffered until they are. Push messages and the
         replication stream call this directly.
         """
-        if self._held_replies.is_synchronous and not self.client.is_replica:
-            if self._delayed_output is None and is_maint_notification(data):
-                self._write(data, reveals_data=False)
-                return
+        if self._held_replies.is_synchronous and not self.client.is_replica and get_label(data) is not Reveals.NOTHING:
             self._delay_until_stream_sent()
         if self._delayed_output is not None:
             self._delayed_output.append(data)
         else:
             self._write(data)
 
-    def _write(self, data: bytes, *, reveals_data: bool = True) -> None:
-        """Pass `data` to the transport. Unless it `reveals_data`, the native transport does not hold it for a commit."""
+    def _write(self, data: bytes) -> None:
+        """Pass `data` to the transport. The native transport reads its label, and holds it if necessary."""
         if not data:
             return
         stats = self._node.stats
         stats.net_output_bytes += len(data)
         self.client.sent += len(data)
         stats.total_writes_processed += 1
-        if reveals_data or self._delay_natively is None:
-            self.transport.write(data)
-        else:
-            cast(Any, self.transport).write_without_data(data)
+        self.transport.write(data)
         if self._congested:
             self.enforce_output_limit()
 
@@ -483,27 +484,26 @@ class Connection(asyncio.Protocol):
         delayed, self._delayed_output = self._delayed_output, None
         reveals_writes, self._reveals_writes = self._reveals_writes, False
         if delayed:
-            output, held, client = b"".join(delayed), self._held_replies, self.client
+            held, client = self._held_replies, self.client
             offset = held.get_revealed_offset(self._node.replication.offset, client.write_offset) if reveals_writes else 0
             verdict = GuardVerdict.PROCEED if client.is_replica else held.decide(self, offset)
             if verdict is GuardVerdict.WAIT:
-                self._held_output, self._delayed_output = output, []
+                self._held_output, self._delayed_output = delayed, []
                 self.transport.pause_reading()
                 return
-            self._write(output if verdict is GuardVerdict.PROCEED else self.replace_dropped_output(output))
+            self._write(b"".join(delayed) if verdict is GuardVerdict.PROCEED else self.replace_dropped_output(delayed))
         if self.client.closing and not self._ordered_replies and not self.transport.is_closing():
             self.transport.close()
 
     def _defer(self, deferred: Deferred, out: list[bytes]) -> None:
         """Queue `deferred`, a reply that is not ready yet (as for BLPOP or WAIT), to be sent when it is ready.
 
-        `out` holds the encoded replies to earlier requests; they are sent first, and `out` is emptied. Later replies
-        wait for `deferred`, so that the order is kept.
+        `out` holds the encoded replies to earlier requests; they are sent first. Later replies wait for `deferred`, so
+        that the order is kept.
         """
-        if out:
+        for data in out:
             self._delay_output_if_needed()
-            self._write_in_order(b"".join(out))
-            out.clear()
+            self._write_in_order(data)
         self._ordered_replies.append(deferred)
         if deferred.blocks_client:
             self._blocked_on = self.client.blocked_on = deferred
@@ -523,7 +523,8 @@ class Connection(asyncio.Protocol):
                     return
                 if self._blocked_on is first:
                     self._blocked_on = self.client.blocked_on = None
-                first = self.client.encode_deferred(first.value)
+                data = self.client.encode_deferred(first.value)
+                first = add_label(data, first.reveals) if self._held_replies.is_synchronous else data
             held.popleft()
             if first:
                 self._send(first)
@@ -534,7 +535,7 @@ class Connection(asyncio.Protocol):
 
     def _count_unsent_bytes(self) -> int:
         """Return the size of the output that is in the transport's buffer or is being held."""
-        held_bytes = 0 if self._held_output is None else len(self._held_output) + sum(map(len, self._delayed_output or ()))
+        held_bytes = 0 if self._held_output is None else sum(map(len, self._held_output + (self._delayed_output or [])))
         return self.transport.get_write_buffer_size() + held_bytes
 
     def enforce_output_limit(self) -> None:

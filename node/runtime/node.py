@@ -33,6 +33,7 @@ from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.executor import Executor
 from hashslot.node.engine.gate import ReplyGate
 from hashslot.node.engine.keyspace import Database
+from hashslot.node.engine.output_labels import add_label
 from hashslot.node.engine.pause import PauseState
 from hashslot.node.engine.propagation import REPL_ALL, REPL_AOF, REPL_REPLICA, select_for_target
 from hashslot.node.engine.registry import Args, CommandTable
@@ -264,8 +265,9 @@ class Node:
         if from_script:
             address = "lua"
         line = b"%d.%06d [%d %b] %b" % (seconds, ms * 1000, client.database.index, address.encode(), formatted)
+        output = add_label(b"+%b\r\n" % line, self.commands.get_label(args))
         for monitor in tuple(self.monitors.values()):
-            monitor.send(b"+%b\r\n" % line)
+            monitor.send(output)
 
     # Client pausing ---------------------------------------------------------------------------------------------------
 

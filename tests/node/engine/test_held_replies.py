@@ -1,10 +1,8 @@
-"""The queue of held replies, and the error that replaces a reply whose outcome is unknown."""
+"""The queue of held replies."""
 
 from __future__ import annotations
 
-import pytest
-
-from hashslot.node.engine.held_replies import UNCOMMITTED, HeldReplies, replace_with_uncommitted
+from hashslot.node.engine.held_replies import HeldReplies
 from hashslot.node.engine.reply_tracker import UNLIMITED, ReplyPolicy
 
 
@@ -46,27 +44,3 @@ def test_readers_wait_for_a_slow_disk_only_in_synchronous_mode():
     assert replies.get_revealed_offset(stream_offset=9, write_offset=3) == 3
     replies.set_committed(0)
     assert replies.get_revealed_offset(stream_offset=9, write_offset=3) == 9
-
-
-@pytest.mark.parametrize(
-    "reply",
-    [
-        b"+OK\r\n",
-        b"$-1\r\n",
-        b"*-1\r\n",
-        b"_\r\n",
-        b"$0\r\n\r\n",
-        b"$9\r\n+OK\r\n:1\r\n\r\n",
-        b"=7\r\ntxt:a\r\n\r\n",
-        b"*2\r\n*0\r\n%1\r\n+a\r\n~1\r\n,1.5\r\n",
-        b"|1\r\n+a\r\n:1\r\n:2\r\n",
-    ],
-)
-def test_each_reply_becomes_one_error(reply):
-    assert replace_with_uncommitted(reply + b"+QUEUED\r\n" + reply) == UNCOMMITTED + b"+QUEUED\r\n" + UNCOMMITTED
-
-
-def test_only_invalidations_are_still_pushed():
-    invalidation = b">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nk\r\n"
-    message = b">3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$1\r\nm\r\n"
-    assert replace_with_uncommitted(message + invalidation + b":1\r\n") == invalidation + UNCOMMITTED

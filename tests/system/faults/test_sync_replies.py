@@ -191,15 +191,17 @@ def test_writes_are_refused_below_min_sync_replicas_while_reads_continue(nodes):
     assert nodes.execute(PRIMARY, "SET", "k", "new")
 
 
-def test_each_held_request_gets_uncommitted_and_the_connection_stays_open(nodes, connect):
+def test_each_held_request_gets_an_error_and_the_connection_stays_open(nodes, connect):
     configure(nodes, "min-sync-replicas", 2)
     client, requests = connect(), ["SET k 1", "INCR k", "LRANGE none 0 -1", "HSET h f v", "HGETALL h", "GET k"]
     nodes.signal(REPLICA, signal.SIGSTOP)
     send(nodes, client, *requests)
     nodes.kill(REPLICA)
-    for _ in requests:
-        with pytest.raises(redis.ResponseError, match=r"^UNCOMMITTED"):
+    for request in requests:
+        with pytest.raises(redis.ResponseError) as error:
             client.read_response()
+        is_write = request.startswith(("SET", "INCR", "HSET"))
+        assert str(error.value).startswith("UNCOMMITTED") if is_write else error.type is redis.exceptions.TryAgainError
     send(nodes, client, "ECHO open")
     assert client.read_response() == b"open"
 

@@ -103,7 +103,7 @@ cdef extern from "commands/handler.h":
     ctypedef int (*Handler)(Call *call, Request *request) except? 0
     ctypedef struct Command:
         Handler handler
-        int flags, traits
+        int flags, traits, reveals
         int args_min, args_max
         int key_index, spec_count
         KeySpec *specs

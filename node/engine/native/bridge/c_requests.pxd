@@ -18,7 +18,7 @@ cdef extern from "net/tracking.h":
 cdef extern from "net/command_table.h":
     int COMMANDS_MAX, KEY_SPECS_MAX
     int IS_CONTAINER, HAS_UNKNOWN_KEYS, IS_NOSCRIPT, IS_QUEUEABLE, IS_TRACKABLE, IS_BLOCKING, IS_METERED_IN_PYTHON
-    int NEEDS_CONNECTION, NOT_WHILE_SUBSCRIBED, IS_MULTI, IS_EXEC, ENDS_TRANSACTION, USES_DATA, MAY_REPLICATE
+    int NEEDS_CONNECTION, NOT_WHILE_SUBSCRIBED, IS_MULTI, IS_EXEC, ENDS_TRANSACTION, MAY_REPLICATE
     ctypedef struct KeyRange:
         int first, end, step
     KeyRange find_key_range(const Request *request, int spec)
@@ -45,6 +45,13 @@ cdef extern from "net/acl.h":
 
 cdef extern from "algorithms/glob.h":
     bint glob_match(const char *pattern, size_t pattern_size, const char *text, size_t text_size)
+
+cdef extern from "net/output_labels.h":
+    int REVEALS_NOTHING, REVEALS_WRITE
+    ctypedef struct OutputLabel:
+        size_t start, end
+        int reveals
+    void add_output_label(Buffer *labels, size_t start, size_t end, int reveals)
 
 cdef extern from "net/engine.h":
     int REPLY_BYTES_MAX, BATCH_ARGS_MAX
@@ -89,7 +96,9 @@ cdef extern from "net/engine.h":
         void *link
         const AclRules *acl
         int64_t database_index
-        int excluded_traits
+        int excluded_traits, reveals
+        Buffer *labels
+        size_t labels_start
         bint readonly, has_transaction, is_queueing, is_tracked, receives_pushes
         bint must_return, must_log, is_blocked, has_ready_keys, has_lost_reply
         PyObject *deferred
@@ -123,6 +132,7 @@ cdef extern from "net/requests.h":
 
 cdef extern from "net/execute.h":
     int execute_batch(Engine *engine, int first, const char *chunk)
+    void label_output(Engine *engine, size_t start, int reveals)
     int execute_retry(Engine *engine, Request *request)
     bint needs_slow_path(const Engine *engine, const Request *request)
     bint evict_keys(Engine *engine)

@@ -92,7 +92,7 @@ cdef int load_command(declared) except -1:
     command.python = <PyObject *>declared
     command.args_min, command.args_max = declared.min_args, min(declared.max_args, 1 << 30)
     command.key_index, command.is_quick = declared.key_index, declared.is_constant_time
-    command.traits = find_traits(declared)
+    command.traits, command.reveals = find_traits(declared), declared.reveals
     if command.handler == NULL:
         command.flags = CMD_WRITE if <int>declared.flags & (WRITE_FLAG | MAY_REPLICATE_FLAG) else 0
     command.spec_count = 0
@@ -111,8 +111,6 @@ cdef int find_traits(declared) except -1:
     cdef bint is_script = declared.group == "scripting"
     if declared.subcommands:
         traits |= IS_CONTAINER
-    if declared.uses_data:
-        traits |= USES_DATA
     if declared.find_keys is not None or len(declared.keys) > KEY_SPECS_MAX:
         traits |= HAS_UNKNOWN_KEYS
     if flags & NOSCRIPT_FLAG:

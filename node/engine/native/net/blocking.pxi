@@ -136,6 +136,7 @@ cdef class NativeBlocking:
         service.record_writes()
         if status == DONE:
             self.unblock(link, waiter)
+            label_output(service.engine, reply_start, request.command.reveals)
             service.record_replies(link, reply_start)
         else:
             service.release_empty_output(link)

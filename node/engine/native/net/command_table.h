@@ -20,6 +20,7 @@ struct Command {
     int key_index;          /* the position of its only key; 0 if it has no keys; -1 if the key specs must be applied */
     int is_quick;           /* its cost is small and independent of the size of the data */
     int traits;             /* see below */
+    int reveals;            /* what its reply may reveal (net/output_labels.h) */
     PyObject *python;       /* its Python Command, borrowed from the command table; NULL if renamed or disabled */
     PyObject *last_request; /* the tuple (name,), recorded as a client's last request; owned */
     int64_t calls, ticks;   /* not flushed to Python yet */
@@ -44,8 +45,7 @@ enum {
     IS_MULTI = 512,
     IS_EXEC = 1024,
     ENDS_TRANSACTION = 2048, /* EXEC and DISCARD */
-    USES_DATA = 4096,        /* its reply may depend on the keyspace */
-    MAY_REPLICATE = 8192,    /* it is no write, but may be propagated, so a read-only script may not call it */
+    MAY_REPLICATE = 4096,    /* it is no write, but may be propagated, so a read-only script may not call it */
 };
 
 /* Stands for a name that only Python can resolve or reject. */

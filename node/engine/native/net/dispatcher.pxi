@@ -117,6 +117,7 @@ cdef class Dispatcher:
         self.engine.deferred, self.engine.has_ready_keys = NULL, False
         request = SuspendedRequest(self.node, link.client, self.atomic or ExitStack(), self.reply_so_far, self.postponed)
         self.atomic, self.reply_so_far, self.postponed = None, b"", []
+        request.reply.reveals = self.engine.reveals
         request.wait_for(script_reply)
         link.connection._defer(request.reply, [])
         link.fast_path_allowed = False

@@ -2,6 +2,7 @@
 #ifndef HASHSLOT_NET_ENGINE_H
 #define HASHSLOT_NET_ENGINE_H
 #include "net/acl.h"
+#include "net/output_labels.h"
 #include "net/tracking.h"
 
 enum {
@@ -81,6 +82,9 @@ struct Engine {
     int is_queueing;     /* whether it is in MULTI */
     int is_tracked;      /* whether CLIENT TRACKING is on */
     int receives_pushes; /* whether it is tracked or subscribed */
+    Buffer *labels;      /* the labels of its output; NULL unless the shard is synchronous */
+    size_t labels_start; /* the offset in `call.out` from which they count */
+    int reveals;         /* what the reply to its latest request may reveal */
 
     /* Why execute_batch returned early. All refer to the last request that it executed. */
     int must_return;    /* set with each of the following, if the client's state has changed, or if the time is stale */

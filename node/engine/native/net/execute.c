@@ -190,17 +190,22 @@ static int execute_timing_group(Engine *engine, int from, const char *chunk, uin
 /* Execute or queue the request at index `from`, perhaps with some that follow. Return the index of the next request. */
 static inline int execute_step(Engine *engine, int from, const char *chunk, uint64_t *start_ticks) {
     const Request *r = &engine->batch.requests[from];
+    size_t reply_start = engine->call.out->size;
     if (borrowed.count && r->command != borrowed.command) fill_gaps(0);
     if (engine->is_queueing && !(r->command->traits & ENDS_TRANSACTION)) {
-        int may_queue = can_queue(engine, r) && (!(r->command->flags & CMD_WRITE) || make_room_for_write(engine));
-        return from + (may_queue && engine->hooks.queue_request(engine, r));
+        int is_queued = can_queue(engine, r) && make_room(engine) && engine->hooks.queue_request(engine, r);
+        label_output(engine, reply_start, engine->reveals = REVEALS_NOTHING);
+        return from + is_queued;
     }
     if (r->command->traits & IS_MULTI) {
         int index = execute_whole_transaction(engine, from, chunk);
         *start_ticks = ticks_now();
         if (index > from) return index;
     }
-    return execute_timing_group(engine, from, chunk, start_ticks);
+    engine->reveals = r->command->reveals;
+    int index = execute_timing_group(engine, from, chunk, start_ticks);
+    label_output(engine, reply_start, engine->reveals);
+    return index;
 }
 
 int execute_batch(Engine *engine, int from, const char *chunk) {

@@ -15,6 +15,13 @@
  * work from the caller. */
 int execute_batch(Engine *engine, int from, const char *chunk);
 
+/* Record what the current client's output from offset `start` on reveals. */
+static inline void label_output(Engine *engine, size_t start, int reveals) {
+    if (engine->labels)
+        add_output_label(engine->labels, start - engine->labels_start, engine->call.out->size - engine->labels_start,
+                         reveals);
+}
+
 /* Return whether the state of the node and the client lets a request be executed or queued without Python's checks. */
 int is_admitted(const Engine *engine, const Request *request);
 

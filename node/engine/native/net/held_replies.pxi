@@ -62,7 +62,7 @@ cdef class ReplySender:
         for link in links:
             if link.unbuffered or link.connection is None:  # the replication stream is never held
                 self.send(link)
-            elif not link.reveals_no_data if is_synchronous else disk_is_behind or link.needs_confirmation:
+            elif link.may_reveal_data() if is_synchronous else disk_is_behind or link.needs_confirmation:
                 revealing.append(link)
             elif link.has_new_replies and not has_lease and not is_synchronous:
                 others.append(link)
@@ -98,27 +98,25 @@ cdef class ReplySender:
 
     cdef int release(self, NativeTransport link, bint kept) except -1:
         """End the wait of `link`: send its held output if `kept`, or else what replaces it. Newer output is queued again."""
-        cdef bytes newer = None, replacement
+        cdef list newer = None
         cdef bint closing = link.closing
         link.is_queued = link.is_held = False
         if link.ended:
             return 0
         if link.out.size > link.held_end:
-            newer = PyBytes_FromStringAndSize(link.out.data + link.held_end, link.out.size - link.held_end)
+            newer = link.copy_output(link.held_end, link.out.size)
             link.out.size, link.closing = link.held_end, False
         if not kept and link.connection is not None:
-            replacement = link.connection.replace_dropped_output(
-                PyBytes_FromStringAndSize(link.out.data + link.released_end, link.out.size - link.released_end)
-            )
+            replacement = link.connection.replace_dropped_output(link.copy_output(link.released_end, link.out.size))
             if link.ended:
                 return 0
             link.out.size = link.released_end
-            if replacement and buffer_append(&link.out, PyBytes_AS_STRING(replacement), PyBytes_GET_SIZE(replacement)):
-                raise MemoryError
+            if replacement:
+                link.append_output(replacement)
         link.send_output()
         if newer is not None and not link.ended:
             link.closing = closing
-            if buffer_append(&link.out, PyBytes_AS_STRING(newer), PyBytes_GET_SIZE(newer)):
-                raise MemoryError
+            for part in newer:
+                link.append_output(part)
             self.service.schedule_send(link)
         return link.resume_after_hold()

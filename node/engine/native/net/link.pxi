@@ -26,12 +26,12 @@ cdef class NativeTransport:
     cdef bint needs_confirmation  # whether those replies depend on writes that had not been sent to replicas
     cdef bint writing_paused  # whether `pause_writing` has been called on the protocol
     cdef bint is_held  # its output up to `held_end` waits in the queue of held replies, and its input waits too
-    cdef bint reveals_no_data  # its new output consists of replies to commands such as INFO, which wait for no commit
     cdef bint unbuffered  # writes are sent at once instead of at the end of the iteration
     cdef size_t sent, released_end, held_end  # invariant: `sent` <= `released_end`, the end of what may be sent
     cdef size_t high_water
     cdef int64_t total_received, total_sent, total_requests  # bytes, bytes and fast-path requests
     cdef Buffer out
+    cdef Buffer labels  # an array of OutputLabel for the output after `released_end`
     cdef Buffer input  # received bytes that have not been executed yet
     cdef object long_input  # the bytearray behind `input` while a long argument arrives; it may become the value
     cdef bint has_long_input
@@ -47,6 +47,7 @@ cdef class NativeTransport:
 
     def __dealloc__(self):
         free(self.out.data)
+        free(self.labels.data)
         if not self.has_long_input:
             free(self.input.data)
 
@@ -139,9 +140,49 @@ cdef class NativeTransport:
 
     # Sending ---------------------------------------------------------------------------------------------------------------
 
+    cdef int append_output(self, data) except -1:
+        """Append `data` to the output, together with its label (node/engine/output_labels.py) if it has one."""
+        cdef bytes text = data if type(data) is bytes else bytes(data)
+        cdef size_t start = self.out.size
+        if buffer_append(&self.out, PyBytes_AS_STRING(text), PyBytes_GET_SIZE(text)):
+            raise MemoryError
+        if text is not data:
+            self.label_output(start, getattr(data, "reveals", REVEALS_WRITE))
+        return 0
+
+    cdef inline void label_output(self, size_t start, int reveals) noexcept:
+        """Record what the output from offset `start` on reveals."""
+        add_output_label(&self.labels, start - self.released_end, self.out.size - self.released_end, reveals)
+
+    cdef inline bint may_reveal_data(self) noexcept:
+        """Return whether any output that has yet to pass the queue of held replies may depend on the data."""
+        cdef const OutputLabel *first = <OutputLabel *>self.labels.data
+        cdef size_t size = self.out.size - self.released_end
+        return size and not (self.labels.size and first.reveals == REVEALS_NOTHING and first.end - first.start == size)
+
+    cdef list copy_output(self, size_t start, size_t end):
+        """Return the output between two offsets, which are not before `released_end`, as a list of labelled parts."""
+        cdef const OutputLabel *labels = <OutputLabel *>self.labels.data
+        cdef size_t i, label_start, label_end
+        cdef list parts = []
+        for i in range(self.labels.size // sizeof(OutputLabel)):
+            label_start = max(start, self.released_end + labels[i].start)
+            label_end = min(end, self.released_end + labels[i].end)
+            if label_start < label_end:
+                if start < label_start:
+                    parts.append(self.out.data[start:label_start])
+                parts.append(self.service.add_label(self.out.data[label_start:label_end], labels[i].reveals))
+                start = label_end
+        if start < end:
+            parts.append(self.out.data[start:end])
+        return parts
+
     cdef int send_output(self) except -1:
         """Send all output, which has passed the queue of held replies."""
-        self.released_end = self.out.size
+        self.released_end, self.labels.size = self.out.size, 0
+        if self.labels.capacity > HIGH_WATER:
+            free(self.labels.data)
+            self.labels.data, self.labels.capacity = NULL, 0
         if self.out.size > self.sent:
             self.flush()
         elif self.closing:
@@ -198,12 +239,6 @@ cdef class NativeTransport:
         self.needs_confirmation = self.needs_confirmation or reveals_writes
         self.service.schedule_send(self)
 
-    def write_without_data(self, data):
-        """Write replies that do not depend on the keyspace. They wait for a commit only behind other output."""
-        cdef bint is_first = not self.is_queued or self.reveals_no_data
-        self.write(data)
-        self.reveals_no_data = is_first
-
     def reconsider(self):
         """Send the client's next request to the slow path, because another client may have changed its state."""
         self.fast_path_allowed, self.blocked_on = False, None
@@ -211,14 +246,9 @@ cdef class NativeTransport:
     # The asyncio transport interface ---------------------------------------------------------------------------------------
 
     def write(self, data):
-        cdef const char *ptr
-        cdef Py_ssize_t size
-        cdef bytes text = data if type(data) is bytes else bytes(data)
-        ptr, size = PyBytes_AS_STRING(text), PyBytes_GET_SIZE(text)
-        if self.closing or self.ended or not size:
+        if self.closing or self.ended or not len(data):
             return
-        if buffer_append(&self.out, ptr, size):
-            raise MemoryError
+        self.append_output(data)
         if self.unbuffered:
             self.flush()
             return

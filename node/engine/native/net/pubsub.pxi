@@ -43,7 +43,7 @@ cdef class NativePubSub:
 
     # Delivering messages ---------------------------------------------------------------------------------------------------
 
-    cdef int64_t publish(self, const Slice *channel, const Slice *text, bint sharded) except -1:
+    cdef int64_t publish(self, const Slice *channel, const Slice *text, bint sharded, int reveals) except -1:
         """Deliver a message to this node's subscribers, like `PubSub.publish`. Return the number of deliveries."""
         cdef dict table = self.shard_channels if sharded else self.channels, subscribers
         cdef int64_t count = 0
@@ -52,14 +52,14 @@ cdef class NativePubSub:
         subscribers = table.get(channel.data[: channel.size]) if table else None
         if subscribers is not None:
             self.encode(b"*3\r\n$8\r\nsmessage\r\n" if sharded else b"*3\r\n$7\r\nmessage\r\n", NULL, channel, text)
-            count += self.send(subscribers)
+            count += self.send(subscribers, reveals)
         if sharded or not self.patterns:
             return count
         for pattern, subscribers in self.patterns.items():
             pattern_text = Slice(PyBytes_AS_STRING(pattern), PyBytes_GET_SIZE(pattern))
             if self.matches(pattern, channel):
                 self.encode(b"*4\r\n$8\r\npmessage\r\n", &pattern_text, channel, text)
-                count += self.send(subscribers)
+                count += self.send(subscribers, reveals)
         return count
 
     cdef bint matches(self, bytes pattern, const Slice *channel) except -1:
@@ -78,8 +78,8 @@ cdef class NativePubSub:
             raise MemoryError
         return 0
 
-    cdef int64_t send(self, dict subscribers) except -1:
-        """Send `message` to each of `subscribers`, and return their number."""
+    cdef int64_t send(self, dict subscribers, int reveals) except -1:
+        """Send `message`, with the label `reveals`, to each of `subscribers`, and return their number."""
         cdef NativeService service = self.dispatcher.service
         cdef Buffer *message = &self.message
         cdef NativeTransport link
@@ -88,11 +88,12 @@ cdef class NativePubSub:
             link = client.native_transport
             if link is not None and link.fast_path_allowed and client is not buffering_client:
                 message.data[0] = c">" if link.resp == 3 else c"*"
-                if service.push(link, message.data, message.size):
+                if service.push(link, message.data, message.size, reveals):
                     continue
             message.data[0] = c">" if client.protocol == 3 else c"*"
             service.needs_event_loop = True
-            self.registry.send_encoded(client, message.data[: message.size])
+            data = message.data[: message.size]
+            self.registry.send_encoded(client, service.add_label(data, reveals) if service.feed.is_synchronous else data)
         if message.capacity > HIGH_WATER:
             free(message.data)
             message[0] = Buffer(NULL, 0, 0, False)
@@ -121,7 +122,7 @@ cdef class NativePubSub:
         memcpy(to + size, b"__:", 3)
         memcpy(to + size + 3, subject.data, subject.size)
         cdef Slice channel = Slice(to, size + 3 + subject.size)
-        self.publish(&channel, text, False)
+        self.publish(&channel, text, False, REVEALS_WRITE)
         return 0
 
     # A client's own messages -----------------------------------------------------------------------------------------------
@@ -136,6 +137,7 @@ cdef class NativePubSub:
     cdef int end_buffering(self, NativeTransport link, const Command *command) except -1:
         """Append the held messages to the client's output, after `command` has run. That is NULL if it was declined."""
         cdef list messages = self.registry._buffered
+        cdef size_t start = link.out.size
         try:
             if command != NULL and self.dispatcher.engine.is_tracked:
                 self.dispatcher.tracking.end_request(link, command)
@@ -144,6 +146,8 @@ cdef class NativePubSub:
         for data in messages:
             if buffer_append(&link.out, PyBytes_AS_STRING(data), PyBytes_GET_SIZE(data)):
                 raise MemoryError
+        if messages and self.dispatcher.service.feed.is_synchronous:
+            link.label_output(start, self.dispatcher.engine.reveals)
         del messages[:]
         return 0
 
@@ -199,13 +203,14 @@ cdef int publish_generic(Call *call, Request *r, bint sharded) noexcept:
     if (<Engine *>call).dispatcher == NULL or buffer_reserve(call.out, 24) == NULL:
         return DECLINED
     cdef Dispatcher dispatcher = get_dispatcher(call)
-    cdef int64_t count = dispatcher.pubsub.publish(&r.argv[1], &r.argv[2], sharded)
+    cdef int64_t count = dispatcher.pubsub.publish(&r.argv[1], &r.argv[2], sharded, REVEALS_WRITE)
     if dispatcher.pubsub.cluster_nodes is None:
         call.rewritten_count = 1
     elif len(dispatcher.pubsub.cluster_nodes) > 1:
         dispatcher.service.needs_event_loop = True
         try:
-            dispatcher.node.broadcast_message(r.argv[1].data[: r.argv[1].size], r.argv[2].data[: r.argv[2].size], sharded)
+            channel, message = r.argv[1].data[: r.argv[1].size], r.argv[2].data[: r.argv[2].size]
+            dispatcher.node.broadcast_message(channel, message, sharded)
         except Exception:
             log.exception("Internal error while forwarding a pub/sub message")
     return reply_integer(call, count)

@@ -8,6 +8,7 @@ cdef class ReplicationFeed:
     cdef object database  # the database of the pending commands
     cdef list writers  # the links that wrote them
     cdef bint propagates  # whether writes are propagated, as of the last refresh
+    cdef bint is_synchronous  # whether the shard is, as of the last refresh
     cdef bint has_unsent  # whether part of the stream is unsent, so that replies must be sent after it
 
     def __cinit__(self, replication):
@@ -16,7 +17,7 @@ cdef class ReplicationFeed:
 
     cdef int refresh(self) except -1:
         """Reload the replication state after Python code has run."""
-        self.propagates = self.replication.is_feeding
+        self.propagates, self.is_synchronous = self.replication.is_feeding, self.held_replies.is_synchronous
         self.has_unsent = self.propagates and self.has_unsent_in_python()
         return 0
 

@@ -27,6 +27,7 @@ cdef class NativeService:
     cdef Dispatcher dispatcher
     cdef ScriptFastPath scripting
     cdef object node, context, observers, loop, guard, send_stream
+    cdef object add_label  # the function of node/engine/output_labels.py
     cdef object database  # the database that `engine` points to; None if it must be selected again
     cdef object database_index  # the index of `database`, as a Python int
     cdef object served, readable, migrating  # memoryviews that keep the per-slot tables from being reallocated
@@ -315,7 +316,6 @@ cdef class NativeService:
 
     cdef int schedule_send(self, NativeTransport link) except -1:
         """Queue a link's output to be sent at the end of the iteration."""
-        link.reveals_no_data = False
         if not link.is_queued:
             link.is_queued = True
             self.pending_links.append(link)
@@ -475,6 +475,7 @@ cdef class NativeService:
         engine.link, engine.call.client = <void *>link, <PyObject *>link.client
         engine.call.resp, engine.call.out, engine.has_transaction = link.resp, &link.out, link.has_transaction
         engine.acl = NULL if link.acl is None else &link.acl.rules
+        engine.labels, engine.labels_start = &link.labels if self.feed.is_synchronous else NULL, link.released_end
         self.load_client_flags(link.flags)
         self.provide_output_buffer(link)
         return 0
@@ -488,6 +489,7 @@ cdef class NativeService:
         engine.link, engine.call.client, engine.acl = NULL, <PyObject *>client, NULL
         engine.call.resp, engine.call.out, engine.call.propagates = 2, replies, False
         engine.has_transaction = engine.may_expire = False
+        engine.labels = NULL
         engine.reads_allowed = not self.context.notifies_misses
         self.load_client_flags(0)
         engine.excluded_traits |= NEEDS_CONNECTION
@@ -526,8 +528,8 @@ cdef class NativeService:
         if not link.out.size:
             self.recycle_buffer(&link.out)
 
-    cdef bint push(self, NativeTransport link, const char *data, size_t size) except -1:
-        """Append a push message to the output of a link on the fast path.
+    cdef bint push(self, NativeTransport link, const char *data, size_t size, int reveals) except -1:
+        """Append a push message, with the label `reveals`, to the output of a link on the fast path.
 
         Return False if Python must send it, because the output buffer limits may apply.
         """
@@ -536,6 +538,8 @@ cdef class NativeService:
         self.provide_output_buffer(link)
         if buffer_append(&link.out, data, size):
             return False
+        if self.feed.is_synchronous:
+            link.label_output(link.out.size - size, reveals)
         self.counters.pending[OUTPUT_BYTES] += size
         self.counters.pending[WRITES] += not link.is_queued
         link.has_new_replies = True
@@ -615,7 +619,7 @@ cdef class NativeService:
     cdef int execute_requests(self, NativeTransport link, int first, const char *chunk) except -1:
         """Call `execute_batch`, account for the requests that it has executed, and return its result."""
         cdef Engine *engine = self.engine
-        cdef bint reveals_no_data, is_buffering = engine.receives_pushes
+        cdef bint is_buffering = engine.receives_pushes
         if is_buffering:
             self.dispatcher.pubsub.begin_buffering(link)
         cdef size_t reply_start = link.out.size
@@ -629,24 +633,12 @@ cdef class NativeService:
             self.dispatcher.pubsub.end_buffering(link, last)
         link.total_requests += index - first
         if link.out.size > reply_start:
-            reveals_no_data = (not link.is_queued or link.reveals_no_data) and not self.has_data_request(first, index)
             self.record_replies(link, reply_start)
-            link.reveals_no_data = reveals_no_data
         if last != NULL and link.last_command != last:
             link.last_command = last
             Py_INCREF(<object>last.last_request)
             attr_set(link.client, &CLIENT, LAST_REQUEST, <object>last.last_request)
         return index
-
-    cdef inline bint has_data_request(self, int first, int end) noexcept:
-        """Return whether the reply to one of the batch's requests from `first` up to `end` may depend on the keyspace."""
-        cdef Command *command
-        cdef int index
-        for index in range(first, end):
-            command = self.engine.batch.requests[index].command
-            if command == NULL or command.traits & USES_DATA:
-                return True
-        return first == end
 
     cdef inline int record_writes(self) except -1:
         """Attribute what has been added to the pending replication stream to the current client."""

@@ -200,6 +200,7 @@ cdef class SocketTransport(NativeTransport):
         self.on_connection_lost(error)
         free(self.out.data)  # the queue of held replies may still refer to this object
         self.out.data, self.out.size, self.out.capacity, self.sent = NULL, 0, 0, 0
+        self.released_end = self.held_end = self.labels.size = 0
         self.clear_input()
 
     cdef int serve_later(self) except -1:

@@ -105,7 +105,7 @@ cdef class NativeTracking:
             return False
         pubsub = self.dispatcher.pubsub.registry
         if reader is not pubsub.buffering_client:
-            return service.push(link, message.data, message.size)
+            return service.push(link, message.data, message.size, REVEALS_NOTHING)
         # A client's own invalidations follow its own pub/sub messages, and keep their order.
         if reader is not writer or link.flags & service.subscribed_flag or self.registry._own_invalidations:
             return False

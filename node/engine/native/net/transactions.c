@@ -40,6 +40,7 @@ int run_transaction(Engine *engine, Request *requests, int count, const char *ch
     int status = DONE, may_block = call->may_block;
     reply_bound.out = NULL; /* a transaction cannot decline once it has begun */
     if (!buffer_reserve(call->out, 24)) return DECLINED;
+    if (engine->labels) engine->reveals = get_transaction_label(requests, count);
     if (engine->has_transaction && engine->hooks.end_transaction(engine)) return reply_null_array(call);
     reply_array(call, count);
     call->may_block = 0;
@@ -71,10 +72,14 @@ int execute_whole_transaction(Engine *engine, int from, const char *chunk) {
         return from;
     if (!buffer_reserve(call->out, 32 + 9 * (size_t)count)) return from;
     uint64_t start_ticks = ticks_now();
+    size_t reply_start = call->out->size;
     reply_ok(call);
     for (int i = 0; i < count; i++) reply_raw(call, "+QUEUED\r\n", 9);
     count_calls(engine, multi->command, 1, 0);
+    label_output(engine, reply_start, REVEALS_NOTHING);
+    reply_start = call->out->size;
     run_transaction(engine, multi + 1, count, chunk);
+    label_output(engine, reply_start, engine->reveals);
     engine->last_cost = (RequestCost){ticks_now() - start_ticks, 0, 0};
     engine->log_index = from + count + 1;
     count_calls(engine, exec->command, 1, engine->last_cost.ticks);

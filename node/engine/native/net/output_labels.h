@@ -1,0 +1,24 @@
+/* What the parts of a client's output reveal, in a synchronous shard. node/engine/output_labels.py defines the behaviour. */
+#ifndef HASHSLOT_NET_OUTPUT_LABELS_H
+#define HASHSLOT_NET_OUTPUT_LABELS_H
+#include "commands/handler.h"
+
+/* Must match `Reveals` in node/engine/output_labels.py. */
+enum { REVEALS_NOTHING, REVEALS_READ, REVEALS_WRITE };
+
+/* A part of the output that has not passed the queue of held replies, by its offsets in that output. */
+typedef struct {
+    size_t start, end;
+    int reveals;
+} OutputLabel;
+
+/* Add a label to `labels`, an array in the order of the output. Output without a label reveals a write, so writes cost
+ * nothing here, and a failed allocation errs on the safe side. */
+static inline void add_output_label(Buffer *labels, size_t start, size_t end, int reveals) {
+    if (reveals == REVEALS_WRITE || start >= end) return;
+    OutputLabel *last = labels->size ? (OutputLabel *)(void *)(labels->data + labels->size) - 1 : NULL;
+    if (last && last->end == start && last->reveals == reveals) last->end = end;
+    else buffer_append(labels, (const char *)&(OutputLabel){start, end, reveals}, sizeof(OutputLabel));
+}
+
+#endif
