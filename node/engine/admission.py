@@ -18,9 +18,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from hashslot.cluster.routing import DOWN
 from hashslot.node.engine import errors
 from hashslot.node.engine.client import Client, SlowPathFlags
 from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.output_labels import Reveals
 from hashslot.node.engine.registry import Args, Command, Flag
 
 if TYPE_CHECKING:
@@ -41,10 +43,11 @@ _BUSY = int(SlowPathFlags.BUSY)
 _OUT_OF_MEMORY = int(SlowPathFlags.OUT_OF_MEMORY)
 _REDIRECTED = int(SlowPathFlags.REDIRECTED)
 _READONLY = int(SlowPathFlags.READONLY)
+_MAY_LACK_DATA = int(SlowPathFlags.MAY_LACK_DATA)
 
 _DISK_FAILED = _SAVE_FAILED | _AOF_FAILED
 _UNWRITABLE = _DISK_FAILED | _TOO_FEW_REPLICAS | _REPLICA
-_RESTRICTING = _UNWRITABLE | _OUT_OF_MEMORY | _STALE | _LOADING | _BUSY | _SUBSCRIBED | _REDIRECTED
+_RESTRICTING = _UNWRITABLE | _OUT_OF_MEMORY | _STALE | _LOADING | _BUSY | _SUBSCRIBED | _REDIRECTED | _MAY_LACK_DATA
 
 _WRITE = int(Flag.WRITE)
 _DENYOOM = int(Flag.DENYOOM)
@@ -69,7 +72,7 @@ _DEBUG_REPORTS = frozenset((b"digest", b"digest-value", b"error", b"object", b"p
 
 _REQUEST_ORDER = (
     _REDIRECTED, _OUT_OF_MEMORY, _SAVE_FAILED, _AOF_FAILED, _TOO_FEW_REPLICAS, _REPLICA, _SUBSCRIBED, _STALE, _LOADING,
-    _BUSY,
+    _BUSY, _MAY_LACK_DATA,
 )  # fmt: skip
 _SCRIPT_ORDER = (_STALE, _REPLICA, _SAVE_FAILED, _AOF_FAILED, _TOO_FEW_REPLICAS, _OUT_OF_MEMORY)
 """If several states forbid a command, the first of them gives the error."""
@@ -81,6 +84,7 @@ _ERRORS = {
     _REPLICA: errors.READ_ONLY,
     _STALE: errors.MASTER_DOWN,
     _LOADING: errors.LOADING,
+    _MAY_LACK_DATA: DOWN.text,
 }
 _SCRIPT_START_ERRORS = {
     _STALE: "MASTERDOWN Link with MASTER is down, replica-serve-stale-data is set to 'no' and 'allow-stale' flag is not set "
@@ -117,6 +121,8 @@ def _find_forbidding_states(node: Node, command: Command | None, flags: int, sta
         forbidding |= _DISK_FAILED  # So that health checks notice.
     if command is not None and command.name not in _ALLOWED_WHILE_SUBSCRIBED:
         forbidding |= _SUBSCRIBED
+    if command is not None and command.reveals is not Reveals.NOTHING:
+        forbidding |= _MAY_LACK_DATA
     if not node.config.replica_read_only:
         forbidding &= ~_REPLICA
     return forbidding & states

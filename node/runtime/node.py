@@ -10,6 +10,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
+from hashslot.cluster import restarts
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.slotmap import slots_to_bits
 from hashslot.gossip.ids import RandomSource, random_id
@@ -65,6 +66,7 @@ if TYPE_CHECKING:
     from hashslot.node.persistence.interfaces import LoadProgress
 
 _EXPORTING = int(SlowPathFlags.EXPORTING)
+_MAY_LACK_DATA = int(SlowPathFlags.MAY_LACK_DATA)
 
 MAX_FIELD_EXPIRIES_PER_ITERATION = 10_000
 """The maximum number of hash fields expired per event-loop iteration, which takes about ten milliseconds."""
@@ -524,7 +526,7 @@ class Node:
             publish(True)
 
     def on_slots_changed(self) -> None:
-        """Update the subsystems after slot ownership may have changed.
+        """Update the subsystems after slot ownership, or this node's right to serve its slots, may have changed.
 
         For slots that have left this shard, this unsubscribes shard-channel subscribers, invalidates tracked keys,
         redirects blocked clients and discards slot statistics.
@@ -532,6 +534,9 @@ class Node:
         cluster = self.cluster
         if cluster is None:
             return
+        may_lack_data = restarts.refuses_replicas(cluster) and cluster.myself.is_voter
+        if may_lack_data != bool(self.slow_path_flags & _MAY_LACK_DATA):
+            self.set_slow_path_flag(SlowPathFlags.MAY_LACK_DATA, may_lack_data)
         primary = cluster.shard_primary(cluster.myself)
         state = (cluster.slotmap.version, primary.id)
         if state == self._seen_slot_state:

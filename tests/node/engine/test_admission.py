@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from hashslot.cluster.slots import key_slot
+from hashslot.gossip.sync_status import SyncStage
 from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.engine.executor import Postponed
 from hashslot.node.runtime.node import COMMANDS
@@ -86,3 +87,20 @@ def test_second_shutdown_replaces_the_options_of_a_pending_one(tmp_path, first, 
     assert redis.node.shutdown.is_exiting == bool(now)
     redis.node.shutdown.tick(redis.node.now_ms + 60_000)
     assert redis.node.shutdown.is_exiting and (tmp_path / "dump.rdb").exists() == is_saved
+
+
+@pytest.mark.parametrize("stage", [SyncStage.PENDING, SyncStage.FENCED])
+def test_primary_that_may_lack_data_refuses_every_command_that_uses_data(stage):
+    redis = Harness(clustered=True)
+    redis.run("SET", "k", "v")
+    redis.node.cluster.sync.enter_stage(stage)
+    redis.node.on_slots_changed()
+    for request in (
+        "GET k", "FLUSHALL", "DBSIZE", "KEYS *", "SCAN 0", "RANDOMKEY", "EVAL return(1) 0", "FUNCTION LOAD x",
+        "FUNCTION LIST", "FUNCTION FLUSH", "CLUSTER COUNTKEYSINSLOT 1",
+    ):  # fmt: skip
+        assert redis.error(*request.split()) == "CLUSTERDOWN The cluster is down", request
+    assert redis.run("PING") == "PONG" and redis.run("PUBLISH", "news", "x") == 0 and redis.run("CLUSTER", "MYID")
+    redis.node.cluster.sync.enter_stage(SyncStage.OFF)
+    redis.node.on_slots_changed()
+    assert redis.run("DBSIZE") == 1
