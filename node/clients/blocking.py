@@ -231,6 +231,20 @@ class BlockedClients:
                 waiter.deadline_ms += delta_ms
         self._schedule_next_tick()
 
+    def disconnect_all(self) -> None:
+        """Reply UNBLOCKED to the clients that are blocked on keys or in WAIT, and close their connections, as Redis does.
+
+        Call this when the node starts to follow a new primary.
+        """
+        for client in list(self._node.clients.values()):
+            deferred = client.blocked_on
+            if client in self._by_client:
+                client.closing = True
+                self.unblock(client, make_refusal(UNBLOCKED_BY_ROLE_CHANGE))
+            elif deferred is not None and self._node.reply_gate.cancel(deferred):
+                client.closing = True
+                deferred.resolve(CommandError(UNBLOCKED_BY_ROLE_CHANGE))
+
     def recheck_routing(self) -> None:
         """Unblock clients with an error if this node can no longer serve their request.
 
@@ -238,10 +252,8 @@ class BlockedClients:
         """
         cluster = self._node.cluster
         for waiter in list(self._by_client.values()):
-            if waiter.command.flags & Flag.WRITE and self._node.slow_path_flags & SlowPathFlags.REPLICA:
-                self.unblock(waiter.client, CommandError(UNBLOCKED_BY_ROLE_CHANGE))
-            elif cluster is not None and not cluster.ok:  # Even if reads are allowed, no write will wake the client.
-                self.unblock(waiter.client, CommandError(DOWN.text))
+            if cluster is not None and not cluster.ok:  # Even if reads are allowed, no write will wake the client.
+                self.unblock(waiter.client, make_refusal(DOWN.text))
             else:
                 self._redirect_if_moved(waiter, ("MOVED", "CLUSTERDOWN"))
 

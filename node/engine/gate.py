@@ -148,9 +148,10 @@ class ReplyGate:
         self._resolve(matches)
         return bool(matches)
 
-    def cancel(self, deferred: Deferred) -> None:
-        """Forget the pending WAIT or WAITAOF of `deferred` without replying, because its client has disconnected."""
-        self._waiting = [waiter for waiter in self._waiting if waiter.deferred is not deferred]
+    def cancel(self, deferred: Deferred) -> bool:
+        """Forget the pending WAIT or WAITAOF of `deferred` without replying. Return whether there was one."""
+        waiting, self._waiting = self._waiting, [waiter for waiter in self._waiting if waiter.deferred is not deferred]
+        return len(waiting) != len(self._waiting)
 
     def tick(self, now_ms: int) -> None:
         """Resolve the pending WAIT and WAITAOF replies whose timeout has passed at the monotonic time `now_ms`."""

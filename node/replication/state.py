@@ -424,7 +424,7 @@ class Replication:
             node.config.load("replicaof", [host, str(port)])
         if not node.slow_path_flags & SlowPathFlags.LOADING:
             node.io.connect_to_primary(host, port)
-        node.blocking.recheck_routing()
+        node.blocking.disconnect_all()
         log.log(NOTICE, "REPLICAOF %s:%d enabled", host, port)
 
     def stop_following(self) -> None:

@@ -154,7 +154,7 @@ class Node:
         self.pubsub = PubSub(self)
         self.tracking = ClientTracking(self)
         self.maint_notifications = MaintenanceNotifier(self)
-        self._seen_slot_state: tuple[int, str] = (-1, "")
+        self._seen_slot_state = (-1, "" if cluster is None else cluster.shard_primary(cluster.myself).id)
         self.next_client_id = 1
         self.slow_path_flags = 0
         self.dirty = 0
@@ -543,6 +543,8 @@ class Node:
             if self.migrations.is_polling:
                 self.migrations.check_ownership()
             return
+        if primary.id != self._seen_slot_state[1]:
+            self.pubsub.on_slots_lost(lambda slot: False)  # As in Redis, a failover ends all shard subscriptions.
         self._seen_slot_state = state
         if self.pubsub.shard_channels or self.tracking.clients:
             for subsystem in (self.pubsub, self.tracking):

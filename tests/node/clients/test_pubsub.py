@@ -16,6 +16,7 @@ from hashslot.node.clients.notifications import EVENT_CLASSES
 from hashslot.node.engine.client import Client, SlowPathFlags, SubscriptionKind
 from hashslot.node.engine.resp import Push
 from hashslot.node.settings.compound_types import KEYSPACE_CLASSES
+from tests.support.cluster_members import make_replica
 from tests.support.fake_clients import PushClient
 from tests.support.harness import Harness
 from tests.support.oracle.oracle import PropagationRecorder
@@ -222,6 +223,17 @@ def test_shard_subscribers_are_notified_when_their_slot_is_lost() -> None:
     redis.node.on_slots_changed()
     assert all(subscriber.read_messages() == [[b"sunsubscribe", b"stays", b"0"]] for subscriber in subscribers)
     assert not any(subscriber.client.slow_path_flags & SlowPathFlags.SUBSCRIBED for subscriber in subscribers)
+
+
+def test_promotion_ends_the_shard_subscriptions() -> None:
+    redis = make_replica()
+    subscriber = PushClient(redis, 3)
+    subscriber.run("SSUBSCRIBE", "orders")
+    redis.node.on_slots_changed()
+    assert subscriber.read_messages() == []
+    redis.run("CLUSTER", "FAILOVER", "TAKEOVER")
+    redis.node.on_slots_changed()
+    assert subscriber.read_messages() == [[b"sunsubscribe", b"orders", b"0"]]
 
 
 # A model --------------------------------------------------------------------------------------------------------------

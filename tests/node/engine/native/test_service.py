@@ -558,3 +558,18 @@ def test_native_engine_reports_only_its_next_write() -> None:
     for _ in range(2):
         client.execute("SET k 1")
     assert calls == [1]
+
+
+# Becoming a replica ---------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("request_line", ["BLPOP jobs 0", "XREAD BLOCK 0 STREAMS s $", "WAIT 1 0"])
+def test_blocked_client_is_unblocked_and_closed_when_the_node_follows_a_primary(
+    served: ServedNode, request_line: str
+) -> None:
+    wire = served.connect()
+    assert wire.execute(request_line, "PING") == b""
+    served.connect().execute("REPLICAOF 127.0.0.1 1")
+    served.run_pending()
+    (reply,) = wire.take().splitlines()
+    assert reply.startswith(b"-UNBLOCKED force unblock") and wire.ended
